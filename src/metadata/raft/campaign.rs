@@ -131,7 +131,7 @@ impl Voter {
             purlin_base::info!("no controller responds; standing for election");
         }
         if let Some(highest) = rules::vote_to_adopt(candidate.vote, survey) {
-            self.raft.adopt(highest, self.log().last()).await;
+            self.raft.adopt(highest).await;
         }
         self.skip_terms(rules::misses_a_term(self.id, &self.voters(), survey)).await;
         let _ = self.raft.trigger().elect(false).await;

@@ -11,7 +11,7 @@ use super::log_store::LogStore;
 use super::machine::Machine;
 use super::network::Network;
 use super::transfer::Release;
-use super::types::{LogId, Members, Membership, Snapshot, TypeConfig, Vote, raft_id};
+use super::types::{LogId, Members, Membership, Snapshot, TypeConfig, Vote, log_id, raft_id};
 use crate::env::spawn;
 use crate::limits::RAFT_APPEND_MS_MAX;
 use openraft::async_runtime::WatchReceiver as _;
@@ -236,11 +236,13 @@ impl Raft {
         self.cast(request, Some(self.timing.lease())).await
     }
 
-    /// Durably raises the vote of this member, whose log ends at `last`. No lease applies: a late
-    /// heartbeat would otherwise make a candidate stand without having skipped its terms.
-    pub(super) async fn adopt(&self, vote: Vote, last: Option<LogId>) {
+    /// Durably raises the vote of this member. Neither its lease nor its log may refuse that: a late
+    /// append would otherwise make a candidate stand without having skipped its terms.
+    pub(super) async fn adopt(&self, vote: Vote) {
+        // No candidate gets the response, so this claim elects nobody.
+        let longest = log_id(u64::MAX, u64::MAX, u64::MAX);
         // An error means that openraft has stopped.
-        let _ = self.cast(VoteRequest::new(vote, last), None).await;
+        let _ = self.cast(VoteRequest::new(vote, Some(longest)), None).await;
     }
 
     async fn cast(

@@ -134,7 +134,7 @@ impl Voter {
             {
                 let successor = release.successor;
                 purlin_base::warn!(successor, "no voter has taken over; stepping down");
-                self.raft.adopt(vote, self.log().last()).await;
+                self.raft.adopt(vote).await;
                 sleep(Duration::from_millis(SURVEY_PAUSE_MS)).await;
             }
         }

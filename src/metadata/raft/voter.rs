@@ -349,7 +349,7 @@ impl Voter {
     pub(super) async fn skip_terms(&self, misses_a_term: bool) {
         let (vote, now) = (self.log().vote(), self.network.clock.now());
         if let Some(term) = self.cold_start.fresh_term(self.id, vote, misses_a_term, now) {
-            self.raft.adopt(Vote::new(term, 0), self.log().last()).await;
+            self.raft.adopt(Vote::new(term, 0)).await;
         }
     }
 
