@@ -67,6 +67,29 @@ async fn a_distant_voter_takes_over_in_a_lease_and_a_few_round_trips() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn distant_voters_elect_a_lasting_leader_although_votes_and_surveys_are_delayed() {
+    const ROUND_TRIP_MS: u64 = 200;
+    let mut group = Group::new(3, 3).await;
+    let [leader, follower, _] = group.roles().await;
+    let member = group.node(follower.0).handle().clone();
+    let before = member.status().term;
+    group.mesh.set_round_trip(ROUND_TRIP_MS);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(member.status().term, before, "distance alone causes no election");
+
+    group.kill(leader, None).await;
+    let began = Instant::now();
+    group.commit(follower).await;
+    // The voters' stagger is shorter than a round trip, so both may stand.
+    let limit = RaftTiming::default().lease() + Duration::from_millis(10 * ROUND_TRIP_MS);
+    assert!(began.elapsed() < limit, "{:?}", began.elapsed());
+    let elected = member.status().term;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(member.status().term, elected);
+    group.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_idle_leader_calls_each_member_about_once_in_a_heartbeat() {
     let group = Group::new(5, 3).await;
     sleep(Duration::from_secs(1)).await;

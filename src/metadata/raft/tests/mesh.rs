@@ -45,6 +45,8 @@ struct State {
     noise: Option<(Dice, u64)>,
     /// Raft calls with entries or pieces of snapshots take this long.
     slow_ms: u64,
+    /// Every call takes this long to arrive, and so does its answer.
+    one_way_ms: u64,
     /// How many appends arrived, heartbeats included.
     appends: u64,
     /// How many pieces of snapshots arrived.
@@ -65,6 +67,7 @@ impl Mesh {
             cut: BTreeSet::new(),
             noise: None,
             slow_ms: 0,
+            one_way_ms: 0,
             appends: 0,
             pieces: 0,
             lose_piece_after: None,
@@ -84,6 +87,11 @@ impl Mesh {
 
     pub(super) fn slow(&self, ms: u64) {
         self.0.lock().slow_ms = ms;
+    }
+
+    /// Delays every call and every answer, including votes and surveys.
+    pub(super) fn set_round_trip(&self, ms: u64) {
+        self.0.lock().one_way_ms = ms / 2;
     }
 
     pub(super) fn appends(&self) -> u64 {
@@ -146,6 +154,7 @@ struct Side {
 struct Fate {
     handle: Handle,
     before_ms: u64,
+    after_ms: u64,
     twice: bool,
     answer_lost: bool,
 }
@@ -168,7 +177,8 @@ impl Side {
             return Err(rpc::Error::Unknown { address, reason: "cut".to_owned() });
         }
         handle.heard_from(&self.caller);
-        let mut before_ms = 0;
+        let after_ms = state.one_way_ms;
+        let mut before_ms = state.one_way_ms;
         if let Some(RaftCall::Snapshot(_)) = call {
             state.pieces += 1;
             if state.lose_piece_after.is_some_and(|after| state.pieces > after) {
@@ -180,7 +190,7 @@ impl Side {
                 return Err(rpc::Error::Unknown { address, reason: "lost".to_owned() });
             }
             state.appends += 1;
-            before_ms = state.slow_ms;
+            before_ms += state.slow_ms;
         }
         let (mut twice, mut answer_lost) = (false, false);
         if let Some((dice, percent)) = &mut state.noise {
@@ -193,7 +203,7 @@ impl Side {
             let late = happens();
             before_ms += if late { dice.below(40) } else { 0 };
         }
-        Ok(Fate { handle, before_ms, twice, answer_lost })
+        Ok(Fate { handle, before_ms, after_ms, twice, answer_lost })
     }
 }
 
@@ -214,7 +224,11 @@ where
             // The second one comes whenever it comes.
             spawn::spawn("test", serve(fate.handle.clone()));
         }
-        serve(fate.handle).await
+        let answer = serve(fate.handle).await;
+        if fate.after_ms > 0 {
+            tokio::time::sleep(Duration::from_millis(fate.after_ms)).await;
+        }
+        answer
     });
     let unknown =
         |reason: &str| rpc::Error::Unknown { address: address.clone(), reason: reason.to_owned() };

@@ -69,6 +69,27 @@ async fn the_role_moves_within_a_lease_and_no_broker_is_fenced() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_role_moves_to_the_named_voter_although_every_call_is_delayed() {
+    const ROUND_TRIP_MS: u64 = 200;
+    let group = finalised(3, 3).await;
+    let [from, other, to] = group.roles().await;
+    group.mesh.set_round_trip(ROUND_TRIP_MS);
+    sleep(Duration::from_secs(2)).await;
+    let began = Instant::now();
+    assert_eq!(order(&group, from, Some(to)).await, ControllerOutcome::Moved { from, to });
+    // The confirmation takes up to two, the leader's survey one, and the transfer three.
+    let limit = Duration::from_millis(8 * ROUND_TRIP_MS);
+    assert!(began.elapsed() < limit, "{:?}", began.elapsed());
+
+    let elected = term(&group, to);
+    group.commit(other).await;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(group.controller().await, to);
+    assert_eq!(term(&group, to), elected, "the previous leader's fallback deposes nobody");
+    group.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_role_stays_until_the_upgrade_is_finalised() {
     let group = Group::new(3, 3).await;
     let [leader, follower, _] = group.roles().await;
