@@ -72,7 +72,6 @@ impl From<EngineSnapshotMeta> for SnapshotMeta {
 }
 
 /// The id of the entry at `index` that `node` wrote in `term`.
-#[cfg(test)]
 pub(crate) fn log_id(term: u64, node: u64, index: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: node }, index)
 }
