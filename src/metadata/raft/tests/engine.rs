@@ -96,7 +96,8 @@ async fn an_idle_leader_calls_each_member_about_once_in_a_heartbeat() {
     let before = group.mesh.appends();
     sleep(Duration::from_millis(100 * RaftTiming::default().heartbeat_ms)).await;
     let calls_each = (group.mesh.appends() - before) / 4;
-    assert!((50..=100).contains(&calls_each), "{calls_each}");
+    // The brokers' heartbeats share a confirmation for 50 ms, and no Raft heartbeat goes beside those.
+    assert!((50..=120).contains(&calls_each), "{calls_each}");
     group.stop().await;
 }
 

@@ -203,7 +203,7 @@ async fn a_peer_that_lies_about_its_version_or_identity_is_not_believed() {
         incarnation: IncarnationId([1; 16]),
         version: "99".to_owned(),
     };
-    for (node, version) in [(1, 2), (4, 1)] {
+    for (node, version) in [(1, 99), (4, 1)] {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let address = listener.local_addr().expect("bound").to_string();
         let welcome = Welcome { identity: identity(node), version };
@@ -213,7 +213,7 @@ async fn a_peer_that_lies_about_its_version_or_identity_is_not_believed() {
             handshake::write_answer(&mut socket, &Ok(welcome)).await.expect("written");
         });
         match call(&caller(2, 2), 1, &address).await {
-            Error::ProtocolVersion { .. } if version == 2 => {}
+            Error::ProtocolVersion { .. } if version == 99 => {}
             Error::OtherNode { found: NodeId(4), .. } if node == 4 => {}
             other => panic!("{other}"),
         }
