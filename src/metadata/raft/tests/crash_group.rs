@@ -58,13 +58,25 @@ async fn prepare(handle: &super::super::super::Handle) -> Result<(), super::supe
     Ok(())
 }
 
+async fn failure(handle: &super::super::super::Handle) {
+    while handle.status().failure.is_none() {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+}
+
 /// Starts, and proposes commands from `answered` on until the power is gone or `steps` are done.
 /// Gives how many were answered.
 async fn live(node: &Node, mut answered: u64, steps: u64) -> u64 {
     let Ok(handle) = node.start().await else { return answered };
     if prepare(&handle).await.is_ok() {
         while answered < steps {
-            if handle.propose(command(answered)).await.is_err() {
+            // Once the engine has ended, a proposal looks for another controller until its timeout.
+            let is_answered = tokio::select! {
+                biased;
+                outcome = handle.propose(command(answered)) => outcome.is_ok(),
+                () = failure(&handle) => false,
+            };
+            if !is_answered {
                 break;
             }
             answered += 1;
