@@ -7,6 +7,7 @@ use crate::common::node::command_in;
 use crate::common::upgrade::{assert_refused_beside, start_nodes, unpack};
 use crate::common::wait::Wait;
 use crate::common::{Node, binary, command_of, scratch, shell};
+use futures::future::join_all;
 use purlin_base::env::disk::RealDisk;
 use purlin_base::types::version::MetadataVersion;
 use purlin_client::internal::admin::{Admin, ConfigChange, Resource};
@@ -92,16 +93,17 @@ impl Upgrade {
         let others = &self.cluster.nodes()[1..];
         let bootstrap = self.cluster.bootstrap_without(&[1]);
         let topic = Resource::Topic(ALTERED.to_owned());
-        let alter = || {
-            block_on(async {
-                let admin = Admin::new(native::connect(&bootstrap, LIMIT).await);
-                for size in 2_000_000..2_000_500 {
-                    let change = ConfigChange::Set("max.message.bytes".into(), format!("{size}"));
-                    // A change fails while the nodes elect a controller.
-                    let _ = admin.alter_configs(&topic, &[change], false).await;
-                }
-            });
+        let client = async |number: u32| {
+            let admin = Admin::new(native::connect(&bootstrap, LIMIT).await);
+            for round in 0..32 {
+                let size = 2_000_000 + 32 * number + round;
+                let change = ConfigChange::Set("max.message.bytes".into(), format!("{size}"));
+                // A change fails while the nodes elect a controller.
+                let _ = admin.alter_configs(&topic, &[change], false).await;
+            }
         };
+        // Each response waits until the nodes have taken the change up, so one client would be slow.
+        let alter = || block_on(join_all((0..16).map(&client)));
         alter();
         let lacked = others.iter().map(applied_index).max();
         Wait::up_to(PURGE_LIMIT).eventually("purged metadata logs", || {
