@@ -229,7 +229,7 @@ async fn a_failed_sync_stops_the_group_and_says_so() {
     );
     assert!(matches!(handle.propose(topic(1)).await, Err(Error::Failed(_))));
     // The member no longer leads, so the next proposal looks for another controller.
-    let next = handle.propose_within(topic(2), Duration::from_millis(200)).await;
+    let next = handle.propose_within(topic(2), std::time::Duration::from_millis(200)).await;
     assert!(matches!(next, Err(Error::NotController { .. })), "{next:?}");
     assert!(handle.status().failure.is_some());
     assert!(handle.shutdown().await.is_err());
