@@ -179,7 +179,7 @@ def state_a_principal(connection: socket.socket, cluster: Cluster, node_id: int 
         return struct.pack(">BQI", kind, 1, len(body)) + body
     cluster_id = base64.urlsafe_b64decode(cluster.node(1).process.ready["cluster"] + "==")
     node = b"\1" + struct.pack("<i", node_id) if node_id else b"\0"
-    hello = b"\1\1" + cluster_id + node + bytes(16) + text(b"127.0.0.1:%d" % free_port()) + text(b"test") + b"\1\0\1\0\0"
+    hello = b"\1\1" + cluster_id + node + bytes(16) + text(b"127.0.0.1:%d" % free_port()) + text(b"test") + b"\2\0\2\0\0"
     opening = b"\1\1" + text(b"admin") + bytes(4) + socket.inet_aton(HOME) + text(b"http")
     api_versions = struct.pack(">IHH4sh", 10, 18, 0, b"MARK", -1)
     received = b""
