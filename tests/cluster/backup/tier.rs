@@ -427,3 +427,46 @@ fn a_url_with_a_backup_and_a_tier_restores_the_chosen_one_despite_later_defaults
         assert_eq!(records(&target, "t").len(), 3);
     }
 }
+
+#[test]
+#[ignore = "tests/tier long"]
+fn values_that_an_upgrade_stored_still_yield_to_a_nodes_own_after_a_restore() {
+    const AUTO: &str = "purlin.rebalance.auto.enable";
+    const THRESHOLD: &str = "purlin.rebalance.disk.threshold.percent";
+    const TIMEOUT: &str = "purlin.rebalance.node.timeout.ms";
+    let start_with = |root: &Path, own: &str| {
+        let flags = format!("{} {own}", flags(root));
+        Cluster::start_with(1, &flags.split(' ').collect::<Vec<_>>())
+    };
+    let (bucket, backup) = (scratch("tier-"), scratch("backup-"));
+    // The backup must have a stored value even if the node that answers overrides it.
+    let source = start_with(bucket.path(), &format!("--set={TIMEOUT}=60000"));
+    let id = admin(&source, async |admin| admin.describe_cluster().await).expect("described").id;
+    let prefix = bucket.path().join(id);
+    for (key, value) in [(AUTO, "false"), (THRESHOLD, "-1"), (TIMEOUT, "-1")] {
+        set_cluster_config(&source, key, value);
+    }
+    // A migration leaves this list, once a user has set the threshold.
+    set_cluster_config(&source, "purlin.kept.settings", &format!("{AUTO},{TIMEOUT}"));
+    source.create_topic("t", 1, 1, &TIERED);
+    produce(&source, "t", numbered(0..3));
+    wait_uploaded(&source, &prefix, "t", &[3]);
+    set_cluster_config(&source, "message.max.bytes", "2345678");
+    catalog_with(&prefix, "2345678");
+    report(&source, "backup", backup.path());
+
+    for place in [&prefix, backup.path()] {
+        let elsewhere = scratch("tier-");
+        let target =
+            start_with(elsewhere.path(), &format!("--set={AUTO}=true --set={THRESHOLD}=70"));
+        report(&target, "restore", place);
+        let in_force = admin(&target, async |admin| {
+            let node = admin.describe_cluster().await.expect("described").brokers[0].id;
+            admin.describe_configs(&Resource::Broker(Some(node)), false).await.expect("configs")
+        });
+        for (key, value) in [(AUTO, "true"), (THRESHOLD, "-1"), (TIMEOUT, "-1")] {
+            let entry = in_force.iter().find(|entry| entry.name == key).expect("listed");
+            assert_eq!(entry.value.as_deref(), Some(value), "{key} from {}", place.display());
+        }
+    }
+}
