@@ -8,7 +8,7 @@ use super::identity::saved_id;
 use super::inventory::{INVENTORY, Kind};
 use super::key_bytes::KeyBytes;
 use super::transactions::TRANSACTIONS_TOPIC;
-use super::{Error, Session, TopicFilter};
+use super::{Error, Session, TopicFilter, kept};
 use crate::client::bulk::{Bound, Configs, Described, Offsets, Resource, offset_of};
 use crate::client::{self, cluster::TopicInfo};
 use crate::env::clock::{Clock as _, SystemClock};
@@ -132,6 +132,7 @@ async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapsho
         match kind {
             Kind::Settings => {
                 snapshot.configs = session.resource_configs().await?;
+                snapshot.kept = kept::read(session).await?;
                 snapshot.key_bytes = KeyBytes::in_force(session).await?;
             }
             Kind::Groups => {

@@ -79,6 +79,9 @@ pub(super) struct Snapshot {
     /// Extensions that a reader must know.
     pub(super) requires: Vec<String>,
     pub(super) configs: Vec<ResourceConfigs>,
+    /// The keys among the cluster's configs that an upgrade had stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) kept: Vec<String>,
     #[serde(default)]
     pub(super) key_bytes: KeyBytes,
     pub(super) topics: Vec<Topic>,

@@ -5,11 +5,10 @@
 
 use super::format::Snapshot;
 use super::plan::Job;
-use super::{Error, Session};
+use super::{Error, Session, kept};
 use crate::client::bulk::{Change, Described, Resource, described};
 use crate::client::requests::none_if;
 use crate::protocol::ErrorCode;
-use crate::settings;
 use crate::settings::broker::{HTTP_CONFLUENT_BYTES_ENABLE, HTTP_IDEMPOTENCY_MS, KEPT_SETTINGS};
 use serde::{Deserialize, Serialize};
 
@@ -52,8 +51,9 @@ impl KeyBytes {
     }
 }
 
-/// What one broker says about the setting. It is empty if the user may not read that.
-async fn broker_configs(session: &Session<'_>) -> Result<Described, Error> {
+/// What one broker says about the setting, and about what an upgrade has stored. It is empty if the
+/// user may not read that.
+pub(super) async fn broker_configs(session: &Session<'_>) -> Result<Described, Error> {
     let describe = async || {
         let brokers = session.admin.describe_cluster().await?.brokers;
         let Some(node) = brokers.iter().find(|it| !it.fenced).map(|it| it.id) else {
@@ -71,8 +71,7 @@ async fn broker_configs(session: &Session<'_>) -> Result<Described, Error> {
 
 /// Whether a user has set the cluster's value, and not an upgrade.
 fn is_chosen(configs: &Described) -> bool {
-    let kept = configs.own.get(KEPT_SETTINGS.name).map_or("", String::as_str);
-    configs.own.contains_key(SETTING) && !settings::entries(kept).any(|name| name == SETTING)
+    configs.own.contains_key(SETTING) && !kept::listed(configs).iter().any(|name| name == SETTING)
 }
 
 /// The change that gives the target the source's bytes. A target with keys of its own keeps its bytes.

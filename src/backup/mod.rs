@@ -18,6 +18,7 @@ mod format;
 mod gaps;
 mod identity;
 pub mod inventory;
+mod kept;
 mod key_bytes;
 mod lineage;
 mod load;

@@ -1,7 +1,7 @@
 //! Comparing a snapshot with the target cluster, without changing it.
 
 use super::format::{Snapshot, Topic};
-use super::{Error, RestoreOptions, Session, key_bytes};
+use super::{Error, RestoreOptions, Session, kept, key_bytes};
 use crate::client::bulk::{
     Bound, Change, Configs, Offsets, Resource, concurrently, is_share_group, offset_of,
 };
@@ -194,6 +194,9 @@ impl<'a> Job<'a> {
                 Some(other) => other.values.extend(change.values),
                 None => configs.push(change),
             }
+        }
+        if version.supports(Feature::UniformDefaults) {
+            kept::plan(session, self.snapshot, &mut configs).await?;
         }
         let access = session.plan_access(&self.snapshot.access, &mut warnings).await?;
         session.plan_groups(&self.snapshot.access, &configs, &mut warnings).await?;

@@ -39,6 +39,9 @@ pub struct Catalog {
     pub deleted: BTreeSet<String>,
     pub schemas: Vec<serde_json::Value>,
     pub(super) configs: Vec<ResourceConfigs>,
+    /// The keys among the cluster's configs that an upgrade had stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<String>,
     #[serde(default)]
     pub(super) key_bytes: KeyBytes,
     pub(super) groups: Vec<Group>,

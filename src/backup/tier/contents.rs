@@ -366,6 +366,7 @@ impl<'a> Contents<'a> {
         // Every field is named, so that a restore cannot overlook a new one.
         let Catalog {
             configs,
+            kept,
             key_bytes,
             groups,
             share_groups,
@@ -386,6 +387,7 @@ impl<'a> Contents<'a> {
             taken_ms: self.last_write,
             topics: self.topics.iter().map(|(id, facts)| self.topic(*id, facts)).collect(),
             configs,
+            kept,
             key_bytes: if self.catalog.is_some() { key_bytes } else { KeyBytes::Unknown },
             groups,
             share_groups,

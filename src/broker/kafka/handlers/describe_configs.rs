@@ -10,7 +10,8 @@ use crate::kafka::read_only::Mode;
 use crate::metadata::Image;
 use crate::metadata::state::Topic;
 use crate::metadata::state::configs::{
-    ConfigEntry, ConfigKind, ConfigResource, ConfigSource, ConfigSynonymValue, canonical,
+    ConfigEntry, ConfigKind, ConfigResource, ConfigSource, ConfigSynonymValue, StaticConfigs,
+    canonical,
 };
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -188,7 +189,10 @@ fn entries(
         }
         // Of the defaults of all brokers, only what was set is listed.
         ConfigResource::BrokerDefault => {
-            Ok(layers(None).describe_broker().into_iter().filter_map(cluster_default).collect())
+            // This node's own settings would hide the values that an upgrade has stored.
+            let none = StaticConfigs::default();
+            let all = image.config_layers(None, context.node_id, &none).describe_broker();
+            Ok(all.into_iter().filter_map(cluster_default).collect())
         }
     }
 }

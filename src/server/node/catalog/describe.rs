@@ -10,6 +10,7 @@ use crate::metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfig
 use crate::metadata::state::receipts::Coverage;
 use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
 use crate::settings;
+use crate::settings::broker::KEPT_SETTINGS;
 use crate::settings::topic::CLEANUP_POLICY;
 use crate::types::tier::TopicFacts;
 use crate::types::{NodeId, TimestampMs};
@@ -100,6 +101,8 @@ fn topics(
 fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &StaticConfigs) {
     let state = image.state();
     let mut values = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
+    let kept = values.get(KEPT_SETTINGS.name).map_or("", String::as_str);
+    catalog.kept = settings::entries(kept).map(str::to_owned).collect();
     if !values.is_empty() {
         let shown = image.config_layers(None, node, statics).describe_broker();
         values.retain(|key, _| shown.iter().any(|it| it.name == key && !it.sensitive));

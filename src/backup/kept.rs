@@ -1,0 +1,76 @@
+//! Carries over which configs of the cluster no user has chosen.
+//!
+//! Such a config yields to a node's own setting, outlasts an AlterConfigs that omits it, and is a
+//! default to mirrors. A snapshot lists them apart from its configs, because an older release would
+//! send the list to a target that refuses it.
+
+use super::format::Snapshot;
+use super::{Error, Session, key_bytes};
+use crate::client::bulk::{Change, Described, Resource};
+use crate::settings;
+use crate::settings::broker::KEPT_SETTINGS;
+
+/// The keys that a broker lists as stored by an upgrade.
+pub(super) fn listed(configs: &Described) -> Vec<String> {
+    let list = configs.own.get(KEPT_SETTINGS.name).map_or("", String::as_str);
+    settings::entries(list).map(str::to_owned).collect()
+}
+
+/// Those of the session's cluster.
+pub(super) async fn read(session: &Session<'_>) -> Result<Vec<String>, Error> {
+    Ok(listed(&key_bytes::broker_configs(session).await?))
+}
+
+/// Makes the change of the cluster's configs list those that no user of the source had set.
+pub(super) async fn plan(
+    session: &Session<'_>,
+    snapshot: &Snapshot,
+    changes: &mut [Change],
+) -> Result<(), Error> {
+    if let Some(change) = changes.iter_mut().find(|change| change.resource == Resource::Cluster) {
+        add_list(change, snapshot, read(session).await?);
+    }
+    Ok(())
+}
+
+/// The list replaces the target's, so it repeats the keys of that one which the change leaves alone.
+fn add_list(change: &mut Change, snapshot: &Snapshot, mut list: Vec<String>) {
+    let saved = snapshot.configs.iter().find(|saved| saved.resource == Resource::Cluster);
+    let was_chosen = |key: &String| {
+        saved.is_some_and(|saved| saved.values.contains_key(key)) && !snapshot.kept.contains(key)
+    };
+    let keys = || change.values.iter().map(|(key, _)| key);
+    if keys().all(was_chosen) {
+        return;
+    }
+    list.retain(|kept| keys().all(|key| key != kept));
+    list.extend(keys().filter(|key| !was_chosen(key)).cloned());
+    change.values.push((KEPT_SETTINGS.name.to_owned(), Some(list.join(","))));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::bulk::ResourceConfigs;
+
+    /// The list that a change of these keys gets, in a target that lists `own`.
+    fn list_for(keys: &[&str], own: &[&str]) -> Option<String> {
+        let values = ["chosen", "stored"].map(|key| (key.to_owned(), "1".to_owned())).into();
+        let saved = ResourceConfigs { resource: Resource::Cluster, name: String::new(), values };
+        let kept = vec!["stored".to_owned()];
+        let snapshot = Snapshot { configs: vec![saved], kept, ..Default::default() };
+        let values = keys.iter().map(|key| ((*key).to_owned(), Some("1".to_owned()))).collect();
+        let mut change = Change { resource: Resource::Cluster, name: String::new(), values };
+        add_list(&mut change, &snapshot, own.iter().copied().map(str::to_owned).collect());
+        change.values.into_iter().find(|(key, _)| key == KEPT_SETTINGS.name)?.1
+    }
+
+    #[test]
+    fn a_restore_lists_what_nobody_chose_and_keeps_the_targets_list() {
+        assert_eq!(list_for(&["chosen"], &["own"]), None);
+        assert_eq!(list_for(&["chosen", "stored"], &[]).unwrap(), "stored");
+        assert_eq!(list_for(&["chosen", "stored"], &["chosen", "own"]).unwrap(), "own,stored");
+        // The source had this value as its default.
+        assert_eq!(list_for(&["default"], &["default"]).unwrap(), "default");
+    }
+}
