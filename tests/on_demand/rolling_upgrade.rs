@@ -2,11 +2,12 @@
 //! a command or an RPC. `previous` needs the previous release, and `older` any release before it.
 
 use crate::common::cluster::{Cluster, block_on, metric};
+use crate::common::commands::well_text;
 use crate::common::load::{Plan, Run, id_in, native};
 use crate::common::node::command_in;
-use crate::common::upgrade::{assert_refused_beside, start_nodes, unpack};
+use crate::common::upgrade::{assert_refused_beside, fill_keyrings, start_nodes, unpack};
 use crate::common::wait::Wait;
-use crate::common::{Node, binary, command_of, scratch, shell};
+use crate::common::{Node, Place, binary, command_of, scratch, shell};
 use futures::future::join_all;
 use purlin_base::env::disk::RealDisk;
 use purlin_base::types::version::MetadataVersion;
@@ -246,6 +247,31 @@ fn previous_must_finalise_an_old_fixture_and_then_a_node_that_missed_that_catche
     cluster.node(3).set_binary(&released());
     cluster.restart(3);
     cluster.wait_healthy();
+}
+
+#[test]
+fn previous_admits_a_secure_node_only_once_it_has_finalised_an_old_fixture() {
+    let folder = scratch("fixture-");
+    let folder = folder.path();
+    unpack("497593f", folder);
+    fill_keyrings(folder, &[4, 5]);
+    let nodes = start_nodes(&released(), &[4, 5], 10_620, folder, &[]);
+    let as_admin = |line: &str| {
+        let mut command = command_of(&released(), &[]);
+        command.current_dir(folder).args(line.split(' '));
+        command.args(["--command-config", "node-4/admin.properties", "--connect-timeout", "30"]);
+        well_text(&mut command)
+    };
+    let token = as_admin("node token");
+    let seed = nodes[0].ready();
+    let join = ["join", "--seed", &seed.rpc, "--token", token.trim()];
+    let new = folder.join("new");
+    let named = format!("node {} at {} runs release 0.1.4", seed.node, seed.rpc);
+    assert_refused_beside(&named, &mut command_in(&new, &join), &new);
+
+    // A node that was admitted, and has not finished joining, would prevent this.
+    as_admin("cluster upgrade finalize");
+    drop(Node::start_at(Place::loopback(&new), &join, Vec::new()));
 }
 
 #[test]

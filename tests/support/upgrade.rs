@@ -5,6 +5,8 @@ use crate::ports::Ports;
 use crate::shell::run_well;
 use crate::wait::Wait;
 use crate::{Node, Place};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +15,28 @@ use std::process::Command;
 pub fn unpack(name: &str, folder: &Path) {
     let archive = format!("{}/../upgrade/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     run_well(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(folder), LIMIT).expect("tar");
+}
+
+/// Puts a new CA into the release's keyrings, and returns its certificate. The fixture has none,
+/// because a CA expires, and no private key may be checked in.
+pub fn fill_keyrings(folder: &Path, nodes: &[u16]) -> String {
+    let mut parameters = CertificateParams::default();
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    let key = KeyPair::generate().expect("a key");
+    let certificate = parameters.self_signed(&key).expect("signed").pem();
+    for node in nodes {
+        // Edited as text, so that the format stays the release's and not this build's.
+        let path = folder.join(format!("node-{node}/trust/ca.json"));
+        let filled = std::fs::read_to_string(&path)
+            .expect("a keyring")
+            .replace(r#""CERTIFICATE""#, &json!(certificate).to_string())
+            .replace(r#""KEY""#, &json!(key.serialize_pem()).to_string());
+        let (fields, _) = filled.rsplit_once(r#""checksum":"#).expect("a checksum");
+        let with_checksum = |checksum: u32| format!(r#"{fields}"checksum":{checksum}}}"#);
+        let keyring = with_checksum(crc32c::crc32c(with_checksum(0).as_bytes()));
+        std::fs::write(&path, keyring).expect("written");
+    }
+    certificate
 }
 
 /// The ports that the stored metadata names. Another test process may hold them for a while.
