@@ -358,6 +358,11 @@ pub(super) fn holds_node(root: &Path) -> Result<bool, Error> {
     Ok(there(META_PROPERTIES)? && !there(INITIALISING)? && !there(JOINING)?)
 }
 
+/// Whether a directory has its ids. In doubt it has.
+pub(super) fn has_identity(root: &Path) -> bool {
+    RealDisk.exists(&root.join(META_PROPERTIES)).unwrap_or(true)
+}
+
 /// Whether a directory holds a node, or the beginnings of one.
 pub(super) fn has_begun(root: &Path) -> bool {
     [META_PROPERTIES, INITIALISING, JOINING]

@@ -170,17 +170,21 @@ fn launch(
         let waiting = runtime("purlin-founding", 1, CONTROL_BLOCKING_THREADS_MAX)?;
         waiting.block_on(founding::await_majority(&config, seeding.uncounted, lobby))?;
     }
+    let mut source = None;
     if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {
         control.block_on(advertise::refuse_taken_rpc(&config))?;
-        if !security.asks_for_security() {
-            control.block_on(migration::check_seeds(&config.seeds))?;
+        source = control.block_on(security.source_of_joiner(&config))?;
+        if source.is_some() || !security.asks_for_security() {
+            let checking =
+                migration::check_seeds(&config, source.clone(), security.allows_plaintext);
+            control.block_on(checking)?;
         }
     }
     if config.mode == StartMode::Start {
         control.block_on(migration::check_directory(&config, &disk))?;
     }
     let dir = DataDir::take(&config, Arc::clone(&disk))?;
-    let security = Security::plan(security, &mut config, &dir)?;
+    let security = Security::plan(security, source, &mut config, &dir)?;
     let data = runtime(
         "purlin-data",
         cores.min(DATA_THREADS_MAX),

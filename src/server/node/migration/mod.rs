@@ -27,10 +27,10 @@ use crate::log::checkpoint::MetaProperties;
 use crate::metadata::Survivor;
 use crate::metadata::state::State;
 use crate::rpc::Own;
-use crate::security::trust::Trust;
+use crate::security::trust::{Issuance, Source, Trust};
 use crate::types::version::MetadataVersion;
 use crate::types::{ClusterId, IncarnationId, NodeId};
-use decision::{Decision, Facts};
+use decision::Facts;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -68,16 +68,34 @@ pub(super) async fn check_directory(
     survey.settle(&addresses, Facts::of_directory(recorded, logged)).await
 }
 
-/// Refuses to join a cluster that needs a migration, as far as a process without an id can tell.
-pub(super) async fn check_seeds(seeds: &[HostPort]) -> Result<(), Error> {
-    let mut survey = Survey::new(caller(ClusterId::ZERO, GUEST), None);
-    match survey.round(&seed_addresses(seeds), newcomer()).await.decide() {
-        Decision::Refuse => Err(survey.refusal()),
-        _ => Ok(()),
+/// Refuses to join a cluster that needs a migration, before that cluster admits the node. A secure
+/// joiner asks with a certificate from `source`, which stays in memory.
+pub(super) async fn check_seeds(
+    config: &NodeConfig,
+    source: Option<Source>,
+    allows_plaintext: bool,
+) -> Result<(), Error> {
+    // A caller must have the id that its certificate names.
+    let node = match &source {
+        Some(Source::Files(files)) => files.node().ok().flatten().unwrap_or(GUEST),
+        _ => GUEST,
+    };
+    // Faults of the certificate are left to the steps that load it.
+    let trust = source
+        .and_then(|source| {
+            Trust::new(&config.data_dir, source, Some(node), Issuance::default()).ok()
+        })
+        .map(|trust| Arc::new(trust.with_plaintext(allows_plaintext)));
+    let mut survey = Survey::new(caller(ClusterId::ZERO, node), trust);
+    match survey.settle(&seed_addresses(&config.seeds), newcomer()).await {
+        // The admission waits for a controller, or says why the seeds reject this node.
+        Err(_) if survey.is_unanswered() => Ok(()),
+        outcome => outcome,
     }
 }
 
-/// As [`check_seeds`], for a node that `seed` has admitted. A secure cluster answers only then.
+/// As [`check_seeds`], for a node that `seed` has admitted. The seed or its controller may have been
+/// down during that check.
 pub(super) async fn check_admission(
     own: Own,
     seed: HostPort,

@@ -16,14 +16,8 @@ pub(super) async fn enrol(seeds: &[HostPort], pass: &Pass) -> Result<Keyring, Er
     let mut tried = BTreeMap::new();
     loop {
         for seed in seeds.iter().map(HostPort::to_string) {
-            match rpc::enrol(&seed, pass).await {
+            match ask(&seed, pass).await? {
                 Ok(keyring) => return Ok(keyring),
-                Err(rpc::Error::Refused { reason, .. }) => {
-                    return Err(Error::NotAdmitted { seed, reason });
-                }
-                Err(error @ rpc::Error::NotANode { .. }) => {
-                    return Err(Error::BadSeed(error.to_string()));
-                }
                 Err(error) => {
                     if tried.insert(seed.clone(), error.to_string()).is_none() {
                         purlin_base::info!(seed, %error, "the seed does not let this node in yet");
@@ -35,5 +29,26 @@ pub(super) async fn enrol(seeds: &[HostPort], pass: &Pass) -> Result<Keyring, Er
             return Err(no_seed_answers(tried, begun));
         }
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Asks each seed once. `None` if none gives the CA now.
+pub(super) async fn try_once(seeds: &[HostPort], pass: &Pass) -> Result<Option<Keyring>, Error> {
+    for seed in seeds {
+        if let Ok(keyring) = ask(&seed.to_string(), pass).await? {
+            return Ok(Some(keyring));
+        }
+    }
+    Ok(None)
+}
+
+/// The outer error is final. After the inner one, asking again may help.
+async fn ask(seed: &str, pass: &Pass) -> Result<Result<Keyring, rpc::Error>, Error> {
+    match rpc::enrol(seed, pass).await {
+        Err(rpc::Error::Refused { reason, .. }) => {
+            Err(Error::NotAdmitted { seed: seed.to_owned(), reason })
+        }
+        Err(error @ rpc::Error::NotANode { .. }) => Err(Error::BadSeed(error.to_string())),
+        outcome => Ok(outcome),
     }
 }

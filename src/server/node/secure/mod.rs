@@ -12,7 +12,7 @@ pub(super) use administrator::AdminFile;
 pub(super) use upkeep::Upkeep;
 
 use super::Error;
-use super::data_dir::DataDir;
+use super::data_dir::{self, DataDir};
 use crate::config::{BrokerConfig, HostPort, NodeConfig, StartMode};
 use crate::limits::trust::CERTIFICATE_LIFETIME_S;
 use crate::security::tls::Secret;
@@ -75,6 +75,23 @@ impl Options {
         self.token.clone().map(Pass::Token).or_else(|| self.secret.clone().map(Pass::Secret))
     }
 
+    /// Where a joiner's certificate comes from, if that can be known at once. Writes nothing, here or
+    /// in the cluster: a seed stores no record of a token or of giving out the CA.
+    pub(super) async fn source_of_joiner(
+        &self,
+        config: &NodeConfig,
+    ) -> Result<Option<Source>, Error> {
+        match (&self.files, self.pass()) {
+            (Some(files), _) => Ok(Some(Source::Files(files.clone()))),
+            (None, Some(pass)) if !data_dir::has_identity(&config.data_dir) => {
+                let keyring = enrol::try_once(&config.seeds, &pass).await?;
+                Ok(keyring.map(|keyring| Source::BuiltIn(keyring.into())))
+            }
+            // `Security::plan` reports a damaged file.
+            _ => Ok(store::load(&config.data_dir).ok().flatten()),
+        }
+    }
+
     /// Checks the flags before the directory is touched. The operator's certificate sets the node id.
     pub(super) fn prepare(&self, config: &mut NodeConfig) -> Result<(), Error> {
         if !self.asks_for_security() && !store::is_secure(&config.data_dir) {
@@ -118,7 +135,7 @@ const GIVE_PASS: &str =
 /// How the node gets its certificate.
 #[derive(Debug)]
 enum Plan {
-    Stored(Source),
+    Known(Source),
     Files(PeerFiles),
     Create,
     Enrol(Pass, Vec<HostPort>),
@@ -137,9 +154,10 @@ pub(super) struct Security {
 }
 
 impl Security {
-    /// `None` for a plaintext node. Changes no file.
+    /// `None` for a plaintext node. Changes no file. `fetched` is from [`Options::source_of_joiner`].
     pub(super) fn plan(
         options: Options,
+        fetched: Option<Source>,
         config: &mut NodeConfig,
         dir: &DataDir,
     ) -> Result<Option<Self>, Error> {
@@ -167,9 +185,11 @@ impl Security {
             (Some(files), _) => Plan::Files(files.clone()),
             // An interrupted `init` or `join` may have left the CA of another cluster.
             _ if config.mode == StartMode::Init => Plan::Create,
-            (_, Some(pass)) if !dir.has_identity() => Plan::Enrol(pass, seeds),
+            (_, Some(pass)) if !dir.has_identity() => {
+                fetched.map_or_else(|| Plan::Enrol(pass, seeds), Plan::Known)
+            }
             (_, pass) => match (store::load(dir.root()), pass) {
-                (Ok(Some(source)), _) => Plan::Stored(source),
+                (Ok(Some(source)), _) => Plan::Known(source),
                 (Ok(None), _) if options.creates_ca || dir.is_initialising() => Plan::Create,
                 (_, Some(pass)) if !seeds.is_empty() => Plan::Enrol(pass, seeds),
                 (Err(error), _) => return Err(Error::Damaged(error.0)),
@@ -198,7 +218,7 @@ impl Security {
     /// Creates, fetches or loads the CA, and gets a certificate for these hosts.
     pub(super) async fn establish(&self, dir: &DataDir, hosts: Vec<String>) -> Result<(), Error> {
         let source = match &self.plan {
-            Plan::Stored(source) => source.clone(),
+            Plan::Known(source) => source.clone(),
             Plan::Files(files) => Source::Files(files.clone()),
             Plan::Enrol(pass, seeds) => Source::BuiltIn(enrol::enrol(seeds, pass).await?.into()),
             Plan::Create => {
@@ -286,7 +306,7 @@ fn set_defaults(broker: &mut BrokerConfig, plan: &Plan, allows_plaintext: bool) 
     if !allows_plaintext && broker::SECURITY_PROTOCOL.given(broker).is_none() {
         broker.set(broker::SECURITY_PROTOCOL.name, "SASL_SSL");
     }
-    if let Plan::Files(files) | Plan::Stored(Source::Files(files)) = plan
+    if let Plan::Files(files) | Plan::Known(Source::Files(files)) = plan
         && broker::SSL_KEYSTORE_LOCATION.given(broker).is_none()
     {
         broker.set(broker::SSL_KEYSTORE_LOCATION.name, &files.certificate.to_string_lossy());
