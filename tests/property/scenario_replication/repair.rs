@@ -1,13 +1,20 @@
 //! Online repair of corrupt ranges from peers, and the quarantine of truncated records.
 
-use super::trio::{NOW, ONE, THREE, TWO, Trio};
+use super::trio::{NOW, ONE, THREE, TOPIC, TWO, Trio};
+use bytes::Bytes;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::env::disk_memory::OpKind;
-use purlin_base::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
+use purlin_base::protocol::records::{
+    BatchBuilder, BatchHeader, Compression, ControlKind, ControlRecord,
+};
+use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::version::MetadataVersion;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Sequence};
-use purlin_replication::partition::{Acks, Isolation, ReadRequest};
+use purlin_base::types::{
+    LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
+};
+use purlin_net::rpc::replica::RangeRequest;
+use purlin_replication::partition::{Acks, Isolation, LeaderAnswer, ReadRequest, next_offset};
 use purlin_storage::log::{Origin, Reason, read_small};
 use std::path::{Path, PathBuf};
 
@@ -362,4 +369,143 @@ fn a_bad_block_that_a_followers_fetch_meets_is_repaired_and_the_leader_stays() {
     trio.clock.advance(5_000);
     trio.settle();
     assert_eq!(trio.shown(THREE), expected);
+}
+
+/// Three replicas at the latest version that have committed "a" in epoch 1.
+fn with_one_record() -> Trio {
+    let mut trio = Trio::new();
+    trio.gate.raise(MetadataVersion::LATEST);
+    trio.elect(ONE, 1, &ALL);
+    trio.settle();
+    trio.produce_each(&["a"]);
+    trio
+}
+
+/// Appends "b" and "c" in one batch, which no follower has fetched yet.
+fn produce_pair(trio: &mut Trio) {
+    trio.partition(ONE).append(Trio::batch(None, &["b", "c"]), Acks::All).expect("taken");
+    trio.flush(ONE);
+}
+
+/// Restarts the second replica with these bytes of its segments corrupt, and without its epochs' file.
+fn restart_with_hidden_epochs(trio: &mut Trio, flips: &[(usize, u64)]) {
+    trio.flush(TWO);
+    trio.node(TWO).running = None;
+    for &(segment, byte) in flips {
+        flip(trio, TWO, segment, byte);
+    }
+    let epochs = Path::new("/d/t-0/leader-epoch-checkpoint");
+    let disk = &trio.node(TWO).disk;
+    if disk.exists(epochs).expect("looked") {
+        disk.remove_file(epochs).expect("removed");
+    }
+    trio.start(TWO);
+}
+
+/// The first replica leads in epoch 4 with a batch at 1 and 2. From 1 on, the second has truncated
+/// its log to `holes` corrupt batches of a divergent epoch, each in a segment of its own.
+fn with_divergent_holes(holes: u8) -> Trio {
+    let mut trio = with_one_record();
+    produce_pair(&mut trio);
+    trio.produce(ONE, "d").expect("taken");
+    trio.flush(ONE);
+    trio.elect(TWO, 2, &ALL);
+    for _ in 0..holes {
+        trio.produce(TWO, &"x".repeat(600)).expect("taken");
+    }
+    trio.flush(TWO);
+    trio.elect(TWO, 3, &ALL);
+    trio.produce(TWO, "y").expect("taken");
+    let flips = Vec::from_iter((0..usize::from(holes)).map(|segment| (segment, 300)));
+    restart_with_hidden_epochs(&mut trio, &flips);
+    trio.elect(ONE, 4, &[ONE, THREE]);
+    trio.fetch(TWO);
+    assert_eq!(trio.offsets(TWO).log_end, Offset(1 + i64::from(holes)));
+    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
+    trio
+}
+
+/// Replicates, repairs and grants the leader's proposals, until the second replica must be back.
+fn assert_rejoins(trio: &mut Trio, epoch: i32, values: &[&str]) {
+    let mut isr = vec![ONE, THREE];
+    for _ in 0..10 {
+        trio.settle();
+        repair(trio, TWO);
+        if let Some(proposed) = trio.proposals(ONE).pop() {
+            isr = proposed;
+            trio.elect(ONE, epoch, &isr);
+        }
+        trio.clock.advance(1_000);
+    }
+    assert_eq!(isr, ALL);
+    assert_eq!(trio.partition(TWO).damaged_from(), None);
+    assert_eq!(trio.values(TWO), values);
+}
+
+/// The second replica takes a response to a fetch from its log end.
+fn respond(trio: &Trio, epoch: i32, records: Bytes) {
+    let answer =
+        LeaderAnswer::Records { high_watermark: Offset(1), log_start: Offset::ZERO, records };
+    let end = trio.offsets(TWO).log_end;
+    trio.partition(TWO).append_from_leader(LeaderEpoch(epoch), end, answer).expect("taken");
+}
+
+#[test]
+fn a_follower_rejoins_although_its_hole_ends_inside_a_batch_of_the_leader() {
+    // With two holes, the log continues after them, and only the bound between them is wrong.
+    for holes in [1, 2] {
+        assert_rejoins(&mut with_divergent_holes(holes), 4, &["a", "b", "c", "d"]);
+    }
+}
+
+#[test]
+fn a_follower_rejoins_although_an_older_leader_calls_a_split_batch_empty() {
+    let mut trio = with_divergent_holes(1);
+    respond(&trio, 4, Bytes::new());
+    assert_eq!(trio.partition(TWO).repair(&mut |_| Some(Bytes::new())).expect("no error"), 0);
+    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
+    assert_rejoins(&mut trio, 4, &["a", "b", "c", "d"]);
+}
+
+#[test]
+fn a_follower_rejoins_although_an_intact_batch_ends_its_log_inside_one_of_the_leader() {
+    let mut trio = with_one_record();
+    produce_pair(&mut trio);
+    // It stands for the filler that an earlier release wrote.
+    let mut batch = Trio::batch(None, &["x"]).to_vec();
+    BatchHeader::stamp(&mut batch, Offset(1), LeaderEpoch(1));
+    respond(&trio, 1, batch.into());
+    trio.flush(TWO);
+    trio.elect(ONE, 2, &[ONE, THREE]);
+    assert_rejoins(&mut trio, 2, &["a", "b", "c"]);
+}
+
+#[test]
+fn a_follower_fills_a_range_without_records_if_an_intact_batch_follows() {
+    let mut trio = filled();
+    flip(&mut trio, TWO, 0, 140);
+    trio.partition(TWO).scrub(&mut |_| true).expect("scrubbed");
+    assert_eq!(trio.partition(TWO).repair(&mut |_| Some(Bytes::new())).expect("repaired"), 1);
+}
+
+#[test]
+fn a_range_that_splits_a_batch_is_refused_unless_the_log_starts_there() {
+    let mut trio = with_one_record();
+    produce_pair(&mut trio);
+    trio.produce_each(&["d"]);
+    let leader = trio.partition(ONE);
+    let supplied_upto = |from, upto| {
+        let offsets = Offset(from)..Offset(upto);
+        let request = RangeRequest::new(TOPIC, PartitionIndex(0), LeaderEpoch(1), offsets);
+        leader.read_range(&request).ok().map(|batches| next_offset(&batches))
+    };
+    for (from, upto) in [(0, 2), (1, 2), (2, 3), (2, 4)] {
+        assert_eq!(supplied_upto(from, upto), None, "{from} to {upto}");
+    }
+    for (from, upto) in [(0, 1), (1, 3), (0, 4)] {
+        assert_eq!(supplied_upto(from, upto), Some(Some(Offset(upto))));
+    }
+    leader.set_bounds(LogBounds { log_start: Offset(2), ..LogBounds::default() });
+    leader.adopt_log_start();
+    assert_eq!(supplied_upto(2, 3), Some(Some(Offset(3))));
 }
