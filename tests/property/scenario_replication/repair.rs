@@ -14,7 +14,9 @@ use purlin_base::types::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
 };
 use purlin_net::rpc::replica::RangeRequest;
-use purlin_replication::partition::{Acks, Isolation, LeaderAnswer, ReadRequest, next_offset};
+use purlin_replication::partition::{
+    Acks, Checkpoint, Isolation, LeaderAnswer, ReadRequest, next_offset,
+};
 use purlin_storage::log::{Origin, Reason, read_small};
 use std::path::{Path, PathBuf};
 
@@ -508,4 +510,37 @@ fn a_range_that_splits_a_batch_is_refused_unless_the_log_starts_there() {
     leader.set_bounds(LogBounds { log_start: Offset(2), ..LogBounds::default() });
     leader.adopt_log_start();
     assert_eq!(supplied_upto(2, 3), Some(Some(Offset(3))));
+}
+
+#[test]
+fn a_hole_before_an_uncommitted_record_is_no_loss_of_committed_records() {
+    // A committed record is lost whether or not the leader has another at its offset.
+    for (is_committed, leader_has_more) in
+        [(false, false), (false, true), (true, false), (true, true)]
+    {
+        println!("committed: {is_committed}, the leader has more: {leader_has_more}");
+        let mut trio = with_one_record();
+        if leader_has_more {
+            trio.produce(ONE, "other").expect("taken");
+            trio.flush(ONE);
+        }
+        trio.node(ONE).running = None;
+        trio.elect(TWO, 2, &[TWO, THREE]);
+        trio.settle();
+        trio.produce(TWO, "mine").expect("taken");
+        if is_committed {
+            trio.settle();
+        }
+        let checkpoint = trio.partition(TWO).checkpoint().expect("open");
+        assert_eq!(checkpoint.high_watermark, Offset(1 + i64::from(is_committed)));
+        trio.node(TWO).checkpoint = Some(Checkpoint { flushed: Offset::ZERO, ..checkpoint });
+        // Epoch 2 now seems to begin at the log start.
+        restart_with_hidden_epochs(&mut trio, &[(0, 67)]);
+        trio.start(ONE);
+        trio.elect(ONE, 3, &[ONE]);
+        trio.settle();
+        assert_eq!(trio.partition(TWO).log_summary(), trio.partition(ONE).log_summary());
+        let files = trio.running(TWO).logs.integrity().quarantined;
+        assert_eq!(files.iter().any(|file| file.reason == Reason::Committed), is_committed);
+    }
 }
