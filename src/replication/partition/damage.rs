@@ -1,7 +1,8 @@
 //! Damaged bytes: never served, and repaired from another replica.
 //!
 //! Usually a replica keeps its role, and [`super::repair`] replaces the damaged range. The rest of
-//! this page is the fallback, for compacted ranges and for contents that are wrong despite their checksums.
+//! this page is the fallback, for compacted ranges, for ranges that end inside a batch of the leader,
+//! and for contents that are wrong despite their checksums.
 //!
 //! A leader that finds some gives up, if another in-sync replica has the records. A follower asks
 //! its leader from the damage on, which makes the leader take it out of ISR and ELR; once it is out,
@@ -13,6 +14,7 @@ use super::{Inner, Partition};
 use crate::env::spawn;
 use crate::limits::storage::{ELECTION_VERIFY_BYTES_MAX, REPAIR_READ_BYTES_MAX};
 use crate::log::{self, Damage, Log, ReadPlan, Reason};
+use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::replica::{FlushReport, Input};
 use crate::rpc::replica::ReplicaError;
 use crate::types::mutant::Mutant;
@@ -154,6 +156,32 @@ impl Inner {
         self.damage_changed()
     }
 
+    /// Begins the fallback if the leader's `records` were refused because this log ends inside the
+    /// first batch. The leader would send the same for ever.
+    pub(super) fn refetch_if_split(&mut self, records: &Bytes) {
+        let Some(log) = self.log.as_ref() else { return };
+        let Some(Ok((first, _))) = BatchIter::new(records).next() else { return };
+        let end = log.log_end_offset();
+        // Intact records are not given up for a batch that has none.
+        let is_better = first.record_count > 0 || log.holes().any(|hole| hole.upto >= end);
+        if splits(end, &first) && is_better {
+            spawn::in_place(|| self.refetch_split(first.base_offset));
+        }
+    }
+
+    /// Begins the fallback, because the batches from `from` on may not end where the leader's do.
+    pub(super) fn refetch_split(&mut self, from: Offset) {
+        let Some(log) = self.log.as_mut() else { return };
+        let marked = log.mark_damaged(from);
+        let dir = log.dir().display();
+        if let Err(error) = marked {
+            purlin_base::error!(%dir, %error, "the corruption could not be recorded");
+        }
+        purlin_base::warn!(%dir, %from, "the log does not fit the leader's batches, and will be fetched again from its damage");
+        self.condition.begin_refetch();
+        self.damage_changed();
+    }
+
     /// Whether damage is repaired in place, rather than by truncating and fetching again.
     pub(super) fn repairs_ranges(&self) -> bool {
         !self.condition.must_refetch()
@@ -259,4 +287,9 @@ impl Inner {
             Err(error) => drop(self.stop_or_retry(&error)),
         }
     }
+}
+
+/// Whether a range that begins or ends at `bound` has only a part of the batch.
+pub(super) fn splits(bound: Offset, batch: &BatchHeader) -> bool {
+    batch.base_offset < bound && bound < batch.next_offset()
 }

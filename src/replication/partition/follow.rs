@@ -414,6 +414,10 @@ impl Inner {
                 Err(FollowError::Stopped(reason))
             }
             Err(AppendError::DiskFull(reason)) => Err(FollowError::DiskFull(reason)),
+            Err(error @ AppendError::UnexpectedOffset { .. }) => {
+                self.refetch_if_split(records);
+                Err(FollowError::Refused(error.to_string()))
+            }
             Err(error) => Err(FollowError::Refused(error.to_string())),
         }
     }

@@ -3,6 +3,7 @@
 //! Two replicas exchange a range only while both are known to be prefixes of the same leader's log,
 //! so a repair never mixes two histories. Everything here is synchronous and may wait for the disk.
 
+use super::damage::splits;
 use super::{Error, Inner, Partition};
 use crate::limits::storage::{REPAIR_READ_BYTES_MAX, SCRUB_SEGMENT_COST_BYTES};
 use crate::log::{self, Log, Queueing, RepairJob, is_filler};
@@ -51,25 +52,44 @@ impl Partition {
     /// The first batches of a range, for a peer's repair. Empty if no records remain in the range.
     ///
     /// # Errors
-    /// Why this replica cannot supply the range.
+    /// Why this replica cannot supply the range. One that splits a batch is out of range.
     pub fn read_range(&self, request: &RangeRequest) -> Result<Bytes, ReplicaError> {
-        let (plan, memory, leads, is_compacted) = {
-            let inner = self.lock();
-            let agrees = inner.agreed_epoch() == Some(request.leader_epoch);
-            let log =
-                inner.log.as_ref().filter(|_| agrees).ok_or(ReplicaError::UnknownLeaderEpoch)?;
-            let (start, end) = (log.log_start_offset(), log.log_end_offset());
-            let plan = log.read(request.from, request.upto, REPAIR_READ_BYTES_MAX, true).ok();
-            let plan = plan.filter(|_| request.from < request.upto && request.upto <= end);
-            let plan = plan.filter(|_| !inner.history.may_differ_at(request.from));
-            let plan = plan.ok_or(ReplicaError::OffsetOutOfRange { start, end })?;
-            (plan, log.home().job_memory(), inner.replica.leader().is_some(), log.config().compact)
-        };
+        let inner = self.lock();
+        let agrees = inner.agreed_epoch() == Some(request.leader_epoch);
+        let log = inner.log.as_ref().filter(|_| agrees).ok_or(ReplicaError::UnknownLeaderEpoch)?;
+        let start = log.log_start_offset();
+        let end = log.log_end_offset();
+        let out_of_range = ReplicaError::OffsetOutOfRange { start, end };
+        // A read that stopped at `upto` would not show a batch that reaches across it.
+        let plan = log.read(request.from, end, REPAIR_READ_BYTES_MAX, true).ok();
+        let plan = plan.filter(|_| request.from < request.upto && request.upto <= end);
+        let plan = plan.filter(|_| !inner.history.may_differ_at(request.from));
+        let plan = plan.ok_or(out_of_range)?;
+        // DeleteRecords may have put the log start inside a batch.
+        let is_at_start = request.from <= start.max(inner.history.log_start());
+        let memory = log.home().job_memory();
+        let leads = inner.replica.leader().is_some();
+        let is_compacted = log.config().compact;
+        drop(inner);
         let read = memory.read(plan, Queueing::Wait).map_err(|_| ReplicaError::Busy)?;
-        let batches = read.map_err(|error| {
+        let mut batches = read.map_err(|error| {
             self.found_damage(&error);
             ReplicaError::Storage
         })?;
+        let mut bytes = 0;
+        for (header, _) in BatchIter::new(&batches).map_while(Result::ok) {
+            let is_split =
+                splits(request.upto, &header) || (splits(request.from, &header) && !is_at_start);
+            // A batch without records may span any offsets.
+            if is_split && header.record_count > 0 {
+                return Err(out_of_range);
+            }
+            if header.next_offset() > request.upto {
+                break;
+            }
+            bytes += header.total_bytes();
+        }
+        batches.truncate(bytes);
         // Only the leader passes a loss on: what a follower gave up, another may still have.
         let has_loss = (batches.is_empty() && !is_compacted)
             || BatchIter::new(&batches).map_while(Result::ok).any(|(header, _)| is_filler(&header));
@@ -170,6 +190,7 @@ impl Repair<'_> {
                 None => return Ok(0),
             }
         };
+        let mut fetch = |request: &RangeRequest| self.fetch_unless_split(request, fetch);
         let mut repaired = 0;
         for hole in holes {
             let request = RangeRequest::new(
@@ -182,13 +203,52 @@ impl Repair<'_> {
                 self.yield_if_uncommitted(hole);
                 continue;
             };
-            match self.repair_hole(request, batches, fetch) {
+            match self.repair_hole(request, batches, &mut fetch) {
                 Ok(()) => repaired += 1,
                 Err(log::Error::Moved | log::Error::CalledOff) => {}
                 Err(error) => return Err(self.cannot_serve(hole.from, error)),
             }
         }
         Ok(repaired)
+    }
+
+    /// Fetches a range, or begins the fallback if it may end inside a batch of the leader.
+    ///
+    /// A follower's hole can hide a divergent epoch, so only an intact batch after it proves that it
+    /// ends where a batch of the leader does. Release 0.1.4 calls a range empty that does not.
+    fn fetch_unless_split(
+        &self,
+        request: &RangeRequest,
+        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
+    ) -> Option<Bytes> {
+        let batches = fetch(request);
+        let has_batches = batches.as_ref().is_some_and(|batches| !batches.is_empty());
+        if has_batches || self.0.lock().replica.follower().is_none() {
+            return batches;
+        }
+        let (upto, log_end) =
+            self.0.ask_log(|log| (log.end_of_holes(request.upto), log.log_end_offset()));
+        let RangeRequest { topic_id, partition, leader_epoch, from, .. } = *request;
+        let wider = if upto > request.upto {
+            fetch(&RangeRequest::new(topic_id, partition, leader_epoch, from..upto))?
+        } else {
+            batches.clone()?
+        };
+        let may_split = match BatchIter::new(&wider).next() {
+            Some(first) => splits(request.upto, &first.ok()?.0),
+            None => upto >= log_end,
+        };
+        if !may_split {
+            return batches;
+        }
+        self.0.change(|inner| {
+            let has_hole =
+                inner.log.as_ref().is_some_and(|log| log.end_of_holes(from) >= request.upto);
+            if has_hole && inner.agreed_epoch() == Some(leader_epoch) {
+                inner.refetch_split(from);
+            }
+        });
+        None
     }
 
     fn repair_hole(

@@ -61,6 +61,14 @@ impl Log {
         })
     }
 
+    /// Where the adjacent holes from `from` on end; `from` itself if it lies in none.
+    #[must_use]
+    pub fn end_of_holes(&self, from: Offset) -> Offset {
+        let extend =
+            |upto: Offset, hole: Damage| if hole.from <= upto { upto.max(hole.upto) } else { upto };
+        self.holes().fold(from, extend)
+    }
+
     pub(crate) fn missing_tail(&self) -> Option<Damage> {
         let missing = self.damage.missing().filter(|missing| missing.upto > self.segments.end())?;
         Some(Damage { from: self.segments.end(), ..missing })
