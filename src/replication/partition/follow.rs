@@ -247,13 +247,16 @@ impl Inner {
         {
             orders = [Order::CopyAfresh { at: log_start.max(log.log_start_offset()) }].into();
         }
-        if let (Answer::Diverging { epoch, .. }, Some(log)) = (answer, &self.log)
+        if let (Answer::Diverging { epoch, end, .. }, Some(log)) = (answer, &self.log)
             && epoch < leader_epoch
         {
+            // If the leader's epoch spans all that was committed, the records above that are no loss.
+            let committed = self.replica.high_watermark();
+            let upto = if end >= committed { committed } else { log.log_end_offset() };
             for order in &mut orders {
                 if let Order::Truncate { to, unclean } | Order::Restart { at: to, unclean } = order
                 {
-                    *unclean &= !self.witness.has_only_holes(log, *to);
+                    *unclean &= !self.witness.has_only_holes(log, *to..upto);
                 }
             }
         }

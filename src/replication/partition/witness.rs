@@ -1,7 +1,7 @@
 //! What a replica must not conclude from its own log alone (decision 010).
 
 use super::{Inner, Partition};
-use crate::log::{Damage, Log};
+use crate::log::Log;
 use crate::replica::{self, FetchClaim};
 use crate::types::bounds::Commit;
 use crate::types::mutant::Mutant;
@@ -65,16 +65,12 @@ impl Witness {
         replica::unrecorded(epoch, recorded, end_of, |end| log.epoch_for_offset(end.plus(-1)))
     }
 
-    /// Whether recovery has left nothing but corrupt ranges from `from` on. They hide the epochs that
+    /// Whether recovery has left nothing but corrupt ranges at `offsets`. They hide the epochs that
     /// began there, so a leader that has those records rejects them too.
-    pub(super) fn has_only_holes(&self, log: &Log, from: Offset) -> bool {
-        let covered = |upto: Offset, hole: Damage| match hole.from <= upto {
-            true => upto.max(hole.upto),
-            false => upto,
-        };
+    pub(super) fn has_only_holes(&self, log: &Log, offsets: Range<Offset>) -> bool {
         self.was_damaged
-            && self.was_recovered(from)
-            && log.holes().fold(from, covered) >= log.log_end_offset()
+            && self.was_recovered(offsets.start)
+            && log.end_of_holes(offsets.start) >= offsets.end
     }
 
     /// The start of a corrupt range that keeps a leader from checking a follower's log: a newer
