@@ -544,3 +544,48 @@ fn a_hole_before_an_uncommitted_record_is_no_loss_of_committed_records() {
         assert_eq!(files.iter().any(|file| file.reason == Reason::Committed), is_committed);
     }
 }
+
+#[test]
+fn a_committed_hole_whose_epoch_is_known_is_reported_as_lost() {
+    let mut trio = with_one_record();
+    produce_pair(&mut trio);
+    trio.node(ONE).running = None;
+    trio.elect(TWO, 2, &[TWO, THREE]);
+    trio.settle();
+    trio.produce(TWO, "committed").expect("taken");
+    trio.settle();
+    trio.produce(TWO, "uncommitted").expect("taken");
+    trio.flush(TWO);
+    let checkpoint = trio.partition(TWO).checkpoint().expect("open");
+    assert_eq!(checkpoint.high_watermark, Offset(2));
+    // The scrub finds the second batch corrupt, while the log knows where epoch 2 begins.
+    flip(&mut trio, TWO, 0, 140);
+    trio.partition(TWO).scrub(&mut |_| true).expect("scrubbed");
+    trio.flush(TWO);
+    trio.node(TWO).checkpoint = Some(checkpoint);
+    trio.node(TWO).running = None;
+    trio.start(TWO);
+    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
+    trio.start(ONE);
+    trio.elect(ONE, 3, &[ONE]);
+    trio.settle();
+    let files = trio.running(TWO).logs.integrity().quarantined;
+    assert!(files.iter().any(|file| file.reason == Reason::Committed), "{files:?}");
+}
+
+#[test]
+fn a_follower_rejoins_although_its_holes_meet_inside_a_later_batch_of_the_leader() {
+    let mut trio = with_one_record();
+    trio.produce(ONE, "first").expect("taken");
+    produce_pair(&mut trio);
+    trio.elect(TWO, 2, &ALL);
+    let large = "x".repeat(600);
+    trio.partition(TWO).append(Trio::batch(None, &[&large, "x"]), Acks::All).expect("taken");
+    trio.produce(TWO, &large).expect("taken");
+    trio.flush(TWO);
+    trio.elect(TWO, 3, &ALL);
+    trio.produce(TWO, "y").expect("taken");
+    restart_with_hidden_epochs(&mut trio, &[(0, 300), (1, 300)]);
+    trio.elect(ONE, 4, &[ONE, THREE]);
+    assert_rejoins(&mut trio, 4, &["a", "first", "b", "c"]);
+}

@@ -333,3 +333,18 @@ fn a_restart_does_not_prove_the_epochs_that_recovery_has_guessed() {
         assert!(!serves(disk, 3, 2), "{version}, without the record of the corruption");
     }
 }
+
+#[test]
+fn a_refetch_ends_once_the_log_start_has_passed_the_damage() {
+    for (log_start, must_refetch) in [(1, true), (3, false)] {
+        let fixture = refetching_from(1);
+        let answer = LeaderAnswer::Records {
+            high_watermark: Offset(4),
+            log_start: Offset(log_start),
+            records: Bytes::new(),
+        };
+        fixture.partition.append_from_leader(LeaderEpoch(6), Offset(4), answer).expect("taken");
+        assert_eq!(fixture.offsets().log_start, Offset(log_start));
+        assert_eq!(fixture.partition.lock().condition.must_refetch(), must_refetch);
+    }
+}
