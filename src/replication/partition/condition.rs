@@ -100,8 +100,7 @@ impl Condition {
         self.must_refetch
     }
 
-    /// Returns whether one had begun.
-    pub(super) fn end_refetch(&mut self) -> bool {
-        std::mem::take(&mut self.must_refetch)
+    pub(super) fn end_refetch(&mut self) {
+        self.must_refetch = false;
     }
 }

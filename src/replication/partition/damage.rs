@@ -182,6 +182,16 @@ impl Inner {
         self.damage_changed();
     }
 
+    /// Ends the fallback once a truncation or the log start has removed the damage.
+    pub(super) fn end_refetch_if_intact(&mut self) {
+        if self.condition.must_refetch()
+            && let Some(log) = self.log.as_ref().filter(|log| log.damaged_from().is_none())
+        {
+            self.condition.end_refetch();
+            log.home().forget_fresh_copy();
+        }
+    }
+
     /// Whether damage is repaired in place, rather than by truncating and fetching again.
     pub(super) fn repairs_ranges(&self) -> bool {
         !self.condition.must_refetch()

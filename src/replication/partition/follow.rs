@@ -375,11 +375,7 @@ impl Inner {
         self.promise.end_truncation();
         self.witness.truncate(view.end);
         self.history.was_cut();
-        if let Some(log) = self.log.as_ref().filter(|log| log.damaged_from().is_none())
-            && self.condition.end_refetch()
-        {
-            log.home().forget_fresh_copy();
-        }
+        self.end_refetch_if_intact();
         self.aftermath.recovery_point_lowered |= self.promise.exceeds(self.recovery_point());
         self.step(Input::Cut(view));
         self.aftermath.wake = true;

@@ -491,6 +491,7 @@ impl Inner {
     }
 
     fn start_raised(&mut self, start: Offset) {
+        self.end_refetch_if_intact();
         self.step(Input::StartRaised { start });
         self.aftermath.wake = true;
     }

@@ -234,11 +234,11 @@ impl Repair<'_> {
         } else {
             batches.clone()?
         };
-        let may_split = match BatchIter::new(&wider).next() {
-            Some(first) => splits(request.upto, &first.ok()?.0),
-            None => upto >= log_end,
-        };
-        if !may_split {
+        let is_split = BatchIter::new(&wider)
+            .map_while(Result::ok)
+            .any(|(header, _)| header.record_count > 0 && splits(request.upto, &header));
+        let is_unproven = wider.is_empty() && upto >= log_end;
+        if !is_split && !is_unproven {
             return batches;
         }
         self.0.change(|inner| {

@@ -148,7 +148,7 @@ impl TieredLog<'_> {
         let block = objects.batches(blocks.first()?).await.ok()?;
         let wanted = BatchIter::new(&block)
             .flatten()
-            .filter(|(it, _)| offsets.start < it.next_offset() && it.base_offset < offsets.end);
+            .filter(|(batch, _)| offsets.contains(&batch.last_offset()));
         Some(Bytes::from(Vec::from_iter(wanted.map(|it| it.1)).concat()))
             .filter(|it| !it.is_empty())
     }

@@ -65,12 +65,13 @@ impl Witness {
         replica::unrecorded(epoch, recorded, end_of, |end| log.epoch_for_offset(end.plus(-1)))
     }
 
-    /// Whether recovery has left nothing but corrupt ranges at `offsets`. They hide the epochs that
-    /// began there, so a leader that has those records rejects them too.
+    /// Whether recovery has left nothing but corrupt ranges at `offsets`, and no file proves their
+    /// epochs. They hide the epochs that began there, so a leader that has those records rejects them too.
     pub(super) fn has_only_holes(&self, log: &Log, offsets: Range<Offset>) -> bool {
         self.was_damaged
             && self.was_recovered(offsets.start)
             && log.end_of_holes(offsets.start) >= offsets.end
+            && log.ledger().epochs_proven_upto() < offsets.end
     }
 
     /// The start of a corrupt range that keeps a leader from checking a follower's log: a newer
