@@ -421,6 +421,8 @@ fn with_divergent_holes(holes: u8) -> Trio {
     let flips = Vec::from_iter((0..usize::from(holes)).map(|segment| (segment, 300)));
     restart_with_hidden_epochs(&mut trio, &flips);
     trio.elect(ONE, 4, &[ONE, THREE]);
+    // The first response may only announce the truncation.
+    trio.fetch(TWO);
     trio.fetch(TWO);
     assert_eq!(trio.offsets(TWO).log_end, Offset(1 + i64::from(holes)));
     assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
@@ -556,15 +558,13 @@ fn a_committed_hole_whose_epoch_is_known_is_reported_as_lost() {
     trio.settle();
     trio.produce(TWO, "uncommitted").expect("taken");
     trio.flush(TWO);
-    let checkpoint = trio.partition(TWO).checkpoint().expect("open");
-    assert_eq!(checkpoint.high_watermark, Offset(2));
     // The scrub finds the second batch corrupt, while the log knows where epoch 2 begins.
     flip(&mut trio, TWO, 0, 140);
     trio.partition(TWO).scrub(&mut |_| true).expect("scrubbed");
-    trio.flush(TWO);
-    trio.node(TWO).checkpoint = Some(checkpoint);
+    trio.node(TWO).checkpoint = trio.partition(TWO).close().expect("closed");
     trio.node(TWO).running = None;
     trio.start(TWO);
+    assert_eq!(trio.offsets(TWO).high_watermark, Offset(2));
     assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
     trio.start(ONE);
     trio.elect(ONE, 3, &[ONE]);
