@@ -179,6 +179,7 @@ fn seeds_with_every_feature_pass() {
             "the bucket loses a manifest, and keeps an orphan that lists too little",
         ),
         (1_746_846_237_362, "a late first fetch passes for a loss, and then the leader is corrupt"),
+        (1_426_566_704_276, "all records are deleted before the first upload"),
     ] {
         let (what, _) = wrong(seed, Mode::State(AT_LATEST_VERSION), &BTreeSet::new());
         assert_eq!(what, None, "seed {seed}: {case}");

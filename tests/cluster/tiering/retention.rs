@@ -28,6 +28,23 @@ fn scenario_8_failed_uploads_and_a_retention_beyond_the_clock_expire_nothing() {
 
 #[test]
 #[ignore = "tests/tier long"]
+fn a_log_that_is_emptied_before_its_first_upload_leaves_its_end_in_the_bucket() {
+    let mut site = Site::with_topic(1, &[1]);
+    // A partition that never had a record needs no head.
+    crate::audit::create(&mut site.cluster, "unused", &[1], "remote.storage.enable=true");
+    site.when(|it| is_put(it, ".data"), Action::Status(403));
+    site.write(0..3);
+    site.cluster.output("topic delete-records t --before 3");
+    site.wait_for_exactly(0..0);
+
+    site.heal();
+    site.write(3..4);
+    site.wait_for_exactly(3..4);
+    site.assert_log(3..4);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
 fn scenario_12_delete_records_holds_within_a_block_and_past_the_last_upload() {
     let mut site = Site::with_topic(1, &[1]);
     site.write(0..12);
