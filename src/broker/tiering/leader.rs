@@ -212,7 +212,12 @@ impl Leader {
             pending_bytes: local.pending_bytes,
         };
 
-        if (upload.is_some() || self.owes_commit || self.has_expired(&expiry))
+        // Without a head, an older copy that adopts the bucket would use the deleted offsets again.
+        // A mirror takes its offsets from its source, and a pointer would keep it from copying afresh.
+        let is_emptied = local.start > Offset::ZERO && local.pending_bytes == 0;
+        let owes_head =
+            is_emptied && bounds.pointer().is_none() && !config.copy_disabled && !is_copy;
+        if (upload.is_some() || owes_head || self.owes_commit || self.has_expired(&expiry))
             && self.change(&target, &expiry, upload).await?
         {
             return swept.map(|()| true);
