@@ -131,6 +131,31 @@ fn a_closed_segment_that_another_program_removes_is_reported_as_corrupt() {
 }
 
 #[test]
+fn a_log_that_appends_to_a_removed_segment_can_be_reopened_if_it_has_peers() {
+    // The second batch of 40 records rolls the segment.
+    for (has_handle, records) in [(false, 1), (false, 40), (true, 1)] {
+        for has_peers in [true, false] {
+            println!("handle: {has_handle}, {records} records, peers: {has_peers}");
+            let node = Node::start(Room::new(), 1 << 20);
+            let mut log = node.open(0);
+            log.dir.has_peers = has_peers;
+            append(&mut log, plain(40));
+            flush(&mut log);
+            node.shared.checkpoint_wal().expect("checkpoint");
+            if !has_handle {
+                log.segments.active().files.unpin();
+            }
+            node.take_descriptors();
+            node.room.disk.remove_file(&log_file(0)).expect("remove");
+            let batch = Incoming::from(plain(records)).written_at_once();
+            let refused = log.append_incoming(batch, LeaderEpoch(0), Origin::Client);
+            assert!(matches!(refused, Err(AppendError::Failed(_))), "{refused:?}");
+            assert_eq!(log.dir.is_reopenable(), has_peers, "{refused:?}");
+        }
+    }
+}
+
+#[test]
 fn a_small_append_opens_no_segment_and_survives_a_power_loss() {
     for is_checkpointed in [false, true] {
         let node = Node::start(Room::new(), 1 << 20);

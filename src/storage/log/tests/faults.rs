@@ -67,10 +67,12 @@ fn opening_does_not_take_the_recovery_point_back() {
 fn a_failed_write_is_cut_off_and_final() {
     let room = Room::new();
     let mut log = room.open();
+    log.dir.has_peers = true;
     append(&mut log, plain(1));
     room.disk.fail(OpKind::Write, ".log", 0, ErrorKind::Other);
     let refused = log.append_as_leader(plain(1), LeaderEpoch(0), Origin::Client);
     assert!(matches!(refused, Err(AppendError::Failed(_))));
+    assert!(!log.dir.is_reopenable());
     drop(log);
     let (log, report) = room.open_reporting();
     assert_eq!((bases(&log), report.cut_bytes), (vec![0], 0));
