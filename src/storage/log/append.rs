@@ -419,7 +419,7 @@ impl Log {
             return AppendError::DiskFull(format!("{doing}: {error}"));
         }
         let why = format!("{doing}: {error}");
-        self.dir.fail(&why);
+        self.dir.fail_by(&why, Some(&error));
         AppendError::Failed(why)
     }
 

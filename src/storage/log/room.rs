@@ -37,7 +37,11 @@ impl Segment {
         let file = self.files.log_for_writing()?;
         self.set_blocks_aside(&*file, bytes.len() as u64);
         let written = file.write_all_at(bytes, self.size);
-        if written.as_ref().is_err_and(is_descriptor_shortage) {
+        // A file that could not be opened again has nothing to cut off.
+        let is_unopened = |error: &io::Error| {
+            is_descriptor_shortage(error) || error.kind() == io::ErrorKind::NotFound
+        };
+        if written.as_ref().is_err_and(is_unopened) {
             return written;
         }
         let Err(error) =
