@@ -134,6 +134,59 @@ fn truncated_records_in_an_older_copy_of_a_sealed_segment_are_not_served() {
 }
 
 #[test]
+fn truncated_records_before_a_newer_segment_are_replaced_without_the_epoch_checkpoint() {
+    // The older copy ends where the next segment begins, or before.
+    let cases = [3, 4].map(|next| ["unsaved", "older", "deleted"].map(|fate| (next, fate)));
+    for (&(next, fate), is_copy) in
+        cases.as_flattened().iter().flat_map(|case| [(case, true), (case, false)])
+    {
+        let case = format!("next segment at {next}, checkpoint {fate}, older copy: {is_copy}");
+        let mut room = room(10_000);
+        let mut log = with_epochs(&room, &[1, 1, 1]);
+        let copy = read(&log, Offset::ZERO, ALL).expect("read");
+        log.truncate_to(Offset(1)).expect("truncate");
+        for offset in 1..=next {
+            if offset == next {
+                log.roll(Offset(next)).expect("roll");
+            }
+            append_in(&mut log, plain(1), 2);
+            flush(&mut log);
+        }
+        let batches = Vec::from_iter(
+            (0..=next).map(|at| read(&log, Offset(at), Offset(at + 1)).expect("read")),
+        );
+        let epochs = log.epochs_with_records();
+        if fate != "unsaved" {
+            checkpoint(&mut room, &mut log);
+        }
+        log.record_flushed();
+        drop(log);
+        let path = file(0, "log").with_file_name("leader-epoch-checkpoint");
+        match fate {
+            "older" => replace_small(&room.disk, &path, b"0\n1\n1 0\n").expect("restore"),
+            "deleted" => room.disk.remove_file(&path).expect("remove"),
+            _ => {}
+        }
+        if is_copy {
+            replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
+        }
+        let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+        log.scrub_all().expect("scrub");
+        assert_eq!(log.damaged_from(), is_copy.then_some(Offset(1)), "{case}");
+        for hole in Vec::from_iter(log.holes()) {
+            let mut job = log.start_repair(hole.from).expect("isolated");
+            job.add(&batches[hole.from.0 as usize..hole.upto.0 as usize].concat()).expect("fits");
+            job.copy_rest().expect("copy");
+            log.finish_repair(job).expect("repair");
+        }
+        assert_eq!(log.epochs_with_records(), epochs, "{case}");
+        for (at, batch) in (0..).zip(&batches) {
+            assert_eq!(read(&log, Offset(at), Offset(at + 1)).expect("read"), *batch, "{case}");
+        }
+    }
+}
+
+#[test]
 fn a_lost_tail_leaves_the_rest_committed() {
     let room = room(10_000);
     with_epochs(&room, &[1, 1, 2]).close().expect("close");
