@@ -45,6 +45,8 @@ pub(super) struct EpochReader {
     starts: Starts,
     /// The offset from which peers can supply batches.
     repairable: Option<Offset>,
+    /// The base offset of the last segment.
+    last_segment: Offset,
     pending: Option<Pending>,
     doubts: Vec<Doubt>,
 }
@@ -56,6 +58,7 @@ impl EpochReader {
         durable: Option<Durable>,
         starts: Starts,
         log_start: Offset,
+        last_segment: Offset,
         has_peers: bool,
     ) -> Self {
         let mut epochs = in_file.clone();
@@ -74,6 +77,7 @@ impl EpochReader {
             durable,
             starts,
             repairable,
+            last_segment,
             pending: None,
             doubts: Vec::new(),
         }
@@ -113,7 +117,13 @@ impl EpochReader {
         if end <= self.verified_upto || has_none {
             return;
         }
-        match self.judge(&batch, after) {
+        let verdict = match self.judge(&batch, after) {
+            Verdict::Certain(epoch) if self.is_superseded(&batch, epoch) => {
+                Verdict::Contradicted(epoch)
+            }
+            verdict => verdict,
+        };
+        match verdict {
             Verdict::Certain(epoch) => self.epochs.assign(epoch, batch.base),
             doubted if self.repairable.is_some_and(|from| from < end) => {
                 let is_torn = matches!(doubted, Verdict::Unrecorded);
@@ -122,6 +132,13 @@ impl EpochReader {
             Verdict::Contradicted(guess) => self.epochs.assign(guess, batch.base),
             Verdict::Unrecorded => self.epochs.assign(batch.epoch, batch.base),
         }
+    }
+
+    /// Whether a newer epoch had begun by this batch, as in an older copy of its segment, whose
+    /// truncated batches confirm each other. A leader finds those only at the end of the log.
+    fn is_superseded(&self, batch: &Pending, epoch: LeaderEpoch) -> bool {
+        batch.segment < self.last_segment
+            && self.starts.range(..=batch.base).next_back().is_some_and(|(_, begun)| *begun > epoch)
     }
 
     fn judge(&self, batch: &Pending, after: Option<LeaderEpoch>) -> Verdict {
@@ -183,8 +200,15 @@ mod tests {
     /// The epochs and the doubted offsets of a log that has nothing but its batches.
     fn read(fields: &[i32], has_peers: bool) -> (Vec<(i32, i64)>, Vec<i64>) {
         let (start, end) = (Offset::ZERO, Offset(99));
-        let mut reader =
-            EpochReader::new(Epochs::default(), start, None, Starts::new(), start, has_peers);
+        let mut reader = EpochReader::new(
+            Epochs::default(),
+            start,
+            None,
+            Starts::new(),
+            start,
+            start,
+            has_peers,
+        );
         for (at, epoch) in (0..).zip(fields) {
             let batch = filler(Offset(at)..Offset(at + 1), LeaderEpoch(*epoch));
             let header = BatchHeader::parse(&batch).expect("a header");

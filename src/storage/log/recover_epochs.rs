@@ -14,7 +14,7 @@ use super::segments::Segments;
 use super::walk::{End, Item, Walker};
 use crate::limits::storage::EPOCH_ROWS_CHECKED_MAX;
 use crate::protocol::records::BatchHeader;
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 
 impl Recovery {
     /// Loads the epochs, and returns the offset below which they are right: `upto` or more.
@@ -36,7 +36,10 @@ impl Recovery {
                     || point <= self.log.segments.start()
                     || self.log.segments.ends_as(&parsed, point)?
             }
-            None => self.log.segments.batches_agree(&parsed, upto, rows_max)?,
+            None => {
+                !self.lacks_recorded_epoch(&parsed, upto)?
+                    && self.log.segments.batches_agree(&parsed, upto, rows_max)?
+            }
         };
         if !agrees {
             verified_upto = None;
@@ -98,6 +101,17 @@ impl Recovery {
         Ok(upto)
     }
 
+    /// Whether `epoch-starts` has an epoch before `upto` that the file lacks. An older copy of the
+    /// file agrees with the batches if their segments are as old.
+    fn lacks_recorded_epoch(&self, file: &Epochs, upto: Offset) -> Result<bool, Error> {
+        let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.key)?;
+        let is_lacking = |(start, epoch): (&Offset, &LeaderEpoch)| {
+            *start >= self.log.segments.start()
+                && file.epoch_for(*start).is_some_and(|in_file| in_file < *epoch)
+        };
+        Ok(self.log.dir.has_peers && starts.range(..upto).any(is_lacking))
+    }
+
     /// Decides how far the epochs are proven, once all holes are known. Beyond the checkpoint, an
     /// epoch is proven by the recorded start of the very next one. After a skipped number it is not,
     /// because that epoch may have lost both its batches and its entry.
@@ -121,7 +135,8 @@ impl Recovery {
     ) -> Result<EpochReader, Error> {
         let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.key)?;
         let (start, has_peers) = (self.log.segments.start(), self.log.dir.has_peers);
-        Ok(EpochReader::new(in_file, verified_upto, self.durable, starts, start, has_peers))
+        let last = self.log.segments.back().map_or(start, Segment::base);
+        Ok(EpochReader::new(in_file, verified_upto, self.durable, starts, start, last, has_peers))
     }
 
     /// The offset from which the log may hold other records than were flushed, as an older copy does.
