@@ -382,5 +382,18 @@ fn a_follower_that_is_catching_up_may_lack_only_what_a_later_record_replaces() {
     let showing_the_first = |end, reach| judged(&model, View { reach, ..view(end, &writes[..1]) });
     assert_eq!(showing_the_first(2, Reach::Lagging), []);
     assert!(showing_the_first(3, Reach::Lagging).contains(&Kind::Lost));
-    assert!(showing_the_first(2, Reach::Prefix).contains(&Kind::Lost));
+}
+
+#[test]
+fn a_leader_that_does_not_know_its_end_may_lack_only_what_a_later_record_replaces() {
+    let writes = [write(0, 7), write(1, 7), write(2, 7)];
+    let showing_the_first = |end, reach| View { reach, ..view(end, &writes[..1]) };
+    let replaced = acknowledged(COMPACTED, &writes);
+    assert_eq!(judged(&replaced, showing_the_first(2, Reach::Prefix)), []);
+    assert!(judged(&replaced, showing_the_first(3, Reach::Prefix)).contains(&Kind::Lost));
+    assert!(judged(&replaced, showing_the_first(2, Reach::Stable)).contains(&Kind::Lost));
+    let not_replaced = acknowledged(COMPACTED, &[writes[0], writes[1], write(2, 8)]);
+    assert_eq!(judged(&not_replaced, showing_the_first(2, Reach::Prefix)), [Kind::Lost]);
+    let not_compacted = acknowledged(Policy::default(), &writes);
+    assert_eq!(judged(&not_compacted, showing_the_first(2, Reach::Prefix)), [Kind::Lost]);
 }
