@@ -105,17 +105,16 @@ impl Model {
             if shown.is_some_and(|shown| shown.offset > offset) {
                 return None;
             }
-            // The view has an older value in this record's place, which only a slow reader may.
+            // The view has an older value in this record's place. A slow reader may, and so may a
+            // replica that copied a compacted range and does not yet serve all of it.
             if shown.is_some_and(|shown| !shown.tombstone) {
                 let slow = view.ended.saturating_sub(view.began) >= tombstone_life;
                 let overtaken = excused.get(&write.key).is_some_and(|by| {
-                    by.beyond_end > offset || (slow && by.expired_tombstone >= offset)
+                    (by.beyond_end > offset && !is_whole(view))
+                        || (slow && !view.snapshot && by.expired_tombstone >= offset)
                 });
                 let kind = if write.tombstone { Kind::Resurrected } else { kind };
-                // A follower that is catching up has read its leader as slowly.
-                let is_copying = view.reach == Reach::Lagging
-                    && excused.get(&write.key).is_some_and(|by| by.beyond_end > offset);
-                return (!is_copying && (view.snapshot || !overtaken)).then_some(kind);
+                return (!overtaken).then_some(kind);
             }
             let removable = excused.get(&write.key).is_some_and(|by| {
                 by.expired_tombstone >= offset || (by.beyond_end > offset && !is_whole(view))
