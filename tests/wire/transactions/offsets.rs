@@ -133,6 +133,61 @@ fn late_offsets_of_an_aborted_transaction_are_not_committed_by_the_next() {
     }
 }
 
+/// In transaction version 2, the epoch does not tell a late commit from those of its own transaction.
+#[test]
+fn a_late_copy_of_offsets_does_not_undo_a_later_commit() {
+    for is_later_in_transaction in [true, false] {
+        let (mut old, topic) = Session::start();
+        let group = Group::new(&mut old, topic);
+        assert_eq!(group.send(&mut old, 5, 4), OK);
+        let mut live = old.twin();
+        assert_eq!(group.send(&mut live, 5, 5), OK, "a retry on a new connection");
+        if is_later_in_transaction {
+            assert_eq!(group.send(&mut live, 5, 6), OK);
+        } else {
+            group.commit(&mut live.client, 6);
+        }
+        old.client.send(&group.request(&old, 5), 5);
+        let is_closed = old.client.receive_frame().is_none();
+        live.finish(END_V2, true);
+        assert_eq!(group.fetch(&mut live.client, true), Ok(6));
+        assert!(is_closed);
+    }
+}
+
+#[test]
+fn a_new_coordinator_doubts_a_late_copy_only_in_the_transaction_that_it_inherits() {
+    let mut cluster = TestCluster::start();
+    let topic = cluster.known_topic(1, "late");
+    let group = Group { id: fresh_name("group").into(), topic, member: (Str::EMPTY, -1, None) };
+    let place = |kind, id: &Str| coordinator(&mut cluster.client(1), kind, id).node_id.0;
+    let first = place(0, &group.id);
+    let id = eventually(|| Some(Str::from(fresh_name("id"))).filter(|id| place(1, id) != first));
+    let mut session = Session::new(cluster.client(place(1, &id)), id, 600_000);
+    assert_eq!(group.send(&mut session.through(cluster.client(first)), 5, 6), OK);
+    // A response shows that the node has accepted the connection before it takes over.
+    let mut early = [1, 2, 3].map(|node| session.through(cluster.client(node)));
+    for committer in &mut early {
+        coordinator(&mut committer.client, 0, &group.id);
+    }
+    cluster.stop(first);
+    let next = || coordinator(&mut cluster.client(first % 3 + 1), 0, &group.id).node_id.0;
+    let next = eventually(|| Some(next()).filter(|node| *node != first));
+    let committer = &mut early[next as usize - 1];
+    assert_eq!(group.fetch(&mut committer.client, true), Err(E::UnstableOffsetCommit));
+    let send_once = |committer: &mut Session, offset| {
+        let request = group.request(committer, offset);
+        committer.client.call(&request, 5).topics[0].partitions[0].error_code
+    };
+    assert_eq!(send_once(committer, 5), E::CoordinatorLoadInProgress);
+    assert_eq!(send_once(committer, 5), OK, "a client that is there retries");
+    for commit in [true, false] {
+        session.finish(END_V2, commit);
+        committer.producer = session.producer;
+        assert_eq!([7, 8].map(|offset| send_once(committer, offset)), [OK; 2]);
+    }
+}
+
 /// A client of version 1 cannot be asked to show that its first offsets are not late.
 #[test]
 fn late_offsets_are_noticed_after_a_change_of_coordinator_unless_replaced() {
