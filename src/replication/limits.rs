@@ -13,7 +13,7 @@ pub const READ_AHEAD_MS_MAX: u64 = 2_000;
 /// own in-flight bounds let through in practice.
 pub const COMMIT_WAITERS_PER_PARTITION_MAX: usize = 65_536;
 
-/// Producers of transaction version 1 whose connection one partition remembers, at about 100 bytes each.
+/// Transactional producers whose connection one partition remembers, at about 100 bytes each.
 pub(crate) const TXN_WRITERS_MAX: usize = 16_384;
 
 /// Milliseconds for which it remembers them. By default, an abandoned connection is closed sooner.

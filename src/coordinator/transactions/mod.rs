@@ -358,15 +358,14 @@ impl Writer {
         partition.guard_transaction((id, epoch), sequence, self.adds_partitions)
     }
 
-    /// Fails if the verified write may belong to an earlier transaction. In transaction version 2,
-    /// its epoch has shown that it does not.
+    /// Fails if the verified write may be late.
     pub fn screen(
         &self,
         partition: &Partition,
         guard: &mut TxnGuard,
         repeats: &dyn Fn(&Bytes) -> bool,
     ) -> Result<(), Late> {
-        let connection = self.connection.as_ref().filter(|_| !self.adds_partitions);
+        let connection = self.connection.as_ref();
         connection.map_or(Ok(()), |connection| partition.screen(guard, connection, repeats))
     }
 }

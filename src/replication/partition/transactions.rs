@@ -42,7 +42,7 @@ pub struct TxnGuard {
     id: ProducerId,
     epoch: ProducerEpoch,
     sequence: Option<Sequence>,
-    starts_at_zero: bool,
+    is_version_2: bool,
     leader_epoch: LeaderEpoch,
     log_end: Offset,
     is_open: bool,
@@ -68,13 +68,13 @@ impl TxnGuard {
 }
 
 impl Partition {
-    /// Begins a transactional write. With `starts_at_zero`, a producer that is new here must start
-    /// at sequence 0, as in transaction version 2.
+    /// Begins a transactional write. In transaction version 2, each transaction has an epoch of its
+    /// own, and a producer that is new here must start at sequence 0.
     pub fn guard_transaction(
         &self,
         (id, epoch): (ProducerId, ProducerEpoch),
         sequence: Option<Sequence>,
-        starts_at_zero: bool,
+        is_version_2: bool,
     ) -> Result<TxnGuard, Error> {
         let mut inner = self.lock();
         inner.check_leader(LeaderEpoch::NONE)?;
@@ -90,7 +90,7 @@ impl Partition {
             id,
             epoch,
             sequence,
-            starts_at_zero,
+            is_version_2,
             leader_epoch,
             log_end,
             is_open,
@@ -99,7 +99,7 @@ impl Partition {
         })
     }
 
-    /// Fails if a verified write of transaction version 1 may belong to an earlier transaction.
+    /// Fails if a verified write may belong to an earlier transaction, or may undo a later write.
     /// `repeats` tells whether the write has the contents of a stored batch.
     pub fn screen(
         &self,
@@ -107,6 +107,10 @@ impl Partition {
         connection: &Connection,
         repeats: &dyn Fn(&Bytes) -> bool,
     ) -> Result<(), Late> {
+        // The epoch and the sequence place such a batch. Offset commits have no sequence.
+        if guard.is_version_2 && guard.sequence.is_some() {
+            return Ok(());
+        }
         let inner = &mut *self.lock();
         // If the guard is broken, the append fails and reports why.
         let is_unended = inner.check_unended(guard).is_ok();
@@ -119,6 +123,8 @@ impl Partition {
             Some(_) if log.producer_state().is_in_transaction(id, epoch) => {
                 Past::Open { opening: opening.map(|(sequence, _)| sequence) }
             }
+            // The marker has this epoch, but the transaction that it ended had an older one.
+            Some(_) if guard.is_version_2 => Past::Nothing,
             Some(false) => Past::Committed,
             Some(true) => Past::Aborted {
                 has_batches: log.producer_state().next_sequence(id, epoch).is_some(),
@@ -201,7 +207,7 @@ impl Inner {
                 guard.id,
                 guard.epoch,
                 sequence,
-                guard.starts_at_zero,
+                guard.is_version_2,
             )?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Recognises requests that the network has delayed into a later transaction.
+//! Recognises requests that the network has delayed behind later ones of their producer.
 //!
 //! In transaction version 1, one producer epoch spans many transactions, so only its connection tells
 //! a late request from a new one. A client that gives up on a request leaves its connection for good,
@@ -9,6 +9,9 @@
 //!   is [`Late::Unproven`]. So is the first offset commit after an abort.
 //! - If the first write after an abort was late all the same, the producer's own write contradicts it.
 //!   That one is [`Late::Contradicted`], so the transaction cannot commit.
+//!
+//! In version 2, the epoch fences earlier transactions, and sequences order the batches of one. Offset
+//! commits have no sequence, so the first two rules keep a late copy from undoing a later commit.
 //!
 //! Each coordinator shard and each partition judges its own requests, so a client may use several
 //! connections to one node. The rules are pure; only [`Connection`] and [`Moment::now`] are not.

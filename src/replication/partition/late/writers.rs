@@ -29,7 +29,7 @@ pub(in crate::partition) enum Past {
     },
 }
 
-/// The producers of transaction version 1 that have written lately.
+/// The producers that have lately committed offsets, or written in transaction version 1.
 #[derive(Debug, Default)]
 pub(in crate::partition) struct Writers {
     /// When the leadership began. What producers did before, they may have done on another node.
