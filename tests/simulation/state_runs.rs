@@ -181,6 +181,7 @@ fn seeds_with_every_feature_pass() {
         (1_746_846_237_362, "a late first fetch passes for a loss, and then the leader is corrupt"),
         (1_426_566_704_276, "all records are deleted before the first upload"),
         (1_166_320_248_799, "a follower appends to a segment file that was deleted"),
+        (1_426_566_709_078, "the last batch of a compacted log has a corrupt base offset"),
         (1_166_320_250_693, "a new leader's high watermark is within a range that was compacted"),
     ] {
         let (what, _) = wrong(seed, Mode::State(AT_LATEST_VERSION), &BTreeSet::new());

@@ -289,3 +289,58 @@ fn a_corrupt_gap_index_costs_no_record_and_is_rebuilt() {
         assert_eq!((stored(), log.damage()), (index.clone(), vec![]), "bit {bit}");
     }
 }
+
+#[test]
+fn a_moved_last_batch_is_truncated_although_its_flush_was_not_recorded() {
+    let batch = keyed(&[("key", Some("value"))]).build();
+    for (is_compacted, is_followed) in [(true, false), (true, true), (false, false), (false, true)]
+    {
+        let case = format!("compacted: {is_compacted}, before a torn batch: {is_followed}");
+        let mut room = room(10_000);
+        room.config.compact = is_compacted;
+        let mut log = with_epochs(&room, &[0, 0]);
+        checkpoint(&mut room, &mut log);
+        append(&mut log, batch.clone());
+        if is_followed {
+            append(&mut log, batch.clone());
+        }
+        flush(&mut log);
+        drop(log);
+        let length = batch.len() as u64;
+        room.disk.flip_bit(&file(0, "log"), 2 * length + 4, 6);
+        if is_followed {
+            // A lost sector has zeroed the base offset.
+            let segment = room.disk.open(&file(0, "log"), OpenMode::Write).expect("open");
+            segment.write_all_at(&[0; 8], 3 * length).expect("write");
+        }
+        let log = try_open(&room, Redundancy::Replicated).expect("open");
+        assert_eq!(log.log_end_offset(), Offset(2), "{case}");
+        assert!(log.dir.shared.discards().is_some_and(|cut| cut.includes("t-0")), "{case}");
+    }
+}
+
+#[test]
+fn a_crash_while_a_follower_copies_gaps_is_no_corruption() {
+    let compacted = || {
+        let mut room = room(10_000);
+        room.config.compact = true;
+        room
+    };
+    let leader = with_gaps(&mut compacted());
+    for has_rows in [true, false] {
+        let room = compacted();
+        let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+        let batches = read(&leader, Offset::ZERO, ALL).expect("read");
+        log.append_as_follower(batches, Origin::Replica).expect("append");
+        flush(&mut log);
+        drop(log);
+        if !has_rows {
+            // A power loss before the flush can keep the batches alone.
+            room.disk.remove_file(&file(0, "gapindex")).expect("remove");
+        }
+        let log = try_open(&room, Redundancy::Replicated).expect("open");
+        assert!(log.damage().is_empty(), "has rows: {has_rows}");
+        let kept = if has_rows { 7 } else { 6 };
+        assert!(contents(&log).starts_with(&contents(&leader)[..kept]), "has rows: {has_rows}");
+    }
+}
