@@ -15,7 +15,7 @@ use super::shared::Shared;
 use super::survey::{Action, Evidence, Redundancy, Survey};
 use super::unreadable::BadBlocks;
 use super::wal::{self, Contents, Overlay, WalBounds};
-use super::walk::Extent;
+use super::walk::{Extent, Jumps};
 use crate::env::clock::Clock;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::env::sync::Mutex;
@@ -237,7 +237,7 @@ fn inspect(
     overlay: Option<Overlay>,
 ) -> Result<Inspection, Error> {
     // The topic's settings are not known here, so gaps are allowed.
-    let evidence = Evidence::new(hints, durable, true);
+    let evidence = Evidence::new(hints, durable, Jumps::Possible);
     let mut listing = Listing::read(disk, dir)?;
     let overlaid = overlay.as_ref().and_then(|one| parse_name(one.path.file_name()?.to_str()?));
     if let Some((base, _)) = overlaid

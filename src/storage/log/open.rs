@@ -23,7 +23,7 @@ use super::shared::Shared;
 use super::survey::{Evidence, Redundancy};
 use super::tail::Tail;
 use super::wal::Member;
-use super::walk::Hole;
+use super::walk::{Hole, Jumps};
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::types::{Offset, TopicId, TopicPartition};
@@ -127,7 +127,12 @@ impl Log {
             disk.create_dir_all(dir).map_err(Error::io(dir))?;
         }
         let durable = shared.durable.get(key)?;
-        let evidence = Evidence::new(&hints, durable, config.compact);
+        let jumps = match hints.redundancy {
+            Redundancy::Sole | Redundancy::Replicated if !config.compact => Jumps::Impossible,
+            Redundancy::Replicated if key.is_some() && shared.has_full_layout() => Jumps::Indexed,
+            _ => Jumps::Possible,
+        };
+        let evidence = Evidence::new(&hints, durable, jumps);
         let damage = Ledger::read(&shared, &*disk, dir)?;
         let (path, has_peers) = (dir.to_owned(), hints.redundancy == Redundancy::Replicated);
         let log = Self {

@@ -8,7 +8,7 @@ use super::damage::{Damage, DamageKind};
 use super::durable::Durable;
 use super::epoch_reader::Doubt;
 use super::gap_index::GapIndex;
-use super::walk::{End, Extent, Hole, Item, MAGIC_AT, Walker};
+use super::walk::{End, Extent, Hole, Item, Jumps, MAGIC_AT, Walker};
 use crate::env::disk::DiskFile;
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use crate::protocol::records::{BatchHeader, Compression};
@@ -39,19 +39,18 @@ pub(super) struct Evidence {
     /// Whether `flushed` was recorded with every flush, rather than by a periodic checkpoint.
     is_current: bool,
     pub(super) redundancy: Redundancy,
-    is_compacted: bool,
+    jumps: Jumps,
 }
 
 impl Evidence {
-    pub(super) fn new(hints: &OpenHints, durable: Option<Durable>, is_compacted: bool) -> Self {
+    pub(super) fn new(hints: &OpenHints, durable: Option<Durable>, jumps: Jumps) -> Self {
         let flushed = durable.map(|durable| durable.flushed).or(hints.flushed_checkpoint);
-        Self { flushed, is_current: durable.is_some(), redundancy: hints.redundancy, is_compacted }
+        Self { flushed, is_current: durable.is_some(), redundancy: hints.redundancy, jumps }
     }
 
     /// How a segment ends, given the base offset of the next one.
     pub(super) fn end(&self, next: Option<Offset>) -> End {
-        let dense = !self.is_compacted && self.redundancy != Redundancy::Unknown;
-        next.map_or(End::Unknown { flushed: self.flushed, dense }, End::Sealed)
+        next.map_or(End::Unknown { flushed: self.flushed, jumps: self.jumps }, End::Sealed)
     }
 }
 
@@ -212,6 +211,10 @@ impl Survey {
 fn shape_of(walker: &mut Walker<'_>, hole: &Hole, file_size: u64) -> io::Result<Shape> {
     if hole.has_placeholder {
         return Ok(Shape::Altered(hole.offsets.end.since(hole.offsets.start)));
+    }
+    if walker.is_unindexed(hole) {
+        // A power loss can keep a batch and take its row.
+        return Ok(Shape::Torn);
     }
     let start = hole.bytes.start;
     let raw = walker.bytes(start, BatchHeader::SIZE)?.first_chunk::<{ BatchHeader::SIZE }>();

@@ -32,13 +32,23 @@ pub(super) enum End {
     Unknown {
         /// An offset at which a batch ended when the log was flushed.
         flushed: Option<Offset>,
-        /// Whether the log is known to have no gaps from compaction.
-        dense: bool,
+        jumps: Jumps,
     },
 }
 
+/// What is known about the gaps that compaction leaves in a log's offsets.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Jumps {
+    /// The log has none.
+    Impossible,
+    /// A flush syncs the gap index with the batches, and peers have what was acknowledged.
+    Indexed,
+    /// Any batch may follow one.
+    Possible,
+}
+
 impl End {
-    pub(super) const UNKNOWN: Self = Self::Unknown { flushed: None, dense: false };
+    pub(super) const UNKNOWN: Self = Self::Unknown { flushed: None, jumps: Jumps::Possible };
 
     pub(super) fn offset(self) -> Option<Offset> {
         match self {
@@ -94,6 +104,8 @@ pub(super) struct Walker<'a> {
     next: Offset,
     gaps: GapIndex,
     epochs: &'a [(LeaderEpoch, Offset)],
+    /// The position of the last batch that was rejected only because its gap has no row.
+    unindexed: Option<u64>,
 }
 
 impl<'a> Walker<'a> {
@@ -111,6 +123,7 @@ impl<'a> Walker<'a> {
             next,
             gaps: GapIndex::default(),
             epochs: &[],
+            unindexed: None,
         }
     }
 
@@ -192,6 +205,11 @@ impl<'a> Walker<'a> {
         }
     }
 
+    /// Whether the hole begins with a batch that lacks only its row in the gap index.
+    pub(super) fn is_unindexed(&self, hole: &Hole) -> bool {
+        self.unindexed == Some(hole.bytes.start)
+    }
+
     /// Frees the memory that [`Self::bytes`] took.
     pub(super) fn free_buffer(&mut self) {
         self.source.free_buffer();
@@ -250,14 +268,26 @@ impl<'a> Walker<'a> {
             return Ok(false);
         }
         let end_without_jump = self.next.plus(end.since(header.base_offset));
-        if let Some(successor) = self.header(position + header.total_bytes() as u64)? {
-            return Ok(!(end_without_jump..end).contains(&successor.base_offset));
+        // A successor that fits neither end is torn or corrupt itself, and proves nothing.
+        if let Some(successor) = self.header(position + header.total_bytes() as u64)?
+            && successor.base_offset >= end_without_jump
+        {
+            return Ok(successor.base_offset >= end);
         }
         let follows_hole = position > self.position;
         Ok(match self.extent.end {
-            End::Unknown { flushed, dense } if !follows_hole && flushed != Some(end) => {
-                !dense && (flushed != Some(end_without_jump) || flushed == Some(header.base_offset))
-            }
+            End::Unknown { flushed, jumps } if !follows_hole && flushed != Some(end) => match jumps
+            {
+                Jumps::Impossible => false,
+                // Either the base offset is corrupt, or the batch was never flushed.
+                Jumps::Indexed if flushed.is_none_or(|flushed| flushed <= self.next) => {
+                    self.unindexed = Some(position);
+                    false
+                }
+                Jumps::Indexed | Jumps::Possible => {
+                    flushed != Some(end_without_jump) || flushed == Some(header.base_offset)
+                }
+            },
             _ => true,
         })
     }

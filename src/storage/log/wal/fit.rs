@@ -10,7 +10,7 @@ use crate::log::durable::Durable;
 use crate::log::files::{FileKind, path_of};
 use crate::log::index::{Entry as _, PositionEntry, last_where};
 use crate::log::scan::{Scanner, Step};
-use crate::log::walk::{End, Extent, Walker};
+use crate::log::walk::{End, Extent, Jumps, Walker};
 use crate::protocol::records::BatchHeader;
 use crate::types::Offset;
 use crate::types::mutant::Mutant;
@@ -68,7 +68,7 @@ impl Target<'_> {
         durable: Option<Durable>,
     ) -> io::Result<bool> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(false) };
-        let end = End::Unknown { flushed: Some(first.place.from), dense: false };
+        let end = End::Unknown { flushed: Some(first.place.from), jumps: Jumps::Possible };
         let mut walker = self.walk_to(first.place.position, end)?;
         while let Some((position, header)) = walker.next_batch()?
             && position < last.in_segment().end
