@@ -82,13 +82,19 @@ async fn replaced(admin: &Admin, effects: &Effects) -> Result<Vec<String>, Failu
         let own = admin.offsets(topic).await?;
         let refusal = Assessor::new(admin).refusal(topic).await;
         for (index, offsets) in partitions {
-            let end = own.get(index).map_or(offsets.end, |(_, end)| offsets.end.min(*end));
-            let (first, last) = (offsets.start, end.plus(-1));
+            let own_end = own.get(index).map_or(offsets.end, |(_, end)| *end);
+            let first = offsets.start;
+            let last = own_end.min(offsets.end).plus(-1);
             if first <= last {
                 if let Some(refusal) = &refusal {
                     return Err(Failure::plain(refusal));
                 }
-                sentences.push(format!("{topic}-{index}: the bucket's records replace this cluster's offsets {first} to {last}"));
+                let tail = if own_end > offsets.end {
+                    "; its later records stay, and may repeat some of the bucket's"
+                } else {
+                    ""
+                };
+                sentences.push(format!("{topic}-{index}: the bucket's records replace this cluster's offsets {first} to {last}{tail}"));
             }
         }
     }

@@ -173,6 +173,9 @@ impl Sim {
         match stage {
             Ok(()) if copy.operator.is_none() => {
                 world.count(Rare::CopyFenced);
+                if self.outruns(&copy.original) {
+                    copy.choice = Resolution::Leave;
+                }
                 copy.operator = Some(self.start_client(Box::pin(resolve(world, copy.choice))));
                 copy.since_ms = self.now_ms;
             }
@@ -199,6 +202,18 @@ impl Sim {
             }
         }
         self.workload_mut().copy = Some(copy);
+    }
+
+    /// Whether the copy has records beyond the original's uploads. An adoption keeps those, so it
+    /// would join two histories, and the model knows only the original's.
+    fn outruns(&self, original: &Directories) -> bool {
+        self.world().data_places().into_iter().any(|place| {
+            let topic = original.metadata.topic_by_id(place.id());
+            let uploaded = topic.and_then(|topic| Some(topic.bounds(place.index).pointer()?.end));
+            let leader = self.decided(place).and_then(|state| self.replica(state.leader?, place));
+            let end = leader.and_then(|leader| Some(leader.offsets().ok()?.log_end));
+            uploaded.zip(end).is_some_and(|(uploaded, end)| end > uploaded)
+        })
     }
 
     fn fenced(&self, elapsed_ms: i64) -> Result<(), String> {
