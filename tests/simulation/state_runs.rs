@@ -183,6 +183,7 @@ fn seeds_with_every_feature_pass() {
         (1_166_320_248_799, "a follower appends to a segment file that was deleted"),
         (1_426_566_709_078, "the last batch of a compacted log has a corrupt base offset"),
         (1_166_320_250_693, "a new leader's high watermark is within a range that was compacted"),
+        (1_052_360_212_799, "a repair leaves out a marker below the log start"),
     ] {
         let (what, _) = wrong(seed, Mode::State(AT_LATEST_VERSION), &BTreeSet::new());
         assert_eq!(what, None, "seed {seed}: {case}");

@@ -545,6 +545,73 @@ fn transactions_keep_their_outcomes_once_a_corrupt_range_is_deleted() {
     }
 }
 
+/// Opens a log that starts at `start` and has a hole from 2 to 5, and returns its original batches.
+/// The hole hides the marker of producer 1 and the last batch of producer 2. Producer 3 has an open
+/// transaction at 5.
+fn with_hidden_marker(node: &Node, start: Offset) -> (Log, Vec<Bytes>) {
+    use super::compacting::{in_transaction, marker};
+    use crate::protocol::records::ControlKind;
+    let mut log = node.open();
+    let commit = marker(1, ControlKind::Commit);
+    let batches = vec![
+        append(&mut log, in_transaction(1, 0, "ended")).bytes,
+        append(&mut log, idempotent(2, 0, 1)).bytes,
+        log.append_as_leader(commit, LeaderEpoch(0), Origin::Coordinator).expect("marked").bytes,
+        append(&mut log, idempotent(2, 1, 1)).bytes,
+        append(&mut log, plain(1)).bytes,
+        append(&mut log, in_transaction(3, 0, "open")).bytes,
+        append(&mut log, plain(1)).bytes,
+    ];
+    flush(&mut log);
+    log.record_flushed();
+    drop(log);
+    for victim in 2..5 {
+        let at: usize = batches[..victim].iter().map(Bytes::len).sum();
+        let segment = Path::new(DIR).join(format!("{:020}.log", 0));
+        node.alter(&segment, |bytes| bytes[at + BatchHeader::SIZE + 2] ^= 1);
+    }
+    let mut log = node.open();
+    log.scrub_all().expect("scrub");
+    log.raise_log_start(start).expect("deleted");
+    let holes: Vec<_> = log.holes().map(|hole| (hole.from, hole.upto)).collect();
+    assert_eq!(holes, [(start, Offset(5))]);
+    (log, batches)
+}
+
+fn producer_ids(log: &Log) -> Vec<i64> {
+    log.producers().iter().map(|producer| producer.producer_id.0).collect()
+}
+
+#[test]
+fn a_repair_forgets_producers_only_if_part_of_its_hole_is_deleted() {
+    for (start, known) in [(2, vec![1, 2, 3]), (4, vec![3])] {
+        let node = Node::new(MetadataVersion::LATEST);
+        let (mut log, batches) = with_hidden_marker(&node, Offset(start));
+        let mut job = log.start_repair(Offset(start)).expect("isolated");
+        job.add(&batches[start as usize..5].concat()).expect("fits");
+        job.copy_rest().expect("copy");
+        log.finish_repair(job).expect("repair");
+        for _restart in 0..2 {
+            assert_eq!(log.last_stable_offset(Offset(7)), Offset(5), "start {start}");
+            assert_eq!(producer_ids(&log), known, "start {start}");
+            assert_eq!(bases(&log), Vec::from_iter(start..7), "start {start}");
+            log.close().expect("close");
+            log = node.open();
+        }
+    }
+}
+
+#[test]
+fn an_accepted_loss_forgets_producers_only_if_part_of_its_hole_is_deleted() {
+    for (start, known, stable) in [(2, vec![1, 2, 3], 2), (4, vec![3], 5)] {
+        let node = Node::new(MetadataVersion::LATEST);
+        let (mut log, _) = with_hidden_marker(&node, Offset(start));
+        log.accept_losses().expect("given up");
+        assert_eq!(log.last_stable_offset(Offset(7)), Offset(stable), "start {start}");
+        assert_eq!(producer_ids(&log), known, "start {start}");
+    }
+}
+
 #[test]
 fn a_log_whose_transaction_index_found_no_space_can_be_reopened() {
     use super::compacting::{in_transaction, marker};
