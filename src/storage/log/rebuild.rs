@@ -6,6 +6,7 @@ use super::core::Log;
 use super::dir::LogDir;
 use super::error::Error;
 use super::files::{FileKind, path_of};
+use super::placeholder::is_filler;
 use super::producers::{self, Producers};
 use super::records;
 use super::resume::Resume;
@@ -195,6 +196,12 @@ impl Derived<'_> {
                     continue;
                 }
             };
+            let start = self.segments.start();
+            if is_filler(&header) && header.base_offset < start {
+                // Like a deleted hole, it may stand for markers and for the last batches of producers.
+                self.producers.note_hole(header.next_offset().min(start));
+                self.producers.note_start(start);
+            }
             let replayed = self.producers.replay(&mut walker, position, &header, now);
             found.extend(replayed.map_err(|error| segment.io()(error))?);
         }

@@ -35,6 +35,8 @@ pub struct RepairJob {
     hole: Hole,
     /// The offsets that are still needed.
     wanted: Range<Offset>,
+    /// The hole's offsets below this are deleted, so no peer is asked for them.
+    deleted_upto: Offset,
     /// Where the replacement ends so far.
     written_upto: Offset,
     /// For a filler at `written_upto`.
@@ -84,6 +86,12 @@ impl RepairJob {
                 return Err(self.rejected(&format!("offsets {base} to {next} do not fit the hole")));
             }
             if !overlaps {
+                // A replay would take a gap for compaction, which keeps what producers depend on.
+                let deleted = self.written_upto..base.min(self.deleted_upto);
+                if !deleted.is_empty() {
+                    self.write(&filler(deleted, header.leader_epoch))
+                        .map_err(Error::io(&self.path))?;
+                }
                 self.write(bytes).map_err(Error::io(&self.path))?;
                 if self.epochs.last().is_none_or(|last| last.0 != header.leader_epoch) {
                     self.epochs.push((header.leader_epoch, base));
@@ -173,6 +181,7 @@ impl Log {
             extent,
             moves: self.moves.watch(),
             wanted: from..hole.offsets.end,
+            deleted_upto: from,
             written_upto: hole.offsets.start,
             epoch: self.epochs.epoch_for(known).unwrap_or(LeaderEpoch::NONE),
             epochs: Vec::new(),
