@@ -184,6 +184,7 @@ fn seeds_with_every_feature_pass() {
         (1_426_566_709_078, "the last batch of a compacted log has a corrupt base offset"),
         (1_166_320_250_693, "a new leader's high watermark is within a range that was compacted"),
         (1_052_360_212_799, "a repair leaves out a marker below the log start"),
+        (1_052_360_214_134, "a paused controller holds creations of a topic around its deletion"),
     ] {
         let (what, _) = wrong(seed, Mode::State(AT_LATEST_VERSION), &BTreeSet::new());
         assert_eq!(what, None, "seed {seed}: {case}");

@@ -527,3 +527,29 @@ impl Sim {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::plan::{FaultKind, Mode, Plan};
+    use super::super::state::swarm::{Feature, Focus};
+    use super::super::{Sim, Trace};
+
+    #[test]
+    fn a_late_creation_does_not_revive_a_deleted_topic_id() {
+        let plan = Plan::draw(1, Mode::State(Focus::only(&[Feature::Recreation])));
+        let mut sim = Sim::new(plan, Trace::Off);
+        let topic_id = |sim: &Sim| sim.group.newest().topic_by_name("t").map(|topic| topic.id);
+        let deleted = topic_id(&sim).expect("the run starts with the topic");
+        let late = sim.creation(0);
+
+        sim.fault(FaultKind::DeleteTopic { topic: "t" });
+        while topic_id(&sim).is_some() {
+            assert!(sim.step() && sim.now_ms < 1_000, "the topic is not deleted");
+        }
+        sim.administer(late);
+        while topic_id(&sim).is_none() {
+            assert!(sim.step() && sim.now_ms < 1_000, "the topic is not created again");
+        }
+        assert_ne!(topic_id(&sim), Some(deleted));
+    }
+}
