@@ -13,7 +13,7 @@ use super::state::swarm::Feature;
 use super::{Event, Message, Sim, TOPIC, TOPIC_NAME};
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{
-    BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs,
+    BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
 use purlin_metadata::metadata::liveness::{
     Beat, BrokerView, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
@@ -122,6 +122,12 @@ impl Group {
 
     pub fn newest(&self) -> &State {
         &self.log.last().expect("never empty").state
+    }
+
+    /// Whether a topic once had this id, and has been deleted since.
+    pub fn has_deleted(&self, id: TopicId) -> bool {
+        self.newest().topic_by_id(id).is_none()
+            && self.log.iter().any(|entry| entry.state.topic_by_id(id).is_some())
     }
 
     pub fn voters(&self) -> &[NodeId] {

@@ -3,7 +3,7 @@
 use super::group::NO_CALL;
 use super::state::rare::Rare;
 use super::{Event, Sim};
-use purlin_base::types::NodeId;
+use purlin_base::types::{NodeId, TopicId};
 use purlin_metadata::metadata::state::Command;
 use purlin_metadata::metadata::state::handover::preparation::{
     Inquiry, Next, Preparation, Question, Readiness,
@@ -19,6 +19,8 @@ pub const ATTEMPT_MS: i64 = 500;
 pub struct Pending {
     pub change: PlannedChange,
     progress: Progress,
+    /// The ids of the topics that the change creates.
+    new_topics: Vec<TopicId>,
 }
 
 #[derive(Debug)]
@@ -39,7 +41,11 @@ impl From<Command> for Pending {
         } else {
             Progress::Preparing(Preparation::default())
         };
-        Self { change: command.into(), progress }
+        let new_topics = match &command {
+            Command::CreateTopics(creation) => creation.topics.iter().map(|new| new.id).collect(),
+            _ => Vec::new(),
+        };
+        Self { change: command.into(), progress, new_topics }
     }
 }
 
@@ -53,6 +59,11 @@ pub enum Round {
 
 impl Sim {
     pub fn prepare(&mut self, controller: NodeId, pending: &mut Pending) -> Round {
+        // Each pulse repeats the creation of a missing topic with the same id. A real node draws an
+        // id for each request and proposes it once, so no late copy can revive a deleted id.
+        if pending.new_topics.iter().any(|id| self.group.has_deleted(*id)) {
+            return Round::Dropped;
+        }
         let is_retry = matches!(pending.progress, Progress::Retrying(_));
         let preparation = match &mut pending.progress {
             Progress::Cleared(clearance) => return Round::Write(clearance.clone()),
@@ -125,7 +136,7 @@ impl Sim {
     pub fn retry_postponed(&mut self) {
         let attempt = usize::try_from(self.now_ms / ATTEMPT_MS).expect("time begins at zero");
         if let Some(change) = PlannedChange::postponed(self.group.newest(), attempt) {
-            self.submit(Pending { change, progress: Progress::Retrying(Preparation::default()) });
+            self.submit(change, Progress::Retrying(Preparation::default()));
         }
     }
 
@@ -133,15 +144,15 @@ impl Sim {
     pub fn pass_on(&mut self, from: NodeId, transfers: &[Transfer]) {
         if self.group.controller.is_some_and(|controller| self.passes(from, controller)) {
             let (change, clearance) = PlannedChange::passing_on(self.group.newest(), transfers);
-            self.submit(Pending { change, progress: Progress::Cleared(clearance) });
+            self.submit(change, Progress::Cleared(clearance));
         }
     }
 
-    fn submit(&mut self, pending: Pending) {
+    fn submit(&mut self, change: PlannedChange, progress: Progress) {
         let Some(controller) = self.group.controller else { return };
         let delay = 2 + self.below(self.plan.delay_ms_max * 2);
         let term = self.group.term;
-        let pending = Box::new(pending);
+        let pending = Box::new(Pending { change, progress, new_topics: Vec::new() });
         let event =
             Event::Commit { controller, term, from: controller, boot: 0, id: NO_CALL, pending };
         self.after(delay, event);
