@@ -185,6 +185,7 @@ fn seeds_with_every_feature_pass() {
         (1_166_320_250_693, "a new leader's high watermark is within a range that was compacted"),
         (1_052_360_212_799, "a repair leaves out a marker below the log start"),
         (1_052_360_214_134, "a paused controller holds creations of a topic around its deletion"),
+        (1_914_240_302_574, "two replicas create the log late, and copy up to the leader's hole"),
     ] {
         let (what, _) = wrong(seed, Mode::State(AT_LATEST_VERSION), &BTreeSet::new());
         assert_eq!(what, None, "seed {seed}: {case}");

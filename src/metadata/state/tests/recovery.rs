@@ -582,3 +582,57 @@ fn two_logs_that_were_never_created_outvote_a_corrupt_one() {
         assert_eq!(outage.returns(3, &written), Some(leader));
     }
 }
+
+/// A log that was missing at the start, and has since copied up to `end` without getting in sync.
+fn copied(end: i64) -> LogReport {
+    LogReport { trust: Trust::Incomplete, ..upto(end) }
+}
+
+#[test]
+fn two_logs_that_were_created_late_outvote_a_corrupt_one_that_they_have_copied_from() {
+    let corrupt = LogReport { corrupt: 3, ..log(&[(0, 0), (1, 11)], 15) };
+    for (second, third, leader) in
+        [(copied(8), copied(8), 2), (copied(4), copied(8), 3), (wiped(), copied(8), 3)]
+    {
+        // Node 1 is outside the ELR, as it is once it has yielded.
+        let mut outage = Outage::new(&[1, 2, 3]);
+        outage.returns(2, &second);
+        assert_eq!(outage.returns(3, &third), None);
+        assert_eq!(outage.returns(1, &corrupt), Some(leader), "{second:?} {third:?}");
+        assert_eq!(outage.risk(), None);
+    }
+}
+
+#[test]
+fn two_incomplete_copies_do_not_outvote_a_log_that_may_hold_committed_records() {
+    let corrupt = LogReport { corrupt: 3, ..upto(15) };
+    let committed = |report| LogReport { high_watermark: Offset(2), ..report };
+    for (case, first, second) in [
+        ("the longest log is intact", upto(15), copied(8)),
+        ("it knows of a commit", committed(corrupt.clone()), copied(8)),
+        ("a copy knows of a commit", corrupt.clone(), committed(copied(8))),
+        ("a log is no copy of it", LogReport { corrupt: 3, ..log(&[(1, 0)], 15) }, copied(8)),
+    ] {
+        let mut outage = Outage::new(&[1, 2, 3]);
+        outage.returns(2, &second);
+        outage.returns(3, &wiped());
+        assert_eq!(outage.returns(1, &first), Some(1), "{case}");
+        assert_eq!(outage.risk(), Some(Risk::NoEligibleLog), "{case}");
+    }
+
+    let mut outage = Outage::new(&[2, 1, 3]);
+    outage.returns(2, &upto(8));
+    outage.returns(3, &copied(8));
+    let incomplete = LogReport { trust: Trust::Incomplete, ..corrupt };
+    assert_eq!(outage.returns(1, &incomplete), Some(1), "only one copy was missing");
+    assert_eq!(outage.risk(), Some(Risk::NoEligibleLog));
+}
+
+#[test]
+fn a_corrupt_witness_leads_two_incomplete_copies_which_may_repair_it() {
+    let mut outage = Outage::new(&[1, 2, 3]);
+    outage.returns(1, &copied(8));
+    outage.returns(2, &copied(8));
+    assert_eq!(outage.returns(3, &LogReport { corrupt: 3, ..upto(15) }), Some(3));
+    assert_eq!(outage.risk(), None);
+}
