@@ -164,17 +164,29 @@ impl<'a> Ballot<'a> {
         })
     }
 
-    /// An eligible empty log, if only one of three or more replicas has records, and those are
-    /// corrupt. That one is the faulty node, so the others crashed before they created the log,
-    /// and nothing was committed.
+    /// The longest intact ELR member, if one of three or more logs is corrupt, all others were
+    /// missing, and nobody knows of a commit. The corrupt one is on the faulty node, so the others
+    /// crashed before they created the log, and have lost nothing.
+    ///
+    /// They may have copied from it since. It then leads while it is trusted, because they may be
+    /// able to repair it. Once it has yielded, they could never get past its hole.
     fn never_created(&self) -> Option<Candidate<'a>> {
-        let (empty, others): (Vec<_>, Vec<_>) =
-            self.active().partition(|one| one.log.end == Offset::ZERO && one.log.corrupt == 0);
-        let applies = empty.len() >= 2
-            && empty.len() + 1 == self.partition.replicas.len()
+        let (intact, corrupt): (Vec<_>, Vec<_>) =
+            self.active().partition(|one| one.log.corrupt == 0);
+        let [faulty] = corrupt[..] else { return None };
+        let are_empty = intact.iter().all(|one| one.log.end == Offset::ZERO);
+        let are_copies = intact
+            .iter()
+            .all(|one| one.log.trust == Trust::Incomplete && faulty.log.covers(one.log));
+        let applies = intact.len() >= 2
+            && intact.len() + 1 == self.partition.replicas.len()
             && self.commit.is_none()
-            && matches!(others[..], [one] if one.log.corrupt > 0 && one.log.high_watermark == Offset::ZERO);
-        empty.into_iter().find(|one| applies && self.partition.elr.contains(&one.node))
+            && self.active().all(|one| one.log.high_watermark == Offset::ZERO)
+            && (are_empty || (are_copies && !self.is_trusted(&faulty)));
+        intact
+            .into_iter()
+            .filter(|one| applies && self.partition.elr.contains(&one.node))
+            .min_by_key(|one| Reverse(one.log.end))
     }
 
     /// The longest log that covers the trusted `base`, in case `base` was silently truncated.
