@@ -5,6 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::client::Admin;
 use crate::client::admin::assessment::Assessor;
+use crate::types::Offset;
 use crate::types::tier::{Effects, Resolution};
 use serde_json::json;
 
@@ -82,7 +83,7 @@ async fn replaced(admin: &Admin, effects: &Effects) -> Result<Vec<String>, Failu
         let own = admin.offsets(topic).await?;
         let refusal = Assessor::new(admin).refusal(topic).await;
         for (index, offsets) in partitions {
-            let own_end = own.get(index).map_or(offsets.end, |(_, end)| *end);
+            let own_end = own.get(index).map_or(Offset(i64::MAX), |(_, end)| *end);
             let first = offsets.start;
             let last = own_end.min(offsets.end).plus(-1);
             if first <= last {
@@ -90,7 +91,7 @@ async fn replaced(admin: &Admin, effects: &Effects) -> Result<Vec<String>, Failu
                     return Err(Failure::plain(refusal));
                 }
                 let tail = if own_end > offsets.end {
-                    "; its later records stay, and may repeat some of the bucket's"
+                    "; any later records stay, and may repeat some of the bucket's"
                 } else {
                     ""
                 };
