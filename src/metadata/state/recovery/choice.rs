@@ -60,11 +60,12 @@ pub(super) struct Policy {
 pub(super) fn choose(
     partition: &Partition,
     commit: Option<Commit>,
+    committed: Offset,
     policy: Policy,
     standings: &Standings,
     reported: &[Candidate<'_>],
 ) -> Option<Choice> {
-    let ballot = Ballot { partition, commit, policy, standings, reported };
+    let ballot = Ballot { partition, commit, committed, policy, standings, reported };
     let continuous = ballot
         .active()
         .filter(|one| one.log.trust == Trust::Continuous && partition.elr.contains(&one.node))
@@ -89,6 +90,8 @@ pub(super) fn choose(
 struct Ballot<'a> {
     partition: &'a Partition,
     commit: Option<Commit>,
+    /// The log start, the compaction horizon or the remote tier proves commits up to here.
+    committed: Offset,
     policy: Policy,
     standings: &'a Standings,
     reported: &'a [Candidate<'a>],
@@ -175,9 +178,10 @@ impl<'a> Ballot<'a> {
             self.active().partition(|one| one.log.corrupt == 0);
         let [faulty] = corrupt[..] else { return None };
         let are_empty = intact.iter().all(|one| one.log.end == Offset::ZERO);
-        let are_copies = intact
-            .iter()
-            .all(|one| one.log.trust == Trust::Incomplete && faulty.log.covers(one.log));
+        let are_copies = self.committed == Offset::ZERO
+            && intact
+                .iter()
+                .all(|one| one.log.trust == Trust::Incomplete && faulty.log.covers(one.log));
         let applies = intact.len() >= 2
             && intact.len() + 1 == self.partition.replicas.len()
             && self.commit.is_none()

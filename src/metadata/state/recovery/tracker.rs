@@ -135,7 +135,8 @@ impl Recovery {
             let insync_min = state.insync_replicas_min(&topic.name, partition);
             let policy = Policy { insync_min, insists_on_witness };
             let commit = topic.binding_commit(place.1);
-            let choice = choose(partition, commit, policy, &standings, &candidates)?;
+            let committed = topic.bounds(place.1).committed();
+            let choice = choose(partition, commit, committed, policy, &standings, &candidates)?;
             let (broker_epoch, _) = round.reports.get(&choice.leader)?;
             is_due(topic, place.1, round, &choice).then_some(Recovered {
                 topic_id: place.0,

@@ -8,6 +8,7 @@ use super::*;
 use crate::limits::recovery::{
     WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STARTING_MS, WAIT_FOR_WITNESS_MS,
 };
+use crate::types::bounds::LogBounds;
 use crate::types::mutant::Mutant;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{LeaderEpoch, Offset};
@@ -619,6 +620,15 @@ fn two_incomplete_copies_do_not_outvote_a_log_that_may_hold_committed_records() 
         assert_eq!(outage.returns(1, &first), Some(1), "{case}");
         assert_eq!(outage.risk(), Some(Risk::NoEligibleLog), "{case}");
     }
+
+    let mut outage = Outage::new(&[1, 2, 3]);
+    let topic = outage.script.state.topics.get_mut("t").expect("there");
+    let bounds = LogBounds { log_start: Offset(2), ..LogBounds::default() };
+    topic.bounds.insert_mut(PartitionIndex(0), bounds);
+    outage.returns(2, &copied(8));
+    outage.returns(3, &copied(8));
+    assert_eq!(outage.returns(1, &corrupt), Some(1), "the log start proves a commit");
+    assert_eq!(outage.risk(), Some(Risk::NoEligibleLog));
 
     let mut outage = Outage::new(&[2, 1, 3]);
     outage.returns(2, &upto(8));
