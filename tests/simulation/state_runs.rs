@@ -186,6 +186,7 @@ fn seeds_with_every_feature_pass() {
         (1_052_360_212_799, "a repair leaves out a marker below the log start"),
         (1_052_360_214_134, "a paused controller holds creations of a topic around its deletion"),
         (1_914_240_302_574, "two replicas create the log late, and copy up to the leader's hole"),
+        (451_696_680_841, "a follower truncates a corrupt range before a scrub has located it"),
     ] {
         let (what, _) = wrong(seed, Mode::State(AT_LATEST_VERSION), &BTreeSet::new());
         assert_eq!(what, None, "seed {seed}: {case}");

@@ -548,6 +548,46 @@ fn a_hole_before_an_uncommitted_record_is_no_loss_of_committed_records() {
 }
 
 #[test]
+fn corruption_that_no_scrub_has_located_is_no_loss_of_committed_records() {
+    // The record after the corruption is intact, so it is lost if it was committed.
+    for (is_short, is_committed) in [(false, false), (true, false), (false, true), (true, true)] {
+        println!("the segment is short: {is_short}, committed: {is_committed}");
+        let mut trio = with_one_record();
+        trio.elect(ONE, 2, &ALL);
+        trio.settle();
+        let large = "x".repeat(600);
+        trio.partition(ONE).append(Trio::batch(None, &[&large, "b"]), Acks::All).expect("taken");
+        trio.settle();
+        trio.node(ONE).running = None;
+        trio.elect(TWO, 3, &[TWO, THREE]);
+        trio.settle();
+        // This begins a second segment, and recovery isolates nothing before that.
+        trio.produce(TWO, &large).expect("taken");
+        trio.flush(TWO);
+        if is_committed {
+            trio.settle();
+        }
+        trio.node(TWO).checkpoint = trio.partition(TWO).close().expect("closed");
+        if is_short {
+            let path = segments(&mut trio, TWO).remove(0);
+            let file = trio.node(TWO).disk.open(&path, OpenMode::Write).expect("opened");
+            file.set_len(Trio::batch(None, &["a"]).len() as u64).expect("shortened");
+        } else {
+            flip(&mut trio, TWO, 0, 300);
+        }
+        restart_with_hidden_epochs(&mut trio, &[]);
+        assert_eq!(trio.offsets(TWO).high_watermark, Offset(3 + i64::from(is_committed)));
+        assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
+        trio.start(ONE);
+        trio.elect(ONE, 4, &[ONE]);
+        trio.settle();
+        assert_eq!(trio.partition(TWO).log_summary(), trio.partition(ONE).log_summary());
+        let files = trio.running(TWO).logs.integrity().quarantined;
+        assert_eq!(files.iter().any(|file| file.reason == Reason::Committed), is_committed);
+    }
+}
+
+#[test]
 fn a_committed_hole_whose_epoch_is_known_is_reported_as_lost() {
     let mut trio = with_one_record();
     produce_pair(&mut trio);
