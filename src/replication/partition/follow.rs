@@ -256,7 +256,7 @@ impl Inner {
             for order in &mut orders {
                 if let Order::Truncate { to, unclean } | Order::Restart { at: to, unclean } = order
                 {
-                    *unclean &= !self.witness.has_only_holes(log, *to..upto);
+                    *unclean = *unclean && !self.witness.has_only_holes(log, *to..upto);
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! What a replica must not conclude from its own log alone (decision 010).
 
 use super::{Inner, Partition};
+use crate::env::spawn;
 use crate::log::Log;
 use crate::replica::{self, FetchClaim};
 use crate::types::bounds::Commit;
@@ -70,8 +71,8 @@ impl Witness {
     pub(super) fn has_only_holes(&self, log: &Log, offsets: Range<Offset>) -> bool {
         self.was_damaged
             && self.was_recovered(offsets.start)
-            && log.end_of_holes(offsets.start) >= offsets.end
             && log.ledger().epochs_proven_upto() < offsets.end
+            && spawn::in_place(|| log.is_corrupt_throughout(offsets))
     }
 
     /// The start of a corrupt range that keeps a leader from checking a follower's log: a newer

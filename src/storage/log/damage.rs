@@ -5,11 +5,13 @@ use super::core::Log;
 use super::error::{AppendError, Error};
 use super::placeholder::filler;
 use super::quarantine::Reason;
+use super::walk::Item;
 use crate::env::spawn;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use purlin_base::ordered::SortDyn as _;
 use std::io;
+use std::ops::Range;
 
 /// How certain it is that a range held durable records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +69,25 @@ impl Log {
         let extend =
             |upto: Offset, hole: Damage| if hole.from <= upto { upto.max(hole.upto) } else { upto };
         self.holes().fold(from, extend)
+    }
+
+    /// Whether all of `offsets` is corrupt or missing. It reads what no known hole covers, because
+    /// a scrub may have yet to locate the corruption. A failed read proves none. May wait for the disk.
+    #[must_use]
+    pub fn is_corrupt_throughout(&self, offsets: Range<Offset>) -> bool {
+        let held = self.segments.start()..self.segments.end();
+        let mut from = self.end_of_holes(offsets.start);
+        while from < offsets.end && held.contains(&from) {
+            let place = self.segments.place_of(from);
+            let upto = match self.segments.item_at(place, from, &self.damage) {
+                Ok(Some(Item::Hole(hole))) => hole.offsets.end,
+                // A truncation has made a segment that is too short the last one.
+                Ok(None) => self.segments.end_of(place),
+                Ok(Some(Item::Batch { .. })) | Err(_) => return false,
+            };
+            from = self.end_of_holes(upto);
+        }
+        from >= offsets.end
     }
 
     pub(crate) fn missing_tail(&self) -> Option<Damage> {
