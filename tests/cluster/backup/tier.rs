@@ -438,7 +438,8 @@ fn values_that_an_upgrade_stored_still_yield_to_a_nodes_own_after_a_restore() {
         let flags = format!("{} {own}", flags(root));
         Cluster::start_with(1, &flags.split(' ').collect::<Vec<_>>())
     };
-    let (bucket, backup) = (scratch("tier-"), scratch("backup-"));
+    let bucket = scratch("tier-");
+    let backup = scratch("backup-");
     // The backup must have a stored value even if the node that answers overrides it.
     let source = start_with(bucket.path(), &format!("--set={TIMEOUT}=60000"));
     let id = admin(&source, async |admin| admin.describe_cluster().await).expect("described").id;

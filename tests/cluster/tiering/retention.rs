@@ -32,7 +32,7 @@ fn a_log_that_is_emptied_before_its_first_upload_leaves_its_end_in_the_bucket() 
     let mut site = Site::with_topic(1, &[1]);
     // A partition that never had a record needs no head.
     crate::audit::create(&mut site.cluster, "unused", &[1], "remote.storage.enable=true");
-    site.when(|it| is_put(it, ".data"), Action::Status(403));
+    site.when(|request| is_put(request, ".data"), Action::Status(403));
     site.write(0..3);
     site.cluster.output("topic delete-records t --before 3");
     site.wait_for_exactly(0..0);
