@@ -639,6 +639,18 @@ fn two_incomplete_copies_do_not_outvote_a_log_that_may_hold_committed_records() 
 }
 
 #[test]
+fn an_incomplete_copy_and_a_corrupt_log_wait_for_an_absent_witness() {
+    for (third, leader) in [(upto(15), 3), (copied(4), 2)] {
+        let mut outage = Outage::new(&[1, 2, 3]);
+        outage.returns(1, &LogReport { corrupt: 3, ..upto(15) });
+        outage.returns(2, &copied(8));
+        assert_eq!(outage.after(2 * WAIT_FOR_WITNESS_MS), None, "node 3 may have the only copy");
+        assert_eq!(outage.returns(3, &third), Some(leader), "{third:?}");
+        assert_eq!(outage.risk(), None);
+    }
+}
+
+#[test]
 fn a_corrupt_witness_leads_two_incomplete_copies_which_may_repair_it() {
     let mut outage = Outage::new(&[1, 2, 3]);
     outage.returns(1, &copied(8));
