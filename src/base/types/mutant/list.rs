@@ -282,6 +282,8 @@ mutants! {
     OutdatedElectionApplied,
     /// A replica reports records that are not on its disk.
     UnflushedLogReported,
+    /// Logs that were created late outvote a corrupt one only while they are empty.
+    LateCopiesIgnored,
     /// A recovery election trusts the logs outside the ELR too.
     IneligibleLogTrusted,
     /// A recovery election ignores a longer log that extends the eligible one.

@@ -179,6 +179,7 @@ impl<'a> Ballot<'a> {
         let [faulty] = corrupt[..] else { return None };
         let are_empty = intact.iter().all(|one| one.log.end == Offset::ZERO);
         let are_copies = self.committed == Offset::ZERO
+            && !Mutant::LateCopiesIgnored.is_active()
             && intact
                 .iter()
                 .all(|one| one.log.trust == Trust::Incomplete && faulty.log.covers(one.log));
