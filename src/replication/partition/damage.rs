@@ -18,7 +18,7 @@ use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::replica::{FlushReport, Input};
 use crate::rpc::replica::ReplicaError;
 use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
+use crate::types::{LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
 
 /// What a replica's log holds, for elections and health.
@@ -100,7 +100,7 @@ impl Partition {
             return;
         }
         inner.condition.begin_refetch();
-        inner.damaged_at(name, offset);
+        inner.damaged_at(offset);
         self.release(inner);
     }
 
@@ -141,17 +141,18 @@ impl Partition {
         if !inner.log.as_ref().is_some_and(|log| log.ledger().knows(*offset)) {
             purlin_base::error!(partition = %self.name, %error, "corrupt records are not served");
         }
-        inner.damaged_at(&self.name, *offset);
+        inner.damaged_at(*offset);
         self.release(inner);
     }
 }
 
 impl Inner {
     /// Remembers damage.
-    fn damaged_at(&mut self, name: &TopicPartition, offset: Offset) {
+    fn damaged_at(&mut self, offset: Offset) {
         let Some(log) = self.log.as_mut() else { return };
         if let Err(error) = log.mark_damaged(offset) {
-            purlin_base::error!(partition = %name, %error, "the corruption could not be recorded");
+            let dir = log.dir().display();
+            purlin_base::error!(%dir, %error, "the corruption could not be recorded");
         }
         self.damage_changed()
     }
@@ -171,15 +172,11 @@ impl Inner {
 
     /// Begins the fallback, because the batches from `from` on may not end where the leader's do.
     pub(super) fn refetch_split(&mut self, from: Offset) {
-        let Some(log) = self.log.as_mut() else { return };
-        let marked = log.mark_damaged(from);
+        let Some(log) = self.log.as_ref() else { return };
         let dir = log.dir().display();
-        if let Err(error) = marked {
-            purlin_base::error!(%dir, %error, "the corruption could not be recorded");
-        }
         purlin_base::warn!(%dir, %from, "the log does not fit the leader's batches, and will be fetched again from its damage");
         self.condition.begin_refetch();
-        self.damage_changed();
+        self.damaged_at(from);
     }
 
     /// Ends the fallback once a truncation or the log start has removed the damage.
@@ -300,6 +297,11 @@ impl Inner {
 }
 
 /// Whether a range that begins or ends at `bound` has only a part of the batch.
-pub(super) fn splits(bound: Offset, batch: &BatchHeader) -> bool {
+fn splits(bound: Offset, batch: &BatchHeader) -> bool {
     batch.base_offset < bound && bound < batch.next_offset()
+}
+
+/// Whether `bound` splits a batch that has records. A batch without records may span any offsets.
+pub(super) fn splits_records(bound: Offset, batch: &BatchHeader) -> bool {
+    batch.record_count > 0 && splits(bound, batch)
 }

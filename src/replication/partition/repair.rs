@@ -3,7 +3,7 @@
 //! Two replicas exchange a range only while both are known to be prefixes of the same leader's log,
 //! so a repair never mixes two histories. Everything here is synchronous and may wait for the disk.
 
-use super::damage::splits;
+use super::damage::splits_records;
 use super::{Error, Inner, Partition};
 use crate::limits::storage::{REPAIR_READ_BYTES_MAX, SCRUB_SEGMENT_COST_BYTES};
 use crate::log::{self, Log, Queueing, RepairJob, is_filler};
@@ -78,10 +78,8 @@ impl Partition {
         })?;
         let mut bytes = 0;
         for (header, _) in BatchIter::new(&batches).map_while(Result::ok) {
-            let is_split =
-                splits(request.upto, &header) || (splits(request.from, &header) && !is_at_start);
-            // A batch without records may span any offsets.
-            if is_split && header.record_count > 0 {
+            let is_split = |bound| splits_records(bound, &header);
+            if is_split(request.upto) || (is_split(request.from) && !is_at_start) {
                 return Err(out_of_range);
             }
             if header.next_offset() > request.upto {
@@ -236,7 +234,7 @@ impl Repair<'_> {
         };
         let is_split = BatchIter::new(&wider)
             .map_while(Result::ok)
-            .any(|(header, _)| header.record_count > 0 && splits(request.upto, &header));
+            .any(|(header, _)| splits_records(request.upto, &header));
         let is_unproven = wider.is_empty() && upto >= log_end;
         if !is_split && !is_unproven {
             return batches;
