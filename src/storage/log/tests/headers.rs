@@ -3,6 +3,8 @@
 use super::compacting::{contents, keyed, round};
 use super::derived::{checkpoint, file, open, room, try_open};
 use super::*;
+use crate::env::disk_memory::OpKind;
+use std::io::ErrorKind;
 
 const EPOCHS: [i32; 9] = [1, 2, 2, 2, 3, 3, 6, 6, 7];
 
@@ -342,5 +344,43 @@ fn a_crash_while_a_follower_copies_gaps_is_no_corruption() {
         assert!(log.damage().is_empty(), "has rows: {has_rows}");
         let kept = if has_rows { 7 } else { 6 };
         assert!(contents(&log).starts_with(&contents(&leader)[..kept]), "has rows: {has_rows}");
+    }
+}
+
+#[test]
+fn a_gap_whose_row_cannot_be_written_is_not_flushed() {
+    let compacted = || {
+        let mut room = room(10_000);
+        room.config.compact = true;
+        room
+    };
+    let leader = with_gaps(&mut compacted());
+    let copy = |log: &mut Log| {
+        let rest = read(&leader, log.log_end_offset(), ALL).expect("read");
+        log.append_as_follower(rest, Origin::Replica)
+    };
+    for operation in [OpKind::Open, OpKind::Write] {
+        for error in [ErrorKind::StorageFull, ErrorKind::Other] {
+            println!("{operation:?} fails with {error:?}");
+            let room = compacted();
+            let reopen = || try_open(&room, Redundancy::Replicated).expect("open");
+            let mut log = reopen();
+            room.disk.fail(operation, ".gapindex", 0, error);
+            let refused = copy(&mut log);
+            assert!(matches!(refused, Err(AppendError::Failed(_))), "{refused:?}");
+            assert_eq!(flush(&mut log), Offset::ZERO);
+            assert_eq!(log.dir.is_reopenable(), error == ErrorKind::StorageFull);
+            drop(log);
+
+            let mut log = reopen();
+            if log.log_end_offset() < leader.log_end_offset() {
+                copy(&mut log).expect("append");
+            }
+            assert_eq!(flush(&mut log), leader.log_end_offset());
+            drop(log);
+            room.disk.crash(1);
+            let log = reopen();
+            assert_eq!((contents(&log), log.damage()), (contents(&leader), vec![]));
+        }
     }
 }
