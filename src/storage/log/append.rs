@@ -8,6 +8,7 @@ use super::config::{Appended, Origin};
 use super::core::Log;
 use super::durable::Key;
 use super::error::{AppendError, Error, is_descriptor_shortage};
+use super::files::FileKind;
 use super::page_window::{Access, whole_steps};
 use super::producers::{self, KeyError, Keys};
 use super::segment::Segment;
@@ -401,15 +402,14 @@ impl Log {
             }
         }
         if !gap_rows.is_empty() {
-            if !self.segments.active().files.has_gap_index() {
+            let files = &self.segments.active().files;
+            if !files.has_gap_index() {
                 self.unsynced.note_names();
             }
-            match gap_index::append(&self.segments.active().files, gap_rows) {
-                Ok(file) => self.unsynced.note_files([file]),
-                Err(error) => {
-                    purlin_base::warn!(%error, dir = %self.dir.display(), "the scrub will complete a gap index")
-                }
-            }
+            // Recovery may truncate a batch that lacks its row, so no flush may count without it.
+            let path = files.path(FileKind::GapIndex);
+            let file = gap_index::append(files, gap_rows).map_err(Error::io(&path))?;
+            self.unsynced.note_files([file]);
         }
         Ok(())
     }
