@@ -156,6 +156,36 @@ fn a_log_that_appends_to_a_removed_segment_can_be_reopened_if_it_has_peers() {
 }
 
 #[test]
+fn a_log_that_syncs_a_removed_segment_can_be_reopened_if_only_peers_have_its_records() {
+    for (has_peers, is_logged) in [(true, false), (false, false), (true, true)] {
+        println!("peers: {has_peers}, in the write-ahead log: {is_logged}");
+        let node = Node::start(Room::new(), 1 << 20);
+        let mut log = node.open(0);
+        log.dir.has_peers = has_peers;
+        append(&mut log, plain(1));
+        flush(&mut log);
+        node.shared.checkpoint_wal().expect("checkpoint");
+        node.take_descriptors();
+        node.room.disk.remove_file(&log_file(0)).expect("remove");
+        // A small append is queued without opening the file, so the sync is the first to miss it.
+        append(&mut log, plain(1));
+        if is_logged {
+            assert_eq!(flush(&mut log), Offset(2));
+        }
+        let flushed = log.flushed_offset();
+        assert!(matches!(log.flush_now(), Err(Error::Failed(_))));
+        assert!(log.start_flush().is_none());
+        assert_eq!(log.flushed_offset(), flushed);
+        assert_eq!(log.dir.is_reopenable(), has_peers && !is_logged);
+        if log.dir.is_reopenable() {
+            drop(log);
+            assert!(node.open(0).flushed_offset() <= flushed);
+            node.shared.checkpoint_wal().expect("checkpoint");
+        }
+    }
+}
+
+#[test]
 fn a_small_append_opens_no_segment_and_survives_a_power_loss() {
     for is_checkpointed in [false, true] {
         let node = Node::start(Room::new(), 1 << 20);

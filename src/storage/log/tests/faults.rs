@@ -25,6 +25,19 @@ fn a_failed_sync_is_final() {
     assert!(log.close().is_err(), "no clean mark for a failed log");
 }
 
+#[test]
+fn a_log_whose_disk_failed_a_sync_is_not_reopened() {
+    for error in [ErrorKind::Other, ErrorKind::StorageFull] {
+        let room = Room::new();
+        let mut log = room.open();
+        log.dir.has_peers = true;
+        append(&mut log, plain(1));
+        room.disk.fail(OpKind::SyncData, ".log", 0, error);
+        assert!(matches!(log.flush_now(), Err(Error::Failed(_))), "{error:?}");
+        assert!(!log.dir.is_reopenable(), "{error:?}");
+    }
+}
+
 /// A flush that fails while the log is closed is told the error; the sync of closing is not.
 #[test]
 fn a_log_is_not_closed_well_while_a_flush_of_it_runs() {
