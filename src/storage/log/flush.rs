@@ -207,6 +207,11 @@ impl Log {
             || self.segments.iter().any(|segment| segment.dirty)
     }
 
+    /// Whether some records are durable only in the write-ahead log.
+    fn is_logged(&self) -> bool {
+        self.member.as_ref().is_some_and(|member| member.unsynced_from().is_some())
+    }
+
     /// Takes note of a flush that ended. Gives the flushed offset.
     ///
     /// # Errors
@@ -222,7 +227,10 @@ impl Log {
         if let Err(error) = result
             && !Mutant::SyncErrorIgnored.is_active()
         {
-            self.dir.fail(&format!("a sync failed: {error}"));
+            // A missing file fails before the fsync, whose own errors are final even on a full disk.
+            // Only a restart replays entries of the write-ahead log, so reopening must not need them.
+            let may_reopen = error.kind() == io::ErrorKind::NotFound && !self.is_logged();
+            self.dir.fail_by(&format!("a sync failed: {error}"), may_reopen.then_some(&error));
         }
         self.end_flush(job.upto, job.bytes)
     }
@@ -243,9 +251,8 @@ impl Log {
     /// Makes everything durable in the log's own files, here and now.
     pub(super) fn flush_now(&mut self) -> Result<(), Error> {
         self.dir.check_failure()?;
-        let is_logged = self.member.as_ref().is_some_and(|one| one.unsynced_from().is_some());
         if self.can_flush()
-            && (is_logged || self.needs_flush())
+            && (self.is_logged() || self.needs_flush())
             && let Some(job) = self.start_sync()
         {
             let result = job.run();
