@@ -178,7 +178,7 @@ fn a_seed_of_a_newer_release_is_refused_by_name_at_once() {
         let mut refusal = Refusal::new(identity, Reason::Version, "other protocol versions");
         refusal.versions = (7, 9);
         let answer = answer_bytes(&Err(refusal));
-        for _ in 0..3 {
+        for _ in 0..5 {
             let (mut socket, _) = listener.accept().expect("a caller");
             let mut preamble = [0; 8];
             socket.read_exact(&mut preamble).expect("a hello");
@@ -196,8 +196,8 @@ fn a_seed_of_a_newer_release_is_refused_by_name_at_once() {
         }
         assert!(!text.contains("rpc address"), "not a matter of ports: {text}");
     }
-    // One call each, after the joiner's probe: nothing was tried again.
-    asked.join().expect("three calls");
+    // One call each, after the joiner's three probes: nothing was tried again.
+    asked.join().expect("five calls");
 }
 
 #[test]

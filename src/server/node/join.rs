@@ -1,6 +1,7 @@
 //! Asking a cluster to be let in.
 
 use super::data_dir::DataDir;
+use super::migration::Guest;
 use super::{Error, founding};
 use crate::config::HostPort;
 use crate::limits::JOIN_MS_MAX;
@@ -75,6 +76,8 @@ pub(super) struct Joiner<'a> {
     /// Without `wanted`, the id that it takes if that is free.
     pub(super) preferred: Option<NodeId>,
     pub(super) trust: Option<&'a Trust>,
+    /// Asks whether a seed's cluster needs a migration.
+    pub(super) guest: &'a Guest,
 }
 
 /// What came of asking one seed.
@@ -106,21 +109,25 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<Hos
         let mut foreign = None;
         let mut has_own_seed = false;
         for seed in &joining.seeds {
-            // An admission would change the address that another cluster has for this directory.
-            if let Some(known) = &known {
-                match rpc::identify(&seed.to_string(), joiner.trust).await {
-                    Ok(found) if found.cluster_id != known.cluster_id => {
-                        foreign = Some(other_cluster(dir, seed, found.cluster_id));
-                        continue;
-                    }
-                    Ok(_) => has_own_seed = true,
-                    Err(error @ rpc::Error::Unreachable { .. }) => {
-                        tried.insert(seed.to_string(), error.to_string());
-                        continue;
-                    }
-                    // The admission fails in the same way, and has the advice.
-                    Err(_) => {}
+            // This waits as long as an admission, so a seed that starts meanwhile is checked too.
+            let found = rpc::identify(&seed.to_string(), joiner.trust).await;
+            // A directory that was admitted before needs the advice of the check after admission.
+            if known.is_none() {
+                joiner.guest.check_seeds(std::slice::from_ref(seed)).await?;
+            }
+            match (found, &known) {
+                // An admission would change the address that another cluster has for this directory.
+                (Ok(found), Some(known)) if found.cluster_id != known.cluster_id => {
+                    foreign = Some(other_cluster(dir, seed, found.cluster_id));
+                    continue;
                 }
+                (Ok(_), _) => has_own_seed = true,
+                (Err(error @ rpc::Error::Unreachable { .. }), _) => {
+                    note_delay(&mut tried, seed, &error.to_string());
+                    continue;
+                }
+                // The admission fails in the same way, and has the advice.
+                (Err(_), _) => {}
             }
             match ask(seed, joiner, &admission).await {
                 Asked::Admitted(admitted) => {
@@ -135,11 +142,7 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<Hos
                     );
                     return Ok(seed.clone());
                 }
-                Asked::NotNow(reason) => {
-                    if tried.insert(seed.to_string(), reason.clone()).is_none() {
-                        purlin_base::info!(%seed, reason, "the seed does not let this node in yet");
-                    }
-                }
+                Asked::NotNow(reason) => note_delay(&mut tried, seed, &reason),
                 Asked::Taken(_) if admission.wanted != wanted => {
                     purlin_base::warn!(
                         "the node id of Kafka's variables was in use; joining under a new one"
@@ -156,6 +159,13 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<Hos
             return Err(no_seed_answers(tried, begun));
         }
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Keeps the seed's latest reason, and logs its first.
+fn note_delay(tried: &mut BTreeMap<String, String>, seed: &HostPort, reason: &str) {
+    if tried.insert(seed.to_string(), reason.to_owned()).is_none() {
+        purlin_base::info!(%seed, reason, "the seed does not let this node in yet");
     }
 }
 

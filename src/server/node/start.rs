@@ -15,7 +15,7 @@ use super::lag;
 use super::lifecycle::{Parts, RunningNode, Signals, Task};
 use super::listeners::Listeners;
 use super::maintenance::{self, NodeNotices};
-use super::migration::{self, Migration};
+use super::migration::{self, Guest, Migration};
 use super::outage;
 use super::ownership::{Applicant, Ownership};
 use super::peers::PoolPeers;
@@ -175,9 +175,8 @@ fn launch(
         control.block_on(advertise::refuse_taken_rpc(&config))?;
         source = control.block_on(security.source_of_joiner(&config))?;
         if source.is_some() || !security.asks_for_security() {
-            let checking =
-                migration::check_seeds(&config, source.clone(), security.allows_plaintext);
-            control.block_on(checking)?;
+            let guest = Guest::new(&config.data_dir, source.clone(), security.allows_plaintext);
+            control.block_on(guest.check_seeds(&config.seeds))?;
         }
     }
     if config.mode == StartMode::Start {
@@ -458,12 +457,17 @@ impl Startup {
     /// Asks the seeds until the cluster has let this directory in. Returns the seed that did.
     fn be_admitted(&mut self, candidate: &Candidate<'_>) -> Result<HostPort, Error> {
         let trust = self.trust();
+        let guest = match &self.security {
+            Some(security) => security.guest()?,
+            None => Guest::new(self.dir.root(), None, false),
+        };
         let joiner = Joiner {
             incarnation: self.incarnation,
             rpc: &self.advertised_rpc,
             wanted: self.config.node_id,
             preferred: self.config.broker.provisions().preferred_id,
             trust: trust.as_deref(),
+            guest: &guest,
         };
         self.control
             .block_on(candidate.persist(async || join::ask_in(&mut self.dir, &joiner).await))

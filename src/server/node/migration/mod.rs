@@ -68,33 +68,39 @@ pub(super) async fn check_directory(
     survey.settle(&addresses, Facts::of_directory(recorded, logged)).await
 }
 
-/// Refuses to join a cluster that needs a migration, before that cluster admits the node. A secure
-/// joiner asks with a certificate from `source`, which stays in memory.
-pub(super) async fn check_seeds(
-    config: &NodeConfig,
-    source: Option<Source>,
-    allows_plaintext: bool,
-) -> Result<(), Error> {
-    // A caller must have the id that its certificate names.
-    let node = match &source {
-        Some(Source::Files(files)) => files.node().ok().flatten().unwrap_or(GUEST),
-        _ => GUEST,
-    };
-    // Faults of the certificate are left to the steps that load it.
-    let trust = source
-        .and_then(|source| {
-            Trust::new(&config.data_dir, source, Some(node), Issuance::default()).ok()
-        })
-        .map(|trust| Arc::new(trust.with_plaintext(allows_plaintext)));
-    let mut survey = Survey::new(caller(ClusterId::ZERO, node), trust);
-    match survey.settle(&seed_addresses(&config.seeds), newcomer()).await {
-        // The admission waits for a controller, or says why the seeds reject this node.
-        Err(_) if survey.is_unanswered() => Ok(()),
-        outcome => outcome,
+/// A joiner that asks about a cluster before it has an id there.
+pub(super) struct Guest {
+    node: NodeId,
+    trust: Option<Arc<Trust>>,
+}
+
+impl Guest {
+    /// A secure joiner asks with a certificate from `source`, which stays in memory.
+    pub(super) fn new(root: &Path, source: Option<Source>, allows_plaintext: bool) -> Self {
+        // A caller must have the id that its certificate names.
+        let node = match &source {
+            Some(Source::Files(files)) => files.node().ok().flatten().unwrap_or(GUEST),
+            _ => GUEST,
+        };
+        // Faults of the certificate are left to the steps that load it.
+        let trust = source
+            .and_then(|source| Trust::new(root, source, Some(node), Issuance::default()).ok())
+            .map(|trust| Arc::new(trust.with_plaintext(allows_plaintext)));
+        Self { node, trust }
+    }
+
+    /// Refuses to join a cluster that needs a migration, before that cluster admits the node.
+    pub(super) async fn check_seeds(&self, seeds: &[HostPort]) -> Result<(), Error> {
+        let mut survey = Survey::new(caller(ClusterId::ZERO, self.node), self.trust.clone());
+        match survey.settle(&seed_addresses(seeds), newcomer()).await {
+            // The admission waits for a controller, or says why the seeds reject this node.
+            Err(_) if survey.is_unanswered() => Ok(()),
+            outcome => outcome,
+        }
     }
 }
 
-/// As [`check_seeds`], for a node that `seed` has admitted. The seed or its controller may have been
+/// As [`Guest::check_seeds`], for a node that `seed` has admitted. The seed's controller may have been
 /// down during that check.
 pub(super) async fn check_admission(
     own: Own,

@@ -13,6 +13,7 @@ pub(super) use upkeep::Upkeep;
 
 use super::Error;
 use super::data_dir::{self, DataDir};
+use super::migration::Guest;
 use crate::config::{BrokerConfig, HostPort, NodeConfig, StartMode};
 use crate::limits::trust::CERTIFICATE_LIFETIME_S;
 use crate::security::tls::Secret;
@@ -247,6 +248,12 @@ impl Security {
     /// Before [`Self::establish`].
     pub(super) fn trust(&self) -> Arc<Trust> {
         Arc::clone(self.trust.get().expect("invariant: trust is established before any call"))
+    }
+
+    /// The joiner that asks with the certificates which [`Self::establish`] has stored.
+    pub(super) fn guest(&self) -> Result<Guest, Error> {
+        let source = store::load(&self.root).map_err(unusable)?;
+        Ok(Guest::new(&self.root, source, self.options.allows_plaintext))
     }
 
     /// Gets the certificate for this node id, and writes it out for the Kafka listeners.
