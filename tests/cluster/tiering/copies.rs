@@ -230,9 +230,18 @@ fn a_copy_does_not_adopt_a_bucket_that_has_lost_its_local_records() {
     let copy = outdated_copies(&site).remove(0);
     site.cluster.node(1).kill_nine();
     restore(&copy, site.cluster.node(1).data());
-    site.objects(".data").iter().for_each(|(name, _)| site.s3.remove(name));
     site.cluster.restart(1);
     site.wait_for_finding("purlin cluster bucket adopt");
+
+    // Only records beyond the bucket's end can repeat. These are short, so that no segment closes.
+    site.cluster.produce("t", &"x\n".repeat(9));
+    let plan = site.cluster.output("cluster bucket adopt");
+    assert!(plan.contains("this cluster's offsets 9 to 17\n"), "{plan}");
+    site.cluster.produce("t", "x\n");
+    let plan = site.cluster.output("cluster bucket adopt");
+    assert!(plan.contains("9 to 17; any later records stay, and may repeat"), "{plan}");
+
+    site.objects(".data").iter().for_each(|(name, _)| site.s3.remove(name));
     let refusal = site.cluster.command(&["cluster", "bucket", "adopt", "--yes"]).unwrap_err();
     assert!(refusal.contains("only this copy has some records of t-0"), "{refusal}");
     assert_eq!(site.batches(6..9).len(), 3);
