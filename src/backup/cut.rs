@@ -6,7 +6,7 @@
 use super::format::{Partition, Snapshot, Topic};
 use super::identity::saved_id;
 use super::inventory::{INVENTORY, Kind};
-use super::key_bytes::KeyBytes;
+use super::key_bytes::{self, KeyBytes};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, TopicFilter, kept};
 use crate::client::bulk::{Bound, Configs, Described, Offsets, Resource, offset_of};
@@ -132,8 +132,9 @@ async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapsho
         match kind {
             Kind::Settings => {
                 snapshot.configs = session.resource_configs().await?;
-                snapshot.kept = kept::read(session).await?;
-                snapshot.key_bytes = KeyBytes::in_force(session).await?;
+                let broker = key_bytes::broker_configs(session).await?;
+                snapshot.kept = kept::listed(&broker);
+                snapshot.key_bytes = KeyBytes::in_force(&broker);
             }
             Kind::Groups => {
                 listed = session.list_groups().await?;

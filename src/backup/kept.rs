@@ -16,11 +16,6 @@ pub(super) fn listed(configs: &Described) -> Vec<String> {
     settings::entries(list).map(str::to_owned).collect()
 }
 
-/// Those of the session's cluster.
-pub(super) async fn read(session: &Session<'_>) -> Result<Vec<String>, Error> {
-    Ok(listed(&key_bytes::broker_configs(session).await?))
-}
-
 /// Makes the change of the cluster's configs list those that no user of the source had set.
 pub(super) async fn plan(
     session: &Session<'_>,
@@ -28,7 +23,7 @@ pub(super) async fn plan(
     changes: &mut [Change],
 ) -> Result<(), Error> {
     if let Some(change) = changes.iter_mut().find(|change| change.resource == Resource::Cluster) {
-        add_list(change, snapshot, read(session).await?);
+        add_list(change, snapshot, listed(&key_bytes::broker_configs(session).await?));
     }
     Ok(())
 }

@@ -40,14 +40,14 @@ impl KeyBytes {
         (saved.map_or(snapshot.key_bytes, |value| Self::named(value)), saved.is_some())
     }
 
-    /// Those of the session's cluster.
-    pub(super) async fn in_force(session: &Session<'_>) -> Result<Self, Error> {
-        let values = broker_configs(session).await?.effective;
-        Ok(match values.get(SETTING) {
+    /// Those of the cluster whose broker has these configs.
+    pub(super) fn in_force(configs: &Described) -> Self {
+        let values = &configs.effective;
+        match values.get(SETTING) {
             Some(value) => Self::named(value),
             None if values.is_empty() => Self::Unknown,
             None => Self::Native,
-        })
+        }
     }
 }
 
@@ -83,10 +83,11 @@ pub(super) async fn plan(
     let (session, snapshot) = (job.session, job.snapshot);
     let (wanted, was_set) = KeyBytes::of_source(snapshot);
     // An older command's backup of a new cluster lacks the value, so the cluster itself knows better.
-    if wanted == KeyBytes::Unknown
-        || (!was_set && snapshot.cluster == target_cluster)
-        || [wanted, KeyBytes::Unknown].contains(&KeyBytes::in_force(session).await?)
-    {
+    if wanted == KeyBytes::Unknown || (!was_set && snapshot.cluster == target_cluster) {
+        return Ok(None);
+    }
+    let configs = broker_configs(session).await?;
+    if [wanted, KeyBytes::Unknown].contains(&KeyBytes::in_force(&configs)) {
         return Ok(None);
     }
     let value = (wanted == KeyBytes::Confluent).to_string();
@@ -97,7 +98,7 @@ pub(super) async fn plan(
     let is_new = target.topics.values().all(|topic| topic.internal || is_restored(&topic.name));
     // The user may lack the right, or the target the setting.
     if is_new
-        && !is_chosen(&broker_configs(session).await?)
+        && !is_chosen(&configs)
         && session.alter(std::slice::from_ref(&change), true).await.is_ok()
     {
         warnings.push(format!(
