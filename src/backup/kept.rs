@@ -7,13 +7,12 @@
 use super::format::Snapshot;
 use super::{Error, Session, key_bytes};
 use crate::client::bulk::{Change, Described, Resource};
-use crate::settings;
+use crate::settings::Only;
 use crate::settings::broker::KEPT_SETTINGS;
 
 /// The keys that a broker lists as stored by an upgrade.
 pub(super) fn listed(configs: &Described) -> Vec<String> {
-    let list = configs.own.get(KEPT_SETTINGS.name).map_or("", String::as_str);
-    settings::entries(list).map(str::to_owned).collect()
+    KEPT_SETTINGS.get(&Only(Some(&configs.own)))
 }
 
 /// Makes the change of the cluster's configs list those that no user of the source had set.

@@ -9,9 +9,9 @@ use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use crate::metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
 use crate::metadata::state::receipts::Coverage;
 use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
-use crate::settings;
 use crate::settings::broker::KEPT_SETTINGS;
 use crate::settings::topic::CLEANUP_POLICY;
+use crate::settings::{self, Only};
 use crate::types::tier::TopicFacts;
 use crate::types::{NodeId, TimestampMs};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
@@ -101,8 +101,7 @@ fn topics(
 fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &StaticConfigs) {
     let state = image.state();
     let mut values = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
-    let kept = values.get(KEPT_SETTINGS.name).map_or("", String::as_str);
-    catalog.kept = settings::entries(kept).map(str::to_owned).collect();
+    catalog.kept = KEPT_SETTINGS.get(&Only(Some(&values)));
     if !values.is_empty() {
         let shown = image.config_layers(None, node, statics).describe_broker();
         values.retain(|key, _| shown.iter().any(|it| it.name == key && !it.sensitive));
