@@ -175,16 +175,61 @@ fn truncated_records_before_a_newer_segment_are_replaced_without_the_epoch_check
         let mut log = try_open(&room, Redundancy::Replicated).expect("open");
         log.scrub_all().expect("scrub");
         assert_eq!(log.damaged_from(), is_copy.then_some(Offset(1)), "{case}");
-        for hole in Vec::from_iter(log.holes()) {
-            let mut job = log.start_repair(hole.from).expect("isolated");
-            job.add(&batches[hole.from.0 as usize..hole.upto.0 as usize].concat()).expect("fits");
-            job.copy_rest().expect("copy");
-            log.finish_repair(job).expect("repair");
-        }
+        repair_from(&mut log, &batches, &case);
         assert_eq!(log.epochs_with_records(), epochs, "{case}");
-        for (at, batch) in (0..).zip(&batches) {
-            assert_eq!(read(&log, Offset(at), Offset(at + 1)).expect("read"), *batch, "{case}");
+    }
+}
+
+/// Repairs all holes from a peer's batches, one for each offset, and checks that the log serves those.
+fn repair_from(log: &mut Log, batches: &[Bytes], case: &str) {
+    for hole in Vec::from_iter(log.holes()) {
+        let mut job = log.start_repair(hole.from).expect("isolated");
+        job.add(&batches[hole.from.0 as usize..hole.upto.0 as usize].concat()).expect("fits");
+        job.copy_rest().expect("copy");
+        log.finish_repair(job).expect("repair");
+    }
+    for (at, batch) in (0..).zip(batches) {
+        assert_eq!(read(log, Offset(at), Offset(at + 1)).expect("read"), *batch, "{case}");
+    }
+}
+
+#[test]
+fn truncated_records_that_end_at_the_recovery_point_are_replaced_whatever_their_epoch() {
+    // The second of two later epochs drops the replacing one from `epoch-starts`.
+    let cases =
+        [(1, 2), (3, 2), (3, 1)].map(|epochs| [[4, 4], [4, 5]].map(|later| (epochs, later)));
+    for (&((stale, replacing), later), is_copy) in
+        cases.as_flattened().iter().flat_map(|case| [(case, true), (case, false)])
+    {
+        let case = format!("{replacing} replaced {stale}, then {later:?}, older copy: {is_copy}");
+        let mut room = room(10_000);
+        let mut log = with_epochs(&room, &[1, stale, stale]);
+        let copy = read(&log, Offset::ZERO, ALL).expect("read");
+        log.truncate_to(Offset(1)).expect("truncate");
+        for _ in 0..2 {
+            append_in(&mut log, plain(1), replacing);
+            flush(&mut log);
         }
+        checkpoint(&mut room, &mut log);
+        log.roll(Offset(3)).expect("roll");
+        for epoch in later {
+            append_in(&mut log, plain(1), epoch);
+            flush(&mut log);
+        }
+        assert_eq!(log.recovery_point(), Offset(3), "{case}");
+        let batches =
+            Vec::from_iter((0..5).map(|at| read(&log, Offset(at), Offset(at + 1)).expect("read")));
+        let epochs = log.epochs_with_records();
+        log.record_flushed();
+        drop(log);
+        if is_copy {
+            replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
+        }
+        let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+        log.scrub_all().expect("scrub");
+        assert_eq!(log.damaged_from(), is_copy.then_some(Offset(1)), "{case}");
+        repair_from(&mut log, &batches, &case);
+        assert_eq!(log.epochs_with_records(), epochs, "{case}");
     }
 }
 
