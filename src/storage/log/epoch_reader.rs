@@ -17,6 +17,14 @@ pub(super) struct Doubt {
     pub(super) is_torn: bool,
 }
 
+/// An epoch checkpoint that the batches contradict, although it has the right checksum.
+#[derive(Clone, Default)]
+pub(super) struct Disputed {
+    pub(super) epochs: Epochs,
+    /// Below this offset, its epochs were those of durable batches.
+    pub(super) upto: Offset,
+}
+
 /// A batch that waits for its successor to be read.
 struct Pending {
     segment: Offset,
@@ -43,6 +51,7 @@ pub(super) struct EpochReader {
     verified_upto: Offset,
     durable: Option<Durable>,
     starts: Starts,
+    disputed: Disputed,
     /// The offset from which peers can supply batches.
     repairable: Option<Offset>,
     /// The base offset of the last segment.
@@ -76,11 +85,17 @@ impl EpochReader {
             verified_upto,
             durable,
             starts,
+            disputed: Disputed::default(),
             repairable,
             last_segment,
             pending: None,
             doubts: Vec::new(),
         }
+    }
+
+    /// Also compares the batches with a checkpoint that recovery has discarded.
+    pub(super) fn against(self, disputed: Disputed) -> Self {
+        Self { disputed, ..self }
     }
 
     pub(super) fn observe(&mut self, segment: Offset, item: &Item) {
@@ -134,11 +149,15 @@ impl EpochReader {
         }
     }
 
-    /// Whether a newer epoch had begun by this batch, as in an older copy of its segment, whose
+    /// Whether another epoch is recorded for this batch, as in an older copy of its segment, whose
     /// truncated batches confirm each other. A leader finds those only at the end of the log.
     fn is_superseded(&self, batch: &Pending, epoch: LeaderEpoch) -> bool {
-        batch.segment < self.last_segment
-            && self.starts.range(..=batch.base).next_back().is_some_and(|(_, begun)| *begun > epoch)
+        // `epoch-starts` may lack entries, so an older epoch there proves nothing.
+        let has_newer =
+            self.starts.range(..=batch.base).next_back().is_some_and(|(_, begun)| *begun > epoch);
+        let was_another = batch.span.offsets.end <= self.disputed.upto
+            && self.disputed.epochs.epoch_for(batch.base).is_some_and(|saved| saved != epoch);
+        batch.segment < self.last_segment && (has_newer || was_another)
     }
 
     fn judge(&self, batch: &Pending, after: Option<LeaderEpoch>) -> Verdict {

@@ -9,6 +9,7 @@ use super::core::{Log, OpenHints, RecoveryReport};
 use super::damage::DamageKind;
 use super::dir::LogDir;
 use super::durable::{Durable, Key, key_of};
+use super::epoch_reader::Disputed;
 use super::epochs::Epochs;
 use super::error::Error;
 use super::files::{FileKind, parse_name, unless_missing};
@@ -154,7 +155,8 @@ impl Log {
             member,
             ages: Default::default(),
         };
-        Recovery { log, hints, durable, evidence, report: RecoveryReport::default() }
+        let disputed = Disputed::default();
+        Recovery { log, hints, durable, evidence, disputed, report: RecoveryReport::default() }
             .run(is_new, parent)
     }
 }
@@ -174,6 +176,7 @@ pub(super) struct Recovery {
     /// The log's entry in `durable-offsets` before the recovery.
     pub(super) durable: Option<Durable>,
     pub(super) evidence: Evidence,
+    pub(super) disputed: Disputed,
     pub(super) report: RecoveryReport,
 }
 

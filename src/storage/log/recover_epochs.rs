@@ -2,7 +2,7 @@
 //! so both are checked against `durable-offsets` and `epoch-starts`, and against each other.
 
 use super::durable::Durable;
-use super::epoch_reader::EpochReader;
+use super::epoch_reader::{Disputed, EpochReader};
 use super::epoch_starts::Starts;
 use super::epochs::{self, Epochs};
 use super::error::Error;
@@ -44,7 +44,12 @@ impl Recovery {
         if !agrees {
             verified_upto = None;
             purlin_base::warn!(dir = %self.log.dir.display(), "the leader epoch checkpoint contradicts the log; rebuilding it");
-            parsed = Epochs::default();
+            // Either side may be the older copy, so a batch that differs is fetched again.
+            let saved_upto = vouched.map_or(Offset::ZERO, |durable| durable.recovery_point);
+            self.disputed = Disputed {
+                epochs: std::mem::take(&mut parsed),
+                upto: saved_upto.min(self.log.damage.epochs_proven_upto()),
+            };
         }
         let upto = verified_upto.unwrap_or(upto);
         // Missing, damaged, of a log without batches, or written when the log started later than
@@ -136,7 +141,9 @@ impl Recovery {
         let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.key)?;
         let (start, has_peers) = (self.log.segments.start(), self.log.dir.has_peers);
         let last = self.log.segments.back().map_or(start, Segment::base);
-        Ok(EpochReader::new(in_file, verified_upto, self.durable, starts, start, last, has_peers))
+        let reader =
+            EpochReader::new(in_file, verified_upto, self.durable, starts, start, last, has_peers);
+        Ok(reader.against(self.disputed.clone()))
     }
 
     /// The offset from which the log may hold other records than were flushed, as an older copy does.
