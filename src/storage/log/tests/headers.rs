@@ -234,6 +234,31 @@ fn truncated_records_that_end_at_the_recovery_point_are_replaced_whatever_their_
 }
 
 #[test]
+fn a_truncation_to_the_end_of_a_short_segment_does_not_turn_its_loss_into_a_gap() {
+    let batch = keyed(&[("key", Some("value"))]).build().len() as u64;
+    for length in [0, batch, batch + 30, 3 * batch] {
+        let mut room = room(10_000);
+        let mut log = with_epochs(&room, &[1, 1, 1]);
+        log.roll(Offset(3)).expect("roll");
+        append_in(&mut log, plain(1), 1);
+        log.close().expect("close");
+        room.hints.clean_shutdown = true;
+        let segment = room.disk.open(&file(0, "log"), OpenMode::Write).expect("open");
+        segment.set_len(length).expect("shorten");
+        let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+        log.truncate_to(Offset(3)).expect("truncate");
+        assert_eq!(append_in(&mut log, plain(1), 2).base_offset, Offset(3), "{length} bytes");
+        flush(&mut log);
+        log.scrub_all().expect("scrub");
+        let kept = (length / batch) as i64;
+        let holes = Vec::from_iter(log.holes().map(|hole| (hole.from.0, hole.upto.0)));
+        assert_eq!(holes, Vec::from_iter((kept < 3).then_some((kept, 3))), "{length} bytes");
+        let served = read(&log, Offset(3), ALL).expect("read");
+        assert_eq!(served.len(), plain(1).len(), "{length} bytes");
+    }
+}
+
+#[test]
 fn a_lost_tail_leaves_the_rest_committed() {
     let room = room(10_000);
     with_epochs(&room, &[1, 1, 2]).close().expect("close");
