@@ -81,7 +81,7 @@ impl Log {
             let place = self.segments.place_of(from);
             let upto = match self.segments.item_at(place, from, &self.damage) {
                 Ok(Some(Item::Hole(hole))) => hole.offsets.end,
-                // A truncation has made a segment that is too short the last one.
+                // The log ends in a gap from compaction, which holds no record.
                 Ok(None) => self.segments.end_of(place),
                 Ok(Some(Item::Batch { .. })) | Err(_) => return false,
             };

@@ -67,8 +67,23 @@ impl Log {
         })
     }
 
+    /// The place of the segment that is the active one after truncating to `offset`.
+    fn last_place(&self, offset: Offset) -> Result<usize, Error> {
+        let before = self.segments.place_of(offset.plus(-1));
+        let place = self.segments.place_of(offset);
+        if before == place {
+            return Ok(place);
+        }
+        // Only the next segment shows that this one has lost its end, so that one stays, empty.
+        // An append behind the loss would make it look like a gap from compaction.
+        Ok(match self.segments.item_at(before, offset.plus(-1), &self.damage)? {
+            Some(Item::Hole(hole)) if !hole.has_placeholder => place,
+            _ => before,
+        })
+    }
+
     fn cut_from(&mut self, offset: Offset) -> Result<(), Error> {
-        let place = self.segments.place_of(offset.plus(-1));
+        let place = self.last_place(offset)?;
         let (position, end) = self.truncation_point(place, offset)?;
         let (base, size) = (self.segments[place].base(), self.segments[place].size);
         self.dir.require(
