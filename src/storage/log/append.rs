@@ -16,6 +16,7 @@ use super::segments::Segments;
 use super::staged::Route;
 use super::validate::{self, Checked, Incoming};
 use super::{gap_index, records, txn_index};
+use crate::env::disk::DiskFile;
 use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
@@ -25,6 +26,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// A batch that is about to be written.
 struct Planned {
@@ -347,6 +349,7 @@ impl Log {
                 rolled => rolled.map_err(|error| self.refused("rolling a segment", error))?,
             }
         }
+        let gap_file = self.open_gap_index(run)?;
         let offsets = run.iter().map(|it| (it.header.base_offset, it.header.last_offset()));
         let admitted = self.segments.admit(offsets, bytes.len() as u64);
         self.dir.require_order(admitted).map_err(|error| AppendError::Failed(error.to_string()))?;
@@ -382,9 +385,30 @@ impl Log {
         let Some(key) = self.dir.key.filter(|_| has_news && self.dir.has_full_layout()) else {
             return Ok(());
         };
-        let backed_up = spawn::in_place(|| self.back_up_headers(key, &begun, &gap_rows));
+        let backed_up = spawn::in_place(|| self.back_up_headers(key, &begun, gap_file, &gap_rows));
         // The batches are on the log already, so they cannot be refused any more.
         self.dir.or_fail(backed_up).map_err(|error| AppendError::Failed(error.to_string()))
+    }
+
+    /// Opens the gap index if the run needs rows there. That happens first, because a lack of file
+    /// descriptors can refuse the run only before it is stored.
+    fn open_gap_index(
+        &mut self,
+        run: &[Planned],
+    ) -> Result<Option<Arc<dyn DiskFile>>, AppendError> {
+        let mut end = self.segments.end();
+        let has_gap = run.iter().any(|batch| {
+            std::mem::replace(&mut end, batch.header.next_offset()) != batch.header.base_offset
+        });
+        if !has_gap || self.dir.key.is_none() || !self.dir.has_full_layout() {
+            return Ok(None);
+        }
+        let files = &self.segments.active().files;
+        if !files.has_gap_index() {
+            self.unsynced.note_names();
+        }
+        let opened = spawn::in_place(|| gap_index::open(files));
+        opened.map(Some).map_err(|error| self.refused("opening a gap index", error))
     }
 
     /// Records the epochs and base offsets that no neighbouring batch confirms.
@@ -392,6 +416,7 @@ impl Log {
         &mut self,
         key: Key,
         begun: &[(LeaderEpoch, Offset)],
+        gap_file: Option<Arc<dyn DiskFile>>,
         gap_rows: &[gap_index::Row],
     ) -> Result<(), Error> {
         let saved_upto =
@@ -401,14 +426,10 @@ impl Log {
                 self.unsynced.note_epoch();
             }
         }
-        if !gap_rows.is_empty() {
-            let files = &self.segments.active().files;
-            if !files.has_gap_index() {
-                self.unsynced.note_names();
-            }
+        if let Some(file) = gap_file {
             // Recovery may truncate a batch that lacks its row, so no flush may count without it.
-            let path = files.path(FileKind::GapIndex);
-            let file = gap_index::append(files, gap_rows).map_err(Error::io(&path))?;
+            let path = self.segments.active().files.path(FileKind::GapIndex);
+            gap_index::append(&*file, gap_rows).map_err(Error::io(&path))?;
             self.unsynced.note_files([file]);
         }
         Ok(())

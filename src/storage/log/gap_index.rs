@@ -127,11 +127,15 @@ fn rows_from(file: &dyn DiskFile, position: u64) -> io::Result<Vec<Row>> {
 }
 
 /// Adds rows for the segment's newest batches. Returns the file, which has to be synced.
-pub(super) fn append(files: &SegmentFiles, rows: &[Row]) -> io::Result<Arc<dyn DiskFile>> {
+pub(super) fn append(file: &dyn DiskFile, rows: &[Row]) -> io::Result<()> {
+    let length = file.len()?;
+    file.write_all_at(rows.as_flattened(), length - length % ROW_BYTES as u64)
+}
+
+/// Opens a segment's gap index for [`append`], and creates it if needed.
+pub(super) fn open(files: &SegmentFiles) -> io::Result<Arc<dyn DiskFile>> {
     let file = files.index_for_writing(FileKind::GapIndex)?;
     files.set_has_gap_index(true);
-    let length = file.len()?;
-    file.write_all_at(rows.as_flattened(), length - length % ROW_BYTES as u64)?;
     Ok(file)
 }
 

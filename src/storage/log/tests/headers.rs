@@ -437,9 +437,15 @@ fn a_gap_whose_row_cannot_be_written_is_not_flushed() {
             let mut log = reopen();
             room.disk.fail(operation, ".gapindex", 0, error);
             let refused = copy(&mut log);
-            assert!(matches!(refused, Err(AppendError::Failed(_))), "{refused:?}");
             assert_eq!(flush(&mut log), Offset::ZERO);
-            assert_eq!(log.dir.is_reopenable(), error == ErrorKind::StorageFull);
+            if operation == OpKind::Open && error == ErrorKind::StorageFull {
+                // Nothing was stored, so the same log takes the batches again.
+                assert!(matches!(refused, Err(AppendError::DiskFull(_))), "{refused:?}");
+                copy(&mut log).expect("append");
+            } else {
+                assert!(matches!(refused, Err(AppendError::Failed(_))), "{refused:?}");
+                assert_eq!(log.dir.is_reopenable(), error == ErrorKind::StorageFull);
+            }
             drop(log);
 
             let mut log = reopen();
