@@ -179,7 +179,8 @@ impl Log {
             }
         }
         if let Some(error) = unopened {
-            self.dir.fail_by(&format!("opening a segment to sync it: {error}"), Some(&error));
+            let cause = (!self.needs_replay(&error)).then_some(&error);
+            self.dir.fail_by(&format!("opening a segment to sync it: {error}"), cause);
             return None;
         }
         Some(self.job(files))
@@ -212,6 +213,12 @@ impl Log {
         self.member.as_ref().is_some_and(|member| member.unsynced_from().is_some())
     }
 
+    /// Whether the error is a missing file whose records only the write-ahead log can restore.
+    /// Only a restart replays that, so reopening the log would not help.
+    fn needs_replay(&self, error: &io::Error) -> bool {
+        error.kind() == io::ErrorKind::NotFound && self.is_logged()
+    }
+
     /// Takes note of a flush that ended. Gives the flushed offset.
     ///
     /// # Errors
@@ -228,8 +235,7 @@ impl Log {
             && !Mutant::SyncErrorIgnored.is_active()
         {
             // A missing file fails before the fsync, whose own errors are final even on a full disk.
-            // Only a restart replays entries of the write-ahead log, so reopening must not need them.
-            let may_reopen = error.kind() == io::ErrorKind::NotFound && !self.is_logged();
+            let may_reopen = error.kind() == io::ErrorKind::NotFound && !self.needs_replay(&error);
             self.dir.fail_by(&format!("a sync failed: {error}"), may_reopen.then_some(&error));
         }
         self.end_flush(job.upto, job.bytes)
