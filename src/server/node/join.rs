@@ -112,8 +112,11 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<Hos
             // This waits as long as an admission, so a seed that starts meanwhile is checked too.
             let found = rpc::identify(&seed.to_string(), joiner.trust).await;
             // A directory that was admitted before needs the advice of the check after admission.
-            if known.is_none() {
-                joiner.guest.check_seeds(std::slice::from_ref(seed)).await?;
+            // With TLS, a seed of an older release may look unreachable, and the check still finds it.
+            let is_down =
+                matches!(found, Err(rpc::Error::Unreachable { .. })) && joiner.trust.is_none();
+            if known.is_none() && !is_down {
+                joiner.guest.check_seed(seed).await?;
             }
             match (found, &known) {
                 // An admission would change the address that another cluster has for this directory.

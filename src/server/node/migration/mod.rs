@@ -30,7 +30,7 @@ use crate::rpc::Own;
 use crate::security::trust::{Issuance, Source, Trust};
 use crate::types::version::MetadataVersion;
 use crate::types::{ClusterId, IncarnationId, NodeId};
-use decision::Facts;
+use decision::{Decision, Facts};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -91,12 +91,23 @@ impl Guest {
 
     /// Refuses to join a cluster that needs a migration, before that cluster admits the node.
     pub(super) async fn check_seeds(&self, seeds: &[HostPort]) -> Result<(), Error> {
-        let mut survey = Survey::new(caller(ClusterId::ZERO, self.node), self.trust.clone());
+        let mut survey = self.survey();
         match survey.settle(&seed_addresses(seeds), newcomer()).await {
             // The admission waits for a controller, or says why the seeds reject this node.
             Err(_) if survey.is_unanswered() => Ok(()),
             outcome => outcome,
         }
+    }
+
+    /// As [`Self::check_seeds`], but asks only once, because the join itself waits for a controller.
+    pub(super) async fn check_seed(&self, seed: &HostPort) -> Result<(), Error> {
+        let mut survey = self.survey();
+        let facts = survey.round(&seed_addresses(std::slice::from_ref(seed)), newcomer()).await;
+        if matches!(facts.decide(), Decision::Refuse) { Err(survey.refusal()) } else { Ok(()) }
+    }
+
+    fn survey(&self) -> Survey {
+        Survey::new(caller(ClusterId::ZERO, self.node), self.trust.clone())
     }
 }
 
