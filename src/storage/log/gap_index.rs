@@ -126,7 +126,7 @@ fn rows_from(file: &dyn DiskFile, position: u64) -> io::Result<Vec<Row>> {
     read_rows(file, low, BLOCK_ROWS)
 }
 
-/// Adds rows for the segment's newest batches. Returns the file, which has to be synced.
+/// Adds rows for the segment's newest batches. The caller has to sync the file.
 pub(super) fn append(file: &dyn DiskFile, rows: &[Row]) -> io::Result<()> {
     let length = file.len()?;
     file.write_all_at(rows.as_flattened(), length - length % ROW_BYTES as u64)
