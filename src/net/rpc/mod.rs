@@ -30,6 +30,7 @@ pub mod fuzzing;
 mod gate;
 mod handlers;
 pub mod handshake;
+pub mod limits;
 mod live;
 mod newcomer;
 mod peer;
