@@ -1,3 +1,0 @@
-//! The limits that this crate uses.
-
-pub mod schema;
