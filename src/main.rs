@@ -1,5 +1,5 @@
 //! The `purlin` binary: parses the command line and runs the command.
 
 fn main() -> std::process::ExitCode {
-    purlin_cli::cli::run()
+    purlin_cli::run()
 }

@@ -10,21 +10,21 @@ pub(super) use guard::Guard;
 use super::health::{self, Conditions};
 use super::metrics;
 use super::running::Services;
-use crate::env::descriptors::Shares;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::http::{self, Limits};
 use crate::limits::trust::{ADMIN_HANDSHAKE_MS_MAX, ADMIN_REQUEST_BYTES_MAX, ADMIN_SILENCE_MS_MAX};
-use crate::metadata::state::succession;
-use crate::types::NodeId;
-use crate::types::findings::{DISK_FULL, FENCED, NO_CONTROLLER, READ_ONLY};
-use crate::types::health::{Finding, Impact, is_ready};
 use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use purlin_admin_api::findings::{DISK_FULL, FENCED, NO_CONTROLLER, READ_ONLY};
+use purlin_admin_api::health::{Finding, Impact, is_ready};
+use purlin_base::env::descriptors::Shares;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::NodeId;
+use purlin_http_server::Limits;
+use purlin_metadata::state::succession;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -107,7 +107,7 @@ pub(super) async fn serve(
     }
     tokio::select! {
         () = shutdown.wait() => {}
-        () = http::serve(listener, routes, guard.map(Guard::into_tls), limits) => {}
+        () = purlin_http_server::serve(listener, routes, guard.map(Guard::into_tls), limits) => {}
     }
 }
 
@@ -204,7 +204,7 @@ async fn assess(State(probes): State<Arc<Probes>>) -> Response {
 }
 
 async fn show_metrics(State(probes): State<Arc<Probes>>) -> Response {
-    let content_type = [(header::CONTENT_TYPE, crate::metrics::CONTENT_TYPE)];
+    let content_type = [(header::CONTENT_TYPE, purlin_base::metrics::CONTENT_TYPE)];
     let Some(services) = probes.services.get().cloned() else {
         let text = metrics::render_starting(probes.started, &probes.starting());
         return (content_type, text).into_response();

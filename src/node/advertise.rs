@@ -2,16 +2,16 @@
 
 use super::Error;
 use super::running::Services;
-use crate::config::{HostPort, NodeConfig};
-use crate::env::platform;
 use crate::limits::ADVERTISED_CHECK_MS_MAX;
-use crate::metadata::state::Endpoint;
-use crate::metadata::state::configs::advertised::endpoints;
-use crate::settings::broker::ADVERTISED_PROXY_ENABLE;
-use crate::types::NodeId;
-use crate::types::findings::ADDRESS_SHARED;
-use crate::types::health::Finding;
+use purlin_admin_api::findings::ADDRESS_SHARED;
+use purlin_admin_api::health::Finding;
+use purlin_base::env::platform;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_metadata::state::Endpoint;
+use purlin_metadata::state::configs::advertised::endpoints;
+use purlin_settings::broker::ADVERTISED_PROXY_ENABLE;
+use purlin_settings::config::{HostPort, NodeConfig};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -87,7 +87,7 @@ pub(super) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
         return Ok(());
     };
     let (address, limit) = (wanted.to_string(), Duration::from_millis(TAKEN_ADDRESS_CHECK_MS_MAX));
-    let Ok(Ok(other)) = tokio::time::timeout(limit, crate::rpc::identify(&address, None)).await
+    let Ok(Ok(other)) = tokio::time::timeout(limit, purlin_rpc::identify(&address, None)).await
     else {
         return Ok(());
     };
@@ -164,7 +164,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::StartMode;
+    use purlin_settings::config::StartMode;
 
     #[test]
     fn spellings_of_one_address_are_the_same() {

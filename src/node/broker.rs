@@ -6,12 +6,12 @@
 use super::Error;
 use super::peers::PoolPeers;
 use super::seeds::SeedCheck;
-use crate::env::clock::Clock;
-use crate::env::pulse;
-use crate::env::shutdown::Shutdown;
-use crate::metadata::state::{RefusalKind, RegisterBroker};
-use crate::metadata::{self, Heartbeat, HeartbeatAnswer};
-use crate::types::{BrokerEpoch, NodeId};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::pulse;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::types::{BrokerEpoch, NodeId};
+use purlin_metadata::state::{RefusalKind, RegisterBroker};
+use purlin_metadata::{Heartbeat, HeartbeatAnswer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -73,7 +73,7 @@ impl From<Gone> for Error {
 /// This process as a broker.
 #[derive(Debug)]
 pub(super) struct Broker {
-    pub(super) metadata: metadata::Handle,
+    pub(super) metadata: purlin_metadata::Handle,
     pub(super) peers: Arc<PoolPeers>,
     pub(super) clock: Arc<dyn Clock>,
     /// What is registered; the time is put in anew each time.
@@ -91,7 +91,7 @@ pub(super) struct Broker {
 
 impl Broker {
     pub(super) fn new(
-        metadata: metadata::Handle,
+        metadata: purlin_metadata::Handle,
         peers: Arc<PoolPeers>,
         clock: Arc<dyn Clock>,
         registration: RegisterBroker,
@@ -150,7 +150,7 @@ impl Broker {
             let command = RegisterBroker { now: self.clock.now(), ..self.registration.clone() };
             let registering = self.metadata.register(command);
             let answer = tokio::time::timeout(ATTEMPT, registering).await;
-            let late = || metadata::Error::Timeout(ATTEMPT.as_millis() as u64);
+            let late = || purlin_metadata::Error::Timeout(ATTEMPT.as_millis() as u64);
             if matches!(answer, Ok(Ok(_))) {
                 self.responses.fetch_add(1, Ordering::Relaxed);
             }
@@ -177,7 +177,9 @@ impl Broker {
                     }
                     last = refusal.message;
                 }
-                Err(error @ (metadata::Error::Stopped | metadata::Error::Failed(_))) => {
+                Err(
+                    error @ (purlin_metadata::Error::Stopped | purlin_metadata::Error::Failed(_)),
+                ) => {
                     self.metadata.report_divergence().await;
                     return Err(Error::Metadata(error.to_string()));
                 }
@@ -273,7 +275,7 @@ impl Broker {
                     }
                 }
                 // If it holds another history, it ends as soon as the cluster knows that.
-                Ok(Err(metadata::Error::Failed(reason))) => tokio::select! {
+                Ok(Err(purlin_metadata::Error::Failed(reason))) => tokio::select! {
                     () = shutdown.wait() => return,
                     is_reported = self.metadata.report_divergence() => if is_reported {
                         self.gone(Gone::ForNow(reason));

@@ -3,19 +3,19 @@
 //! Every node logs topics and configs. A partition's leader, ISR and replicas are logged by its
 //! replicas and by the controller.
 
-use crate::env::shutdown::Shutdown;
-use crate::metadata::state::configs::{ConfigKind, ConfigResource};
-use crate::metadata::state::{LeaderRecoveryState, Partition, Topic, TopicChange};
-use crate::metadata::{self, Delta, Image};
-use crate::settings::broker::PUBLISHED_DEFAULTS;
-use crate::settings::{BROKER, listed};
-use crate::types::{NodeId, PartitionIndex};
+use purlin_base::env::shutdown::Shutdown;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{NodeId, PartitionIndex};
 use purlin_coordinator::limits::metrics::LOGGED_CHANGES_MAX;
+use purlin_metadata::state::configs::{ConfigKind, ConfigResource};
+use purlin_metadata::state::{LeaderRecoveryState, Partition, Topic, TopicChange};
+use purlin_metadata::{Delta, Image};
+use purlin_settings::broker::PUBLISHED_DEFAULTS;
+use purlin_settings::{BROKER, listed};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Follows the metadata until the shutdown.
-pub(super) async fn log(metadata: metadata::Handle, node: NodeId, mut shutdown: Shutdown) {
+pub(super) async fn log(metadata: purlin_metadata::Handle, node: NodeId, mut shutdown: Shutdown) {
     let mut news = metadata.subscribe();
     let mut before = metadata.image();
     loop {

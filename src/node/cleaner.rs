@@ -5,20 +5,19 @@
 //! each turn.
 
 use super::running::Services;
-use crate::env::rate::Limiter;
 use crate::limits::audit::{COMPACTION_PAUSE_MS_MAX, OVERDUE_PAUSE_MS_MAX};
-use crate::settings::broker;
-use crate::types::memory::Pool;
+use purlin_base::env::rate::Limiter;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::memory::Pool;
+use purlin_settings::broker;
 
 use super::history;
 use super::reconcile::Reconciler;
-use crate::delivery::DeadLetterTopics;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::log::compact::Compacted;
-use crate::metadata;
-use crate::partition::Partition;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_broker::delivery::DeadLetterTopics;
+use purlin_replication::partition::Partition;
+use purlin_storage::compact::Compacted;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,7 +45,7 @@ struct Settings {
 }
 
 impl Settings {
-    fn look_up(reconciler: &Reconciler, metadata: &metadata::Handle) -> Self {
+    fn look_up(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> Self {
         let image = metadata.image();
         let statics = reconciler.statics();
         let layers = image.config_layers(None, reconciler.node, &statics);
@@ -233,7 +232,7 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::shutdown;
+    use purlin_base::env::shutdown;
 
     #[test]
     fn the_rate_is_kept_and_a_stop_ends_the_wait() {

@@ -8,20 +8,20 @@
 //! time of a majority. Without one, it stamps with the latest clock, and expires by the earliest.
 
 use super::broker::Broker;
-use crate::env::clock::Clock;
-use crate::env::shutdown::Shutdown;
-use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::audit::{
     CLOCK_ALONE_MS, CLOCK_CALL_MS, CLOCK_CHECK_MS, CLOCK_READING_MS_MAX, CLOCK_REFRESH_MS,
 };
-use crate::limits::{CLOCK_DIFFERENCE_MS_MAX, CONTROL_RETRY_MS};
-use crate::metadata::Image;
-use crate::rpc::Pool;
-use crate::types::mutant::Mutant;
-use crate::types::{NodeId, TimestampMs};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{NodeId, TimestampMs};
+use purlin_metadata::Image;
+use purlin_metadata::limits::{CLOCK_DIFFERENCE_MS_MAX, CONTROL_RETRY_MS};
+use purlin_rpc::Pool;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -411,7 +411,7 @@ async fn read(clock: &CheckedClock, image: &Image, pool: &Pool, node: NodeId) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::clock::ManualClock;
+    use purlin_base::env::clock::ManualClock;
 
     const NOW_MS: i64 = 1_700_000_000_000;
     const DAY_MS: i64 = 86_400_000;

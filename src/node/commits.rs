@@ -1,13 +1,13 @@
 //! Records in the metadata what this node's leaders commit of older epochs (decision 010).
 
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::metadata::state::bounds::{Advance, AdvanceBounds};
-use crate::metadata::{Handle, Image};
-use crate::partition::{Partition, Table};
-use crate::types::{PartitionIndex, TopicId};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_metadata::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
+use purlin_metadata::state::bounds::{Advance, AdvanceBounds};
+use purlin_metadata::{Handle, Image};
+use purlin_replication::partition::{Partition, Table};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,23 +3,23 @@
 use super::admin::Probes;
 use super::delegation;
 use super::health::{self, activity};
-use crate::console::{self, Host, Local};
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::limits::console::SAMPLE_MS;
-use crate::metadata::state::{Endpoint, configs::advertised};
-use crate::mirror;
-use crate::types::health::Finding;
-use crate::types::queues::ClusterQueues;
 use axum::Router;
 use futures::future::BoxFuture;
+use purlin_admin_api::health::Finding;
+use purlin_admin_api::queues::ClusterQueues;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_console::limits::console::SAMPLE_MS;
+use purlin_console::{Host, Local};
+use purlin_metadata::state::Endpoint;
+use purlin_metadata::state::configs::advertised;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Starts sampling traffic for the charts, and returns the console's routes.
 pub(super) fn start(probes: &Arc<Probes>, shutdown: &Shutdown) -> Router {
     spawn::spawn("traffic samples", sample(Arc::clone(probes), shutdown.clone()));
-    console::routes(Arc::<Probes>::clone(probes), shutdown.clone())
+    purlin_console::routes(Arc::<Probes>::clone(probes), shutdown.clone())
 }
 
 async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
@@ -50,8 +50,8 @@ impl Host for Probes {
                 delegation::connect(&handles, caller, options)
             }),
             node,
-            has_schemas: image.topic_by_name(crate::coordinator::SCHEMAS_TOPIC).is_some(),
-            commit: crate::version::commit(),
+            has_schemas: image.topic_by_name(purlin_coordinator::SCHEMAS_TOPIC).is_some(),
+            commit: crate::release::commit(),
             image: Arc::clone(&image),
             config: Arc::clone(&services.reconciler.config),
             endpoints: registered
@@ -74,7 +74,7 @@ impl Host for Probes {
         Box::pin(async move {
             match self.services.get() {
                 Some(services) => {
-                    let all = mirror::describe_all(&services.mirrors).await;
+                    let all = purlin_mirror::status::describe_all(&services.mirrors).await;
                     all.iter().map(|it| serde_json::json!(it)).collect()
                 }
                 None => Vec::new(),

@@ -24,16 +24,17 @@ pub(super) mod generation;
 pub(super) mod reserve;
 
 use super::Error;
-use crate::config::{HostPort, KEPT_SETTINGS_FILE, NODE_ID_DEFAULT, NodeConfig, StartMode};
-use crate::env::disk::{Disk, OpenMode, RealDisk};
-use crate::env::lock::{self, FileLock, LockOutcome};
-use crate::env::privacy;
-use crate::env::rng;
 use crate::limits::DIR_LOCK_MS_MAX;
-use crate::log::checkpoint::MetaProperties;
-use crate::log::{read_small, replace_small};
-use crate::types::version::VersionGate;
-use crate::types::{ClusterId, DirectoryId, NodeId};
+use purlin_base::env::disk::{Disk, OpenMode, RealDisk};
+use purlin_base::env::lock::{self, FileLock, LockOutcome};
+use purlin_base::env::{privacy, rng};
+use purlin_base::types::version::VersionGate;
+use purlin_base::types::{ClusterId, DirectoryId, NodeId};
+use purlin_settings::config::{
+    HostPort, KEPT_SETTINGS_FILE, NODE_ID_DEFAULT, NodeConfig, StartMode,
+};
+use purlin_storage::checkpoint::MetaProperties;
+use purlin_storage::{read_small, replace_small};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -441,7 +442,7 @@ impl Joining {
     }
 }
 
-fn bad_identity(root: &Path, error: &crate::log::Error) -> Error {
+fn bad_identity(root: &Path, error: &purlin_storage::Error) -> Error {
     Error::BadIdentity { path: root.join(META_PROPERTIES), reason: error.to_string() }
 }
 
@@ -454,7 +455,7 @@ fn write_small(disk: &Arc<dyn Disk>, path: &Path, bytes: &[u8]) -> io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::version::MetadataVersion;
+    use purlin_base::types::version::MetadataVersion;
 
     fn take(mode: StartMode, root: &Path, node: Option<i32>) -> Result<DataDir, Error> {
         let mut config = NodeConfig::new(mode, root.to_owned());

@@ -2,13 +2,13 @@
 
 use super::reconcile::{Fetchers, Reconciler};
 use super::running::Services;
-use crate::env::pulse;
-use crate::env::shutdown::Shutdown;
-use crate::limits::CONTROL_RETRY_MS;
 use crate::limits::audit::DEFAULTS_CHECK_MS;
-use crate::metadata::state::configs::condition::Condition;
-use crate::metadata::state::configs::defaults;
-use crate::metadata::{self, Command, Image};
+use purlin_base::env::pulse;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_metadata::limits::CONTROL_RETRY_MS;
+use purlin_metadata::state::configs::condition::Condition;
+use purlin_metadata::state::configs::defaults;
+use purlin_metadata::{Command, Image};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -22,7 +22,7 @@ pub(super) fn publication<F: Fetchers>(
 }
 
 /// Returns once the controller has responded. A refused publication is left to [`maintain`].
-pub(super) async fn publish(reconciler: &Reconciler, metadata: &metadata::Handle) {
+pub(super) async fn publish(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) {
     loop {
         let Some(command) = publication(reconciler, &metadata.image()) else { return };
         let Err(error) = metadata.propose(command).await else { return };

@@ -1,15 +1,15 @@
 //! Kafka clients within the node, which act for a caller of its HTTP port or console.
 
-use crate::client::security::{self, Dialer};
-use crate::client::{self, Address, Cluster, ClusterOptions};
-use crate::handles::Handles;
-use crate::kafka::Delegated;
-use crate::metadata::state::configs::advertised;
-use crate::rpc::Carries;
-use crate::security::access::Session;
-use crate::security::tls::Pipe;
-use crate::types::NodeId;
 use futures::future::BoxFuture;
+use purlin_base::types::NodeId;
+use purlin_broker::handles::Handles;
+use purlin_broker::kafka::Delegated;
+use purlin_client_core::security::{self, Dialer};
+use purlin_client_core::{Address, Cluster, ClusterOptions};
+use purlin_metadata::state::configs::advertised;
+use purlin_rpc::Carries;
+use purlin_security::access::Session;
+use purlin_security::tls::Pipe;
 use std::io;
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ pub(super) fn connect(
     handles: &Arc<Handles>,
     caller: &Session,
     options: ClusterOptions,
-) -> BoxFuture<'static, Result<Arc<Cluster>, client::Error>> {
+) -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client_core::Error>> {
     let bootstrap = vec![Address::new(Delegated::host_of(handles.node), 0)];
     let dialer = Box::new(AsCaller { handles: Arc::clone(handles), caller: caller.clone() });
     Box::pin(Cluster::connect_with(

@@ -2,12 +2,12 @@
 //! this node.
 
 use super::broker::{Broker, Gone};
-use crate::config::HostPort;
-use crate::env::pulse;
-use crate::env::shutdown::Shutdown;
 use crate::limits::recovery::DISCOVERY_MS;
-use crate::types::ClusterId;
 use futures::future::{join, join_all};
+use purlin_base::env::pulse;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::types::ClusterId;
+use purlin_settings::config::HostPort;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,10 +2,10 @@
 //! step.
 
 use super::migration::PREVIOUS_RELEASE;
-use crate::config;
-use crate::types::ClusterId;
-use crate::types::text::shell_word;
-use crate::types::version::MetadataVersion;
+use purlin_base::types::ClusterId;
+use purlin_base::types::text::shell_word;
+use purlin_base::types::version::MetadataVersion;
+use purlin_settings::config;
 use std::io;
 use std::path::PathBuf;
 

@@ -1,15 +1,15 @@
 //! This node's part in recovery elections: it reports the logs of its leaderless partitions.
 
 use super::broker::Broker;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::limits::CONTROL_RETRY_MS;
-use crate::limits::recovery::{BATCH_PARTITIONS_MAX, REPEAT_MS};
-use crate::log::{Damage, DamageKind};
-use crate::metadata::state::recovery::{Inspection, LogReport, LogReports, Provenance, Trust};
-use crate::partition::{Partition, Table};
-use crate::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_metadata::limits::CONTROL_RETRY_MS;
+use purlin_metadata::limits::recovery::{BATCH_PARTITIONS_MAX, REPEAT_MS};
+use purlin_metadata::state::recovery::{Inspection, LogReport, LogReports, Provenance, Trust};
+use purlin_replication::partition::{Partition, Table};
+use purlin_storage::{Damage, DamageKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,13 +12,13 @@ use super::admin::{self, Guard, Probes};
 use super::join::{PAUSE, other_protocol};
 use super::start::listen;
 use super::throwaway::Ports;
-use crate::config::{HostPort, NodeConfig};
-use crate::env::{rng, shutdown};
 use crate::limits::FOUNDING_ANSWER_MS_MAX;
-use crate::rpc::{self, Affiliation, Newcomer};
-use crate::types::IncarnationId;
-use crate::types::mutant::Mutant;
 use futures::future::{join, join_all};
+use purlin_base::env::{rng, shutdown};
+use purlin_base::types::IncarnationId;
+use purlin_base::types::mutant::Mutant;
+use purlin_rpc::{Affiliation, Newcomer};
+use purlin_settings::config::{HostPort, NodeConfig};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -105,12 +105,12 @@ fn remind(seeds: &[HostPort], answers: &[Answer]) {
     );
 }
 
-async fn ask(own: Newcomer, seed: &HostPort) -> Result<Affiliation, rpc::Error> {
+async fn ask(own: Newcomer, seed: &HostPort) -> Result<Affiliation, purlin_rpc::Error> {
     let address = seed.to_string();
     let patience = Duration::from_millis(FOUNDING_ANSWER_MS_MAX);
     let answer = tokio::time::timeout(patience, own.ask(&address)).await;
     answer.unwrap_or_else(|_| {
-        Err(rpc::Error::Unreachable { address, reason: "timed out".to_owned() })
+        Err(purlin_rpc::Error::Unreachable { address, reason: "timed out".to_owned() })
     })
 }
 
@@ -123,9 +123,9 @@ async fn ask_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<Answer>, Erro
             cluster_id,
             dir: config.data_dir.clone(),
         }),
-        Err(error @ rpc::Error::NotANode { .. }) => Err(Error::BadSeed(error.to_string())),
+        Err(error @ purlin_rpc::Error::NotANode { .. }) => Err(Error::BadSeed(error.to_string())),
         // A node that speaks another protocol is in a cluster, too.
-        Err(error @ rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
+        Err(error @ purlin_rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
             Err(other_protocol(&error, ours_is_older))
         }
         Err(error) => Ok(Err(error.to_string())),

@@ -1,12 +1,12 @@
 //! Entry points for fuzzing private parsers (`tests/fuzz`). Not part of the API.
 
-use crate::client::Security;
-use crate::config::{NodeConfig, StartMode, client_file};
-use crate::security::tls::{self, MappingRules};
+use purlin_client_core::Security;
+use purlin_security::tls::{self, MappingRules};
+use purlin_settings::config::{NodeConfig, StartMode, client_file};
 
 /// The messages of every SASL mechanism, on both sides, and JWKS documents.
 pub fn sasl(data: &[u8]) {
-    crate::security::login::fuzz::sasl(data);
+    purlin_security::login::fuzz::sasl(data);
 }
 
 /// Client files, JAAS, listener lists, mapping rules, PEM and certificate subjects.

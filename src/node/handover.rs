@@ -2,15 +2,15 @@
 //! of its own [`StopSequence`].
 
 use super::running::Services;
-use crate::env::spawn;
-use crate::kafka::ClientSockets;
 use crate::limits::{LEAVE_MS_MAX, STOP_MS_MAX};
-use crate::metadata::state::handover::Transfer;
-use crate::metadata::state::handover::preparation::{Question, Readiness};
-use crate::metadata::state::handover::stop::{Backlog, StopFacts, StopSequence, StopStep};
-use crate::partition::{Partition, Table};
-use crate::replica::seal::Drain;
-use crate::types::NodeId;
+use purlin_base::env::spawn;
+use purlin_base::types::NodeId;
+use purlin_broker::kafka::ClientSockets;
+use purlin_metadata::state::handover::Transfer;
+use purlin_metadata::state::handover::preparation::{Question, Readiness};
+use purlin_metadata::state::handover::stop::{Backlog, StopFacts, StopSequence, StopStep};
+use purlin_replication::partition::{Partition, Table};
+use purlin_replication::replica::seal::Drain;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;

@@ -6,16 +6,16 @@
 use super::reconcile::Reconciler;
 use super::running::Services;
 use super::saving::{SavedEnds, retention_limits};
-use crate::delivery::DeadLetterTopics;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
-use crate::log::Removed;
-use crate::log::compact::Expiry;
-use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
-use crate::metadata::{self, Image};
-use crate::partition::{self, Partition, Table};
-use crate::types::bounds::LogBounds;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::types::bounds::LogBounds;
+use purlin_broker::delivery::DeadLetterTopics;
+use purlin_metadata::Image;
+use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use purlin_metadata::state::bounds::{Advance, AdvanceBounds, Bound};
+use purlin_replication::partition::{self, Partition, Table};
+use purlin_storage::Removed;
+use purlin_storage::compact::Expiry;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ pub(super) async fn run_retention(services: Arc<Services>, mut shutdown: Shutdow
 /// can drop what has expired.
 pub(super) async fn advance_horizons(
     table: &Arc<Table>,
-    metadata: &metadata::Handle,
+    metadata: &purlin_metadata::Handle,
     shutdown: &mut Shutdown,
 ) {
     let (table, image) = (Arc::clone(table), metadata.image());
@@ -54,7 +54,7 @@ pub(super) async fn advance_horizons(
 
 /// Returns whether anything was committed. A failed proposal is made again in the next pass.
 async fn commit(
-    metadata: &metadata::Handle,
+    metadata: &purlin_metadata::Handle,
     commands: Vec<AdvanceBounds>,
     shutdown: &mut Shutdown,
 ) -> bool {

@@ -3,27 +3,27 @@
 use super::http_topics::LocalTopics;
 use super::listeners::Listeners;
 use super::{Error, delegation, web_ports};
-use crate::client::{self, Cluster, ClusterOptions};
-use crate::config::{BrokerConfig, NodeConfig};
-use crate::env::descriptors::Shares;
-use crate::env::file_cache::FileCache;
-use crate::env::spawn;
-use crate::handles::Handles;
-use crate::host_names;
-use crate::http::{Responses, hosts};
-use crate::kafka::{self, Delegated};
-use crate::metrics::Page;
-use crate::rpc::{Carries, Delegate};
-use crate::security::access::{Rules, Session};
-use crate::security::tls::Pipe;
-use crate::security::trust::Trust;
-use crate::settings::broker;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
-use crate::types::memory::Pool;
-use crate::types::{LeaderEpoch, NodeId, TopicId};
 use futures::future::BoxFuture;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_base::env::descriptors::Shares;
+use purlin_base::env::file_cache::FileCache;
+use purlin_base::env::spawn;
+use purlin_base::metrics::Page;
+use purlin_base::types::memory::Pool;
+use purlin_base::types::{LeaderEpoch, NodeId, TopicId};
+use purlin_broker::handles::Handles;
+use purlin_broker::host_names;
+use purlin_broker::kafka::{self, Delegated};
+use purlin_client_core::{Cluster, ClusterOptions};
 use purlin_http::{Host, Port, TopicFacts};
+use purlin_http_server::{Responses, hosts};
+use purlin_rpc::{Carries, Delegate};
+use purlin_security::access::{Rules, Session};
+use purlin_security::tls::Pipe;
+use purlin_security::trust::Trust;
+use purlin_settings::broker;
+use purlin_settings::config::{BrokerConfig, NodeConfig};
 use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
@@ -275,7 +275,7 @@ impl Host for Node {
         &self,
         caller: &Session,
         options: ClusterOptions,
-    ) -> BoxFuture<'static, Result<Arc<Cluster>, client::Error>> {
+    ) -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client_core::Error>> {
         delegation::connect(&self.handles, caller, options)
     }
 

@@ -1,18 +1,18 @@
 //! The topics' rules and the decoding turns, as writes over HTTP need them.
 
-use crate::env::clock::Clock;
-use crate::env::sync::Mutex;
-use crate::handles::Handles;
-use crate::kafka::{Pools, Registry as _, Rejection};
-use crate::log::Shared;
-use crate::metadata::Image;
-use crate::metadata::state::configs::validation::Validation;
-use crate::metadata::state::{Topic, growth};
-use crate::registry::Registry;
-use crate::types::retention::RetentionTime;
-use crate::types::{PartitionIndex, ProducerId, TopicPartition};
 use futures::future::BoxFuture;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::retention::RetentionTime;
+use purlin_base::types::{PartitionIndex, ProducerId, TopicPartition};
+use purlin_broker::handles::Handles;
+use purlin_broker::kafka::{Pools, Registry as _, Rejection};
 use purlin_http::{Error, Fault, TopicRules, Topics};
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::validation::Validation;
+use purlin_metadata::state::{Topic, growth};
+use purlin_registry::Registry;
+use purlin_storage::Shared;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 

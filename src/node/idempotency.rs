@@ -4,13 +4,13 @@
 
 use super::maintenance::sleep;
 use super::running::Services;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::handles::Handles;
-use crate::log::Keys;
-use crate::settings::broker::HTTP_IDEMPOTENCY_MS;
-use crate::types::memory::Pool;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::memory::Pool;
+use purlin_broker::handles::Handles;
+use purlin_settings::broker::HTTP_IDEMPOTENCY_MS;
+use purlin_storage::Keys;
 use std::sync::Arc;
 use std::time::Duration;
 

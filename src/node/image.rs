@@ -3,7 +3,9 @@
 mod volumes;
 
 use super::{Error, data_dir, settings};
-use crate::config::{self, HostPort, IMAGE_VARIABLE, Image, KafkaFiles, NodeFlags, Resolved};
+use purlin_settings::config::{
+    self, HostPort, IMAGE_VARIABLE, Image, KafkaFiles, NodeFlags, Resolved,
+};
 use std::path::PathBuf;
 use volumes::{Choice, Volumes};
 
@@ -101,6 +103,6 @@ fn kafka_log_dirs() -> Vec<PathBuf> {
         .into_iter()
         .find_map(|name| std::env::var(name).ok())
         .unwrap_or_default();
-    let named = crate::settings::entries(&named).map(PathBuf::from);
+    let named = purlin_settings::entries(&named).map(PathBuf::from);
     named.chain(KafkaFiles::find().log_dirs()).collect()
 }

@@ -3,13 +3,13 @@
 use super::data_dir::DataDir;
 use super::migration::Guest;
 use super::{Error, founding};
-use crate::config::HostPort;
-use crate::limits::JOIN_MS_MAX;
-use crate::metadata::state::RefusalKind;
-use crate::metadata::{self, Admission, Admitted};
-use crate::rpc::{self, Newcomer};
-use crate::security::trust::Trust;
-use crate::types::{ClusterId, IncarnationId, NodeId};
+use purlin_base::types::{ClusterId, IncarnationId, NodeId};
+use purlin_metadata::state::RefusalKind;
+use purlin_metadata::{Admission, Admitted};
+use purlin_rpc::Newcomer;
+use purlin_rpc::limits::JOIN_MS_MAX;
+use purlin_security::trust::Trust;
+use purlin_settings::config::HostPort;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
@@ -110,11 +110,11 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<Hos
         let mut has_own_seed = false;
         for seed in &joining.seeds {
             // This waits as long as an admission, so a seed that starts meanwhile is checked too.
-            let found = rpc::identify(&seed.to_string(), joiner.trust).await;
+            let found = purlin_rpc::identify(&seed.to_string(), joiner.trust).await;
             // A directory that was admitted before needs the advice of the check after admission.
             // With TLS, a seed of an older release may look unreachable, and the check still finds it.
-            let is_down =
-                matches!(found, Err(rpc::Error::Unreachable { .. })) && joiner.trust.is_none();
+            let is_down = matches!(found, Err(purlin_rpc::Error::Unreachable { .. }))
+                && joiner.trust.is_none();
             if known.is_none() && !is_down {
                 joiner.guest.check_seed(seed).await?;
             }
@@ -125,7 +125,7 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<Hos
                     continue;
                 }
                 (Ok(_), _) => has_own_seed = true,
-                (Err(error @ rpc::Error::Unreachable { .. }), _) => {
+                (Err(error @ purlin_rpc::Error::Unreachable { .. }), _) => {
                     note_delay(&mut tried, seed, &error.to_string());
                     continue;
                 }
@@ -185,7 +185,7 @@ pub(super) fn no_seed_answers(tried: BTreeMap<String, String>, begun: Instant) -
 }
 
 /// The refusal for a seed of a release that this one cannot talk to.
-pub(super) fn other_protocol(error: &rpc::Error, ours_is_older: bool) -> Error {
+pub(super) fn other_protocol(error: &purlin_rpc::Error, ours_is_older: bool) -> Error {
     let advice = if ours_is_older {
         "upgrade purlin on this machine to the release of that node"
     } else {
@@ -195,28 +195,31 @@ pub(super) fn other_protocol(error: &rpc::Error, ours_is_older: bool) -> Error {
 }
 
 async fn ask(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admission) -> Asked {
-    let call = metadata::admission_call(admission);
+    let call = purlin_metadata::admission_call(admission);
     let address = seed.to_string();
     let answer =
-        rpc::admit(&address, joiner.incarnation, joiner.rpc, call, ANSWER, joiner.trust).await;
+        purlin_rpc::admit(&address, joiner.incarnation, joiner.rpc, call, ANSWER, joiner.trust)
+            .await;
     let (_, payload) = match answer {
         Ok(answer) => answer,
-        Err(error @ rpc::Error::NotANode { .. }) => {
+        Err(error @ purlin_rpc::Error::NotANode { .. }) => {
             return Asked::Never(Error::BadSeed(error.to_string()));
         }
-        Err(error @ rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
+        Err(error @ purlin_rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
             return Asked::Never(other_protocol(&error, ours_is_older));
         }
         // The answer's version is newer than what this release knows.
-        Err(error @ rpc::Error::Version { .. }) => {
+        Err(error @ purlin_rpc::Error::Version { .. }) => {
             return Asked::Never(other_protocol(&error, true));
         }
-        Err(rpc::Error::Refused { reason, .. } | rpc::Error::Removed { reason, .. }) => {
+        Err(
+            purlin_rpc::Error::Refused { reason, .. } | purlin_rpc::Error::Removed { reason, .. },
+        ) => {
             return Asked::Never(Error::NotAdmitted { seed: address, reason });
         }
         Err(error) => return Asked::NotNow(error.to_string()),
     };
-    match metadata::admission_answer(&payload) {
+    match purlin_metadata::admission_answer(&payload) {
         Ok(Ok(admitted)) => Asked::Admitted(admitted),
         Ok(Err(refusal)) => {
             let is_taken = refusal.kind == RefusalKind::DuplicateBroker;

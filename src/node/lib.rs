@@ -37,6 +37,7 @@ pub mod image;
 mod join;
 mod lag;
 mod lifecycle;
+pub mod limits;
 mod links;
 mod listeners;
 mod losses;
@@ -54,6 +55,7 @@ mod rebalance;
 mod reconcile;
 pub mod recover;
 mod registry;
+pub mod release;
 mod replenish;
 mod running;
 mod saving;
@@ -73,7 +75,7 @@ pub use lifecycle::{RunningNode, Signals};
 pub use listeners::check_certificates;
 pub use start::start;
 
-use crate::config::{self, NodeConfig, NodeFlags, StartMode};
+use purlin_settings::config::{self, NodeConfig, NodeFlags, StartMode};
 
 /// Puts the settings of a node together from flags, the process's environment and files.
 ///

@@ -8,16 +8,15 @@ use super::handover::{self, Upload};
 use super::maintenance::NodeNotices;
 use super::reconcile::Reconciler;
 use super::running::Services;
-use crate::env::shutdown::{Shutdown, Trigger};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::kafka::ClientSockets;
-use crate::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX, LOOK_MS};
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
-use crate::log::checkpoint;
-use crate::metadata;
-use crate::types::mutant::Mutant;
-use crate::types::{ClusterId, NodeId};
+use purlin_base::env::shutdown::{Shutdown, Trigger};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{ClusterId, NodeId};
+use purlin_broker::kafka::ClientSockets;
+use purlin_broker::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX, LOOK_MS};
+use purlin_storage::checkpoint;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -42,7 +41,7 @@ const OPENING_POLL: Duration = Duration::from_millis(10);
 pub(super) struct Parts {
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) notices: Arc<NodeNotices>,
-    pub(super) metadata: metadata::Handle,
+    pub(super) metadata: purlin_metadata::Handle,
     pub(super) broker: Arc<Broker>,
     pub(super) services: Arc<Services>,
     pub(super) sockets: Arc<ClientSockets>,
@@ -84,7 +83,7 @@ impl Signals {
         let refused = |error| Error::System { what: "signal handlers", error };
         let terminate = signal(SignalKind::terminate()).map_err(refused)?;
         let interrupt = signal(SignalKind::interrupt()).map_err(refused)?;
-        crate::env::signals::take_over();
+        purlin_base::env::signals::take_over();
         Ok(Self { terminate, interrupt })
     }
 

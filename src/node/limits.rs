@@ -4,23 +4,8 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod links;
 pub(crate) mod login;
-pub(crate) mod mirror;
 pub(crate) mod recovery;
 pub mod trust;
-
-pub(crate) use purlin_base::limits::{CONFIG_VALUE_BYTES_MAX, REQUEST_BYTES_MAX};
-pub(crate) use purlin_broker::limits::delivery;
-pub(crate) use purlin_broker::limits::remote;
-pub(crate) use purlin_console::limits::console;
-pub(crate) use purlin_coordinator::limits::GROUP_MEMBERS_MAX;
-pub(crate) use purlin_metadata::limits::{
-    CLOCK_DIFFERENCE_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS,
-    PARTITIONS_PER_TOPIC_MAX, REGISTRATION_MS_MAX,
-};
-pub(crate) use purlin_net::limits::{FETCH_BYTES_MAX, JOIN_MS_MAX};
-pub(crate) use purlin_storage::limits::{
-    COMPACT_BATCH_BYTES_MAX, DISK_RESERVE_BYTES, RECOVERY_POINT_BYTES,
-};
 
 /// How long a start waits for the lock of its data directory, in milliseconds.
 pub const DIR_LOCK_MS_MAX: u64 = 2_000;

@@ -2,18 +2,18 @@
 
 use super::throwaway::Ports;
 use super::{Error, advertise, start, web_ports};
-use crate::config::{self, HostPort, ListenerConfig, NodeConfig};
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::kafka::{Listener, Sasl, Tls};
 use crate::limits::login::CERTIFICATE_CHECK_MS;
-use crate::metadata::state::configs::advertised::endpoints as advertised_endpoints;
-use crate::metadata::{self, state::Endpoint};
-use crate::security::login::TokenValidator;
-use crate::security::tls::{Acceptor, ClientAuth};
-use crate::settings::broker::{LISTENERS, SSL_KEYSTORE_LOCATION};
-use crate::types::NodeId;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_broker::kafka::{Listener, Sasl, Tls};
+use purlin_metadata::state::Endpoint;
+use purlin_metadata::state::configs::advertised::endpoints as advertised_endpoints;
+use purlin_security::login::TokenValidator;
+use purlin_security::tls::{Acceptor, ClientAuth};
+use purlin_settings::broker::{LISTENERS, SSL_KEYSTORE_LOCATION};
+use purlin_settings::config::{self, HostPort, ListenerConfig, NodeConfig};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -231,7 +231,7 @@ impl Listeners {
     /// until the shutdown.
     pub(super) fn maintain(
         &self,
-        (here, metadata): (NodeId, metadata::Handle),
+        (here, metadata): (NodeId, purlin_metadata::Handle),
         mut shutdown: Shutdown,
     ) -> impl Future<Output = ()> + use<> {
         let acceptors: Vec<_> =

@@ -1,11 +1,11 @@
 //! Serves `purlin partition acknowledge-loss`.
 
-use crate::env::spawn;
-use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
-use crate::log::{self, Shared};
-use crate::metadata::Handle;
-use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
-use crate::types::TopicPartition;
+use purlin_base::env::spawn;
+use purlin_base::types::TopicPartition;
+use purlin_metadata::Handle;
+use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use purlin_metadata::state::bounds::{Advance, AdvanceBounds, Bound};
+use purlin_storage::Shared;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +69,10 @@ async fn in_metadata(metadata: &Handle, chosen: &Chosen) -> Result<Vec<TopicPart
     }
 }
 
-fn in_quarantine(logs: &Shared, chosen: &Chosen) -> Result<Vec<TopicPartition>, log::Error> {
+fn in_quarantine(
+    logs: &Shared,
+    chosen: &Chosen,
+) -> Result<Vec<TopicPartition>, purlin_storage::Error> {
     logs.refresh_quarantine()?;
     let mut cleared = Vec::new();
     for file in logs.integrity().quarantined.iter().filter(|file| file.reason.is_loss()) {

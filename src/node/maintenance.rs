@@ -5,16 +5,15 @@ mod integrity;
 use super::petitions::Petitions;
 use super::reconcile::Reconciler;
 use super::running::Services;
-use crate::env::shutdown::Shutdown;
-use crate::env::{pulse, spawn};
 use crate::limits;
-use crate::log::Shared;
-use crate::metadata;
-use crate::partition::Notices;
-use crate::partition::fetcher::Manager;
-use crate::replica::{FlushReport, IsrProposal};
-use crate::settings::broker::REPLICA_LAG_TIME_MAX_MS;
-use crate::types::{TopicId, TopicPartition};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::{pulse, spawn};
+use purlin_base::types::{TopicId, TopicPartition};
+use purlin_replication::partition::Notices;
+use purlin_replication::partition::fetcher::Manager;
+use purlin_replication::replica::{FlushReport, IsrProposal};
+use purlin_settings::broker::REPLICA_LAG_TIME_MAX_MS;
+use purlin_storage::Shared;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -105,7 +104,7 @@ pub(super) async fn checkpoint(
         tokio::select! {
             () = shutdown.wait() => return,
             () = tokio::time::sleep_until(due) => {}
-            () = flushed(limits::RECOVERY_POINT_BYTES, &services.reconciler.shared) => {}
+            () = flushed(purlin_storage::limits::RECOVERY_POINT_BYTES, &services.reconciler.shared) => {}
             () = notices.checkpoint_soon.notified() => {
                 if !sleep(CHECKPOINT_SOON, &mut shutdown).await {
                     return;
@@ -146,7 +145,11 @@ pub(super) async fn keep_up(services: Arc<Services>, shutdown: Shutdown) {
 }
 
 /// Lets laggards leave their ISRs and opens what did not open, now and then, until the shutdown.
-async fn tick(reconciler: Arc<Reconciler>, metadata: metadata::Handle, mut shutdown: Shutdown) {
+async fn tick(
+    reconciler: Arc<Reconciler>,
+    metadata: purlin_metadata::Handle,
+    mut shutdown: Shutdown,
+) {
     let lag_ms_max = u64::try_from(REPLICA_LAG_TIME_MAX_MS.get(&reconciler.config)).unwrap_or(0);
     let interval = Duration::from_millis((lag_ms_max / LOOKS_PER_LAG_MAX).max(50));
     let interval = interval.min(UPKEEP_INTERVAL);
@@ -182,11 +185,11 @@ async fn completes(wait: impl Future<Output = ()>, shutdown: &mut Shutdown) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::clock::SystemClock;
-    use crate::env::disk_memory::MemoryDisk;
-    use crate::log::{Log, LogConfig, OpenHints, Origin};
-    use crate::protocol::records::{BatchBuilder, Compression};
-    use crate::types::{LeaderEpoch, TimestampMs};
+    use purlin_base::env::clock::SystemClock;
+    use purlin_base::env::disk_memory::MemoryDisk;
+    use purlin_base::protocol::records::{BatchBuilder, Compression};
+    use purlin_base::types::{LeaderEpoch, TimestampMs};
+    use purlin_storage::{Log, LogConfig, OpenHints, Origin};
     use std::path::Path;
     use std::task::Poll;
 

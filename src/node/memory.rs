@@ -6,17 +6,17 @@
 use super::health::partitions::listing;
 use super::maintenance::sleep;
 use super::running::Services;
-use crate::coordinator::admission::Shortage;
-use crate::env::shutdown::Shutdown;
-use crate::env::sync::Mutex;
-use crate::env::{memory, spawn, usage};
 use crate::limits::MEMORY_GROWTH_BYTES_MAX;
-use crate::metrics::Page;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
-use crate::types::memory::Pool;
-use crate::types::text::printable;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::{memory, spawn, usage};
+use purlin_base::metrics::Page;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::memory::Pool;
+use purlin_base::types::text::printable;
+use purlin_coordinator::admission::Shortage;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -4,17 +4,17 @@
 
 use super::lag::Reading;
 use super::running::Services;
-use crate::delivery::state::Totals;
-use crate::env::{spawn, usage};
-use crate::kafka;
-use crate::log::WalStats;
-use crate::metadata::state::Partition;
-use crate::metrics::{self, Page};
-use crate::tiering::{PartitionStatus, Status};
-use crate::types::NodeId;
-use crate::types::health::{Finding, Impact, is_ready};
-use crate::types::queues::QueueFigures;
+use purlin_admin_api::health::{Finding, Impact, is_ready};
+use purlin_admin_api::queues::QueueFigures;
+use purlin_base::env::{spawn, usage};
+use purlin_base::metrics::{self, Page};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::types::NodeId;
+use purlin_broker::delivery::state::Totals;
+use purlin_broker::kafka;
+use purlin_broker::tiering::{PartitionStatus, Status};
+use purlin_metadata::state::Partition;
+use purlin_storage::WalStats;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
@@ -108,7 +108,7 @@ fn process(out: &mut Page, started: Instant) {
         out.gauge("process_open_fds", "Open file descriptors.", open);
         out.gauge("process_max_fds", "The limit of open file descriptors.", limit);
     }
-    let files = crate::env::file_cache::FileCache::global();
+    let files = purlin_base::env::file_cache::FileCache::global();
     let help = "Descriptors that partitions hold. They yield to client connections.";
     out.gauge("purlin_log_files_open", help, files.open_count() as u64);
     let help = "Files of partitions that were reopened after the descriptor limit had closed them.";
@@ -182,7 +182,7 @@ fn clients(out: &mut Page, kafka: &kafka::Metrics) {
 
 fn partitions(out: &mut Page, services: &Services) {
     let all = services.reconciler.table.all();
-    let count = |what: &dyn Fn(&crate::partition::Partition) -> bool| {
+    let count = |what: &dyn Fn(&purlin_replication::partition::Partition) -> bool| {
         all.iter().filter(|partition| what(partition)).count()
     };
     out.gauge("purlin_partitions", "Partition replicas on this node.", all.len());
@@ -303,8 +303,8 @@ fn share_groups(out: &mut Page, services: &Services) {
 
 /// The mirrored partitions that this node leads.
 fn mirrors(out: &mut Page, services: &Services) {
-    let crate::mirror::Overview { lags, bytes, .. } =
-        crate::mirror::Overview::of(&services.mirrors);
+    let purlin_mirror::status::Overview { lags, bytes, .. } =
+        purlin_mirror::status::Overview::of(&services.mirrors);
     let labels = ["mirror", "topic"];
     let records = largest(lags.iter().map(|(row, it)| (row.clone(), it.lag_records)));
     out.gauges(

@@ -3,17 +3,17 @@
 
 use super::reconcile::WatermarkFile;
 use super::running::Services;
-use crate::env::shutdown::Shutdown;
-use crate::env::{pulse, spawn};
-use crate::kafka::{Outage, ReadOnly};
 use crate::limits::links::LEASELESS_WAIT_MS_MAX;
-use crate::metadata::Peers as _;
-use crate::rpc::Alive;
-use crate::settings::broker::READS_WITHOUT_QUORUM_ENABLE;
-use crate::types::NodeId;
 use futures::future::join_all;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::{pulse, spawn};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_broker::kafka::{Outage, ReadOnly};
 use purlin_broker::limits::read_only::CHECK_MS;
+use purlin_metadata::Peers as _;
+use purlin_rpc::Alive;
+use purlin_settings::broker::READS_WITHOUT_QUORUM_ENABLE;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -8,15 +8,15 @@ mod search;
 use super::Error;
 use super::data_dir::{DataDir, address};
 use super::peers::PoolPeers;
-use crate::env::disk::Disk;
-use crate::env::spawn;
-use crate::metadata::Survivor;
-use crate::metadata::ownership::{AddressRecord, Start};
-use crate::rpc::{self, Identity};
-use crate::security::trust::Trust;
-use crate::types::text::shell_word;
-use crate::types::{IncarnationId, NodeId};
 use futures::future::LocalBoxFuture;
+use purlin_base::env::disk::Disk;
+use purlin_base::env::spawn;
+use purlin_base::types::text::shell_word;
+use purlin_base::types::{IncarnationId, NodeId};
+use purlin_metadata::Survivor;
+use purlin_metadata::ownership::{AddressRecord, Start};
+use purlin_rpc::Identity;
+use purlin_security::trust::Trust;
 use search::Search;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -109,7 +109,7 @@ impl Ownership {
         };
         tokio::select! {
             outcome = deciding => outcome?,
-            () = rpc::respond_while_starting(listener, &own, trust.as_ref()) => {
+            () = purlin_rpc::respond_while_starting(listener, &own, trust.as_ref()) => {
                 unreachable!("invariant: the port responds until it is dropped")
             }
         }
@@ -123,10 +123,10 @@ impl Ownership {
         trust: Option<&Arc<Trust>>,
         listener: &TcpListener,
     ) -> Result<(), Error> {
-        let asking = rpc::who_responds(&self.address, trust.map(|trust| &**trust));
+        let asking = purlin_rpc::who_responds(&self.address, trust.map(|trust| &**trust));
         let found = tokio::select! {
             found = tokio::time::timeout(OWN_ADDRESS_WAIT, asking) => found.ok().flatten(),
-            () = rpc::respond_while_starting(listener, own, trust) => None,
+            () = purlin_rpc::respond_while_starting(listener, own, trust) => None,
         };
         let Some(other) = found.filter(|found| found.incarnation != own.incarnation) else {
             return Ok(());

@@ -3,11 +3,11 @@
 
 use super::broker::Gone;
 use super::discovery;
-use crate::env::sync::Mutex;
-use crate::metadata::{Answer, Peers, RaftCall};
-use crate::rpc::{self, Alive, Disconnected, Payload, Pool};
-use crate::types::NodeId;
 use futures::future::BoxFuture;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::NodeId;
+use purlin_metadata::{Answer, Peers, RaftCall};
+use purlin_rpc::{Alive, Disconnected, Payload, Pool};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,10 @@ impl PoolPeers {
     }
 
     /// Who is at `address`; authenticated on a secure node.
-    pub(super) async fn identify(&self, address: &str) -> Result<rpc::Identity, rpc::Error> {
+    pub(super) async fn identify(
+        &self,
+        address: &str,
+    ) -> Result<purlin_rpc::Identity, purlin_rpc::Error> {
         self.pool.identify(address).await
     }
 
@@ -78,8 +81,8 @@ impl PoolPeers {
     fn watch<T: Send + 'static>(
         &self,
         node: NodeId,
-        call: BoxFuture<'static, Result<T, rpc::Error>>,
-    ) -> BoxFuture<'static, Result<T, rpc::Error>> {
+        call: BoxFuture<'static, Result<T, purlin_rpc::Error>>,
+    ) -> BoxFuture<'static, Result<T, purlin_rpc::Error>> {
         let trouble = Arc::clone(&self.trouble);
         let duplicate = self.duplicate.clone();
         Box::pin(async move {
@@ -92,20 +95,20 @@ impl PoolPeers {
                 }
                 Err(error) => {
                     let text = error.to_string();
-                    if rpc::is_duplicate(error) {
+                    if purlin_rpc::is_duplicate(error) {
                         note_first(&duplicate, &text);
                     }
                     let refused = match error {
-                        rpc::Error::Removed { .. } => Some(Gone::Removed(text.clone())),
-                        rpc::Error::Refused { .. } => Some(Gone::ForNow(text.clone())),
+                        purlin_rpc::Error::Removed { .. } => Some(Gone::Removed(text.clone())),
+                        purlin_rpc::Error::Refused { .. } => Some(Gone::ForNow(text.clone())),
                         _ => None,
                     };
                     let superseded = match error {
-                        rpc::Error::OtherCluster { address, theirs, ours } => {
+                        purlin_rpc::Error::OtherCluster { address, theirs, ours } => {
                             discovery::superseded(address, *theirs, *ours)
                         }
                         // A secure cluster may disconnect this node before it has heard.
-                        rpc::Error::Removed { .. } => refused.clone(),
+                        purlin_rpc::Error::Removed { .. } => refused.clone(),
                         _ => None,
                     };
                     trouble.insert(node, Trouble { text, refused, superseded });
@@ -132,7 +135,7 @@ impl Peers for PoolPeers {
         node: NodeId,
         address: &str,
         within: Duration,
-    ) -> BoxFuture<'static, Result<(), rpc::Error>> {
+    ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>> {
         self.watch(node, Peers::connect(&self.pool, node, address, within))
     }
 

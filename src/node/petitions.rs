@@ -10,16 +10,16 @@
 use super::broker::Broker;
 use super::counts::Counts;
 use super::evidence::{self, Evidence};
-use crate::env::shutdown::Shutdown;
-use crate::env::sync::Mutex;
 use crate::limits::ISR_CHANGES_PER_COMMAND_MAX;
-use crate::metadata::state::{
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_metadata::state::{
     AlterPartitions, Command, IsrChange, LeaderRecoveryState, RefusalKind, ReplicasFailed, Response,
 };
-use crate::metadata::{self, Handle, Image};
-use crate::partition::Table;
-use crate::replica::IsrProposal;
-use crate::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_metadata::{Handle, Image};
+use purlin_replication::partition::Table;
+use purlin_replication::replica::IsrProposal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -391,7 +391,10 @@ fn told_again(failed: &[Place], fate: Fate<Response>) -> Vec<Place> {
 async fn propose(metadata: &Handle, command: Command) -> Fate<Response> {
     match tokio::time::timeout(ANSWER, metadata.propose(command)).await {
         Ok(Ok(response)) => Fate::Answered(response),
-        Ok(Err(error @ (metadata::Error::NotController { .. } | metadata::Error::Overloaded))) => {
+        Ok(Err(
+            error @ (purlin_metadata::Error::NotController { .. }
+            | purlin_metadata::Error::Overloaded),
+        )) => {
             purlin_base::debug!(%error, "the controller was not reached");
             Fate::NotDone
         }
@@ -406,7 +409,7 @@ async fn propose(metadata: &Handle, command: Command) -> Fate<Response> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::state::Refusal;
+    use purlin_metadata::state::Refusal;
 
     const PLACE: Place = (TopicId([3; 16]), PartitionIndex(0));
 

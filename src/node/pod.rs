@@ -5,12 +5,12 @@
 
 use super::running::Services;
 use super::{Error, data_dir};
-use crate::config::POD_VARIABLE;
-use crate::env::disk::{Disk, RealDisk};
-use crate::env::{pulse, spawn};
-use crate::log::{read_small, replace_small};
-use crate::metadata::state::{UnregisterBroker, succession};
-use crate::metadata::{Command, Response};
+use purlin_base::env::disk::{Disk, RealDisk};
+use purlin_base::env::{pulse, spawn};
+use purlin_metadata::state::{UnregisterBroker, succession};
+use purlin_metadata::{Command, Response};
+use purlin_settings::config::POD_VARIABLE;
+use purlin_storage::{read_small, replace_small};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,16 +1,16 @@
 //! Gives the cluster the defaults and the topics that this node's settings ask for.
 
 use super::running::Services;
-use crate::config::{Provisions, WantedTopic};
-use crate::env::disk::RealDisk;
-use crate::env::{pulse, rng, spawn};
-use crate::log::{read_small, replace_small};
-use crate::metadata::state::configs::{ConfigResource, declared};
-use crate::metadata::state::{ConfigMap, CreateTopics, NewTopic, RefusalKind};
-use crate::metadata::{Command, Response};
-use crate::settings::topic::CLEANUP_POLICY;
-use crate::types::TopicId;
+use purlin_base::env::disk::RealDisk;
+use purlin_base::env::{pulse, rng, spawn};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::TopicId;
+use purlin_metadata::state::configs::{ConfigResource, declared};
+use purlin_metadata::state::{ConfigMap, CreateTopics, NewTopic, RefusalKind};
+use purlin_metadata::{Command, Response};
+use purlin_settings::config::{Provisions, WantedTopic};
+use purlin_settings::topic::CLEANUP_POLICY;
+use purlin_storage::{read_small, replace_small};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

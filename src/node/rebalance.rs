@@ -8,14 +8,14 @@ pub(super) use report::{findings, metrics, rack_findings};
 use super::handover::readiness;
 use super::reconcile::Reconciler;
 use super::running::Services;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::metadata::state::configs::StaticConfigs;
-use crate::metadata::state::handover::Transfer;
-use crate::metadata::state::handover::preparation::{Question, Readiness};
-use crate::metadata::{self, Image, LocalNode};
-use crate::partition::Partition;
-use crate::types::{BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::types::{BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
+use purlin_metadata::state::configs::StaticConfigs;
+use purlin_metadata::state::handover::Transfer;
+use purlin_metadata::state::handover::preparation::{Question, Readiness};
+use purlin_metadata::{Image, LocalNode};
+use purlin_replication::partition::Partition;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ pub(super) async fn run(services: &Services, mut shutdown: Shutdown) {
 }
 
 /// Removes the directories of replicas that moved away or were deleted while this node was down.
-async fn remove_moved(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle) {
+async fn remove_moved(reconciler: &Arc<Reconciler>, metadata: &purlin_metadata::Handle) {
     loop {
         tokio::time::sleep(Duration::from_millis(LEFTOVER_CHECK_MS)).await;
         let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());

@@ -6,26 +6,25 @@ mod copy;
 
 use super::data_dir::generation::{self, Generation};
 use super::data_dir::{self, Joining};
-use crate::backup::tier::read_heads;
-use crate::bucket::ConnectOptions;
-use crate::config::HostPort;
-use crate::env::disk::{Disk, RealDisk};
-use crate::env::rng;
-use crate::limits::recovery::FORCED_CALL_MS_MAX;
-use crate::log::OfflineLogs;
-use crate::log::checkpoint::MetaProperties;
-use crate::metadata::state::bucket::{self, Adoption, Comparison};
-use crate::metadata::state::configs::remote_url;
-use crate::metadata::state::configs::tier;
-use crate::metadata::state::forced::{self, Fate};
-use crate::metadata::state::{Node, Topic};
-use crate::metadata::{self, Admission, Compared, Survivor};
-use crate::rpc::{self, Own, Pool};
-use crate::security::trust::Trust;
-use crate::types::version::MetadataVersion;
-use crate::types::{ClusterId, IncarnationId, NodeId, TopicPartition};
 use futures::future::join_all;
+use purlin_backup::tier::read_heads;
+use purlin_base::env::disk::{Disk, RealDisk};
+use purlin_base::env::rng;
 use purlin_base::ordered::{CollectTree as _, Tree};
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{ClusterId, IncarnationId, NodeId, TopicPartition};
+use purlin_bucket::ConnectOptions;
+use purlin_metadata::limits::recovery::FORCED_CALL_MS_MAX;
+use purlin_metadata::state::bucket::{self, Adoption, Comparison};
+use purlin_metadata::state::configs::{remote_url, tier};
+use purlin_metadata::state::forced::{self, Fate};
+use purlin_metadata::state::{Node, Topic};
+use purlin_metadata::{Admission, Compared, Survivor};
+use purlin_rpc::{Own, Pool};
+use purlin_security::trust::Trust;
+use purlin_settings::config::HostPort;
+use purlin_storage::OfflineLogs;
+use purlin_storage::checkpoint::MetaProperties;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -234,7 +233,9 @@ impl Stopped {
         for (node, response) in others.iter().zip(responses.await) {
             match response {
                 Ok(compared) => drop(running.insert(node.id, compared)),
-                Err(rpc::Error::OtherCluster { theirs, .. }) if theirs.supersedes(cluster_id) => {
+                Err(purlin_rpc::Error::OtherCluster { theirs, .. })
+                    if theirs.supersedes(cluster_id) =>
+                {
                     return refused(
                         format!(
                             "the cluster was already recovered, and node {} serves it",
@@ -243,12 +244,14 @@ impl Stopped {
                         format!("add --seed {} to rejoin it", node.rpc),
                     );
                 }
-                Err(error @ (rpc::Error::Removed { .. } | rpc::Error::Refused { .. })) => {
+                Err(
+                    error @ (purlin_rpc::Error::Removed { .. } | purlin_rpc::Error::Refused { .. }),
+                ) => {
                     return refused(error.to_string(), format!("recover on node {}", node.id));
                 }
                 // A node that runs must not be given up for lost because TLS fails.
-                Err(error @ rpc::Error::Unreachable { .. }) if self.trust.is_some() => {
-                    let found = rpc::identify(&node.rpc, None).await;
+                Err(error @ purlin_rpc::Error::Unreachable { .. }) if self.trust.is_some() => {
+                    let found = purlin_rpc::identify(&node.rpc, None).await;
                     if found.is_ok_and(|it| (it.cluster_id, it.node_id) == (cluster_id, node.id)) {
                         let next = format!("stop node {0}, and add --keep {0}", node.id);
                         return refused(format!("node {} is running, but {error}", node.id), next);
@@ -324,7 +327,7 @@ impl Stopped {
 
     /// The id of the cluster at `seed`, which is a node that was recovered or separated.
     async fn cluster_at(&self, seed: &HostPort, kind: &str) -> Result<ClusterId, Refused> {
-        match rpc::identify(&seed.to_string(), self.trust.as_deref()).await {
+        match purlin_rpc::identify(&seed.to_string(), self.trust.as_deref()).await {
             Ok(found) => Ok(found.cluster_id),
             Err(error) => refused(
                 error.to_string(),
@@ -365,18 +368,21 @@ impl Stopped {
         let MetaProperties { node_id, directory_id, .. } = self.identity;
         let admission =
             Admission { directory: directory_id, wanted: Some(node_id), rpc: rpc.clone() };
-        let (address, call) = (seed.to_string(), metadata::admission_call(&admission));
+        let (address, call) = (seed.to_string(), purlin_metadata::admission_call(&admission));
         let within = Duration::from_millis(FORCED_CALL_MS_MAX);
         let retry = |cause: String| Refused(cause, "try again once the seed is ready".to_owned());
         let (incarnation, trust) = (IncarnationId(rng::id_bytes()), self.trust.as_deref());
         let not_kept =
             "see \"A node that was not kept\" in docs/operating/RECOVERY.md for its records";
-        let response = match rpc::admit(&address, incarnation, &rpc, call, within, trust).await {
-            Ok((_, response)) => response,
-            Err(rpc::Error::Removed { reason, .. }) => return refused(reason, not_kept),
-            Err(error) => return Err(retry(error.to_string())),
-        };
-        match metadata::admission_answer(&response).map_err(|error| retry(error.to_string()))? {
+        let response =
+            match purlin_rpc::admit(&address, incarnation, &rpc, call, within, trust).await {
+                Ok((_, response)) => response,
+                Err(purlin_rpc::Error::Removed { reason, .. }) => return refused(reason, not_kept),
+                Err(error) => return Err(retry(error.to_string())),
+            };
+        match purlin_metadata::admission_answer(&response)
+            .map_err(|error| retry(error.to_string()))?
+        {
             Ok(_) => {}
             Err(refusal) => return refused(refusal.message, not_kept),
         }

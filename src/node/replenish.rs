@@ -2,15 +2,15 @@
 //!
 //! The new replicas copy at `follower.replication.throttled.rate`, like any that are far behind.
 
-use crate::env::pulse;
-use crate::env::shutdown::Shutdown;
 use crate::limits::recovery::{REPLENISH_MOVES_MAX, REPLENISH_MS};
-use crate::metadata::state::{AlterReassignments, replenish};
-use crate::metadata::{self, Command};
-use crate::types::NodeId;
+use purlin_base::env::pulse;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::types::NodeId;
+use purlin_metadata::Command;
+use purlin_metadata::state::{AlterReassignments, replenish};
 use std::time::Duration;
 
-pub(super) async fn run(node: NodeId, metadata: metadata::Handle, mut shutdown: Shutdown) {
+pub(super) async fn run(node: NodeId, metadata: purlin_metadata::Handle, mut shutdown: Shutdown) {
     let replenishing = async {
         loop {
             pulse::sleep(Duration::from_millis(REPLENISH_MS)).await;

@@ -9,10 +9,10 @@ use super::http_topics::LocalTopics;
 use super::lag::Lags;
 use super::outage;
 use super::reconcile::Reconciler;
-use crate::delivery::Delivery;
-use crate::handles::Handles;
-use crate::kafka;
-use crate::tiering::Tiering;
+use purlin_broker::delivery::Delivery;
+use purlin_broker::handles::Handles;
+use purlin_broker::kafka;
+use purlin_broker::tiering::Tiering;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -28,7 +28,7 @@ pub(super) struct Services {
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) broker: Arc<Broker>,
     pub(super) delivery: Arc<Delivery>,
-    pub(super) mirrors: Arc<crate::mirror::Node>,
+    pub(super) mirrors: Arc<purlin_mirror::Node>,
     pub(super) tiering: Arc<Tiering>,
     pub(super) catalog: super::catalog::Shared,
     pub(super) auditor: Arc<Auditor>,

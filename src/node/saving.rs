@@ -2,12 +2,12 @@
 
 use super::catalog::{prepare_removals, saved_ends};
 use super::running::Services;
-use crate::metadata::Image;
-use crate::metadata::state::receipts::{Coverage, Obstacle, Receipt, Receipts};
-use crate::tiering::{Removal, Saver, Saving};
-use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
 use futures::future::{BoxFuture, join_all};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_broker::tiering::{Removal, Saver, Saving};
+use purlin_metadata::Image;
+use purlin_metadata::state::receipts::{Coverage, Obstacle, Receipt, Receipts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

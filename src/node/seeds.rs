@@ -5,14 +5,13 @@
 
 use super::Error;
 use super::broker::Broker;
-use crate::config::HostPort;
-use crate::env::sync::Mutex;
 use crate::limits::FOUNDING_ANSWER_MS_MAX;
-use crate::rpc;
-use crate::types::ClusterId;
-use crate::types::findings::SEED_CONFLICT;
-use crate::types::health::Finding;
 use futures::future::join_all;
+use purlin_admin_api::findings::SEED_CONFLICT;
+use purlin_admin_api::health::Finding;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::ClusterId;
+use purlin_settings::config::HostPort;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -113,7 +112,7 @@ async fn ask(broker: &Broker, seed: String) -> Option<Conflict> {
     let identifying = async {
         match broker.peers.identify(&seed).await {
             // Another secure cluster has another CA, but tells its id to anybody.
-            Err(_) => rpc::identify(&seed, None).await,
+            Err(_) => purlin_rpc::identify(&seed, None).await,
             found => found,
         }
     };

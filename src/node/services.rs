@@ -5,16 +5,16 @@ use super::clock::CheckedClock;
 use super::links;
 use super::running::Services;
 use super::secure::AdminFile;
-use crate::delivery::Delivery;
-use crate::handles::Handles;
-use crate::partition::serve::ReplicaServer;
-use crate::registry::Registry;
-use crate::rpc::replica::{
+use bytes::Bytes;
+use purlin_base::types::{NodeId, TimestampMs};
+use purlin_broker::delivery::Delivery;
+use purlin_broker::handles::Handles;
+use purlin_registry::Registry;
+use purlin_replication::partition::serve::ReplicaServer;
+use purlin_rpc::replica::{
     FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
 };
-use crate::rpc::{Caller, ControlHandler, Declined, Payload, ReplicaHandler};
-use crate::types::{NodeId, TimestampMs};
-use bytes::Bytes;
+use purlin_rpc::{Caller, ControlHandler, Declined, Payload, ReplicaHandler};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Answers registrations, heartbeats, forwarded proposals, transaction calls, audits, and those who
@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock, Weak};
 pub(super) struct ControlService {
     pub(super) handles: Arc<Handles>,
     pub(super) delivery: Arc<Delivery>,
-    pub(super) mirrors: Arc<crate::mirror::Node>,
+    pub(super) mirrors: Arc<purlin_mirror::Node>,
     pub(super) clock: Arc<CheckedClock>,
     pub(super) links: Arc<links::Monitor>,
     /// Set once the node has partitions.
@@ -62,7 +62,7 @@ impl ControlHandler for ControlService {
     }
 
     async fn mirror(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        crate::mirror::serve_peer(&self.mirrors, &request).await
+        purlin_mirror::peers::serve_peer(&self.mirrors, &request).await
     }
 
     async fn lag(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {

@@ -8,18 +8,17 @@ use super::join::Seeding;
 use super::pod::Pod;
 use super::reconcile::Reconciler;
 use super::{Error, secure};
-use crate::config::{
+use purlin_base::env::disk::RealDisk;
+use purlin_base::env::spawn;
+use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_security::trust::store;
+use purlin_settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
+use purlin_settings::config::{
     self, Image, KEPT_SETTINGS_FILE, KafkaFiles, KnownBrokerKeys, NodeFlags, Resolved, Sources,
     StartMode,
 };
-use crate::env::disk::RealDisk;
-use crate::env::spawn;
-use crate::log::replace_small;
-use crate::metadata;
-use crate::security::trust::store;
-use crate::settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
-use crate::settings::{self, Owner, Setting};
-use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_settings::{Owner, Setting};
+use purlin_storage::replace_small;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +26,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Whether a reload applies a change of this setting.
 pub fn is_reloadable(key: &str) -> bool {
-    settings::broker(key).is_some_and(Setting::is_reloadable)
+    purlin_settings::broker(key).is_some_and(Setting::is_reloadable)
 }
 
 /// The broker configs that a node's settings may name.
@@ -40,11 +39,11 @@ pub fn definitions() -> impl Iterator<Item = &'static Setting> {
         it.owner != Owner::Derived
             && ![
                 GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name,
-                settings::broker::CORDONED_LOG_DIRS.name,
+                purlin_settings::broker::CORDONED_LOG_DIRS.name,
             ]
             .contains(&it.name())
     };
-    settings::listed(settings::BROKER).filter(is_given)
+    purlin_settings::listed(purlin_settings::BROKER).filter(is_given)
 }
 
 pub(super) fn with_known_keys<T>(work: impl FnOnce(KnownBrokerKeys<'_>) -> T) -> T {
@@ -104,18 +103,21 @@ fn shared_port(config: &config::NodeConfig) -> Option<config::Error> {
     let listeners = config.listeners().unwrap_or_default();
     let mut taken = BTreeSet::of([config.rpc.port, config.admin.port]);
     taken.extend(listeners.iter().map(|listener| listener.bind.port));
-    [settings::broker::HTTP_LISTENER.name, settings::broker::SCHEMA_REGISTRY_LISTENER.name]
-        .into_iter()
-        .find_map(|key| {
-            let value = config.broker.get(key)?;
-            let port = config::HostPort::parse(value)?.port;
-            (port != 0 && !taken.insert(port)).then(|| config::Error::BadValue {
-                key: key.to_owned(),
-                value: value.to_owned(),
-                source_name: "the node's settings".to_owned(),
-                reason: "another listener has that port".to_owned(),
-            })
+    [
+        purlin_settings::broker::HTTP_LISTENER.name,
+        purlin_settings::broker::SCHEMA_REGISTRY_LISTENER.name,
+    ]
+    .into_iter()
+    .find_map(|key| {
+        let value = config.broker.get(key)?;
+        let port = config::HostPort::parse(value)?.port;
+        (port != 0 && !taken.insert(port)).then(|| config::Error::BadValue {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            source_name: "the node's settings".to_owned(),
+            reason: "another listener has that port".to_owned(),
         })
+    })
 }
 
 /// Adds the problems that no single definition shows.
@@ -230,7 +232,7 @@ struct Reloader {
     /// The values in force.
     running: BTreeMap<String, String>,
     reconciler: Arc<Reconciler>,
-    metadata: metadata::Handle,
+    metadata: purlin_metadata::Handle,
 }
 
 impl Reloader {

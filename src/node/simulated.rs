@@ -6,32 +6,32 @@ mod services;
 mod upkeep;
 
 pub use super::handover::{Backlogs, readiness, stop_sequence};
-pub use crate::coordinator::simulated::PeerCall;
+pub use purlin_coordinator::simulated::PeerCall;
 pub use services::{Refusal, Services, Transactor};
 pub use upkeep::{Symptom, Upkeep};
 
 use super::clock::CheckedClock;
 use super::petitions::{Fate, Petitions, Request};
 use super::reconcile::{Fetchers, Reconciler, removal};
-use crate::config::BrokerConfig;
-use crate::env::clock::Clock;
-use crate::env::disk::Disk;
-use crate::env::sync::{Mutex, MutexGuard};
-use crate::handles::Core;
-use crate::log::flush::Flusher;
-use crate::log::{self, Shared, WalBounds, checkpoint};
-use crate::metadata::state::State;
-use crate::metadata::state::configs::StaticConfigs;
-use crate::metadata::state::recovery::LogReports;
-use crate::metadata::{Command, Delta, Image, Response};
-use crate::partition::{Notices, Partition, Table};
-use crate::replica::{FlushReport, IsrProposal};
-use crate::tiering::{self, Tiering};
-use crate::types::version::VersionGate;
-use crate::types::{
+use purlin_base::env::clock::Clock;
+use purlin_base::env::disk::Disk;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::version::VersionGate;
+use purlin_base::types::{
     BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TopicId,
     TopicPartition,
 };
+use purlin_broker::handles::Core;
+use purlin_broker::tiering::{self, Tiering};
+use purlin_metadata::state::State;
+use purlin_metadata::state::configs::StaticConfigs;
+use purlin_metadata::state::recovery::LogReports;
+use purlin_metadata::{Command, Delta, Image, Response};
+use purlin_replication::partition::{Notices, Partition, Table};
+use purlin_replication::replica::{FlushReport, IsrProposal};
+use purlin_settings::config::BrokerConfig;
+use purlin_storage::flush::Flusher;
+use purlin_storage::{Shared, WalBounds, checkpoint};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -185,13 +185,14 @@ impl Host {
     ///
     /// # Errors
     /// Those of the disk.
-    pub fn close(self) -> Result<(), log::Error> {
+    pub fn close(self) -> Result<(), purlin_storage::Error> {
         let can_stop_cleanly = self.reconciler.can_stop_cleanly(false) == Some(true);
         self.reconciler.record_promised();
         let mut found = BTreeMap::new();
         for partition in self.reconciler.table.all() {
-            let closed =
-                partition.close().map_err(|error| log::Error::Failed(error.to_string()))?;
+            let closed = partition
+                .close()
+                .map_err(|error| purlin_storage::Error::Failed(error.to_string()))?;
             found.extend(closed.map(|closed| (partition.topic_partition().clone(), closed)));
         }
         self.reconciler.shared.clear_wal()?;
@@ -243,9 +244,14 @@ impl Fetchers for Outbox {
 
     fn set_address(&self, _: NodeId, _: &str) {}
 
-    fn set_throttles(&self, _: u64, _: Option<crate::partition::fetcher::ListedReplicas>) {}
+    fn set_throttles(
+        &self,
+        _: u64,
+        _: Option<purlin_replication::partition::fetcher::ListedReplicas>,
+    ) {
+    }
 
-    fn set_throttled_moves(&self, _: Vec<crate::partition::fetcher::ListedReplicas>) {}
+    fn set_throttled_moves(&self, _: Vec<purlin_replication::partition::fetcher::ListedReplicas>) {}
 }
 
 impl Notices for Outbox {

@@ -1,25 +1,17 @@
 //! The start: directory, listeners, metadata, migration, registration, partitions, clients.
 
 use super::admin::{self, Phase, Probes};
-use super::advertise;
 use super::audit::Auditor;
 use super::broker::{Broker, Gone};
-use super::changes;
-use super::cleaner;
 use super::clock::{self, CheckedClock};
 use super::data_dir::{self, DataDir};
-use super::founding;
-use super::health;
 use super::join::{self, Candidate, Joiner, Seeding};
-use super::lag;
 use super::lifecycle::{Parts, RunningNode, Signals, Task};
 use super::listeners::Listeners;
 use super::maintenance::{self, NodeNotices};
 use super::migration::{self, Guest, Migration};
-use super::outage;
 use super::ownership::{Applicant, Ownership};
 use super::peers::PoolPeers;
-use super::petitions;
 use super::pod::Pod;
 use super::provisioning::Provisioner;
 use super::reconcile::{Reconciler, removal};
@@ -27,44 +19,45 @@ use super::running::Services;
 use super::secure::{self, AdminFile, Security, Upkeep};
 use super::services::{ControlService, ReplicaService};
 use super::throwaway::{self, Ports};
-use super::{Error, defaults, discovery, registry, replenish, version};
-use crate::config::{BrokerConfig, HostPort, NodeConfig, StartMode};
-use crate::coordinator::Coordinators;
-use crate::coordinator::transactions::Network;
-use crate::delivery::Delivery;
-use crate::env::clock::{Clock, SystemClock};
-use crate::env::descriptors::{self, Shares};
-use crate::env::disk::{Disk, RealDisk};
-use crate::env::disk_watch::Activity;
-use crate::env::doorbell::Doorbell;
-use crate::env::file_cache::FileCache;
-use crate::env::memory;
-use crate::env::rng;
-use crate::env::shutdown::{self, Shutdown, Trigger};
-use crate::env::spawn;
-use crate::handles::{Core, Handles};
-use crate::kafka;
+use super::{
+    Error, advertise, changes, cleaner, defaults, discovery, founding, health, lag, outage,
+    petitions, registry, replenish, version,
+};
 use crate::limits::{
     CONTROL_BLOCKING_THREADS_MAX, CONTROL_THREADS, DATA_BLOCKING_THREADS_MAX, DATA_THREADS_MAX,
-    FLUSH_THREADS, REGISTRATION_MS_MAX,
+    FLUSH_THREADS,
 };
-use crate::log::flush::Flusher;
-use crate::log::{Shared, SharedBounds, WalBounds, checkpoint};
-use crate::metadata::state::configs::{StaticConfigs, VERSION, voters};
-use crate::metadata::state::{RegisterBroker, features};
-use crate::metadata::{
-    self, Admission, ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs,
+use purlin_base::env::clock::{Clock, SystemClock};
+use purlin_base::env::descriptors::{self, Shares};
+use purlin_base::env::disk::{Disk, RealDisk};
+use purlin_base::env::disk_watch::Activity;
+use purlin_base::env::doorbell::Doorbell;
+use purlin_base::env::file_cache::FileCache;
+use purlin_base::env::shutdown::{self, Shutdown, Trigger};
+use purlin_base::env::{memory, rng, spawn};
+use purlin_base::metrics::{self, Recorder};
+use purlin_base::types::IncarnationId;
+use purlin_base::types::memory::Pool as MemoryPool;
+use purlin_broker::delivery::Delivery;
+use purlin_broker::handles::{Core, Handles};
+use purlin_broker::kafka;
+use purlin_coordinator::Coordinators;
+use purlin_coordinator::transactions::Network;
+use purlin_metadata::limits::REGISTRATION_MS_MAX;
+use purlin_metadata::state::configs::{StaticConfigs, VERSION, voters};
+use purlin_metadata::state::{RegisterBroker, features};
+use purlin_metadata::{
+    Admission, ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs,
 };
-use crate::metrics::{self, Recorder};
-use crate::mirror;
-use crate::partition::Table;
-use crate::partition::fetcher::{Manager, ManagerOptions};
-use crate::partition::serve::ReplicaServer;
-use crate::rpc::{self, Newcomer, Own, Peers, Pool, Protocol};
-use crate::security::trust::Trust;
-use crate::settings::{Only, broker};
-use crate::types::IncarnationId;
-use crate::types::memory::Pool as MemoryPool;
+use purlin_replication::partition::Table;
+use purlin_replication::partition::fetcher::{Manager, ManagerOptions};
+use purlin_replication::partition::serve::ReplicaServer;
+use purlin_rpc::{Newcomer, Own, Peers, Pool, Protocol};
+use purlin_security::trust::Trust;
+use purlin_settings::config::{BrokerConfig, HostPort, NodeConfig, StartMode};
+use purlin_settings::{Only, broker};
+use purlin_storage::flush::Flusher;
+use purlin_storage::{Shared, SharedBounds, WalBounds, checkpoint};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -151,7 +144,7 @@ fn launch(
     let started = Instant::now();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     memory::limit_arenas(cores);
-    crate::env::running::watch_for_pauses()
+    purlin_base::env::running::watch_for_pauses()
         .map_err(|error| Error::System { what: "the thread that detects pauses", error })?;
     descriptors::raise_limit();
     memory::reuse_large_blocks(config.broker.memory_budget().bytes());
@@ -269,7 +262,7 @@ enum Outcome {
 
 /// The node's part of the cluster, before it holds any partition.
 struct Membership {
-    metadata: metadata::Handle,
+    metadata: purlin_metadata::Handle,
     peers: Arc<PoolPeers>,
     pool: Pool,
 }
@@ -364,7 +357,7 @@ impl Startup {
         };
         tasks.push(task);
         let control = Arc::new(ControlService {
-            mirrors: mirror::Node::new(Arc::clone(&handles), Arc::clone(&registry.registry)),
+            mirrors: purlin_mirror::Node::new(Arc::clone(&handles), Arc::clone(&registry.registry)),
             delivery: Delivery::new(Arc::clone(&handles)),
             handles: Arc::clone(&handles),
             clock: Arc::clone(&self.checked_clock),
@@ -539,7 +532,7 @@ impl Startup {
             },
             clock: Arc::clone(&self.clock),
         };
-        let starting = metadata::start_node(options, is_old);
+        let starting = purlin_metadata::start_node(options, is_old);
         let metadata =
             self.control.block_on(starting).map_err(|error| Error::Metadata(error.to_string()))?;
         Ok(Membership { metadata, peers, pool })
@@ -708,13 +701,13 @@ impl Startup {
         let budget = self.config.broker.memory_budget();
         let server =
             ReplicaServer::within(Arc::clone(&core.table), Arc::clone(&self.clock), budget);
-        let handlers = rpc::Handlers {
+        let handlers = purlin_rpc::Handlers {
             raft: Arc::new(metadata.clone()),
             control: Arc::clone(control),
             replica: Arc::new(ReplicaService { server }),
         };
         let _inside = self.control.enter();
-        let server = rpc::Server::new(membership.pool.clone(), handlers)
+        let server = purlin_rpc::Server::new(membership.pool.clone(), handlers)
             .bulk_on(self.data.handle().clone())
             .within_descriptors(Shares::current().rpc);
         let broker = Arc::clone(broker);
@@ -731,7 +724,11 @@ impl Startup {
     }
 
     /// Makes this start of the node known to the cluster, as the node that the directory says.
-    async fn register(&self, metadata: &metadata::Handle, broker: &Broker) -> Result<(), Error> {
+    async fn register(
+        &self,
+        metadata: &purlin_metadata::Handle,
+        broker: &Broker,
+    ) -> Result<(), Error> {
         let identity = self.dir.identity();
         if self.dir.is_initialising() {
             version::bootstrap(metadata).await?;
@@ -987,7 +984,7 @@ impl Launched {
         purlin_base::info!(
             node = %identity.node_id, cluster = %identity.cluster_id,
             advertised = startup.listeners.describe()[1], rpc = startup.advertised_rpc,
-            settings = startup.config.broker.summary(), version = crate::version::VERSION,
+            settings = startup.config.broker.summary(), version = crate::release::VERSION,
             took_ms = startup.started.elapsed().as_millis(),
             "the node serves"
         );
@@ -1028,7 +1025,7 @@ struct Taken {
 }
 
 /// The setting counts only for a new cluster, which an operator who changes it later must hear.
-fn warn_of_other_voters(settings: &BrokerConfig, image: &metadata::Image) {
+fn warn_of_other_voters(settings: &BrokerConfig, image: &purlin_metadata::Image) {
     let key = broker::METADATA_VOTERS;
     if let Some(own) = key.given(settings)
         && let Some(stored) = voters::stored(image.state())

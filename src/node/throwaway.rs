@@ -1,9 +1,9 @@
 //! What a node of `purlin dev` is started with, beside its settings.
 
-pub use crate::kafka::{Interest, Tap, TappedConnection};
+pub use purlin_broker::kafka::{Interest, Tap, TappedConnection};
 
 use super::{Error, RunningNode, secure};
-use crate::config::{HostPort, NodeConfig};
+use purlin_settings::config::{HostPort, NodeConfig};
 use std::io;
 use std::sync::Arc;
 use tokio::net::{TcpListener, TcpSocket, lookup_host};

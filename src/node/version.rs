@@ -8,14 +8,14 @@
 
 use super::Error;
 use super::data_dir::DataDir;
-use crate::env::disk::Disk;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::log::checkpoint::MetaProperties;
-use crate::log::prepare_old_logs;
-use crate::metadata::state::features;
-use crate::metadata::{self, Command, Response};
-use crate::types::version::{MetadataVersion, VersionGate};
+use purlin_base::env::disk::Disk;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::types::version::{MetadataVersion, VersionGate};
+use purlin_metadata::state::features;
+use purlin_metadata::{Command, Response};
+use purlin_storage::checkpoint::MetaProperties;
+use purlin_storage::prepare_old_logs;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use std::time::Duration;
 const VERSION_RETRY_MS: u64 = 1_000;
 
 /// Starts a new cluster at the latest version, before any node is admitted.
-pub(super) async fn bootstrap(metadata: &metadata::Handle) -> Result<(), Error> {
+pub(super) async fn bootstrap(metadata: &purlin_metadata::Handle) -> Result<(), Error> {
     // An interrupted `node init` may have got further, even under an older binary.
     if metadata.image().state().nodes().next().is_some() {
         return Ok(());
@@ -85,11 +85,15 @@ impl StoredVersion {
 #[derive(Debug, Clone)]
 pub(super) struct Recorder {
     stored: StoredVersion,
-    metadata: metadata::Handle,
+    metadata: purlin_metadata::Handle,
 }
 
 impl Recorder {
-    pub(super) fn new(dir: &DataDir, disk: Arc<dyn Disk>, metadata: metadata::Handle) -> Self {
+    pub(super) fn new(
+        dir: &DataDir,
+        disk: Arc<dyn Disk>,
+        metadata: purlin_metadata::Handle,
+    ) -> Self {
         let root = dir.root().to_owned();
         let identity = dir.identity().clone();
         Self { stored: StoredVersion { disk, root, identity, gate: dir.version_gate() }, metadata }
@@ -136,9 +140,9 @@ impl Recorder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk_memory::{MemoryDisk, OpKind};
-    use crate::log::is_old_log;
-    use crate::types::{ClusterId, DirectoryId, NodeId};
+    use purlin_base::env::disk_memory::{MemoryDisk, OpKind};
+    use purlin_base::types::{ClusterId, DirectoryId, NodeId};
+    use purlin_storage::is_old_log;
     use std::path::Path;
 
     const LOGS: [&str; 2] = ["/logs/t-0", "/logs/t-1"];
@@ -212,7 +216,7 @@ mod tests {
                 let stored = start(&memory);
                 memory.cut_power_at(memory.changes() + step);
                 is_done = stored.raise(MetadataVersion::LATEST).is_ok();
-                memory.crash(crate::seed::get(0) + seed);
+                memory.crash(purlin_base::testing::seed::get(0) + seed);
                 let restarted = start(&memory);
                 assert!(!is_done || restarted.gate.version() == MetadataVersion::LATEST);
                 restarted.raise(MetadataVersion::LATEST).unwrap();

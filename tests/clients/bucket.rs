@@ -8,7 +8,7 @@ use crate::common::ports::Ports;
 use crate::common::shell::{Guard, run};
 use crate::common::wait::Wait;
 use crate::common::{Node, Place, binary, scratch, send_signal};
-use purlin_client::internal::{ProducerRecord, TransactionOptions, TransactionalProducer};
+use purlin_client_core::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 use std::collections::BTreeMap;

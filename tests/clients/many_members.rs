@@ -16,8 +16,8 @@ use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRe
 use purlin_base::protocol::messages::sync_group::{SyncGroupAssignment, SyncGroupRequest};
 use purlin_base::protocol::schema::Request;
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_client::internal::address::Address;
-use purlin_client::internal::connection::{Connection, ConnectionOptions};
+use purlin_client_core::address::Address;
+use purlin_client_core::connection::{Connection, ConnectionOptions};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

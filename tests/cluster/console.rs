@@ -249,7 +249,8 @@ fn bad_requests_are_explained_and_nothing_can_be_changed() {
     let tag = head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap();
     assert_eq!(request(&node, "GET /", &format!("Host: localhost\r\nIf-None-Match: {tag}")).0, 304);
     assert_eq!(http_get(&node.ready().admin, "/assets/../mod.rs").0, 404);
-    let assets = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/assets");
+    let assets =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/extensions/console/assets");
     for folder in ["", "actions/", "pages/", "vendor/"] {
         for entry in std::fs::read_dir(assets.join(folder)).unwrap().map(Result::unwrap) {
             let name = entry.file_name().into_string().unwrap();

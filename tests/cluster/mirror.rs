@@ -11,12 +11,12 @@ use crate::common::mirror::{self, Pair, QUICK_CLEANER};
 use crate::common::neighbours::connect;
 use crate::common::script::Site;
 use crate::common::{Node, Place, msg, scratch, wire};
+use purlin_admin_api::tags::MIRROR_TAG;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
 };
 use purlin_base::types::{LeaderEpoch, Offset, ProducerId};
-use purlin_messages::types::tags::MIRROR_TAG;
 use rustix::process::Signal;
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use crate::common::load::{Load, Plan, Run, Start, native};
 use crate::common::wait::Wait;
 use crate::common::{Node, Place, purlin, scratch};
 use purlin_base::types::NodeId;
-use purlin_client::internal::admin::{Admin, Move};
+use purlin_client_core::admin::{Admin, Move};
 use serde_json::Value;
 use std::io::Write as _;
 use std::process::Stdio;

@@ -4,7 +4,7 @@ use crate::audit::{create, expiry, leader, record, send};
 use crate::common::cluster::Cluster;
 use crate::common::{now_ms, scratch};
 use purlin_base::protocol::records::{BatchHeader, TimestampKind};
-use purlin_net::settings::{self, Dynamic, Listed, Safer, Setting, Verdict};
+use purlin_settings::{Dynamic, Listed, Safer, Setting, Verdict};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ fn unusual(setting: &Setting) -> Option<&'static str> {
 
 /// `KEY=VALUE` for each setting that decides what is deleted.
 fn deleting() -> Vec<String> {
-    let all = settings::BROKER.iter();
+    let all = purlin_settings::BROKER.iter();
     all.filter_map(|it| Some(format!("{}={}", it.name(), unusual(it)?))).collect()
 }
 
@@ -43,7 +43,7 @@ fn a_restore_keeps_each_default_that_protects_records() {
     source.output(&format!("cluster backup {}", dir.path().display()));
     target.output(&format!("cluster restore {}", dir.path().display()));
     let restored = configs(&target, "t");
-    for default in settings::BROKER.iter().filter(|it| it.safer.is_some()) {
+    for default in purlin_settings::BROKER.iter().filter(|it| it.safer.is_some()) {
         if let Some(config) = default.topic_config().filter(|it| !it.is_local) {
             assert_eq!(restored[config.name()].as_str(), unusual(default), "{}", config.name());
         }
@@ -74,7 +74,7 @@ fn soak_a_node_that_lacks_the_others_settings_applies_the_same_configs() {
 fn every_topic_config_for_users_is_described_and_can_be_unset() {
     let cluster = Cluster::start(1);
     cluster.create_topic("t", 1, 1, &[]);
-    let of_users = settings::TOPIC.iter().filter(|it| it.listed != Listed::Internal);
+    let of_users = purlin_settings::TOPIC.iter().filter(|it| it.listed != Listed::Internal);
     let names = Vec::from_iter(of_users.map(Setting::name));
     assert_eq!(Vec::from_iter(configs(&cluster, "t").keys()), names);
     cluster.output(&format!("topic alter t -d {}", names.join(" -d ")));
@@ -88,11 +88,11 @@ fn every_broker_setting_is_stored_or_refused_with_advice_as_its_verdict_says() {
         let pair = format!("{name}={value}");
         cluster.command(&[&["cluster", "config", "set", &pair, "--dry-run"], scope].concat())
     };
-    for (name, instead) in settings::ABSENT {
+    for (name, instead) in purlin_settings::ABSENT {
         let refusal = set(name, "1", &["--node", "1"]).expect_err(name);
         assert!(refusal.contains(instead), "{refusal}");
     }
-    for row in settings::BROKER.iter().filter(|row| row.listed == Listed::Always) {
+    for row in purlin_settings::BROKER.iter().filter(|row| row.listed == Listed::Always) {
         let Some(value) = row.default.filter(|value| !value.is_empty()) else {
             continue;
         };

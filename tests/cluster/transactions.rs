@@ -11,13 +11,14 @@ use crate::common::shell::{Guard, Output};
 use crate::common::wait::Wait;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::Offset;
-use purlin_client::internal::admin::NewTopic;
-use purlin_client::internal::consumer::{Isolation, OffsetQuery, list_offsets};
-use purlin_client::internal::group::Next;
-use purlin_client::internal::producer::TransactionVersion::{self, V1, V2};
-use purlin_client::internal::{
-    self as client, Admin, Consumer, ConsumerOptions, GroupConsumer, GroupOffsets, GroupOptions,
-    ProducerRecord, StartAt, TransactionError, TransactionOptions, TransactionalProducer,
+use purlin_client_core as client;
+use purlin_client_core::admin::NewTopic;
+use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
+use purlin_client_core::group::Next;
+use purlin_client_core::producer::TransactionVersion::{self, V1, V2};
+use purlin_client_core::{
+    Admin, Consumer, ConsumerOptions, GroupConsumer, GroupOffsets, GroupOptions, ProducerRecord,
+    StartAt, TransactionError, TransactionOptions, TransactionalProducer,
 };
 use serde_json::{Value, json};
 use std::io::Write as _;

@@ -21,8 +21,8 @@ use purlin_replication::partition::{
     ReadRequest,
 };
 use purlin_replication::replica::{IsrProposal, Settings};
-use purlin_storage::log::flush::Flusher;
-use purlin_storage::log::{LogConfig, OpenHints};
+use purlin_storage::flush::Flusher;
+use purlin_storage::{LogConfig, OpenHints};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;

@@ -6,9 +6,9 @@
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::*;
 use purlin_metadata::limits;
-use purlin_metadata::metadata::state::configs::ConfigResource;
-use purlin_metadata::metadata::state::*;
-use purlin_net::settings::{BROKER, TOPIC, listed};
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_metadata::state::*;
+use purlin_settings::{BROKER, TOPIC, listed};
 
 const NOW: TimestampMs = TimestampMs(1);
 

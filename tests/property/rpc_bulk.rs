@@ -12,11 +12,11 @@ use purlin_base::env::shutdown;
 use purlin_base::types::{
     BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId,
 };
-use purlin_net::rpc::replica::{
+use purlin_rpc::replica::{
     FetchPartition, FetchRequest, FetchResponse, Fetched, FetchedPartition, ReplicaError, Report,
     ReportResponse,
 };
-use purlin_net::rpc::{
+use purlin_rpc::{
     BulkPeer, Caller, ControlHandler, Declined, Handlers, Own, Payload, Pool, RaftHandler,
     ReplicaHandler, Server,
 };

@@ -7,11 +7,11 @@ use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
     TopicName,
 };
-use purlin_metadata::metadata::liveness::{
+use purlin_metadata::liveness::{
     Beat, BrokerView, FenceReason, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
-use purlin_metadata::metadata::state::configs::ConfigResource;
-use purlin_metadata::metadata::state::{
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_metadata::state::{
     AdmitNode, AlterConfigs, AlterPartitions, AlterReassignments, ChangeFencing, Command,
     ConfigAlteration, ConfigChange, CreateTopics, DeleteTopics, Delta, FencingChange, IsrChange,
     LeaderRecoveryState, NewTopic, Partition, Reassignment, RefusalKind, RegisterBroker,

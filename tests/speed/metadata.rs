@@ -5,11 +5,11 @@ use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
-use purlin_metadata::metadata::state::{
+use purlin_metadata::state::{
     AdmitNode, AlterPartitions, ChangeFencing, CreateTopics, Delta, FencingChange, IsrChange,
     LeaderRecoveryState, NewTopic, RegisterBroker, State, apply, features, record,
 };
-use purlin_metadata::metadata::{Command, Response};
+use purlin_metadata::{Command, Response};
 
 const TOPICS: u8 = 10;
 const PARTITIONS_OF_TOPIC: i32 = 1000;

@@ -10,7 +10,7 @@ use crate::wait::Wait;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::elect_leaders::ElectLeadersRequest;
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
-use purlin_client::internal::admin::{Admin, NewTopic};
+use purlin_client_core::admin::{Admin, NewTopic};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;

@@ -7,28 +7,21 @@
 use bytes::Bytes;
 use purlin_base::protocol::header::decode_request;
 use purlin_base::protocol::messages::{
-    SERVED, add_offsets_to_txn, add_partitions_to_txn, alter_configs, alter_share_group_offsets,
-    api_versions, consumer_group_describe, consumer_group_heartbeat, create_partitions,
-    create_topics, delete_groups, delete_records, delete_share_group_offsets, delete_topics,
-    describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
-    describe_share_group_offsets, describe_topic_partitions, describe_transactions, end_txn, fetch,
+    SERVED, add_offsets_to_txn, add_partitions_to_txn, alter_client_quotas, alter_configs,
+    alter_partition_reassignments, alter_replica_log_dirs, alter_share_group_offsets,
+    alter_user_scram_credentials, api_versions, consumer_group_describe, consumer_group_heartbeat,
+    create_acls, create_partitions, create_topics, delegation_tokens, delete_acls, delete_groups,
+    delete_records, delete_share_group_offsets, delete_topics, describe_acls,
+    describe_client_quotas, describe_cluster, describe_configs, describe_groups, describe_log_dirs,
+    describe_producers, describe_quorum, describe_share_group_offsets, describe_topic_partitions,
+    describe_transactions, describe_user_scram_credentials, elect_leaders, end_txn, fetch,
     find_coordinator, heartbeat, incremental_alter_configs, init_producer_id, join_group,
-    leave_group, list_groups, list_offsets, list_transactions, metadata, offset_commit,
-    offset_delete, offset_fetch, offset_for_leader_epoch, produce, sasl_authenticate,
-    sasl_handshake, share_acknowledge, share_fetch, share_group_describe, share_group_heartbeat,
-    sync_group, txn_offset_commit, write_txn_markers,
-};
-use purlin_base::protocol::messages::{
-    alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
-    describe_client_quotas, describe_user_scram_credentials,
-};
-use purlin_base::protocol::messages::{
-    alter_partition_reassignments, alter_replica_log_dirs, describe_quorum, elect_leaders,
-    list_config_resources, list_partition_reassignments, unregister_broker, update_features,
-};
-use purlin_base::protocol::messages::{
-    delegation_tokens, streams_group_describe, streams_group_heartbeat,
-    streams_group_topology_description_update,
+    leave_group, list_config_resources, list_groups, list_offsets, list_partition_reassignments,
+    list_transactions, metadata, offset_commit, offset_delete, offset_fetch,
+    offset_for_leader_epoch, produce, sasl_authenticate, sasl_handshake, share_acknowledge,
+    share_fetch, share_group_describe, share_group_heartbeat, streams_group_describe,
+    streams_group_heartbeat, streams_group_topology_description_update, sync_group,
+    txn_offset_commit, unregister_broker, update_features, write_txn_markers,
 };
 use purlin_base::protocol::records::{
     BatchError, BatchHeader, BatchIter, Compression, ControlRecord, Record, codec, decode_records,
@@ -39,18 +32,18 @@ use purlin_base::protocol::{
     ApiKey, DecodeError, Message, Reader, Request, RequestHeader, ResponseHeader, Writer,
 };
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
-use purlin_coordinator::coordinator::group::record::{
+use purlin_coordinator::group::record::{
     ClassicGroupValue, ConsumerGroupValue, CurrentMemberValue, Encoded, MemberValue, OffsetKey,
     OffsetValue, PatternValue, Record as GroupRecord, TargetMemberValue, TargetValue,
 };
-use purlin_coordinator::coordinator::group::{
+use purlin_coordinator::group::{
     Call, Caller, Groups, Now, Request as GroupRequest, Ticket, Topic, Topics,
 };
-use purlin_coordinator::coordinator::txn::record::Record as TxnRecord;
-use purlin_net::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_AHEAD_MAX};
-use purlin_net::rpc::frame::FrameReader;
-use purlin_net::rpc::{Payload, handshake, replica};
-pub use purlin_server::node::fuzz::{sasl, security_settings};
+use purlin_coordinator::txn::record::Record as TxnRecord;
+pub use purlin_node::fuzz::{sasl, security_settings};
+use purlin_rpc::frame::FrameReader;
+use purlin_rpc::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_AHEAD_MAX};
+use purlin_rpc::{Payload, handshake, replica};
 use std::sync::Arc;
 
 /// Bytes that a batch may unpack to here.

@@ -43,7 +43,7 @@ pub fn in_own_network(body: impl FnOnce()) {
 }
 
 /// The namespaces of the nodes `1..=count`. What fails here fails the test.
-pub struct Network(purlin_torture::torture::network::Network);
+pub struct Network(purlin_torture::network::Network);
 
 fn done(result: std::io::Result<()>) {
     result.unwrap_or_else(|error| panic!("{error}"));
@@ -52,13 +52,13 @@ fn done(result: std::io::Result<()>) {
 impl Network {
     /// Makes them.
     pub fn new(count: usize) -> Self {
-        let made = purlin_torture::torture::network::Network::new(count);
+        let made = purlin_torture::network::Network::new(count);
         Self(made.unwrap_or_else(|error| panic!("{error}")))
     }
 
     /// Where a node runs, with this data directory.
     pub fn place(&self, node: usize, data: &Path) -> Place {
-        use purlin_torture::torture::network::Network as Made;
+        use purlin_torture::network::Network as Made;
         Place { data: data.to_owned(), ip: Made::address(node), within: Made::within(node) }
     }
 

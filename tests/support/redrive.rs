@@ -6,7 +6,7 @@ use crate::msg;
 use crate::wire::{Client, eventually, idempotent};
 use bytes::Bytes;
 use purlin_base::types::Offset;
-use purlin_client::internal::{TransactionOptions, TransactionalProducer};
+use purlin_client_core::{TransactionOptions, TransactionalProducer};
 use std::time::Duration;
 
 /// On a single broker, stores the intent to write these letters of `dlq.TOPIC` at `end`. Returns

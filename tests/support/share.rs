@@ -19,8 +19,8 @@ use purlin_base::protocol::records::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex};
-use purlin_net::config::{HostPort, StartMode};
-use purlin_server::node::RunningNode;
+use purlin_node::RunningNode;
+use purlin_settings::config::{HostPort, StartMode};
 
 use crate::msg;
 use crate::wire::{Client, Topic, eventually, fresh_name, launch, now};

@@ -24,8 +24,8 @@ use purlin_base::protocol::{ErrorCode, Request, Str};
 use purlin_base::types::{
     LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
-use purlin_net::config::{HostPort, NodeConfig, StartMode};
-use purlin_server::node::{self, RunningNode};
+use purlin_node::RunningNode;
+use purlin_settings::config::{HostPort, NodeConfig, StartMode};
 
 /// How long a test waits for an answer before it counts as none.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -105,7 +105,7 @@ pub fn launch(
         config.broker.set(name, value);
     }
     adjust(&mut config);
-    node::start(config).expect("the node starts")
+    purlin_node::start(config).expect("the node starts")
 }
 
 fn start(mode: StartMode, directory: &std::path::Path, settings: &[(&str, &str)]) -> RunningNode {

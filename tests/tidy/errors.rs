@@ -5,8 +5,13 @@ use purlin_base::protocol::ErrorCode;
 use std::collections::BTreeSet;
 
 /// The crates that choose the error codes of responses.
-const SENDERS: &[&str] =
-    &["src/broker/", "src/coordinator/", "src/metadata/", "src/replication/", "src/server/"];
+const SENDERS: &[&str] = &[
+    "src/kafka/broker/",
+    "src/kafka/coordinator/",
+    "src/core/metadata/",
+    "src/core/replication/",
+    "src/node/",
+];
 
 /// The variants of `ErrorCode` that those crates name outside their tests.
 fn named_codes() -> BTreeSet<&'static str> {

@@ -2,7 +2,7 @@
 
 use crate::scan::sources;
 use crate::{read, root};
-use purlin_messages::types::findings::{ALL, Code};
+use purlin_admin_api::findings::{ALL, Code};
 use std::collections::BTreeSet;
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
@@ -30,7 +30,7 @@ fn a_test_names_each_finding() {
     let mut missing = codes();
     for source in ["src", "tests"].iter().flat_map(|it| sources(&root().join(it), &root())) {
         // Torture's own tests only check which codes count as alarms.
-        let counts = !source.name.starts_with("src/torture");
+        let counts = !source.name.starts_with("src/tools/torture");
         for (index, line) in source.text.lines().enumerate().filter(|_| counts) {
             if source.name.starts_with("tests/") || source.is_test_line(index + 1) {
                 let line = line.split("// ").next().unwrap_or_default();

@@ -426,7 +426,7 @@ fn nothing_is_left_unfinished_or_skipped() {
 fn only_one_module_relies_on_debug_assertions() {
     let mut complaints = Vec::new();
     let sources = scanned("src").iter().chain(scanned("tests"));
-    for source in sources.filter(|source| source.name != "src/base/development.rs") {
+    for source in sources.filter(|source| source.name != "src/core/base/development.rs") {
         for (ident, line) in &source.idents {
             if ident.starts_with("debug_assert") {
                 complaints.push(format!("{}:{line}: `{ident}`", source.name));
@@ -629,12 +629,12 @@ mod faults {
             "macro_rules! m { () => { $crate::metadata::x() } }",
         ] {
             let found =
-                arrows_against_the_floors(&source("src/replication/partition/mod.rs", text));
+                arrows_against_the_floors(&source("src/core/replication/partition/mod.rs", text));
             assert_eq!(found.len(), 1, "{text}: {found:?}");
-            assert!(found[0].starts_with("src/replication/partition/mod.rs:1: "), "{found:?}");
+            assert!(found[0].starts_with("src/core/replication/partition/mod.rs:1: "), "{found:?}");
         }
         let found = arrows_against_the_floors(&source(
-            "src/metadata/state/topics.rs",
+            "src/core/metadata/state/topics.rs",
             "use super::super::image::Image;",
         ));
         assert_eq!(found.len(), 1, "{found:?}");
@@ -645,14 +645,15 @@ mod faults {
             "use crate::partition::Table;",
         ] {
             let found =
-                arrows_against_the_floors(&source("src/replication/partition/mod.rs", text));
+                arrows_against_the_floors(&source("src/core/replication/partition/mod.rs", text));
             assert!(found.is_empty(), "{text}: {found:?}");
         }
     }
 
     #[test]
     fn a_flat_crate_is_one_module() {
-        let found = |text| arrows_against_the_floors(&source("src/http/read/a.rs", text)).len();
+        let found =
+            |text| arrows_against_the_floors(&source("src/extensions/http/read/a.rs", text)).len();
         assert_eq!(["use purlin_net::rpc::Pool;", "use crate::rpc::Own;"].map(found), [1, 0]);
     }
 
@@ -666,13 +667,13 @@ mod faults {
             "async fn f() {}",
         ] {
             assert!(
-                !impurities(&source("src/replication/replica/step.rs", text)).is_empty(),
+                !impurities(&source("src/core/replication/replica/step.rs", text)).is_empty(),
                 "{text}"
             );
-            assert!(impurities(&source("src/server/node/step.rs", text)).is_empty(), "{text}");
+            assert!(impurities(&source("src/node/step.rs", text)).is_empty(), "{text}");
         }
         let in_test = "#[cfg(test)]\nmod tests { use std::collections::HashMap; }";
-        assert!(impurities(&source("src/replication/replica/step.rs", in_test)).is_empty());
+        assert!(impurities(&source("src/core/replication/replica/step.rs", in_test)).is_empty());
     }
 
     #[test]
@@ -688,14 +689,14 @@ mod faults {
             r#"fn f() { disk.open("/proc/self/status") }"#,
             r#"fn f() { cfg!(target_os = "linux") }"#,
         ] {
-            assert_eq!(doors(&source("src/storage/log/segment.rs", text)).len(), 1, "{text}");
-            assert_eq!(doors(&source("src/base/env/disk.rs", text)).len(), 0, "{text}");
+            assert_eq!(doors(&source("src/core/storage/segment.rs", text)).len(), 1, "{text}");
+            assert_eq!(doors(&source("src/core/base/env/disk.rs", text)).len(), 0, "{text}");
         }
     }
 
     #[test]
     fn a_default_log_target_is_seen() {
-        let found = |text| default_log_targets(&source("src/storage/log/a.rs", text)).len();
+        let found = |text| default_log_targets(&source("src/core/storage/a.rs", text)).len();
         for text in ["tracing::warn!(a);", "use tracing::{Level, info};", "tracing::info_span!(a)"]
         {
             assert_eq!(found(text), 1, "{text}");

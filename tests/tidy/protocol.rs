@@ -7,15 +7,15 @@ const PAGE: &str = "docs/contributing/PROTOCOL.md";
 
 /// Every planted bug below these paths removes a rule of the protocol.
 const RULES_IN: [&str; 9] = [
-    "src/replication/replica",
-    "src/metadata/state/election.rs",
-    "src/metadata/state/isr.rs",
-    "src/metadata/state/recovery",
-    "src/metadata/state/handover",
-    "src/metadata/ownership",
-    "src/metadata/raft/rules.rs",
-    "src/metadata/raft/hearing.rs",
-    "src/metadata/raft/divergence.rs",
+    "src/core/replication/replica",
+    "src/core/metadata/state/election.rs",
+    "src/core/metadata/state/isr.rs",
+    "src/core/metadata/state/recovery",
+    "src/core/metadata/state/handover",
+    "src/core/metadata/ownership",
+    "src/core/metadata/raft/rules.rs",
+    "src/core/metadata/raft/hearing.rs",
+    "src/core/metadata/raft/divergence.rs",
 ];
 
 struct Rule {
@@ -56,7 +56,7 @@ fn every_rule_has_its_function_and_a_check() {
     let catchers = read("tests/mutants/catchers.txt");
     let caught = BTreeSet::from_iter(catchers.lines().filter_map(|row| row.split(' ').next()));
     let mut files = Vec::new();
-    for folder in ["src/metadata", "src/replication", "tests/cluster", "tests/property"] {
+    for folder in ["src/core/metadata", "src/core/replication", "tests/cluster", "tests/property"] {
         files_below(&root().join(folder), &mut files);
     }
     let tests =

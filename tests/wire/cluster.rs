@@ -7,8 +7,8 @@ use purlin_base::protocol::messages::metadata::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::NodeId;
-use purlin_net::config::{HostPort, StartMode};
-use purlin_server::node::RunningNode;
+use purlin_node::RunningNode;
+use purlin_settings::config::{HostPort, StartMode};
 
 use crate::harness::{Client, Topic, create_request, eventually, fresh_name};
 

@@ -1,7 +1,7 @@
 //! What `purlin cluster verify` and `purlin partition acknowledge-loss` exchange with a broker, as
 //! JSON in a tagged field.
 
-use super::{NodeId, Offset};
+use purlin_base::types::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! A node's assessment of itself. `/readyz`, metrics, `cluster health` and `node list` all show it.
 
-use super::NodeId;
-use super::version::MetadataVersion;
+use purlin_base::types::NodeId;
+use purlin_base::types::version::MetadataVersion;
 use serde::{Deserialize, Serialize};
 
 /// What a finding means for clients, least severe first.

@@ -1,6 +1,6 @@
 //! A consumer group's position: its one definition, for the commands, the console, metrics and HTTP.
 
-use super::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 /// The offsets from `committed` to `end` that are not deleted. Not all of them need have a record.

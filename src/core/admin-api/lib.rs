@@ -16,5 +16,3 @@ pub mod risks;
 pub mod span;
 pub mod tags;
 pub mod tier_usage;
-
-pub use purlin_base::types::*;

@@ -1,7 +1,7 @@
 //! The positions of groups, on their way from the coordinators to the catalog of tiered storage.
 //! Pages travel between nodes, so the order of their fields is a format.
 
-use super::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

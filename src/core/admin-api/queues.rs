@@ -1,6 +1,6 @@
 //! The figures of share groups, as their partitions' leaders see them.
 
-use super::NodeId;
+use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// One group's progress through one partition.
@@ -41,7 +41,7 @@ pub struct Waits {
     /// Unfinished offsets that were deleted.
     pub expired: u64,
     pub has_expired_recently: bool,
-    /// The offset of a recent record whose [`DELIVER_AT`](super::delays::DELIVER_AT) is no time.
+    /// The offset of a recent record whose [`DELIVER_AT`](purlin_base::types::delays::DELIVER_AT) is no time.
     pub malformed_at: Option<i64>,
     /// Why the next job cannot be read from the bucket. It serves only the leader's own health, and
     /// does not travel.

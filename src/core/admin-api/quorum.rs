@@ -3,7 +3,7 @@
 //! They travel as JSON on the client port, and between nodes, where the order of fields and
 //! variants is the format.
 
-use super::NodeId;
+use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// An order to give a voter's vote to a learner.

@@ -1,6 +1,6 @@
 //! What `purlin cluster rebalance` and a broker exchange, as JSON in a tagged field.
 
-use super::NodeId;
+use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// A request that changes nothing.

@@ -9,7 +9,7 @@
 //!   and its length tells which.
 //! - An intent is replaced only once its batch is saved, or can no longer arrive.
 
-use super::{Offset, ProducerEpoch, ProducerId};
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

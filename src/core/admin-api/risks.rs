@@ -1,7 +1,7 @@
 //! The table of what actions put at risk. The commands and the console both take their warnings
 //! from it.
 
-use super::text::shell_word;
+use purlin_base::types::text::shell_word;
 
 /// The topic config that refuses whatever would destroy the topic's records.
 pub const PROTECTION_CONFIG: &str = "purlin.deletion.protection";

@@ -1,7 +1,7 @@
 //! The logging macros: those of `tracing`, with targets that do not depend on the crate.
 //!
 //! Users name targets such as `purlin::log` in `PURLIN_LOG` and in logger configs. The default
-//! target, the module path, would be `purlin_storage::log`.
+//! target, the module path, would be `purlin_storage`.
 
 pub use tracing;
 

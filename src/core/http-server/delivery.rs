@@ -8,12 +8,12 @@
 //! The peer's acknowledgement is not awaited: proxies reset a connection after a complete response,
 //! and such a response would never count.
 
-use crate::env::socket;
-use crate::env::sync::Mutex;
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
+use purlin_base::env::socket;
+use purlin_base::env::sync::Mutex;
 use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! and hyper's own option would apply to polls too. For other requests, the end of the input is hidden
 //! from hyper until the response is written.
 
-use crate::env::sync::Mutex;
+use purlin_base::env::sync::Mutex;
 use std::task::{Context, Waker};
 
 #[derive(Default)]

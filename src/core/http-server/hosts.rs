@@ -3,8 +3,8 @@
 //! A web page can point its own name at any address (DNS rebinding). The browser then takes the port for
 //! the page's own origin, and only the request's `Host` tells the two apart.
 
-use crate::settings::broker::HTTP_ALLOWED_HOSTS;
 use axum::http::{HeaderMap, header};
+use purlin_settings::broker::HTTP_ALLOWED_HOSTS;
 use std::net::IpAddr;
 
 /// No site can register a name in these domains.

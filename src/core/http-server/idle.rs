@@ -3,10 +3,10 @@
 
 use super::half_close::HalfClose;
 use super::responses::Charged;
-use crate::env::sync::Mutex;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
+use purlin_base::env::sync::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};

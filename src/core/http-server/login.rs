@@ -1,11 +1,11 @@
 //! TLS and logins on the schema registry's port and the HTTP port.
 
 use super::{Peer, Tls};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::metrics;
-use crate::security::access::{Principal, Rules, Session, TokenGroups, audit};
-use crate::security::login::{BasicLogins, BasicRefusal, Rejection, TokenValidator};
-use crate::security::tls::{Acceptor, MappingRules, Secret};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::metrics;
+use purlin_security::access::{Principal, Rules, Session, TokenGroups, audit};
+use purlin_security::login::{BasicLogins, BasicRefusal, Rejection, TokenValidator};
+use purlin_security::tls::{Acceptor, MappingRules, Secret};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;

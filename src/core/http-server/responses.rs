@@ -12,14 +12,14 @@
 //! - A read that waits for room holds no response. Of other requests, only a few may wait.
 //! - A response is charged at most half of the pool, so one slow reader cannot block the others.
 
-use crate::env::budget::{Budget, Lease};
-use crate::env::spawn;
-use crate::env::turns::Turns;
-use crate::types::memory::{MemoryBudget, Pool};
 use axum::body::{HttpBody as _, to_bytes};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
+use purlin_base::env::budget::{Budget, Lease};
+use purlin_base::env::spawn;
+use purlin_base::env::turns::Turns;
+use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::Semaphore;

@@ -2,7 +2,7 @@
 //!
 //! The kernel ends a blocked write only after many bytes have left, so those are watched too.
 
-use crate::env::socket;
+use purlin_base::env::socket;
 use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -3,9 +3,9 @@
 //! Such a request has no body, so hyper takes them for the start of the next request, and its
 //! handler would never learn that the client has sent more.
 
-use crate::env::sync::Mutex;
 use axum::extract::Request;
 use axum::http::{Method, header};
+use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 
 /// Where the bytes end that a connection has received since it last sent any.

@@ -5,7 +5,7 @@ use super::delivery::{Buffered, Flushed};
 use super::idle::Activity;
 use super::stall::Stall;
 use super::stray::Tail;
-use crate::security::tls::Stream;
+use purlin_security::tls::Stream;
 use std::io::{self, IoSlice};
 use std::os::fd::RawFd;
 use std::pin::Pin;

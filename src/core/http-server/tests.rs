@@ -1,9 +1,9 @@
 //! The limits of the HTTP server, on loopback.
 
 use super::*;
-use crate::types::memory::MemoryBudget;
 use axum::response::IntoResponse as _;
 use axum::routing::get;
+use purlin_base::types::memory::MemoryBudget;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::io::AsyncReadExt as _;
 

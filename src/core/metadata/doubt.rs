@@ -7,10 +7,10 @@
 //! Invariant: a doubt is a hint about clients' patience, and passes by itself: nothing that must
 //! be right depends on it.
 
-use crate::env::sync::Mutex;
 use crate::limits::METADATA_DOUBT_MS;
-use crate::types::NodeId;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Who is in doubt since when, in monotonic milliseconds; one entry for each node at most.

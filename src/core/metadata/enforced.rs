@@ -2,10 +2,10 @@
 
 use super::Image;
 use super::state::configs::ConfigResource;
-use crate::security::access::Enforced;
-use crate::settings::broker::ACL_GROUPS_ENABLE;
-use crate::settings::{Only, ReadOnly, Source, Value};
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
+use purlin_security::access::Enforced;
+use purlin_settings::broker::ACL_GROUPS_ENABLE;
+use purlin_settings::{Only, ReadOnly, Source, Value};
 
 impl Image {
     /// Whether ACLs for groups apply on `node`, whose own settings are `settings`.

@@ -22,9 +22,9 @@ use super::proposer::{self, Proposer};
 use super::publisher::Subscription;
 use super::raft::{self, Running, Voter};
 use super::state::{Command, Refusal, RegisterBroker, Response};
-use crate::env::clock::Clock;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS, REGISTRATION_MS_MAX};
-use crate::types::{BrokerEpoch, NodeId};
+use purlin_base::env::clock::Clock;
+use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -133,12 +133,12 @@ impl Handle {
         self.commit(ControlCall::Propose(command), within).await
     }
 
-    pub(in crate::metadata) fn control_service(&self) -> &controller::Service {
+    pub(crate) fn control_service(&self) -> &controller::Service {
         &self.0.control_service
     }
 
     /// Makes a call that proposes an entry, and waits until the entry is applied here.
-    pub(in crate::metadata) async fn commit(
+    pub(crate) async fn commit(
         &self,
         call: ControlCall,
         within: Duration,
@@ -174,7 +174,7 @@ impl Handle {
         }
     }
 
-    pub(in crate::metadata) async fn ask(
+    pub(crate) async fn ask(
         &self,
         call: ControlCall,
         within: Duration,

@@ -4,13 +4,13 @@ use super::state::configs::{
     ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults, tier,
 };
 use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, record};
-use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
-use crate::types::mutant::Mutant;
-use crate::types::pauses::{PartitionPauses, Pauses};
-use crate::types::restore::RESTORE_CONFIG;
-use crate::types::tier::{TierConfig, TierSettings};
-use crate::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
+use purlin_base::env::spawn;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::pauses::{PartitionPauses, Pauses};
+use purlin_base::types::restore::RESTORE_CONFIG;
+use purlin_base::types::tier::{TierConfig, TierSettings};
+use purlin_base::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};

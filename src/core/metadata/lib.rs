@@ -17,6 +17,7 @@ mod doubt;
 mod enforced;
 mod handle;
 mod image;
+pub mod limits;
 pub mod liveness;
 pub mod ownership;
 mod peers;
@@ -45,9 +46,9 @@ pub use raft::survivor::Survivor;
 pub use state::links::Links;
 pub use state::{Command, Delta, Response};
 
-use crate::env::clock::Clock;
-use crate::env::disk::Disk;
-use crate::types::{ClusterId, NodeId};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::disk::Disk;
+use purlin_base::types::{ClusterId, NodeId};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,9 +138,9 @@ impl RaftTiming {
 impl Default for RaftTiming {
     fn default() -> Self {
         Self {
-            heartbeat_ms: crate::limits::RAFT_HEARTBEAT_MS,
+            heartbeat_ms: purlin_settings::limits::RAFT_HEARTBEAT_MS,
             election_ms_min: crate::limits::RAFT_ELECTION_MS_MIN,
-            election_ms_max: crate::limits::RAFT_ELECTION_MS_MAX,
+            election_ms_max: purlin_settings::limits::RAFT_ELECTION_MS_MAX,
         }
     }
 }
@@ -183,11 +184,11 @@ pub struct ControllerOptions {
 impl Default for ControllerOptions {
     fn default() -> Self {
         Self {
-            voters: crate::limits::METADATA_VOTERS,
-            session_timeout_ms: crate::limits::BROKER_SESSION_TIMEOUT_MS,
-            heartbeat_ms: crate::limits::BROKER_HEARTBEAT_MS,
+            voters: purlin_settings::limits::METADATA_VOTERS,
+            session_timeout_ms: purlin_settings::limits::BROKER_SESSION_TIMEOUT_MS,
+            heartbeat_ms: purlin_settings::limits::BROKER_HEARTBEAT_MS,
             auto_leader_rebalance: true,
-            rebalance_interval_s: crate::limits::LEADER_REBALANCE_INTERVAL_S,
+            rebalance_interval_s: purlin_settings::limits::LEADER_REBALANCE_INTERVAL_S,
         }
     }
 }

@@ -1,24 +1,18 @@
 //! The limits that this crate uses.
 
+use purlin_base::limits::{METADATA_BROKERS_MAX, PARTITIONS_MAX};
+use purlin_settings::limits::{RAFT_ELECTION_MS_MAX, RAFT_HEARTBEAT_MS};
+use purlin_storage::limits::TAIL_CACHE_BYTES_MAX;
 pub(crate) mod links;
 pub(crate) mod quorum;
 pub(crate) mod rebalance;
 pub mod recovery;
 pub(crate) mod storage;
 
-pub(crate) use purlin_base::limits::{
-    CONFIG_VALUE_BYTES_MAX, METADATA_BROKERS_MAX, PARTITIONS_MAX,
-};
-pub(crate) use purlin_net::limits::{
-    BROKER_HEARTBEAT_MS, BROKER_SESSION_TIMEOUT_MS, LEADER_REBALANCE_INTERVAL_S,
-    METADATA_ENTRY_BYTES_MAX, METADATA_VOTERS, RAFT_ELECTION_MS_MAX, RAFT_HEARTBEAT_MS,
-};
-pub(crate) use purlin_storage::limits::{SCAN_BUFFER_BYTES, TAIL_CACHE_BYTES_MAX};
-
 /// Bytes written to and read from log files that the system's page cache is left with, per data
 /// directory. More than the recent batches in memory, so that a reader which falls out of those
 /// finds the rest here.
-pub const PAGE_WINDOW_BYTES: u64 = purlin_net::limits::PAGE_CACHE_BYTES_MIN;
+pub const PAGE_WINDOW_BYTES: u64 = purlin_settings::limits::PAGE_CACHE_BYTES_MIN;
 const _: () = assert!(PAGE_WINDOW_BYTES >= 2 * TAIL_CACHE_BYTES_MAX as u64);
 
 /// Node ids that are ever given out; those of removed nodes are remembered.

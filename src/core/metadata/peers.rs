@@ -5,9 +5,9 @@
 //!
 //! Must never: retry, or decide anything. A call is made once.
 
-use crate::rpc::{self, Alive, Disconnected, Payload};
-use crate::types::NodeId;
 use futures::future::BoxFuture;
+use purlin_base::types::NodeId;
+use purlin_rpc::{Alive, Disconnected, Payload};
 use std::fmt;
 use std::time::Duration;
 use tokio::sync::broadcast;
@@ -24,7 +24,7 @@ pub enum RaftCall {
 }
 
 /// What comes of a call.
-pub type Answer = BoxFuture<'static, Result<Payload, rpc::Error>>;
+pub type Answer = BoxFuture<'static, Result<Payload, purlin_rpc::Error>>;
 
 /// Calls to other nodes.
 pub trait Peers: Send + Sync + fmt::Debug + 'static {
@@ -39,7 +39,7 @@ pub trait Peers: Send + Sync + fmt::Debug + 'static {
         node: NodeId,
         address: &str,
         within: Duration,
-    ) -> BoxFuture<'static, Result<(), rpc::Error>>;
+    ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>>;
 
     /// Makes a control call to a node, and waits up to `within` for the answer.
     fn control(&self, node: NodeId, address: &str, call: Payload, within: Duration) -> Answer;
@@ -51,7 +51,7 @@ pub trait Peers: Send + Sync + fmt::Debug + 'static {
     fn disconnections(&self) -> Option<broadcast::Receiver<Disconnected>>;
 }
 
-impl Peers for rpc::Pool {
+impl Peers for purlin_rpc::Pool {
     fn raft(&self, node: NodeId, address: &str, call: RaftCall, within: Duration) -> Answer {
         let peer = Self::raft(self, node, address);
         Box::pin(async move {
@@ -68,7 +68,7 @@ impl Peers for rpc::Pool {
         node: NodeId,
         address: &str,
         within: Duration,
-    ) -> BoxFuture<'static, Result<(), rpc::Error>> {
+    ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>> {
         let peer = Self::control(self, node, address);
         Box::pin(async move { peer.connect(within).await })
     }
@@ -102,7 +102,7 @@ impl Peers for NoPeers {
         _: NodeId,
         address: &str,
         _: Duration,
-    ) -> BoxFuture<'static, Result<(), rpc::Error>> {
+    ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>> {
         nobody(address)
     }
 
@@ -119,8 +119,8 @@ impl Peers for NoPeers {
     }
 }
 
-fn nobody<T>(address: &str) -> BoxFuture<'static, Result<T, rpc::Error>> {
+fn nobody<T>(address: &str) -> BoxFuture<'static, Result<T, purlin_rpc::Error>> {
     let reason = "this node was started without a way to others".to_owned();
-    let error = rpc::Error::Unreachable { address: address.to_owned(), reason };
+    let error = purlin_rpc::Error::Unreachable { address: address.to_owned(), reason };
     Box::pin(async { Err(error) })
 }

@@ -5,8 +5,8 @@
 
 use super::image::Image;
 use super::state::{Delta, State};
-use crate::env::sync::{Mutex, RwLock};
-use crate::types::{ClusterId, NodeId};
+use purlin_base::env::sync::{Mutex, RwLock};
+use purlin_base::types::{ClusterId, NodeId};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, watch};

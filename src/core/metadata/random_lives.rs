@@ -6,9 +6,9 @@
 use super::state::configs::{self, ConfigResource, SharedConfig};
 use super::state::tests::{Script, admission, create_topics, registration};
 use super::state::*;
-use crate::env::rng::Seeded;
-use crate::types::version::MetadataVersion;
-use crate::types::{NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName};
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -28,7 +28,7 @@ struct Life {
 fn whatever_happens_in_whatever_order_the_rules_hold_and_replays_agree() {
     // The first version no longer runs, but its entries are still replayed.
     for version in [MetadataVersion::INITIAL, MetadataVersion::PREVIOUS, MetadataVersion::LATEST] {
-        for seed in crate::seed::range(0..60) {
+        for seed in purlin_base::testing::seed::range(0..60) {
             let lived = std::panic::catch_unwind(|| live(version, seed, 250));
             assert!(
                 lived.is_ok(),

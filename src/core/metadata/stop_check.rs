@@ -7,10 +7,10 @@
 use super::state::State;
 use super::state::stop_cost::{Answer, Question, Roster, Stop};
 use super::{Handle, Quorum};
-use crate::env::spawn;
-use crate::types::NodeId;
 use futures::future::BoxFuture;
+use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};

@@ -4,8 +4,8 @@
 //! integers of variable length. An entry that fits into the log then fits into a frame.
 
 use super::state::codec::{self, CodecError};
-use crate::rpc::{Error, Payload};
 use bytes::Bytes;
+use purlin_rpc::{Error, Payload};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -40,8 +40,7 @@ mod tests {
     use super::super::state::{AllocateProducerIds, Command, Response};
     use super::super::{Admission, Admitted, Error, Heartbeat, HeartbeatAnswer};
     use super::*;
-    use crate::rpc;
-    use crate::types::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
+    use purlin_base::types::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
 
     fn bytes<T: Serialize>(value: &T) -> String {
         let packed = pack(value);
@@ -60,9 +59,12 @@ mod tests {
         ]);
         assert_eq!(unpack::<(u64, String)>(&torn).expect("whole"), (7, "text".to_owned()));
         let newer = Payload::encode(&()).with_raw(vec![Bytes::from_static(b"\x02\x07")]);
-        assert!(matches!(unpack::<u64>(&newer), Err(rpc::Error::Version { found: 2, known: 1 })));
+        assert!(matches!(
+            unpack::<u64>(&newer),
+            Err(purlin_rpc::Error::Version { found: 2, known: 1 })
+        ));
         let cut = Payload::encode(&()).with_raw(vec![Bytes::from_static(b"\x01")]);
-        assert!(matches!(unpack::<u64>(&cut), Err(rpc::Error::Malformed(_))));
+        assert!(matches!(unpack::<u64>(&cut), Err(purlin_rpc::Error::Malformed(_))));
         assert!(unpack::<u64>(&Payload::encode(&())).is_err());
     }
 

@@ -5,7 +5,3 @@
 pub mod limits;
 pub mod partition;
 pub mod replica;
-
-use purlin_base::{env, protocol, types};
-use purlin_net::rpc;
-use purlin_storage::{log, remote};

@@ -1,10 +1,10 @@
 //! The limits that this crate uses.
 
+use purlin_base::limits::{METADATA_BROKERS_MAX, PARTITIONS_MAX};
+use purlin_rpc::limits::RPC_FRAME_BYTES_MAX;
+use purlin_settings::limits::FETCH_BYTES_MAX;
+use purlin_storage::limits::BATCH_BYTES_MAX_DEFAULT;
 pub(crate) mod storage;
-
-pub(crate) use purlin_base::limits::{METADATA_BROKERS_MAX, PARTITIONS_MAX};
-pub(crate) use purlin_net::limits::{FETCH_BYTES_MAX, RPC_FRAME_BYTES_MAX, SMALL_GROUP_BYTES_MAX};
-pub(crate) use purlin_storage::limits::{BATCH_BYTES_MAX_DEFAULT, PRODUCER_BATCHES_KEPT};
 
 /// How long they are kept for whoever may ask.
 pub const READ_AHEAD_MS_MAX: u64 = 2_000;

@@ -4,11 +4,11 @@
 //! the wire, and ties the caller and the handler to one type of response.
 
 use super::{Carries, Declined, Delegate, Error, Payload, Pool, tunnel};
-use crate::env::spawn;
-use crate::security::access::Session;
-use crate::security::tls::Pipe;
-use crate::types::NodeId;
 use futures::future::BoxFuture;
+use purlin_base::env::spawn;
+use purlin_base::types::NodeId;
+use purlin_security::access::Session;
+use purlin_security::tls::Pipe;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::marker::PhantomData;

@@ -1,6 +1,6 @@
 //! Why a call to another node failed.
 
-use crate::types::{ClusterId, NodeId};
+use purlin_base::types::{ClusterId, NodeId};
 
 /// Why a call to another node failed, by what the caller does next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

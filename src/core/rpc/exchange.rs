@@ -4,16 +4,16 @@
 //! and response are a big-endian `u16` length and a [`Payload`].
 
 use super::{Error, Payload, dial, tls};
-use crate::env::spawn;
 use crate::limits::trust::{EXCHANGE_MS_MAX, JOIN_REQUEST_BYTES_MAX, KEYRING_BYTES_MAX};
-use crate::metrics;
-use crate::security::access::audit;
-use crate::security::login::Throttle;
-use crate::security::trust::join::{BINDING_LABEL, Grant, Pass, Request};
-use crate::security::trust::{
+use purlin_base::env::spawn;
+use purlin_base::metrics;
+use purlin_base::types::NodeId;
+use purlin_security::access::audit;
+use purlin_security::login::Throttle;
+use purlin_security::trust::join::{BINDING_LABEL, Grant, Pass, Request};
+use purlin_security::trust::{
     JOIN_PROTOCOL, KEYRING_PROTOCOL, Keyring, Revision, Trust, joining_config, now_s,
 };
-use crate::types::NodeId;
 use rustls::{AlertDescription, CertificateError, ConnectionCommon};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -19,11 +19,11 @@
 //! - A large frame has one buffer of its own; its payload's bytes are slices of it. The buffer is
 //!   used again when the last slice is dropped, as long as the connection is busy.
 
-use crate::env::buffers::Buffers;
 use crate::limits::{
     RPC_FRAME_BYTES_AHEAD_MAX, RPC_IOVECS_MAX, RPC_KEPT_BUFFER_BYTES_MAX, RPC_READ_CHUNK_BYTES,
 };
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use purlin_base::env::buffers::Buffers;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};

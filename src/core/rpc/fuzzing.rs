@@ -1,10 +1,10 @@
 //! Lets `tests/fuzz` reach the crate-private parsers of node trust. Not a stable interface.
 
 use super::Payload;
-use crate::security::tls;
-use crate::security::trust::join::{Grant, Pass, Request};
-use crate::security::trust::{AdminLogin, Keyring, Subject, Token, control};
 use bytes::Bytes;
+use purlin_security::tls;
+use purlin_security::trust::join::{Grant, Pass, Request};
+use purlin_security::trust::{AdminLogin, Keyring, Subject, Token, control};
 use std::sync::LazyLock;
 
 static CLUSTER: LazyLock<(Keyring, Pass)> = LazyLock::new(|| {
@@ -19,7 +19,7 @@ pub fn trust_samples() -> Vec<Vec<u8>> {
     let (keyring, pass) = &*CLUSTER;
     let request = pass.request(b"sample");
     let grant = request.decide(b"sample", keyring, None, 0).expect("invariant: the token is valid");
-    let subject = Subject { cluster: "fuzz".to_owned(), node: Some(crate::types::NodeId(7)) };
+    let subject = Subject { cluster: "fuzz".to_owned(), node: Some(purlin_base::types::NodeId(7)) };
     let issued = keyring.signer().issue(&subject, &[], 0, 60).expect("invariant: it can be issued");
     let chain = tls::certificates(issued.chain.as_bytes(), "").expect("invariant: it is PEM");
     vec![

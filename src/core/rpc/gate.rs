@@ -3,12 +3,12 @@
 use super::exchange;
 use super::handshake::{Identity, Refusal, read_hello, write_answer};
 use super::tls::{self, Socket};
-use crate::env::sync::Mutex;
 use crate::limits::trust::HANDSHAKES_PER_ADDRESS_PER_S_MAX;
-use crate::security::login::Throttle;
-use crate::security::tls::is_tls;
-use crate::security::trust::{JOIN_PROTOCOL, KEYRING_PROTOCOL, Subject, Trust};
-use crate::types::NodeId;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::NodeId;
+use purlin_security::login::Throttle;
+use purlin_security::tls::is_tls;
+use purlin_security::trust::{JOIN_PROTOCOL, KEYRING_PROTOCOL, Subject, Trust};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};

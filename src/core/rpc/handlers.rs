@@ -4,8 +4,8 @@ use super::replica::{
     FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
 };
 use super::{Error, Payload};
-use crate::types::{IncarnationId, NodeId, TimestampMs};
 use bytes::Bytes;
+use purlin_base::types::{IncarnationId, NodeId, TimestampMs};
 use std::future::Future;
 use std::sync::Arc;
 

@@ -18,8 +18,8 @@
 
 use super::{Error, Payload};
 use crate::limits::{RPC_ADDRESS_BYTES_MAX, RPC_HELLO_BYTES_MAX, RPC_REASON_BYTES_MAX};
-use crate::types::{ClusterId, IncarnationId, NodeId};
 use bytes::Bytes;
+use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};

@@ -5,9 +5,9 @@
 use super::dial::{self, greet_in_time, hello_of_nobody, name_the_port, refused};
 use super::handshake::{Class, Identity, Reason, Refusal, read_hello, write_answer};
 use super::{Error, starting};
-use crate::types::{ClusterId, IncarnationId, NodeId};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 
 /// A newcomer has no node id, and says in its place what it waits for.

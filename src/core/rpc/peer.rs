@@ -1,6 +1,5 @@
 //! Calls to one node over one connection, which is made again when it is lost.
 
-use super::bulk;
 use super::dial::{dial_by, hello_of, probe};
 use super::handshake::{Class, Hello, Identity};
 use super::live::{Live, OURS, Place};
@@ -12,15 +11,15 @@ use super::service::{
 };
 use super::tls::Socket;
 use super::transport::{End, Transport};
-use super::{Alive, Error, Own, Payload, Service, frame_bytes_max, replica};
-use crate::env::backoff::Backoff;
-use crate::env::sync::Mutex;
-use crate::env::{rng, spawn};
+use super::{Alive, Error, Own, Payload, Service, bulk, frame_bytes_max, replica};
 use crate::limits::{
     RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
 };
-use crate::types::{IncarnationId, NodeId, TimestampMs};
 use futures::FutureExt as _;
+use purlin_base::env::backoff::Backoff;
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::{rng, spawn};
+use purlin_base::types::{IncarnationId, NodeId, TimestampMs};
 use std::sync::Arc;
 use std::time::Duration;
 use tarpc::client::RpcError;

@@ -13,10 +13,10 @@ use super::service::{
 use super::transport::End;
 use super::tunnel::Tunnels;
 use super::{Error, Payload};
-use crate::env::sync::Mutex;
-use crate::security::trust::Trust;
-use crate::types::memory::{self, MemoryBudget};
-use crate::types::{ClusterId, IncarnationId, NodeId};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::memory::{self, MemoryBudget};
+use purlin_base::types::{ClusterId, IncarnationId, NodeId};
+use purlin_security::trust::Trust;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,7 +12,7 @@
 //! common with an older release. Only a probe is answered in any version.
 
 use super::handshake::{Identity, Refusal, VERSIONS, Welcome};
-use crate::types::version::{MetadataVersion, VersionGate};
+use purlin_base::types::version::{MetadataVersion, VersionGate};
 
 /// The only version that older releases speak.
 const OLDER: u16 = VERSIONS.0;

@@ -17,21 +17,20 @@
 //! - A ticket is issued only to a member, and works once.
 //! - A relay connects only to addresses from its own routes.
 
-use super::dial;
 use super::handshake::Class;
 use super::live::Live;
 use super::peer::ControlPeer;
 use super::pool::SlotsOf;
 use super::service::{ClusterRequest, ClusterResponse};
-use super::{Declined, Own};
-use crate::env::rng;
-use crate::env::sync::Mutex;
+use super::{Declined, Own, dial};
 use crate::limits::RPC_ADDRESS_BYTES_MAX;
 use crate::limits::links::{
     RELAY_BUFFER_BYTES, RELAY_SILENCE_MS, RELAYS_MAX, TICKET_MS, TICKETS_MAX,
 };
-use crate::types::NodeId;
 use futures::future::BoxFuture;
+use purlin_base::env::rng;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;

@@ -12,8 +12,8 @@
 
 use super::{Error, Payload};
 use crate::limits::{RPC_COPIED_RECORD_BYTES_MAX, SMALL_GROUP_BYTES_MAX};
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use bytes::{Bytes, BytesMut};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// A follower's request for everything new in the partitions that it copies from one leader node.
@@ -312,7 +312,7 @@ impl FetchResponse {
 /// A topic id as one little-endian number. In a [`Payload`] that gives the same bytes as the array, which
 /// serde handles byte by byte.
 mod whole_id {
-    use crate::types::TopicId;
+    use purlin_base::types::TopicId;
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
 
     pub(super) fn serialize<S: Serializer>(id: &TopicId, to: S) -> Result<S::Ok, S::Error> {

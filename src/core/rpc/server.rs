@@ -1,7 +1,5 @@
 //! The listening side.
 
-use super::bulk;
-use super::dial;
 use super::gate::{Gate, Passed};
 use super::handshake::{
     Class, Hello, Reason, Refusal, Stranger, VERSIONS, Welcome, answer_bytes, read_hello,
@@ -9,28 +7,28 @@ use super::handshake::{
 };
 use super::live::{OURS, Place};
 use super::peer::claim;
-use super::relay;
 use super::service::{
     Calls, Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
     Replica as _, ReplicaRequest,
 };
 use super::tls::{self, Io as _, Socket};
 use super::transport::{End, Transport};
-use super::tunnel;
 use super::{
-    Caller, ControlHandler, Handlers, Identity, Pool, RaftHandler, ReplicaHandler, frame_bytes_max,
+    Caller, ControlHandler, Handlers, Identity, Pool, RaftHandler, ReplicaHandler, bulk, dial,
+    frame_bytes_max, relay, tunnel,
 };
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
 use crate::limits::{
-    JOIN_MS_MAX, RPC_CALLS_PER_CONNECTION_MAX, RPC_CONNECTIONS_MAX,
-    RPC_CONNECTIONS_PER_ADDRESS_MAX, RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX,
-    RPC_HANDSHAKES_PER_ADDRESS_MAX, RPC_STRANGER_WARNING_MS,
+    JOIN_MS_MAX, RPC_CALLS_PER_CONNECTION_MAX, RPC_CONNECTIONS_PER_ADDRESS_MAX,
+    RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX, RPC_HANDSHAKES_PER_ADDRESS_MAX,
+    RPC_STRANGER_WARNING_MS,
 };
-use crate::metrics;
-use crate::security::trust::Subject;
 use futures::{FutureExt as _, StreamExt as _};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::limits::RPC_CONNECTIONS_MAX;
+use purlin_base::metrics;
+use purlin_security::trust::Subject;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

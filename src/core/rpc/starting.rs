@@ -8,9 +8,9 @@ use super::handshake::{Class, Identity, Reason, Refusal, Welcome, read_hello, wr
 use super::protocol::STARTING;
 use super::tls::Socket;
 use crate::limits::{RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX};
-use crate::security::trust::Trust;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use purlin_security::trust::Trust;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

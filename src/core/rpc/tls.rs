@@ -1,8 +1,8 @@
 //! TLS on the rpc port, for both ends. `security::trust` decides whom to believe.
 
-use crate::metrics;
-use crate::security::tls::Failure;
-use crate::security::trust::{Credentials, JOIN_PROTOCOL, PEER_PROTOCOL, Subject};
+use purlin_base::metrics;
+use purlin_security::tls::Failure;
+use purlin_security::trust::{Credentials, JOIN_PROTOCOL, PEER_PROTOCOL, Subject};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, CommonState};
 use std::io;

@@ -4,9 +4,9 @@
 //! Invariant: a frame waits for less time than its sender allows a write to stall.
 
 use super::frame::Frame;
-use crate::env::budget::{Budget, Lease};
 use crate::limits::RPC_WRITE_STALL_MS_MAX;
 use futures::future::BoxFuture;
+use purlin_base::env::budget::{Budget, Lease};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::timeout;

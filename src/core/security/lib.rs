@@ -3,6 +3,7 @@
 //! Secrets never reach logs, metrics or error messages. All cryptography comes from libraries.
 
 pub mod access;
+pub mod limits;
 pub mod login;
 pub mod tls;
 pub mod trust;

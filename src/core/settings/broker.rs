@@ -7,9 +7,9 @@ use super::ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text}
 use super::Valid::{Any, AtLeast, Between, BetweenFractions, DefaultOrBetween, ListOf, OneOf};
 use super::setting::{FROM_0, FROM_1, Listed, NEVER, Owner, Safer, Unset, define};
 use crate::limits::{self, PAGE_CACHE_BYTES_MIN};
-use crate::security::access::AUTHORIZERS;
-use crate::types::direct_writes::DirectWrites;
-use crate::types::version::Feature;
+use purlin_base::types::direct_writes::DirectWrites;
+use purlin_base::types::version::Feature;
+use purlin_security::access::AUTHORIZERS;
 use std::path::PathBuf;
 
 /// The assignors of consumer groups.
@@ -351,7 +351,7 @@ super::key::table! {
         .reloadable().warn_below(1, "1 is used");
     MAX_CONNECTIONS: ClusterWide<usize> = define("max.connections", Int, Some("2147483647"), FROM_0,
         "Client connections that this node accepts; the open file limit may lower it.")
-        .reloadable().unset(Unset::Lower(limits::CLIENT_CONNECTIONS_MAX_DEFAULT))
+        .reloadable().unset(Unset::Lower(purlin_base::limits::CLIENT_CONNECTIONS_MAX_DEFAULT))
         .warn_below(1, "1 is used");
     MAX_CONNECTIONS_PER_IP: ClusterWide<usize> = define("max.connections.per.ip", Int, Some("2147483647"), FROM_0,
         "Client connections that this node takes from one address.")
@@ -469,7 +469,7 @@ super::key::table! {
     MAINTENANCE: PerBroker<bool> = define("purlin.maintenance", Boolean, Some("false"), Any,
         "Whether this broker is in maintenance: it is drained, and is not replaced while it is down.")
         .owner(Owner::Command("purlin node maintenance"));
-    MEMORY_BYTES: ReadOnly<Option<u64>> = define("purlin.memory.bytes", Long, None, AtLeast(crate::types::memory::BYTES_MIN.cast_signed()),
+    MEMORY_BYTES: ReadOnly<Option<u64>> = define("purlin.memory.bytes", Long, None, AtLeast(purlin_base::types::memory::BYTES_MIN.cast_signed()),
         "Memory that the node's caches, buffers and pools are sized for. If not set: three quarters of the container's limit, or of the machine.");
     METADATA_COLD_START_QUORUM: ReadOnly<String> = define("purlin.metadata.cold.start.quorum", Text, Some("known"),
         OneOf(&["known", "all", "majority"]),

@@ -49,7 +49,7 @@ pub use sources::Sources;
 pub use sources::derived_from;
 pub use sources::{KnownBrokerKeys, NodeFlags, optional_listener};
 
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use std::fmt;
 use std::path::PathBuf;
 

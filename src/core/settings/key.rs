@@ -1,7 +1,7 @@
 //! Typed keys, and the one way to read them: `KEY.get(&source)`.
 
 use super::{ConfigKind, Dynamic, Setting, entries};
-use crate::types::direct_writes::DirectWrites;
+use purlin_base::types::direct_writes::DirectWrites;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -3,9 +3,11 @@
 
 pub mod address_limits;
 pub mod broker;
+pub mod config;
 mod definition;
 pub mod group;
 mod key;
+pub mod limits;
 mod setting;
 pub mod topic;
 mod value;

@@ -1,7 +1,7 @@
 //! One row of the table: a definition, and what follows from it elsewhere.
 
 use super::{ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid};
-use crate::types::version::Feature;
+use purlin_base::types::version::Feature;
 use std::borrow::Cow;
 
 pub(super) type Str = &'static str;

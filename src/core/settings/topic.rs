@@ -4,11 +4,11 @@ use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
 use super::Valid::{Any, AtLeast, OneOf, PartitionRates, ThrottledReplicas};
 use super::setting::{FROM_0, FROM_1, Listed, NEVER, define, inherit};
 use super::{Synonym, broker};
-use crate::types::former_ends::ENDS_CONFIG;
-use crate::types::idempotency::GROWTH_CONFIG;
-use crate::types::pauses::PAUSES_CONFIG;
-use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
-use crate::types::version::Feature;
+use purlin_base::types::former_ends::ENDS_CONFIG;
+use purlin_base::types::idempotency::GROWTH_CONFIG;
+use purlin_base::types::pauses::PAUSES_CONFIG;
+use purlin_base::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
+use purlin_base::types::version::Feature;
 
 const fn ms(name: &'static str) -> Synonym {
     Synonym { name, scale: 1 }

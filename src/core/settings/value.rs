@@ -1,7 +1,7 @@
 //! Checking one value against its definition.
 
 use super::{ConfigKind, Setting, Valid};
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
 
 /// Why a value is refused, in words for people: tools show it as it stands.
 pub(super) fn check(definition: &Setting, value: &str) -> Result<(), String> {

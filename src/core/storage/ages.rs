@@ -1,8 +1,8 @@
 //! Corrects the times that a log noted while the node's clock was wrong (decision 051).
 
-use crate::env::clock::Clock;
-use crate::env::sync::Mutex;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 use std::sync::OnceLock;
 

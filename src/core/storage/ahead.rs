@@ -7,9 +7,9 @@
 use super::core::Log;
 use super::moves::MoveWatch;
 use super::read::ReadPlan;
-use crate::protocol::records::BatchIter;
-use crate::types::Offset;
 use bytes::Bytes;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::Offset;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 

@@ -6,10 +6,10 @@
 
 use super::error::Error;
 use super::files;
-use crate::env::disk::{Disk, OpenMode};
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
-use crate::types::{ClusterId, DirectoryId, NodeId, Offset, TopicId, TopicPartition};
+use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::types::{ClusterId, DirectoryId, NodeId, Offset, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -263,8 +263,8 @@ pub fn take_clean_shutdown(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk_memory::MemoryDisk;
-    use crate::types::{PartitionIndex, TopicName};
+    use purlin_base::env::disk_memory::MemoryDisk;
+    use purlin_base::types::{PartitionIndex, TopicName};
 
     fn disk() -> Arc<dyn Disk> {
         Arc::new(MemoryDisk::new())

@@ -4,7 +4,7 @@
 //! - At most one job writes them at a time.
 //! - The checksum is that of the epochs' file as it was last read or completely written.
 
-use crate::types::Offset;
+use purlin_base::types::Offset;
 
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {

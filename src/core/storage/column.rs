@@ -3,9 +3,9 @@
 use super::files::FileKind;
 use super::index::{Entry, last_where};
 use super::segment_files::SegmentFiles;
-use crate::env::disk::DiskFile;
-use crate::env::spawn;
 use crate::limits;
+use purlin_base::env::disk::DiskFile;
+use purlin_base::env::spawn;
 use std::io;
 use std::sync::Arc;
 

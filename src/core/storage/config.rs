@@ -1,9 +1,9 @@
 //! The settings of one log, with Kafka's defaults.
 
 use crate::limits;
-use crate::protocol::records::TimestampKind;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
+use purlin_base::protocol::records::TimestampKind;
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 
 /// What a topic may set about its partitions' logs. Names and defaults are Kafka's.
 #[derive(Debug, Clone, PartialEq)]
@@ -130,11 +130,11 @@ pub struct TimestampedOffset {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActiveProducer {
     /// Who.
-    pub producer_id: crate::types::ProducerId,
+    pub producer_id: purlin_base::types::ProducerId,
     /// Its newest epoch.
-    pub producer_epoch: crate::types::ProducerEpoch,
+    pub producer_epoch: purlin_base::types::ProducerEpoch,
     /// Sequence of its last record, or none after a marker alone.
-    pub last_sequence: crate::types::Sequence,
+    pub last_sequence: purlin_base::types::Sequence,
     /// Time of its last batch.
     pub last_timestamp: TimestampMs,
     /// Epoch of the transaction coordinator that wrote its last marker, or -1.
@@ -149,7 +149,7 @@ pub struct AbortedTransaction {
     /// Offset of the transaction's first record.
     pub first_offset: Offset,
     /// Whose it was.
-    pub producer_id: crate::types::ProducerId,
+    pub producer_id: purlin_base::types::ProducerId,
     /// Offset of the abort marker.
     pub last_offset: Offset,
     /// The last stable offset after the marker.

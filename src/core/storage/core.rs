@@ -17,7 +17,7 @@ use super::tail::Tail;
 use super::txn_index::TxnBasis;
 use super::unsynced::Unsynced;
 use super::wal::Member;
-use crate::types::{LeaderEpoch, Offset, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

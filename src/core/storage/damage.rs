@@ -6,10 +6,10 @@ use super::error::{AppendError, Error};
 use super::placeholder::filler;
 use super::quarantine::Reason;
 use super::walk::Item;
-use crate::env::spawn;
-use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use purlin_base::env::spawn;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{LeaderEpoch, Offset};
 use std::io;
 use std::ops::Range;
 
@@ -144,12 +144,12 @@ impl Log {
 
 #[cfg(test)]
 mod tests {
-    use crate::env::clock::ManualClock;
-    use crate::env::disk::{Disk, OpenMode};
-    use crate::env::disk_memory::MemoryDisk;
-    use crate::log::{Log, LogConfig, OpenHints, Origin};
-    use crate::protocol::records::{BatchBuilder, Compression};
-    use crate::types::{LeaderEpoch, Offset, TimestampMs};
+    use crate::{Log, LogConfig, OpenHints, Origin};
+    use purlin_base::env::clock::ManualClock;
+    use purlin_base::env::disk::{Disk, OpenMode};
+    use purlin_base::env::disk_memory::MemoryDisk;
+    use purlin_base::protocol::records::{BatchBuilder, Compression};
+    use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
     use std::path::Path;
     use std::sync::Arc;
 

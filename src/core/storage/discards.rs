@@ -7,8 +7,8 @@
 use super::error::Error;
 use super::files::replace_small;
 use super::recover::unless_full;
-use crate::env::disk::Disk;
-use crate::env::sync::{Mutex, MutexGuard};
+use purlin_base::env::disk::Disk;
+use purlin_base::env::sync::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

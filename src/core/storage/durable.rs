@@ -10,8 +10,8 @@ use super::dir::LogDir;
 use super::error::Error;
 use super::moves::MoveWatch;
 use super::slots::Row;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use bytes::{Buf as _, BufMut as _};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::path::Path;
 use std::sync::Arc;
 

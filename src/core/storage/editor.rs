@@ -15,7 +15,7 @@ use super::segments::Segments;
 use super::tail::Tail;
 use super::unsynced::Unsynced;
 use super::wal::Member;
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use std::sync::Arc;
 
 pub(super) struct Editor<'a> {

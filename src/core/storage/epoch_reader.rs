@@ -7,7 +7,7 @@ use super::durable::Durable;
 use super::epoch_starts::Starts;
 use super::epochs::Epochs;
 use super::walk::{Hole, Item};
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset};
 
 /// A batch that is to be treated as a hole.
 pub(super) struct Doubt {
@@ -213,8 +213,8 @@ impl EpochReader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::placeholder::filler;
-    use crate::protocol::records::BatchHeader;
+    use crate::placeholder::filler;
+    use purlin_base::protocol::records::BatchHeader;
 
     /// The epochs and the doubted offsets of a log that has nothing but its batches.
     fn read(fields: &[i32], has_peers: bool) -> (Vec<(i32, i64)>, Vec<i64>) {

@@ -10,11 +10,11 @@
 use super::durable::{Key, get_key, put_key};
 use super::error::Error;
 use super::slots::{Row, Slots};
-use crate::env::disk::Disk;
-use crate::env::sync::Mutex;
-use crate::types::{LeaderEpoch, Offset};
 use bytes::{Buf as _, BufMut as _};
+use purlin_base::env::disk::Disk;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -111,8 +111,8 @@ impl EpochStarts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk_memory::{MemoryDisk, OpKind};
-    use crate::types::{PartitionIndex, TopicId};
+    use purlin_base::env::disk_memory::{MemoryDisk, OpKind};
+    use purlin_base::types::{PartitionIndex, TopicId};
 
     #[test]
     fn a_power_loss_does_not_bring_back_the_epochs_of_a_removed_replica() {

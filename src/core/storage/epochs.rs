@@ -8,9 +8,9 @@
 //! begin where the log ends.
 
 use super::checkpoint::{encode_rows, parse_rows};
-use crate::protocol::records::BatchHeader;
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, Offset};
 
 /// The file's name.
 pub(super) const FILE: &str = "leader-epoch-checkpoint";

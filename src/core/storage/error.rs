@@ -1,7 +1,7 @@
 //! What can go wrong in a log, by what the caller does next.
 
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -1,10 +1,10 @@
 //! Names of files, the cache of open ones, and whole small files.
 
 use super::error::Error;
-use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::env::sync::Mutex;
 use crate::limits;
-use crate::types::Offset;
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::Offset;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::io;
@@ -233,7 +233,7 @@ pub(super) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk_memory::MemoryDisk;
+    use purlin_base::env::disk_memory::MemoryDisk;
 
     #[test]
     fn names_have_twenty_digits() {

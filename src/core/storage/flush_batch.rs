@@ -5,8 +5,8 @@
 
 use super::flush::Group;
 use super::flusher::{FlushTarget, Flusher};
-use crate::env::wakeups;
 use crate::limits::wal::FLUSH_BATCH_BYTES_MAX;
+use purlin_base::env::wakeups;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ pub(super) fn hold(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::FlushJob;
+    use crate::FlushJob;
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     struct Idle;

@@ -14,10 +14,10 @@
 
 use super::files::FileKind;
 use super::segment_files::SegmentFiles;
-use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::protocol::records::BatchHeader;
-use crate::types::Offset;
 use bytes::{Buf as _, BufMut as _};
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::Offset;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -203,9 +203,9 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk_memory::MemoryDisk;
-    use crate::log::placeholder::filler;
-    use crate::types::LeaderEpoch;
+    use crate::placeholder::filler;
+    use purlin_base::env::disk_memory::MemoryDisk;
+    use purlin_base::types::LeaderEpoch;
 
     #[test]
     fn every_row_of_a_large_index_is_found() {

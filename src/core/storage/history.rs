@@ -5,7 +5,7 @@ use super::damage::{Damage, DamageKind};
 use super::dir::LogDir;
 use super::error::Error;
 use super::files;
-use crate::types::Offset;
+use purlin_base::types::Offset;
 
 /// An empty file: the log's contents are wrong, although their checksums may be right.
 const COPY_AFRESH: &str = "copy-afresh";

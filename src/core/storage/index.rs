@@ -10,8 +10,8 @@
 //!
 //! Invariant: an index is a hint. Whoever uses an entry checks it against the batch it points at.
 
-use crate::env::disk::DiskFile;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::env::disk::DiskFile;
+use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::ops::Range;
 
@@ -134,8 +134,8 @@ pub(super) fn decode_all<E: Entry>(bytes: &[u8], base: Offset) -> Vec<E> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk::{Disk as _, OpenMode};
-    use crate::env::disk_memory::MemoryDisk;
+    use purlin_base::env::disk::{Disk as _, OpenMode};
+    use purlin_base::env::disk_memory::MemoryDisk;
     use std::path::Path;
 
     #[test]

@@ -8,7 +8,7 @@ use super::files::FileKind;
 use super::index::{Entry, PositionEntry, TimeEntry, decode_all};
 use super::segment_files::SegmentFiles;
 use super::walk::{End, Extent, Item};
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 use std::collections::VecDeque;
 use std::io;
 

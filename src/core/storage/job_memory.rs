@@ -5,10 +5,10 @@
 
 use super::error::Error;
 use super::read::ReadPlan;
-use crate::env::budget::{Budget, Lease};
-use crate::env::spawn;
-use crate::types::memory::{MemoryBudget, Pool};
 use bytes::Bytes;
+use purlin_base::env::budget::{Budget, Lease};
+use purlin_base::env::spawn;
+use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::timeout;

@@ -1,6 +1,6 @@
 //! Which files a log keeps beside Kafka's.
 
-use crate::types::version::VersionGate;
+use purlin_base::types::version::VersionGate;
 
 /// What the logs of one [`Shared`](super::Shared) write, and expect to find.
 #[derive(Debug)]

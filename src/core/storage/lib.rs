@@ -50,6 +50,7 @@ mod job_memory;
 mod layout;
 mod ledger;
 mod lifecycle;
+pub mod limits;
 mod logged;
 mod lookup;
 mod moves;
@@ -85,6 +86,8 @@ mod stage;
 mod staged;
 mod streams;
 mod survey;
+#[cfg(test)]
+mod switch_tests;
 mod tail;
 mod tier;
 mod truncate;

@@ -1,12 +1,10 @@
 //! Checkpoint and close.
 
 use super::core::Log;
-use super::epochs;
 use super::error::Error;
-use super::files;
-use super::resume;
-use crate::env::disk::Disk;
-use crate::types::Offset;
+use super::{epochs, files, resume};
+use purlin_base::env::disk::Disk;
+use purlin_base::types::Offset;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;

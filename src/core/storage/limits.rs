@@ -1,13 +1,7 @@
 //! The limits that this crate uses.
 
-pub(crate) mod bucket;
-pub mod remote;
 pub mod storage;
 pub(crate) mod wal;
-
-pub(crate) use purlin_base::limits::{
-    DECOMPRESSED_BYTES_MAX, OPEN_SEGMENT_FILES_MAX, REQUEST_BYTES_MAX, SEGMENT_ROOM_BYTES_MAX,
-};
 
 /// Bytes of one record batch, as sent (Kafka's default of `max.message.bytes`).
 pub const BATCH_BYTES_MAX_DEFAULT: i32 = 1_048_588;

@@ -2,7 +2,6 @@
 //!
 //! A damaged index, snapshot or checkpoint never keeps a log from opening.
 
-use super::checkpoint;
 use super::compact::end_replacements;
 use super::config::LogConfig;
 use super::core::{Log, OpenHints, RecoveryReport};
@@ -14,7 +13,6 @@ use super::epochs::Epochs;
 use super::error::Error;
 use super::files::{FileKind, parse_name, unless_missing};
 use super::ledger::Ledger;
-use super::old_logs;
 use super::producers::Producers;
 use super::quarantine::Reason;
 use super::recover::unless_full;
@@ -25,10 +23,11 @@ use super::survey::{Evidence, Redundancy};
 use super::tail::Tail;
 use super::wal::Member;
 use super::walk::{Hole, Jumps};
-use crate::env::clock::Clock;
-use crate::env::disk::Disk;
-use crate::types::{Offset, TopicId, TopicPartition};
+use super::{checkpoint, old_logs};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::disk::Disk;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{Offset, TopicId, TopicPartition};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;

@@ -12,9 +12,9 @@
 //! - So does what one reader reads, while others read the same log elsewhere.
 //! - What is remembered is bounded, however small the pieces are.
 
-use crate::env::sync::Mutex;
 use crate::limits::wal::CACHED_AFTER_READ_BYTES;
-use crate::types::Offset;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::Offset;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;

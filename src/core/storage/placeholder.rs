@@ -4,8 +4,8 @@
 //! so every reader, older releases included, steps over it and refuses to serve it. A *filler* is a
 //! valid batch without records, like those that compaction leaves, and consumers skip it.
 
-use crate::protocol::records::BatchHeader;
-use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::ops::Range;
 
 /// Base timestamp of a filler. Compaction's empty batches have -1.

@@ -13,14 +13,14 @@ use super::room::is_room;
 use super::segment_files::SegmentFiles;
 use super::segments::Segments;
 use super::walk::{End, Extent, Item, Walker};
-use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::env::sync::Mutex;
 use crate::limits::storage::{
     CORRUPT_BATCH_OFFSETS_MAX, QUARANTINE_BYTES_MAX, QUARANTINE_FILES_MAX,
 };
-use crate::protocol::records::BatchHeader;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

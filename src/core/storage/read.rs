@@ -25,12 +25,12 @@ use super::segments::Segments;
 use super::tail::Batches;
 use super::txn_index;
 use super::walk::{Extent, Item, Walker};
-use crate::env::buffers::Buffers;
-use crate::env::disk::DiskFile;
 use crate::limits::storage::STORED_BATCH_BYTES_MAX;
-use crate::protocol::records::BatchHeader;
-use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use purlin_base::env::buffers::Buffers;
+use purlin_base::env::disk::DiskFile;
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{LeaderEpoch, Offset};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -552,8 +552,8 @@ impl Segments {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk::{Disk as _, OpenMode};
-    use crate::env::disk_memory::MemoryDisk;
+    use purlin_base::env::disk::{Disk as _, OpenMode};
+    use purlin_base::env::disk_memory::MemoryDisk;
     use std::path::Path;
 
     const KIB: usize = 1024;

@@ -1,6 +1,6 @@
 //! Read-only files whose bytes differ from those that are stored.
 
-use crate::env::disk::DiskFile;
+use purlin_base::env::disk::DiskFile;
 use std::fmt;
 use std::io;
 use std::ops::Range;

@@ -1,11 +1,11 @@
 //! What the log has to know of the records inside a batch.
 
 use crate::limits;
-use crate::protocol::records::{
+use bytes::Bytes;
+use purlin_base::protocol::records::{
     BatchError, BatchHeader, ControlRecord, decode_records, scan_records,
 };
-use crate::types::{Offset, TimestampMs};
-use bytes::Bytes;
+use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
 /// The first record whose offset lies in the range and whose timestamp passes the test.
@@ -32,7 +32,7 @@ pub(super) fn each(
     offsets: Range<Offset>,
     mut visit: impl FnMut(Offset, TimestampMs),
 ) -> Result<(), BatchError> {
-    scan_records(batch, limits::DECOMPRESSED_BYTES_MAX, |record| {
+    scan_records(batch, purlin_base::limits::DECOMPRESSED_BYTES_MAX, |record| {
         let offset = Offset(header.base_offset.0.saturating_add(i64::from(record.offset_delta)));
         if offsets.contains(&offset) {
             visit(offset, header.record_timestamp(record.timestamp_delta));
@@ -47,7 +47,8 @@ pub(super) fn marker(
     batch: &[u8],
 ) -> Result<Option<(ControlRecord, TimestampMs)>, BatchError> {
     let batch = Bytes::copy_from_slice(&batch[..header.total_bytes().min(batch.len())]);
-    let Some(record) = decode_records(&batch, limits::DECOMPRESSED_BYTES_MAX)?.next() else {
+    let Some(record) = decode_records(&batch, purlin_base::limits::DECOMPRESSED_BYTES_MAX)?.next()
+    else {
         return Ok(None);
     };
     let record = record?;

@@ -22,8 +22,8 @@ use super::segments::Segments;
 use super::survey::{Action, Evidence, Finding, Plan, Redundancy, Survey};
 use super::walk::{Item, Walker};
 use crate::limits::storage::RESYNC_BYTES_MAX;
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 
 impl Recovery {
     pub(super) fn recover(&mut self) -> Result<(), Error> {

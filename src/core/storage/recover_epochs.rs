@@ -13,8 +13,8 @@ use super::segment::Segment;
 use super::segments::Segments;
 use super::walk::{End, Item, Walker};
 use crate::limits::storage::EPOCH_ROWS_CHECKED_MAX;
-use crate::protocol::records::BatchHeader;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{LeaderEpoch, Offset};
 
 impl Recovery {
     /// Loads the epochs, and returns the offset below which they are right: `upto` or more.

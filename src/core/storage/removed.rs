@@ -7,9 +7,9 @@
 //!
 //! Invariant: nobody reads a file any more that is cut here.
 
-use crate::env::chores::Chores;
-use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::limits::{REMOVED_FILES_WAITING_MAX, REMOVED_PIECE_BYTES, REMOVED_PIECE_PAUSE_MS};
+use purlin_base::env::chores::Chores;
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

@@ -5,10 +5,10 @@ use super::core::Log;
 use super::error::AppendError;
 use super::validate::invalid;
 use crate::limits;
-use crate::protocol::records::{BatchError, BatchHeader, BatchIter, scan_records};
-use crate::types::restore::RESTORED_PRODUCER_MIN;
-use crate::types::{LeaderEpoch, Offset};
 use bytes::{Bytes, BytesMut};
+use purlin_base::protocol::records::{BatchError, BatchHeader, BatchIter, scan_records};
+use purlin_base::types::restore::RESTORED_PRODUCER_MIN;
+use purlin_base::types::{LeaderEpoch, Offset};
 
 /// Full segments that one restore request may amount to. A larger one is refused, and sent in parts.
 const SEGMENTS_PER_REQUEST: usize = 16;
@@ -72,7 +72,7 @@ fn check_batch(header: &BatchHeader, batch: &[u8]) -> Result<(), AppendError> {
         return Err(invalid(format!("producer {} cannot be restored", header.producer_id)));
     }
     let (mut previous, mut ascends) = (-1, true);
-    scan_records(batch, limits::DECOMPRESSED_BYTES_MAX, |record| {
+    scan_records(batch, purlin_base::limits::DECOMPRESSED_BYTES_MAX, |record| {
         ascends &= previous < record.offset_delta;
         previous = record.offset_delta;
     })
@@ -128,8 +128,8 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::records::{BatchBuilder, Compression};
-    use crate::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+    use purlin_base::protocol::records::{BatchBuilder, Compression};
+    use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
     fn batch(base: i64, producer: ProducerId, transactional: bool) -> Vec<u8> {
         let mut builder = BatchBuilder::new(Compression::None);

@@ -11,11 +11,11 @@ use super::files::FileKind;
 use super::ledger::Ledger;
 use super::segment::Segment;
 use super::segments::Segments;
-use crate::env::clock::Clock;
-use crate::protocol::records::TimestampKind;
-use crate::types::pauses::PartitionPauses;
-use crate::types::tier::Retention;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::env::clock::Clock;
+use purlin_base::protocol::records::TimestampKind;
+use purlin_base::types::pauses::PartitionPauses;
+use purlin_base::types::tier::Retention;
+use purlin_base::types::{Offset, TimestampMs};
 use std::sync::atomic::Ordering;
 
 impl Log {

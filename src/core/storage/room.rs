@@ -15,11 +15,10 @@ use super::append::is_full;
 use super::error::{Error, is_descriptor_shortage};
 use super::scan::{Scanner, Step};
 use super::segment::Segment;
-use crate::env::disk::DiskFile;
-use crate::limits::{
-    SCAN_BUFFER_BYTES, SEGMENT_AHEAD_BYTES_MAX, SEGMENT_AHEAD_BYTES_MIN, SEGMENT_ROOM_BYTES_MAX,
-};
-use crate::types::Offset;
+use crate::limits::{SCAN_BUFFER_BYTES, SEGMENT_AHEAD_BYTES_MAX, SEGMENT_AHEAD_BYTES_MIN};
+use purlin_base::env::disk::DiskFile;
+use purlin_base::limits::SEGMENT_ROOM_BYTES_MAX;
+use purlin_base::types::Offset;
 use std::io;
 
 /// Appends like the last one for which room is worth its while.
@@ -149,7 +148,7 @@ impl super::Log {
 }
 
 /// Whether a file has nothing but zeros between two positions.
-pub(in crate::log) fn is_room(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<bool> {
+pub(crate) fn is_room(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<bool> {
     let mut buffer = vec![0; SCAN_BUFFER_BYTES];
     let mut at = from;
     while at < end {

@@ -1,8 +1,8 @@
 //! Walking over the batches of a segment file, front to back.
 
-use crate::env::disk::DiskFile;
 use crate::limits;
-use crate::protocol::records::BatchHeader;
+use purlin_base::env::disk::DiskFile;
+use purlin_base::protocol::records::BatchHeader;
 use std::io;
 
 /// What lies at the scanner's position.

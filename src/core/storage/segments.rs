@@ -12,7 +12,7 @@ use super::retain::remove_segment;
 use super::segment::Segment;
 use super::unsynced::Unsynced;
 use super::walk::{End, Extent};
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use std::collections::{VecDeque, vec_deque};
 use std::ops::{Deref, Index, IndexMut, Range};
 

@@ -17,14 +17,14 @@ use super::space::Space;
 use super::tail::TailBudget;
 use super::unreadable::ReadErrors;
 use super::wal::{Wal, WalBounds, WalStats};
-use crate::env::buffers::Buffers;
-use crate::env::clock::Clock;
-use crate::env::disk::Disk;
 use crate::limits;
-use crate::types::direct_writes::DirectWrites;
-use crate::types::memory::{MemoryBudget, Pool};
-use crate::types::version::{Feature, VersionGate};
-use crate::types::{PartitionIndex, TopicId};
+use purlin_base::env::buffers::Buffers;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::disk::Disk;
+use purlin_base::types::direct_writes::DirectWrites;
+use purlin_base::types::memory::{MemoryBudget, Pool};
+use purlin_base::types::version::{Feature, VersionGate};
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -47,7 +47,7 @@ pub struct SharedBounds {
 impl Default for SharedBounds {
     fn default() -> Self {
         Self {
-            open_files_max: limits::OPEN_SEGMENT_FILES_MAX,
+            open_files_max: purlin_base::limits::OPEN_SEGMENT_FILES_MAX,
             tail_bytes_max: limits::TAIL_CACHE_BYTES_MAX,
             page_window_bytes: u64::MAX,
             reserve_bytes: limits::DISK_RESERVE_BYTES,
@@ -254,7 +254,7 @@ impl Shared {
     }
 
     /// Whether `durable-offsets` knows the replica in `dir` under this topic id.
-    pub fn has_durable_offsets(&self, topic_id: crate::types::TopicId, dir: &Path) -> bool {
+    pub fn has_durable_offsets(&self, topic_id: purlin_base::types::TopicId, dir: &Path) -> bool {
         matches!(self.durable.get(super::durable::key_of(Some(topic_id), dir)), Ok(Some(_)))
     }
 

@@ -5,8 +5,8 @@
 use super::error::Error;
 use super::files;
 use super::flush::Group;
-use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::env::sync::{Mutex, MutexGuard};
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
+use purlin_base::env::sync::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;

@@ -5,9 +5,9 @@
 //! themselves once room returns.
 
 use super::config::Origin;
-use crate::env::disk::Disk;
-use crate::env::spawn;
 use crate::limits;
+use purlin_base::env::disk::Disk;
+use purlin_base::env::spawn;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};

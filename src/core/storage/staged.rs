@@ -4,11 +4,11 @@ use super::core::Log;
 use super::segment::Segment;
 use super::segments::Segments;
 use super::stage::Push;
-use crate::env::disk::DiskFile as _;
-use crate::env::spawn;
 use crate::limits::SEGMENT_AHEAD_BYTES_MAX;
 use crate::limits::wal::RESERVED_BYTES_MIN;
 use bytes::Bytes;
+use purlin_base::env::disk::DiskFile as _;
+use purlin_base::env::spawn;
 use std::io;
 
 /// How an append reaches its segment.

@@ -9,12 +9,12 @@ use super::durable::Durable;
 use super::epoch_reader::Doubt;
 use super::gap_index::GapIndex;
 use super::walk::{End, Extent, Hole, Item, Jumps, MAGIC_AT, Walker};
-use crate::env::disk::DiskFile;
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
-use crate::protocol::records::{BatchHeader, Compression};
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::env::disk::DiskFile;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::records::{BatchHeader, Compression};
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 use std::io;
 
 const SECTOR_BYTES: u64 = 512;

@@ -1,8 +1,8 @@
 //! The test switches of `purlin-base` work in the tests of another crate, where its `cfg(test)` is off.
 
-use crate::env::disk_memory::MemoryDisk;
-use crate::env::spawn::{as_worker, in_place};
-use crate::types::mutant::Mutant;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::env::spawn::{as_worker, in_place};
+use purlin_base::types::mutant::Mutant;
 
 #[test]
 fn a_worker_uses_the_disk_only_after_a_handover() {

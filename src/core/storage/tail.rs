@@ -8,9 +8,9 @@
 //! Invariant: a queue holds a gapless run of batches up to the end of its log, or nothing.
 
 use super::core::Log;
-use crate::env::sync::Mutex;
-use crate::types::Offset;
 use bytes::Bytes;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::Offset;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

@@ -2,7 +2,7 @@
 
 use super::error::Error;
 use super::segments::Segments;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 
 /// Where an offset lies in the files.
 #[derive(Debug, Clone, Copy)]

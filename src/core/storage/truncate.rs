@@ -11,8 +11,8 @@ use super::producers::{self, Producers};
 use super::segment::Segment;
 use super::txn_index;
 use super::walk::Item;
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 use std::io;
 
 impl Log {

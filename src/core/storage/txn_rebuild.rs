@@ -12,7 +12,7 @@ use super::producers::{self, Producers};
 use super::segment_files::SegmentFiles;
 use super::txn_index;
 use super::walk::{Extent, Item, Walker};
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::sync::Arc;
 

@@ -7,9 +7,9 @@
 
 use super::error::is_shortage;
 use super::read_only::{ReadOnly, View};
-use crate::env::disk::DiskFile;
-use crate::env::sync::Mutex;
 use crate::limits::storage::{BAD_BLOCK_BYTES, BAD_RANGES_MAX, READ_ERROR_LOGS_MAX};
+use purlin_base::env::disk::DiskFile;
+use purlin_base::env::sync::Mutex;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;

@@ -4,8 +4,8 @@
 //! - A change is noted here until a flush that began after it takes it over.
 //! - The flush in flight counts for no offset that was truncated since it began.
 
-use crate::env::disk::DiskFile;
-use crate::types::Offset;
+use purlin_base::env::disk::DiskFile;
+use purlin_base::types::Offset;
 use std::sync::Arc;
 
 #[derive(Debug, Default)]

@@ -2,16 +2,16 @@
 
 use super::config::{LogConfig, Origin};
 use super::error::{AppendError, RecordError};
-use crate::env::spawn;
 use crate::limits;
-use crate::protocol::records::{
+use bytes::{Bytes, BytesMut};
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::{
     BatchError, BatchHeader, Compression, RecordMeta, TimestampKind, scan_records,
 };
-use crate::types::delays::{DELIVER_AT, Due};
-use crate::types::mutant::Mutant;
-use crate::types::retention::RetentionTime;
-use crate::types::{Offset, TimestampMs};
-use bytes::{Bytes, BytesMut};
+use purlin_base::types::delays::{DELIVER_AT, Due};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::retention::RetentionTime;
+use purlin_base::types::{Offset, TimestampMs};
 
 /// What the checks learned about a batch.
 #[derive(Debug, Clone)]
@@ -298,7 +298,7 @@ fn without_stalling<T>(
             scanned => return scanned,
         }
     }
-    spawn::in_place_if(is_slow, || scan(limits::DECOMPRESSED_BYTES_MAX))
+    spawn::in_place_if(is_slow, || scan(purlin_base::limits::DECOMPRESSED_BYTES_MAX))
 }
 
 struct Findings {
@@ -381,10 +381,10 @@ impl Findings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk::Disk as _;
-    use crate::env::disk_memory::MemoryDisk;
-    use crate::protocol::records::codec::compress;
-    use crate::protocol::records::{BatchBuilder, Header};
+    use purlin_base::env::disk::Disk as _;
+    use purlin_base::env::disk_memory::MemoryDisk;
+    use purlin_base::protocol::records::codec::compress;
+    use purlin_base::protocol::records::{BatchBuilder, Header};
     use std::cell::Cell;
     use std::panic::{AssertUnwindSafe, catch_unwind};
 

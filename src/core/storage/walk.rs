@@ -7,11 +7,11 @@ use super::epochs::{is_foreign, vouches};
 use super::gap_index::GapIndex;
 use super::placeholder::is_placeholder;
 use super::scan::Scanner;
-use crate::env::disk::DiskFile;
 use crate::limits::SCAN_BUFFER_BYTES;
 use crate::limits::storage::STORED_BATCH_BYTES_MAX;
-use crate::protocol::records::BatchHeader;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::env::disk::DiskFile;
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{LeaderEpoch, Offset};
 use std::io;
 use std::ops::Range;
 

@@ -5,18 +5,17 @@
 
 use super::plan::listed;
 use super::{Error, Session};
-use crate::client;
-use crate::client::admin::QuotaChange;
-use crate::client::bulk::{Change, is_missing, or_empty};
-use crate::protocol::ErrorCode;
-use crate::security::access::{
-    Acl, AclFilter, Entity, Membership, QuotaKind, Rules, ScramCredential, ScramMechanism,
-    check_user_name,
-};
-use crate::settings::broker::ACL_GROUPS_ENABLE;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::admin::QuotaChange;
+use purlin_client_core::bulk::{Change, is_missing, or_empty};
+use purlin_security::access::{
+    Acl, AclFilter, Entity, Membership, QuotaKind, Rules, ScramCredential, ScramMechanism,
+    check_user_name,
+};
+use purlin_settings::broker::ACL_GROUPS_ENABLE;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -151,7 +150,7 @@ impl Quotas {
     }
 }
 
-fn explain(error: client::Error) -> Error {
+fn explain(error: purlin_client_core::Error) -> Error {
     let next = match error.code() {
         Some(ErrorCode::ClusterAuthorizationFailed) => {
             "a principal with Alter, DescribeConfigs and AlterConfigs on the cluster, or --without-access"

@@ -3,17 +3,15 @@
 use super::format::Chunk;
 use super::store::Files;
 use super::{Error, Store};
-use crate::bucket::Bucket;
-use crate::copying::{self, Selection};
-use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::env::{rng, spawn};
-use crate::limits::backup::{
-    BUCKET_CHUNK_BYTES, BUCKET_READ_BYTES, CHUNK_BYTES, CHUNK_MS, READ_BYTES,
-};
-use crate::limits::storage::STORED_BATCH_BYTES_MAX;
-use crate::protocol::records::{BatchError, BatchHeader};
-use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
+use crate::limits::{BUCKET_CHUNK_BYTES, BUCKET_READ_BYTES, CHUNK_BYTES, CHUNK_MS, READ_BYTES};
 use bytes::{Bytes, BytesMut};
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
+use purlin_base::env::{rng, spawn};
+use purlin_base::protocol::records::{BatchError, BatchHeader};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
+use purlin_bucket::Bucket;
+use purlin_records::copying::{self, Selection};
+use purlin_storage::limits::storage::STORED_BATCH_BYTES_MAX;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;

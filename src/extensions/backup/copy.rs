@@ -6,13 +6,12 @@ use super::gaps::{Gaps, Origin};
 use super::source::{Batches, Fetched, Source, Tail};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, Store};
-use crate::client;
-use crate::copying::select;
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::limits::backup::{BURST_BYTES, CATCH_UP_ROUNDS, COPY_ATTEMPTS, REQUEST_BYTES};
-use crate::protocol::records::BatchError;
-use crate::types::mutant::Mutant;
-use crate::types::{Offset, TimestampMs};
+use crate::limits::{BURST_BYTES, CATCH_UP_ROUNDS, COPY_ATTEMPTS, REQUEST_BYTES};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::records::BatchError;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_records::copying::select;
 
 /// What a run added for one partition.
 #[derive(Debug, Default)]
@@ -273,9 +272,9 @@ impl<'a> Copier<'a> {
         }
     }
 
-    fn corrupt(&self, offset: Offset, cause: BatchError) -> client::Error {
+    fn corrupt(&self, offset: Offset, cause: BatchError) -> purlin_client_core::Error {
         let (topic, partition) = (self.topic.name.clone(), self.index);
-        client::Error::Corrupt { topic, partition, offset, cause }
+        purlin_client_core::Error::Corrupt { topic, partition, offset, cause }
     }
 
     fn outrun(&self, how: &str, remedy: &str) -> Error {

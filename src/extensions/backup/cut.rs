@@ -9,15 +9,15 @@ use super::inventory::{INVENTORY, Kind};
 use super::key_bytes::{self, KeyBytes};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, TopicFilter, kept};
-use crate::client::bulk::{Bound, Configs, Described, Offsets, Resource, offset_of};
-use crate::client::{self, cluster::TopicInfo};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::limits::backup::{CUT_ATTEMPTS, REDRIVE_PAUSE, REDRIVE_WAIT};
-use crate::settings::topic::names;
-use crate::settings::{self, Setting};
-use crate::types::TimestampMs;
-use crate::types::restore::{RESTORE_CONFIG, may_be_same_topic};
+use crate::limits::{CUT_ATTEMPTS, REDRIVE_PAUSE, REDRIVE_WAIT};
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::TimestampMs;
+use purlin_base::types::restore::{RESTORE_CONFIG, may_be_same_topic};
+use purlin_client_core::bulk::{Bound, Configs, Described, Offsets, Resource, offset_of};
+use purlin_client_core::cluster::TopicInfo;
+use purlin_settings::Setting;
+use purlin_settings::topic::names;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -41,7 +41,8 @@ impl From<Described> for TopicConfigs {
             !THROTTLE_KEYS.contains(&key.as_str()) && (key != RESTORE_CONFIG || !value.is_empty())
         });
         // Brokers with other settings would delete restored records.
-        let is_saved = |key: &str| settings::topic(key).is_some_and(Setting::protects_records);
+        let is_saved =
+            |key: &str| purlin_settings::topic(key).is_some_and(Setting::protects_records);
         own.extend(of_broker.into_iter().filter(|(key, _)| is_saved(key)));
         let number = |key: &str| effective.get(key).and_then(|text| text.trim().parse().ok());
         let expires =
@@ -168,7 +169,7 @@ async fn read_bounds(
     infos: &[Arc<TopicInfo>],
     configs: &BTreeMap<String, TopicConfigs>,
     now: TimestampMs,
-) -> Result<Bounds, client::Error> {
+) -> Result<Bounds, purlin_client_core::Error> {
     let exists = |info: &&Arc<TopicInfo>| {
         session
             .cluster
@@ -206,7 +207,7 @@ fn topic(
     configs: &TopicConfigs,
     (starts, ends): (&Offsets, &Offsets),
     now: TimestampMs,
-) -> Result<Topic, client::Error> {
+) -> Result<Topic, purlin_client_core::Error> {
     let partitions = (0..).take(info.partitions.len()).map(|index| {
         let end = offset_of(ends, &info.name, index)?;
         Ok(Partition::new(offset_of(starts, &info.name, index)?.min(end), end, now))
@@ -221,6 +222,6 @@ fn topic(
         retention_ms: configs.retention_ms,
         delete_retention_ms: configs.delete_retention_ms,
         edition: None,
-        partitions: partitions.collect::<Result<_, client::Error>>()?,
+        partitions: partitions.collect::<Result<_, purlin_client_core::Error>>()?,
     })
 }

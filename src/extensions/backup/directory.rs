@@ -2,12 +2,12 @@
 
 use super::Error;
 use super::format::layout::{LOCK, PENDING, RECORDS, SNAPSHOTS, TEMPORARY, is_chunk, is_manifest};
-use crate::env::disk::{Disk, OpenMode};
-use crate::env::lock::{self, FileLock, LockOutcome};
-use crate::env::privacy;
-use crate::limits::backup::MANIFEST_BYTES_MAX;
-use crate::types::TopicId;
+use crate::limits::MANIFEST_BYTES_MAX;
 use bytes::Bytes;
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::env::lock::{self, FileLock, LockOutcome};
+use purlin_base::env::privacy;
+use purlin_base::types::TopicId;
 use rustix::fs::{Mode, OFlags};
 use std::collections::HashSet;
 use std::io::{self, ErrorKind};

@@ -1,6 +1,5 @@
 //! Why a backup or restore failed, by what the operator does next.
 
-use crate::client;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -9,7 +8,7 @@ use std::path::{Path, PathBuf};
 pub enum Error {
     /// The cluster failed or rejected a request. The command can be run again.
     #[error(transparent)]
-    Cluster(#[from] client::Error),
+    Cluster(#[from] purlin_client_core::Error),
     /// The cluster changed in a way that needs another run.
     #[error("{0}")]
     Interrupted(String),

@@ -2,16 +2,15 @@
 //!
 //! Readers ignore unknown fields. Content that a restore must not skip is named in `requires`.
 
-use super::Error;
 use super::access::{self, Access};
 use super::key_bytes::KeyBytes;
-use super::schemas;
-use crate::client::bulk::{
+use super::{Error, schemas};
+use crate::limits::OFFSET_MAX;
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicName};
+use purlin_client_core::bulk::{
     Configs, Group, GroupOffset, ResourceConfigs, ShareGroup, SharePartition,
 };
-use crate::limits::backup::OFFSET_MAX;
-use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicName};
-use purlin_base::ordered::CollectTree as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,18 +26,18 @@ pub(super) const PARTS: &str = "parts";
 
 /// The names of a backup's files.
 pub(super) mod layout {
-    pub(in crate::backup) const INDEX: &str = "index";
-    pub(in crate::backup) const PENDING: &str = "pending";
-    pub(in crate::backup) const LOCK: &str = "lock";
-    pub(in crate::backup) const TEMPORARY: &str = "manifest.tmp";
-    pub(in crate::backup) const SNAPSHOTS: &str = "snapshots";
-    pub(in crate::backup) const RECORDS: &str = "records";
+    pub(crate) const INDEX: &str = "index";
+    pub(crate) const PENDING: &str = "pending";
+    pub(crate) const LOCK: &str = "lock";
+    pub(crate) const TEMPORARY: &str = "manifest.tmp";
+    pub(crate) const SNAPSHOTS: &str = "snapshots";
+    pub(crate) const RECORDS: &str = "records";
 
-    pub(in crate::backup) fn is_manifest(name: &str) -> bool {
+    pub(crate) fn is_manifest(name: &str) -> bool {
         name.parse::<u32>().is_ok()
     }
 
-    pub(in crate::backup) fn is_chunk(name: &str) -> bool {
+    pub(crate) fn is_chunk(name: &str) -> bool {
         name.ends_with(".log")
     }
 }
@@ -331,7 +330,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], path: &Path) -> Result<T
 
 /// Topic ids as Kafka prints them.
 mod topic_id {
-    use crate::types::TopicId;
+    use purlin_base::types::TopicId;
     use serde::{Deserialize as _, Deserializer, Serializer, de};
 
     pub(super) fn serialize<S: Serializer>(id: &TopicId, out: S) -> Result<S::Ok, S::Error> {

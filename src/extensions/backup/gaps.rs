@@ -6,7 +6,7 @@
 //! - The gap may have held the tombstone or abort marker of a record that is saved already.
 //!   [`Gaps`] decides whether that can be excluded.
 
-use crate::types::Offset;
+use purlin_base::types::Offset;
 
 /// The gaps that followed saved batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

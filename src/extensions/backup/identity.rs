@@ -5,11 +5,11 @@ use super::chunk::ChunkReader;
 use super::format::{Partition, Snapshot, Topic};
 use super::source::{Fetched, Source};
 use super::{Error, Session, Store};
-use crate::client::cluster::TopicInfo;
-use crate::copying::overlapping;
-use crate::protocol::records::{BatchHeader, BatchIter};
-use crate::types::restore::stand_in_id;
-use crate::types::{Offset, TopicId};
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::types::restore::stand_in_id;
+use purlin_base::types::{Offset, TopicId};
+use purlin_client_core::cluster::TopicInfo;
+use purlin_records::copying::overlapping;
 
 /// The id under which a backup keeps the topic.
 pub(super) fn saved_id(topic: &TopicInfo) -> TopicId {

@@ -6,9 +6,9 @@
 
 use super::format::Snapshot;
 use super::{Error, Session, key_bytes};
-use crate::client::bulk::{Change, Described, Resource};
-use crate::settings::Only;
-use crate::settings::broker::KEPT_SETTINGS;
+use purlin_client_core::bulk::{Change, Described, Resource};
+use purlin_settings::Only;
+use purlin_settings::broker::KEPT_SETTINGS;
 
 /// The keys that a broker lists as stored by an upgrade.
 pub(super) fn listed(configs: &Described) -> Vec<String> {
@@ -45,7 +45,7 @@ fn add_list(change: &mut Change, snapshot: &Snapshot, mut list: Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::bulk::ResourceConfigs;
+    use purlin_client_core::bulk::ResourceConfigs;
 
     /// The list that a change of these keys gets, in a target that lists `own`.
     fn list_for(keys: &[&str], own: &[&str]) -> Option<String> {

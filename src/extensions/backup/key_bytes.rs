@@ -6,10 +6,10 @@
 use super::format::Snapshot;
 use super::plan::Job;
 use super::{Error, Session, kept};
-use crate::client::bulk::{Change, Described, Resource, described};
-use crate::client::requests::none_if;
-use crate::protocol::ErrorCode;
-use crate::settings::broker::{HTTP_CONFLUENT_BYTES_ENABLE, HTTP_IDEMPOTENCY_MS, KEPT_SETTINGS};
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::bulk::{Change, Described, Resource, described};
+use purlin_client_core::requests::none_if;
+use purlin_settings::broker::{HTTP_CONFLUENT_BYTES_ENABLE, HTTP_IDEMPOTENCY_MS, KEPT_SETTINGS};
 use serde::{Deserialize, Serialize};
 
 pub(super) const SETTING: &str = HTTP_CONFLUENT_BYTES_ENABLE.name;
@@ -116,7 +116,7 @@ pub(super) async fn plan(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::bulk::ResourceConfigs;
+    use purlin_client_core::bulk::ResourceConfigs;
 
     #[test]
     fn a_value_that_an_upgrade_stored_was_not_chosen() {

@@ -20,6 +20,7 @@ mod identity;
 pub mod inventory;
 mod kept;
 mod key_bytes;
+pub(crate) mod limits;
 mod lineage;
 mod load;
 mod meter;

@@ -4,15 +4,14 @@
 
 use super::format::Topic;
 use super::{Error, Session};
-use crate::client;
-use crate::client::bulk::{Change, Resource};
-use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::types::TimestampMs;
-use crate::types::former_ends::{ENDS_CONFIG, FormerEnds};
-use crate::types::idempotency::GROWTH_CONFIG;
-use crate::types::restore::{
+use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
+use purlin_base::types::TimestampMs;
+use purlin_base::types::former_ends::{ENDS_CONFIG, FormerEnds};
+use purlin_base::types::idempotency::GROWTH_CONFIG;
+use purlin_base::types::restore::{
     Ancestor, COPY_SYNCED_CONFIG, HIDDEN_CONFIGS, LINEAGE_CONFIG, REPLICAS_TARGET_CONFIG,
 };
+use purlin_client_core::bulk::{Change, Resource};
 
 impl Session<'_> {
     /// Adds the topics' hidden configs to their saved ones. A topic whose replication factor still grows
@@ -21,7 +20,7 @@ impl Session<'_> {
         &self,
         topics: &mut [Topic],
         taken: TimestampMs,
-    ) -> Result<(), client::Error> {
+    ) -> Result<(), purlin_client_core::Error> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let keys = [&HIDDEN_CONFIGS[..], &[REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG]].concat();
         let mut found = self.describe(Resource::Topic, &names, Some(&keys), |it| it.own).await?;

@@ -3,15 +3,15 @@
 use super::chunk::ChunkReader;
 use super::format::{Partition, Topic};
 use super::{Error, Session, Store};
-use crate::client::bulk::{BROKER_TIMEOUT_MS, check, omitted};
-use crate::client::{self, requests};
-use crate::copying::Rewriter;
-use crate::protocol::ErrorCode;
-use crate::protocol::records::BatchIter;
-use crate::types::tags::{ATTACH_TAG, RESTORE_TAG};
-use crate::types::tier::Attachment;
-use crate::types::{Offset, TopicId};
 use bytes::Bytes;
+use purlin_admin_api::tags::{ATTACH_TAG, RESTORE_TAG};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::tier::Attachment;
+use purlin_base::types::{Offset, TopicId};
+use purlin_client_core::bulk::{BROKER_TIMEOUT_MS, check, omitted};
+use purlin_client_core::requests;
+use purlin_records::copying::Rewriter;
 
 /// What a run did for one partition.
 #[derive(Debug, Default)]
@@ -64,7 +64,7 @@ impl Loader<'_> {
         &self,
         rewriter: &mut Rewriter,
         batches: &[u8],
-    ) -> Result<u64, client::Error> {
+    ) -> Result<u64, purlin_client_core::Error> {
         let (mut rest, mut sent_bytes) = (batches, 0);
         loop {
             rest = rewriter.push_within(rest, self.session.request_bytes());
@@ -75,7 +75,7 @@ impl Loader<'_> {
         }
     }
 
-    pub(super) async fn set_start(&self, start: Offset) -> Result<(), client::Error> {
+    pub(super) async fn set_start(&self, start: Offset) -> Result<(), purlin_client_core::Error> {
         if start > Offset::ZERO {
             let raise = async || self.raise_start(start).await;
             self.session.retrying(Some(&[&self.topic.name]), raise).await?;
@@ -88,7 +88,7 @@ impl Loader<'_> {
     }
 
     /// Returns the size of the batches once they are committed.
-    pub(super) async fn send(&self, batches: Vec<u8>) -> Result<u64, client::Error> {
+    pub(super) async fn send(&self, batches: Vec<u8>) -> Result<u64, purlin_client_core::Error> {
         let bytes = batches.len();
         let mut parts = vec![Bytes::from(batches)];
         while let Some(mut part) = parts.pop().filter(|part| !part.is_empty()) {
@@ -107,7 +107,10 @@ impl Loader<'_> {
     }
 
     /// Has the leader serve the offsets below the attachment's end from the source's objects.
-    pub(super) async fn attach(&self, attachment: &Attachment) -> Result<(), client::Error> {
+    pub(super) async fn attach(
+        &self,
+        attachment: &Attachment,
+    ) -> Result<(), purlin_client_core::Error> {
         self.produce(Bytes::new(), Some(attachment)).await
     }
 
@@ -115,7 +118,7 @@ impl Loader<'_> {
         &self,
         batches: Bytes,
         attachment: Option<&Attachment>,
-    ) -> Result<(), client::Error> {
+    ) -> Result<(), purlin_client_core::Error> {
         let (id, index) = (self.target_id, self.index);
         let mut request = requests::produce("", id, index, batches, BROKER_TIMEOUT_MS);
         request.unknown_tagged_fields.push(RESTORE_TAG, Bytes::from(self.marker.to_owned()));
@@ -132,7 +135,7 @@ impl Loader<'_> {
         self.session.retrying(Some(&[&self.topic.name]), produce).await
     }
 
-    async fn raise_start(&self, offset: Offset) -> Result<(), client::Error> {
+    async fn raise_start(&self, offset: Offset) -> Result<(), purlin_client_core::Error> {
         let before = [(self.index, offset)];
         let request = requests::delete_records(&self.topic.name, &before, BROKER_TIMEOUT_MS);
         let (node, _) = self.session.leader(&self.topic.name, self.index)?;

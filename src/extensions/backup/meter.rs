@@ -1,6 +1,6 @@
 //! Progress and warnings of one command.
 
-use crate::limits::backup::WARNINGS_MAX;
+use crate::limits::WARNINGS_MAX;
 use std::cell::{Cell, RefCell};
 
 /// How far the current phase is.

@@ -2,20 +2,20 @@
 
 use super::format::{Snapshot, Topic};
 use super::{Error, RestoreOptions, Session, kept, key_bytes};
-use crate::client::bulk::{
+use purlin_base::env::rng;
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::TopicId;
+use purlin_base::types::restore::{HIDDEN_CONFIGS, REPLICAS_TARGET_CONFIG, RESTORE_CONFIG};
+use purlin_base::types::tier::ATTACH_MARKER;
+use purlin_base::types::version::Feature;
+use purlin_client_core::admin::NewTopic;
+use purlin_client_core::bulk::{
     Bound, Change, Configs, Offsets, Resource, concurrently, is_share_group, offset_of,
 };
-use crate::client::{self, admin::NewTopic};
-use crate::env::rng;
-use crate::protocol::ErrorCode;
-use crate::settings::group::DEAD_LETTER_TOPIC;
-use crate::settings::topic::{self, REMOTE_STORAGE_ENABLE};
-use crate::settings::{Key, Only};
-use crate::types::TopicId;
-use crate::types::restore::{HIDDEN_CONFIGS, REPLICAS_TARGET_CONFIG, RESTORE_CONFIG};
-use crate::types::tier::ATTACH_MARKER;
-use crate::types::version::Feature;
-use purlin_base::ordered::CollectTree as _;
+use purlin_settings::group::DEAD_LETTER_TOPIC;
+use purlin_settings::topic::{self, REMOTE_STORAGE_ENABLE};
+use purlin_settings::{Key, Only};
 use std::collections::BTreeMap;
 
 /// In force while a topic is loaded. Nothing expires or is compacted, the log start can be set,
@@ -97,7 +97,7 @@ pub(super) fn is_true(value: &str) -> bool {
     value.trim().eq_ignore_ascii_case("true")
 }
 
-pub(super) fn has_flag(configs: &Configs, flag: Key<bool, crate::settings::Topic>) -> bool {
+pub(super) fn has_flag(configs: &Configs, flag: Key<bool, purlin_settings::Topic>) -> bool {
     flag.get(&Only(Some(configs)))
 }
 
@@ -259,7 +259,10 @@ impl<'a> Job<'a> {
     }
 
     /// The high watermarks of the topics in the target.
-    pub(super) async fn ends(&self, topics: &[&Topic]) -> Result<Offsets, client::Error> {
+    pub(super) async fn ends(
+        &self,
+        topics: &[&Topic],
+    ) -> Result<Offsets, purlin_client_core::Error> {
         let partitions = || {
             topics.iter().flat_map(|topic| {
                 (0..).take(topic.partitions.len()).map(|index| (topic.name.as_str(), index))
@@ -269,7 +272,7 @@ impl<'a> Job<'a> {
         self.session.retrying(None, read).await
     }
 
-    async fn is_loaded(&self) -> Result<bool, client::Error> {
+    async fn is_loaded(&self) -> Result<bool, purlin_client_core::Error> {
         let ends = self.ends(&self.snapshot.topics.iter().collect::<Vec<_>>()).await?;
         Ok(self.snapshot.partitions().all(|(topic, index, partition)| {
             offset_of(&ends, &topic.name, index).is_ok_and(|end| end >= partition.end)
@@ -356,7 +359,7 @@ impl<'a> Job<'a> {
     pub(super) fn final_configs(&self, topic: &Topic) -> Configs {
         let mut configs = topic.configs.clone();
         configs.retain(|name, _| !HIDDEN_CONFIGS.contains(&name.as_str()));
-        crate::settings::reconcile(&mut configs);
+        purlin_settings::reconcile(&mut configs);
         configs.extend(self.options.topic_configs.iter().cloned());
         configs
     }

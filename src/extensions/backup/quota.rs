@@ -3,15 +3,15 @@
 //! A broker gives a reader that is over its quota no records, and mutes the connection for the time
 //! that it names. That is no failure, so it does not count against the time for retries.
 
-use crate::client::Error;
-use crate::client::bulk::{Bulk, check};
-use crate::client::cluster::Purpose;
-use crate::client::requests::FETCH_BY_NAME;
-use crate::env::sync::Mutex;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch::{FetchRequest, PartitionData};
-use crate::types::NodeId;
 use bytes::Bytes;
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::fetch::{FetchRequest, PartitionData};
+use purlin_base::types::NodeId;
+use purlin_client_core::Error;
+use purlin_client_core::bulk::{Bulk, check};
+use purlin_client_core::cluster::Purpose;
+use purlin_client_core::requests::FETCH_BY_NAME;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,11 +5,11 @@
 
 use super::Error;
 use super::format::layout::{LOCK, PENDING, RECORDS, SNAPSHOTS, is_chunk, is_manifest};
-use crate::bucket::{Bucket, Lease};
-use crate::limits::backup::MANIFEST_BYTES_MAX;
-use crate::types::TopicId;
+use crate::limits::MANIFEST_BYTES_MAX;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use purlin_base::types::TopicId;
+use purlin_bucket::{Bucket, Lease};
 use std::collections::{HashMap, HashSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

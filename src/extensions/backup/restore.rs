@@ -12,15 +12,14 @@ use super::tier::{Attachments, TierReport};
 use super::transactions::warn_unless_atomic;
 use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
 use super::{Error, Session, Store, TopicFilter};
-use crate::client::bulk::{Resource, concurrently, described, offset_of};
-use crate::client::requests::none_if;
-use crate::client::{self};
-use crate::protocol::ErrorCode;
-use crate::settings::broker::ACL_GROUPS_ENABLE;
-use crate::types::restore::RESTORE_CONFIG;
-use crate::types::{Offset, TimestampMs, TopicId};
 use futures::future::LocalBoxFuture;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::restore::RESTORE_CONFIG;
+use purlin_base::types::{Offset, TimestampMs, TopicId};
+use purlin_client_core::bulk::{Resource, concurrently, described, offset_of};
+use purlin_client_core::requests::none_if;
+use purlin_settings::broker::ACL_GROUPS_ENABLE;
 use serde::Serialize;
 use std::collections::{BTreeSet, HashSet};
 
@@ -312,7 +311,11 @@ impl<'a> Job<'a> {
         let survey = async || match self.survey().await {
             Ok(survey) if !survey.missing.is_empty() => {
                 let what = format!("topic '{}'", survey.missing[0].name);
-                Err(client::Error::refused(what, ErrorCode::UnknownTopicOrPartition, None))
+                Err(purlin_client_core::Error::refused(
+                    what,
+                    ErrorCode::UnknownTopicOrPartition,
+                    None,
+                ))
             }
             result => Ok(result),
         };
@@ -358,7 +361,11 @@ impl<'a> Job<'a> {
                 let configs = described(Resource::Topic, session.call(node, &request).await?)?;
                 if configs.values().any(|configs| configs.own.contains_key(RESTORE_CONFIG)) {
                     let what = format!("waiting for broker {node}");
-                    return Err(client::Error::refused(what, ErrorCode::RequestTimedOut, None));
+                    return Err(purlin_client_core::Error::refused(
+                        what,
+                        ErrorCode::RequestTimedOut,
+                        None,
+                    ));
                 }
             }
             Ok(())
@@ -369,7 +376,7 @@ impl<'a> Job<'a> {
     }
 }
 
-fn explain_members(group: &str, error: client::Error) -> Error {
+fn explain_members(group: &str, error: purlin_client_core::Error) -> Error {
     match error.code() {
         Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Error::refused(
             format!("group '{group}' got members during the restore"),

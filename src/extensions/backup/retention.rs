@@ -7,17 +7,16 @@ use super::Error;
 use super::format::{Snapshot, Topic};
 use super::plan::{Job, has_flag, listed};
 use super::restore::Origin;
-use crate::client::admin::assessment::Assessor;
-use crate::client::bulk::{Configs, Resource};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::settings;
-use crate::settings::topic::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, RETENTION_MS};
-use crate::types::losses::{self, Values};
-use crate::types::pauses::{PAUSES_CONFIG, Pauses};
-use crate::types::retention::RetentionTime;
-use crate::types::version::Feature;
-use crate::types::{Offset, PartitionIndex, TimestampMs};
+use purlin_admin_api::losses::{self, Values};
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::pauses::{PAUSES_CONFIG, Pauses};
+use purlin_base::types::retention::RetentionTime;
+use purlin_base::types::version::Feature;
+use purlin_base::types::{Offset, PartitionIndex, TimestampMs};
+use purlin_client_core::admin::assessment::Assessor;
+use purlin_client_core::bulk::{Configs, Resource};
+use purlin_settings::topic::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, RETENTION_MS};
 use std::ops::Range;
 
 /// The source's defaults of the topic configs by which records can be lost, under the topics' names
@@ -27,7 +26,7 @@ pub(super) fn source_defaults(snapshot: &Snapshot) -> Configs {
     let value = |(config, default): (&str, Option<&str>)| {
         let default = default?;
         let set = cluster.and_then(|saved| saved.values.get(default)).map(String::as_str);
-        let value = set.or(settings::topic(config)?.default)?;
+        let value = set.or(purlin_settings::topic(config)?.default)?;
         Some((config.to_owned(), value.to_owned()))
     };
     losses::CONFIGS.into_iter().filter_map(value).collect_tree()

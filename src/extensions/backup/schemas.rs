@@ -3,8 +3,8 @@
 //! Entries are the registry's own export format, and are opaque here.
 
 use super::{Error, Session};
-use crate::limits::backup::{REQUEST_BYTES, SCHEMA_ENTRIES_PER_REQUEST};
-use crate::schema_client::{self as schemas, Registry};
+use crate::limits::{REQUEST_BYTES, SCHEMA_ENTRIES_PER_REQUEST};
+use purlin_records::schema_client::{self as schemas, Registry};
 use serde_json::Value;
 
 /// The entry in a manifest's `requires`.

@@ -2,9 +2,9 @@
 
 use super::Meter;
 use super::quota::Quota;
-use crate::client::Cluster;
-use crate::client::bulk::{Bulk, CONCURRENCY};
-use crate::limits::backup::REQUEST_BYTES;
+use crate::limits::REQUEST_BYTES;
+use purlin_client_core::Cluster;
+use purlin_client_core::bulk::{Bulk, CONCURRENCY};
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,18 +2,18 @@
 
 use super::Session;
 use super::format::Topic;
-use crate::client::bulk::{Bound, check, offset_of, omitted};
-use crate::client::{Error, requests};
-use crate::limits::backup::{COLD_FETCH_WAIT_MS, TOPIC_MISSES};
-use crate::protocol::messages::offset_for_leader_epoch::{
+use crate::limits::{COLD_FETCH_WAIT_MS, TOPIC_MISSES};
+use bytes::Bytes;
+use purlin_admin_api::tags::HORIZON_TAG;
+use purlin_base::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::bounds::Horizon;
-use crate::types::restore::may_be_same_topic;
-use crate::types::tags::HORIZON_TAG;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
-use bytes::Bytes;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::bounds::Horizon;
+use purlin_base::types::restore::may_be_same_topic;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use purlin_client_core::bulk::{Bound, check, offset_of, omitted};
+use purlin_client_core::{Error, requests};
 
 /// The leader epoch of the last saved batch, and the offset after it.
 pub(super) type Tail = (LeaderEpoch, Offset);

@@ -4,12 +4,12 @@ use super::copy::{Copied, Copier, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
 use super::transactions::warn_unless_atomic;
 use super::{Error, Meter, Session, Store, TopicFilter, cut, identity};
-use crate::client::bulk::concurrently;
-use crate::env::rng;
-use crate::limits::backup::{CHECKPOINT_MS, PASSES};
-use crate::types::{TimestampMs, TopicId};
+use crate::limits::{CHECKPOINT_MS, PASSES};
 use futures::future::LocalBoxFuture;
+use purlin_base::env::rng;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{TimestampMs, TopicId};
+use purlin_client_core::bulk::concurrently;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ pub struct BackupOptions {
     /// Accept a snapshot that may hold a commit in only some of a transaction's partitions.
     pub allow_partial_transactions: bool,
     /// By topic and partition, the offsets below which nothing is saved.
-    pub starts: BTreeMap<String, Vec<crate::types::Offset>>,
+    pub starts: BTreeMap<String, Vec<purlin_base::types::Offset>>,
 }
 
 /// A finished backup.

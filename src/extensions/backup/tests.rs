@@ -5,21 +5,21 @@ use super::format::{self, Index, Partition, Snapshot, Topic};
 use super::gaps::{Gaps, Origin};
 use super::take::inherit;
 use super::{Error, Meter, Store, verify};
-use crate::bucket::faulty::{Fault, Server};
-use crate::client::bulk::{Group, GroupOffset};
-use crate::copying::{Rewriter, Selection, select};
-use crate::env::disk::{Disk as _, OpenMode};
-use crate::env::disk_memory::MemoryDisk;
-use crate::env::rng::Seeded;
-use crate::protocol::records::{
+use bytes::Bytes;
+use purlin_base::env::disk::{Disk as _, OpenMode};
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, ControlKind, ControlRecord, decode_records,
     pack_records,
 };
-use crate::types::restore::RESTORED_PRODUCER_MIN;
-use crate::types::{
+use purlin_base::types::restore::RESTORED_PRODUCER_MIN;
+use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
-use bytes::Bytes;
+use purlin_bucket::faulty::{Fault, Server};
+use purlin_client_core::bulk::{Group, GroupOffset};
+use purlin_records::copying::{Rewriter, Selection, select};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +114,7 @@ async fn a_power_loss_at_any_step_leaves_the_old_or_the_new_snapshot() {
     add_snapshot(&store_on(&original), 1).await.unwrap();
     for step in 0.. {
         let mut finished = false;
-        for seed in crate::seed::range(0..4) {
+        for seed in purlin_base::testing::seed::range(0..4) {
             let disk = original.fork();
             disk.cut_power_at(disk.changes() + step);
             finished = add_snapshot(&store_on(&disk), 2).await.is_ok();
@@ -223,7 +223,7 @@ async fn random_input_never_panics_a_parser() {
     let file = disk.open(&store.chunk_path(TOPIC, 0, chunk), OpenMode::Write).unwrap();
     let batches = [data(4, 1, false), data(6, 1, false)].concat();
     let json = serde_json::to_vec(&saved).unwrap();
-    let mut rng = Seeded::new(crate::seed::get(1));
+    let mut rng = Seeded::new(purlin_base::testing::seed::get(1));
     let mut mutate = |bytes: &[u8], alphabet: &[u8]| {
         let mut bytes = bytes.to_vec();
         for _ in 0..=rng.below(3) {

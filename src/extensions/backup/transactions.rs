@@ -5,15 +5,15 @@
 
 use super::format::Snapshot;
 use super::{Meter, Session};
-use crate::client::Error;
-use crate::client::bulk::{PARTITIONS_PER_REQUEST, check};
-use crate::limits::backup::{ATOMIC_CUT_MS, COMMIT_WAIT_MS};
-use crate::protocol::messages::describe_transactions::DescribeTransactionsRequest;
-use crate::protocol::messages::list_transactions::ListTransactionsRequest;
-use crate::protocol::{ErrorCode, Str};
-use crate::types::queues::REDRIVE_PREFIX;
-use crate::types::{NodeId, ProducerEpoch, ProducerId};
+use crate::limits::{ATOMIC_CUT_MS, COMMIT_WAIT_MS};
+use purlin_admin_api::queues::REDRIVE_PREFIX;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::describe_transactions::DescribeTransactionsRequest;
+use purlin_base::protocol::messages::list_transactions::ListTransactionsRequest;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, ProducerEpoch, ProducerId};
+use purlin_client_core::Error;
+use purlin_client_core::bulk::{PARTITIONS_PER_REQUEST, check};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -4,8 +4,8 @@ use super::chunk::ChunkReader;
 use super::format::{Partition, Snapshot, Summary, Topic};
 use super::plan::listed;
 use super::{Error, Meter, Store};
-use crate::client::bulk::concurrently;
-use crate::settings::topic::CLEANUP_POLICY;
+use purlin_client_core::bulk::concurrently;
+use purlin_settings::topic::CLEANUP_POLICY;
 use std::collections::HashSet;
 use std::path::PathBuf;
 

@@ -2,7 +2,7 @@
 
 use super::credentials::{CloudStore, ConnectOptions, Settings};
 use super::{BucketUrl, redacted};
-use crate::limits::bucket::{BULK_DELETE_FAILURES_MAX, KEY_FILES_CHECK_MS};
+use crate::limits::{BULK_DELETE_FAILURES_MAX, KEY_FILES_CHECK_MS};
 use object_store::ObjectStore;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

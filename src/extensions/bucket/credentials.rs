@@ -3,7 +3,7 @@
 //! Without credentials, `object_store` asks the cloud's metadata service. So they are checked here.
 
 use super::location::{BucketUrl, Provider};
-use crate::limits::bucket::{BACKOFF_MS_MAX, CONNECT_MS, REQUEST_MS, SECRET_FILE_BYTES_MAX};
+use crate::limits::{BACKOFF_MS_MAX, CONNECT_MS, REQUEST_MS, SECRET_FILE_BYTES_MAX};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};

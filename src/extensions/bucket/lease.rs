@@ -4,10 +4,10 @@
 //! can thus lose it, and must call [`Lease::is_held`] before each step that needs it.
 
 use super::{Bucket, Version};
-use crate::env::{rng, spawn};
-use crate::limits::bucket::{LEASE_BYTES_MAX, LEASE_MS, LEASE_RENEW_MS};
-use crate::types::TopicId;
+use crate::limits::{LEASE_BYTES_MAX, LEASE_MS, LEASE_RENEW_MS};
 use bytes::Bytes;
+use purlin_base::env::{rng, spawn};
+use purlin_base::types::TopicId;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::task::AbortHandle;

@@ -9,6 +9,7 @@ mod credentials;
 #[cfg(any(test, feature = "testing"))]
 pub mod faulty;
 mod lease;
+mod limits;
 mod location;
 mod multipart;
 mod private;
@@ -23,8 +24,7 @@ pub use location::Location;
 pub use location::url_scheme;
 pub use multipart::Multipart;
 
-use crate::env::sync::{Mutex, MutexGuard};
-use crate::limits::bucket::{ERROR_CHARS_MAX, HEDGE_BYTES_PER_MS, HEDGE_MS};
+use crate::limits::{ERROR_CHARS_MAX, HEDGE_BYTES_PER_MS, HEDGE_MS};
 use bytes::Bytes;
 use client::Client;
 use futures::stream::{self, BoxStream};
@@ -35,6 +35,7 @@ use object_store::{
     ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, PutResult, UpdateVersion,
 };
 use private::PrivateRoot;
+use purlin_base::env::sync::{Mutex, MutexGuard};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::ops::Range;

@@ -1,8 +1,8 @@
 //! Telling a local directory from the URL of a bucket.
 
-use crate::types::text::{UNEXPANDED_PATH, is_unexpanded_path};
 use object_store::path::Path as Key;
 use percent_encoding::percent_decode_str;
+use purlin_base::types::text::{UNEXPANDED_PATH, is_unexpanded_path};
 use std::ffi::OsString;
 use std::fmt;
 use std::os::unix::ffi::OsStringExt as _;

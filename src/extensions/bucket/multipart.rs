@@ -1,10 +1,10 @@
 //! Uploads in parts, and the remains of uploads that were interrupted.
 
 use super::{Bucket, Key, waits};
-use crate::env::spawn;
 use bytes::Bytes;
 use object_store::multipart::PartId;
 use object_store::{MultipartId, MultipartUpload, ObjectStoreExt as _};
+use purlin_base::env::spawn;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 

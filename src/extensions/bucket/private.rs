@@ -3,7 +3,7 @@
 //! The URL may name a directory that holds other things too, such as a mount. So only its
 //! subdirectories that have objects are closed; each belongs to one cluster.
 
-use crate::env::{privacy, spawn};
+use purlin_base::env::{privacy, spawn};
 use std::path::{Path, PathBuf};
 
 /// The directory that a URL names.

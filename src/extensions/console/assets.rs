@@ -89,7 +89,7 @@ pub(super) fn protect(headers: &mut HeaderMap, cache_control: &'static str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::risks;
+    use purlin_admin_api::risks;
 
     #[test]
     fn the_pages_name_only_risks_that_are_declared() {

@@ -1,12 +1,10 @@
 //! Failed API requests: a status, a stable code, the cause and the next step.
 
-use crate::client;
-use crate::jq;
 use crate::limits::console::{REQUEST_MS_MAX, SEARCHES_MAX};
-use crate::schema_client as schemas;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use purlin_http::Error as Shown;
+use purlin_records::{jq, schema_client as schemas};
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum Error {
@@ -102,8 +100,8 @@ impl From<schemas::Error> for Error {
     }
 }
 
-impl From<client::Error> for Error {
-    fn from(error: client::Error) -> Self {
+impl From<purlin_client_core::Error> for Error {
+    fn from(error: purlin_client_core::Error) -> Self {
         let message = error.to_string();
         match Shown::from(error).status() {
             StatusCode::NOT_FOUND => Self::NotFound(message),

@@ -2,8 +2,8 @@
 //!
 //! Earlier releases served only metrics there, so the port is often open to a whole network.
 
-use crate::http::hosts::host_name;
 use axum::http::{HeaderMap, header};
+use purlin_http_server::hosts::host_name;
 use std::net::IpAddr;
 
 /// Headers by which a proxy on this machine shows that the client is elsewhere.

@@ -15,6 +15,7 @@ mod cached;
 mod error;
 mod exposure;
 mod fields;
+pub mod limits;
 mod login;
 mod origin;
 mod params;
@@ -23,20 +24,20 @@ mod session;
 mod survey;
 mod worker;
 
-use crate::client::{self, Cluster, ClusterOptions};
-use crate::config::BrokerConfig;
-use crate::env::shutdown::Shutdown;
-use crate::metadata::Image;
-use crate::metadata::state::Endpoint;
-use crate::security::access::Session;
-use crate::types::NodeId;
-use crate::types::health::Finding;
-use crate::types::queues::ClusterQueues;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::future::BoxFuture;
+use purlin_admin_api::health::Finding;
+use purlin_admin_api::queues::ClusterQueues;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::types::NodeId;
+use purlin_client_core::{Cluster, ClusterOptions};
+use purlin_metadata::Image;
+use purlin_metadata::state::Endpoint;
+use purlin_security::access::Session;
+use purlin_settings::config::BrokerConfig;
 use std::sync::Arc;
 use worker::Worker;
 
@@ -55,7 +56,10 @@ pub trait Host: Send + Sync {
 }
 
 /// Opens a Kafka client that acts as a caller.
-pub type Connect = dyn Fn(&Session, ClusterOptions) -> BoxFuture<'static, Result<Arc<Cluster>, client::Error>>
+pub type Connect = dyn Fn(
+        &Session,
+        ClusterOptions,
+    ) -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client_core::Error>>
     + Send
     + Sync;
 

@@ -2,5 +2,3 @@
 
 pub mod access;
 pub mod console;
-
-pub(crate) use purlin_records::limits::jq;

@@ -2,17 +2,17 @@
 
 use super::error::Error;
 use super::{Host, Local};
-use crate::client::{Address, Cluster, ClusterOptions};
-use crate::config::ListenerScope;
 use crate::limits::console::NODE_WAIT_MS;
-use crate::metadata::Image;
-use crate::metadata::state::Endpoint;
-use crate::security::access::{
+use purlin_client_core::{Address, Cluster, ClusterOptions};
+use purlin_metadata::Image;
+use purlin_metadata::state::Endpoint;
+use purlin_security::access::{
     Enforced, Operation, Policy, Principal, Resource, ResourceType, Session, audit,
 };
-use crate::security::login::Protocol;
-use crate::security::trust::{AdminCaller, AdminLogin};
-use crate::settings::broker::SSL_CLIENT_AUTH;
+use purlin_security::login::Protocol;
+use purlin_security::trust::{AdminCaller, AdminLogin};
+use purlin_settings::broker::SSL_CLIENT_AUTH;
+use purlin_settings::config::ListenerScope;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,12 +4,12 @@
 //! freed fetch buffers of each new thread.
 
 use super::error::Error;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::env::turns::{Turn, Turns};
 use crate::limits::console::{NODE_WAIT_MS, SEARCH_NICENESS, SEARCHES_MAX};
 use futures::{FutureExt as _, StreamExt as _};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::turns::{Turn, Turns};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -51,7 +51,7 @@ impl Searches {
 }
 
 async fn serve(mut jobs: mpsc::Receiver<spawn::LocalWork>, mut shutdown: Shutdown) {
-    crate::env::process::lower_thread_priority(SEARCH_NICENESS);
+    purlin_base::env::process::lower_thread_priority(SEARCH_NICENESS);
     let run = |search: spawn::LocalWork| async move {
         if let Err(panic) = AssertUnwindSafe(search()).catch_unwind().await {
             spawn::count_panic("console search", panic.as_ref());

@@ -1,18 +1,17 @@
 //! One Kafka client per user and address, kept between requests.
 
-use super::Local;
 use super::cached::Cached;
 use super::error::Error;
-use super::login;
 use super::survey::{self, Disks};
-use crate::client::admin::Moves;
-use crate::client::admin::health::Facts;
-use crate::client::cluster::Snapshot;
-use crate::client::{Admin, Cluster};
-use crate::env::sync::Mutex;
+use super::{Local, login};
 use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX, SIZES_AGE_MS};
-use crate::schema_client::Registry;
-use crate::security::trust::{AdminCaller, AdminLogin};
+use purlin_base::env::sync::Mutex;
+use purlin_client_core::admin::Moves;
+use purlin_client_core::admin::health::Facts;
+use purlin_client_core::cluster::Snapshot;
+use purlin_client_core::{Admin, Cluster};
+use purlin_records::schema_client::Registry;
+use purlin_security::trust::{AdminCaller, AdminLogin};
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,19 +1,19 @@
 //! Questions to many brokers at once. Unlike the admin client's, these neither retry nor fail as a
 //! whole: a broker that does not respond is left out.
 
-use crate::client::bulk::Bound;
-use crate::client::cluster::Snapshot;
-use crate::client::requests::{Led, list_offsets};
-use crate::client::{Cluster, Error};
 use crate::limits::console::NODE_WAIT_MS;
-use crate::protocol::Request;
-use crate::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
-use crate::types::lag::{Detail, GroupPosition};
-use crate::types::tags::TIER_USAGE_TAG;
-use crate::types::tier_usage::TierUsage;
-use crate::types::{LeaderEpoch, NodeId, Offset};
 use futures::future::join_all;
+use purlin_admin_api::lag::{Detail, GroupPosition};
+use purlin_admin_api::tags::TIER_USAGE_TAG;
+use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::ordered::Tree as _;
+use purlin_base::protocol::Request;
+use purlin_base::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_client_core::bulk::Bound;
+use purlin_client_core::cluster::Snapshot;
+use purlin_client_core::requests::{Led, list_offsets};
+use purlin_client_core::{Cluster, Error};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

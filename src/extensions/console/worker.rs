@@ -5,17 +5,17 @@ use super::error::Error;
 use super::searches::Searches;
 use super::session::Sessions;
 use super::{Host, api};
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::env::turns::Turns;
 use crate::limits::console::{
     METADATA_AGE_MS, RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS,
 };
-use crate::types::queues::ClusterQueues;
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{FutureExt as _, StreamExt as _};
+use purlin_admin_api::queues::ClusterQueues;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::turns::Turns;
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::{Buf as _, Bytes};
 use flate2::write::MultiGzDecoder;
-use purlin_net::http::STALL;
+use purlin_http_server::STALL;
 use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::pin::Pin;

@@ -1,8 +1,8 @@
 //! The sender of a request, and whether its login and rights still hold.
 
 use crate::{Error, Port, Session, network};
-use purlin_net::http::Login;
-use purlin_security::security::access::{self, Enforced, Operation, Principal, Resource};
+use purlin_http_server::Login;
+use purlin_security::access::{self, Enforced, Operation, Principal, Resource};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;

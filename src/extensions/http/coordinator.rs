@@ -3,8 +3,8 @@
 use crate::{Error, Session};
 use futures::FutureExt as _;
 use purlin_base::types::NodeId;
-use purlin_client::internal::cluster::{Backoff, Retry};
-use purlin_client::internal::group::coordinator::Coordinator;
+use purlin_client_core::cluster::{Backoff, Retry};
+use purlin_client_core::group::coordinator::Coordinator;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 use crate::response::{render, with_partitions};
 use crate::{Call, Error, Response, json};
 use futures::FutureExt as _;
+use purlin_admin_api::lag::GroupPosition;
 use purlin_client::Admin;
-use purlin_client::internal::admin::positions::{PartitionPosition, PositionReader};
-use purlin_messages::types::lag::GroupPosition;
-use purlin_security::security::access::{Operation, Resource};
+use purlin_client_core::admin::positions::{PartitionPosition, PositionReader};
+use purlin_security::access::{Operation, Resource};
 use serde_json::json;
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 use futures::future::BoxFuture;
 use purlin_base::types::{LeaderEpoch, NodeId, TopicId};
 use purlin_client::{Cluster, ClusterOptions};
-use purlin_net::config::BrokerConfig;
-use purlin_security::security::access::{Rules, Session};
-use purlin_security::security::tls::Pipe;
+use purlin_security::access::{Rules, Session};
+use purlin_security::tls::Pipe;
+use purlin_settings::config::BrokerConfig;
 use std::any::Any;
 use std::io;
 use std::net::IpAddr;

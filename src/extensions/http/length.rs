@@ -5,7 +5,7 @@
 
 use crate::{Call, Error};
 use axum::http::{StatusCode, Version, header};
-use purlin_net::http::NoLength;
+use purlin_http_server::NoLength;
 use std::time::Duration;
 
 /// How long a request waits for a body that its client sends apart from the head.

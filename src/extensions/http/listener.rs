@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
-use purlin_net::http::{self, Guard, Handler, Limits, Peer, STALL, hosts};
+use purlin_http_server::{Guard, Handler, Limits, Peer, STALL, hosts};
 use std::any::Any;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub fn listen(port: &Arc<Port>, socket: TcpListener, guard: Guard) {
     let listener = Arc::new(Listener { port: Arc::clone(port), guard });
     let (mut stop, delay) = (port.shutdown(), port.delay_stop());
     spawn::spawn("http port", async move {
-        let serving = http::serve_until(socket, listener, tls, LIMITS, stop.clone());
+        let serving = purlin_http_server::serve_until(socket, listener, tls, LIMITS, stop.clone());
         tokio::select! {
             () = serving => {}
             () = stop.wait().then(|()| tokio::time::sleep(DRAIN_MAX)) => {}
@@ -120,7 +120,7 @@ impl Listener {
             return Ok(origin::preflight(request.headers()));
         }
         let Some(route) = route else { return Ok(routes::unknown(&request)) };
-        http::check_transfer_coding(request.headers()).map_err(|cause| {
+        purlin_http_server::check_transfer_coding(request.headers()).map_err(|cause| {
             Error::bad_request(cause).next("To compress the body, send Content-Encoding: gzip.")
         })?;
         if peer.is_surplus {

@@ -17,7 +17,7 @@ use crate::Error;
 use bytes::Bytes;
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::types::memory::{MemoryBudget, Pool};
-use purlin_net::http::WAIT_MAX;
+use purlin_http_server::WAIT_MAX;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

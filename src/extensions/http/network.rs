@@ -1,6 +1,6 @@
 //! Which addresses the ACLs treat alike, so that their readers can share one client.
 
-use purlin_security::security::access::{Enforced, Operation, Policy, Resource, Rules, Session};
+use purlin_security::access::{Enforced, Operation, Policy, Resource, Rules, Session};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
@@ -37,7 +37,7 @@ pub(crate) fn representative(rules: &Rules, caller: &Session, topic: &str) -> Se
 #[cfg(test)]
 mod tests {
     use super::*;
-    use purlin_security::security::access::{
+    use purlin_security::access::{
         Acl, Change, PatternType, Permission, Principal, ResourceType, TokenGroups,
     };
 

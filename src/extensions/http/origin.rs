@@ -4,8 +4,8 @@
 
 use crate::{Error, Response, no_content};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use purlin_net::http::hosts::ForeignHost;
-use purlin_net::settings::broker::HTTP_ALLOWED_HOSTS;
+use purlin_http_server::hosts::ForeignHost;
+use purlin_settings::broker::HTTP_ALLOWED_HOSTS;
 
 /// The page that sent a request.
 #[derive(Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use crate::Error;
 use percent_encoding::percent_decode_str;
 use purlin_base::ordered::CollectTree as _;
-use purlin_net::config::units;
+use purlin_settings::config::units;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! The route table. Paths are matched segment by segment, which costs less than a router's layers.
 
 use crate::call::Arrival;
-use crate::confluent::consumers;
-use crate::confluent::produce;
+use crate::confluent::{consumers, produce};
 use crate::read::{EVENT_STREAM, wants_events};
 use crate::{Call, Caller, Error, Response, json, respond, tickets};
 use axum::extract::Request;
@@ -109,7 +108,7 @@ fn openapi(call: Call) -> impl Future<Output = Result<Response, Error>> {
 
 /// Who takes turns with other callers.
 fn owner(caller: &Caller) -> String {
-    purlin_net::http::owner(caller.principal().name(), caller.address())
+    purlin_http_server::owner(caller.principal().name(), caller.address())
 }
 
 fn segments(path: &str) -> impl Iterator<Item = &str> {

@@ -6,7 +6,7 @@ use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
 use purlin_client::{Cluster, ClusterOptions};
 use purlin_records::schema_client::Registry;
-use purlin_security::security::access::{self, Principal, TokenGroups};
+use purlin_security::access::{self, Principal, TokenGroups};
 use std::any::Any;
 use std::collections::HashMap;
 use std::net::IpAddr;

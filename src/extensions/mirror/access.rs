@@ -6,16 +6,15 @@
 use super::items::{Item, Standing};
 use super::source::{Source, Topics, is_denied};
 use super::{Result, Task, memberships, readiness, visibility};
-use crate::client;
-use crate::client::bulk::or_empty;
-use crate::limits::mirror::ROWS_MAX;
-use crate::metadata::state::mirror::{Mirror, Notes, Phase, Sheet, Step};
-use crate::security::access::{
+use crate::limits::ROWS_MAX;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
+use purlin_base::types::text::shell_word;
+use purlin_client_core::bulk::or_empty;
+use purlin_metadata::state::mirror::{Mirror, Notes, Phase, Sheet, Step};
+use purlin_security::access::{
     Acl, AclFilter, Change, DecoyKey, Membership, Operation, PatternType, Permission, Principal,
     ResourceType, Rules, ScramCredential, ScramMechanism, WILDCARD,
 };
-use crate::types::text::shell_word;
-use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why an ACL of the source stays there.
@@ -215,7 +214,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn unreadable(&mut self, plural: &str, advice: &str, error: &client::Error) {
+    fn unreadable(&mut self, plural: &str, advice: &str, error: &purlin_client_core::Error) {
         self.items.push(match is_denied(error) {
             true => Item::left_out(plural, advice),
             false => Item::left_out(plural, error.to_string()).firm(),
@@ -275,7 +274,7 @@ pub(super) async fn copy(
                 &opened,
             );
         }
-        Err(error) if client::bulk::is_missing(&error) => {}
+        Err(error) if purlin_client_core::bulk::is_missing(&error) => {}
         Err(error) => plan.unreadable(
             "acls",
             "ACLs are not copied: the mirror's user needs Describe on the source cluster",

@@ -3,18 +3,17 @@
 pub use super::items::{
     GAP_SEPARATOR, Item, Readiness, Scope, Standing, check_waiver, how_to_waive,
 };
-pub use crate::metadata::state::mirror::{Login, Settings};
+pub use purlin_metadata::state::mirror::{Login, Settings};
 
 use super::batches;
 use super::source::Source;
-use crate::client::Error;
-use crate::client::{Cluster, requests};
-use crate::limits::mirror::COMMAND_TIMEOUT;
-use crate::partition::Isolation;
-use crate::protocol::ErrorCode;
-use crate::types::tags::MIRROR_TAG;
-use crate::types::{Offset, TopicId};
+use crate::limits::COMMAND_TIMEOUT;
 use bytes::Bytes;
+use purlin_admin_api::tags::MIRROR_TAG;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{Offset, TopicId};
+use purlin_client_core::{Cluster, Error, requests};
+use purlin_replication::partition::Isolation;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -1,10 +1,11 @@
 //! The records of a batch, apart from how a cluster has packed them. Pure.
 
-use crate::limits::mirror::DECOMPRESSED_BYTES_MAX;
-use crate::protocol::records::{BatchBuilder, BatchError, BatchHeader, BatchIter};
-use crate::protocol::records::{TimestampKind, decode_records};
-use crate::types::Offset;
 use bytes::Bytes;
+use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use purlin_base::protocol::records::{
+    BatchBuilder, BatchError, BatchHeader, BatchIter, TimestampKind, decode_records,
+};
+use purlin_base::types::Offset;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,20 +4,20 @@
 use super::items::{AUTHORIZER_ITEM, Item, Standing};
 use super::source::{Source, is_denied};
 use super::{Result, Task, access};
-use crate::client::{bulk, requests};
-use crate::settings::{self, Dynamic};
-use crate::types::NodeId;
-use crate::types::text::shell_word;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_base::types::text::shell_word;
+use purlin_client_core::{bulk, requests};
+use purlin_settings::Dynamic;
 use std::collections::BTreeMap;
 
 /// Kafka's numbers for the resource type of a broker, and for a config that nobody has set.
 const BROKER: i8 = 4;
 const DEFAULT: i8 = 5;
 
-const ACL_GROUPS: &str = settings::broker::ACL_GROUPS_ENABLE.name;
-const CONFLUENT_BYTES: &str = settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.name;
-const KEPT: &str = settings::broker::KEPT_SETTINGS.name;
+const ACL_GROUPS: &str = purlin_settings::broker::ACL_GROUPS_ENABLE.name;
+const CONFLUENT_BYTES: &str = purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.name;
+const KEPT: &str = purlin_settings::broker::KEPT_SETTINGS.name;
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const RETENTION: &str = "log.retention.ms";
@@ -146,12 +146,12 @@ fn modernised(mut values: Values) -> Values {
         }
     }
     // Release 0.1.3 has Confluent's routes, but not this setting.
-    if values.contains_key(settings::broker::HTTP_IDEMPOTENCY_MS.name) {
+    if values.contains_key(purlin_settings::broker::HTTP_IDEMPOTENCY_MS.name) {
         let unset = Value { text: "false".to_owned(), is_set: false, is_guessed: false };
         values.entry(CONFLUENT_BYTES.to_owned()).or_insert(unset);
     }
     if let Some(kept) = values.remove(KEPT) {
-        for key in settings::entries(&kept.text) {
+        for key in purlin_settings::entries(&kept.text) {
             values.entry(key.to_owned()).and_modify(|value| value.is_set = false);
         }
     }
@@ -160,7 +160,7 @@ fn modernised(mut values: Values) -> Values {
 
 fn command(key: &str, value: &str) -> String {
     let pair = shell_word(format!("{key}={value}"));
-    match settings::broker(key).map(|it| it.dynamic) {
+    match purlin_settings::broker(key).map(|it| it.dynamic) {
         Some(Dynamic::ClusterWide) => format!("run purlin cluster config set {pair}"),
         _ => format!(
             "put it into each node's config file and restart, or use purlin node start --set {pair}"
@@ -278,16 +278,17 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         if *key == CONFLUENT_BYTES {
             // Until the upgrade is finalised, its default can differ from the table's.
             let text = image.state().has_confluent_bytes().to_string();
-            let is_set = settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&layers).is_some();
+            let is_set =
+                purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&layers).is_some();
             return Some((key.to_string(), Value { text, is_set, is_guessed: false }));
         }
         let text = layers.broker_value(key)?;
-        let is_set = settings::broker(key)?.fixed_default().as_deref() != Some(&text);
+        let is_set = purlin_settings::broker(key)?.fixed_default().as_deref() != Some(&text);
         Some((key.to_string(), Value { text, is_set, is_guessed: false }))
     });
     let own = own.filter(|(key, _)| key != ACL_GROUPS || !source.settings.without_access);
     let mut own: Values = own.collect_tree();
-    let text = settings::broker::KEPT_SETTINGS.get(&layers).join(",");
+    let text = purlin_settings::broker::KEPT_SETTINGS.get(&layers).join(",");
     own.insert(KEPT.to_owned(), Value { text, is_set: true, is_guessed: false });
     let theirs: Values = theirs.collect_tree();
     let opens_data = !source.settings.without_access
@@ -317,7 +318,7 @@ mod tests {
 
     #[test]
     fn only_a_stricter_value_that_someone_chose_is_a_gap() {
-        assert!(RULES.iter().all(|(key, ..)| settings::broker(key).is_some()));
+        assert!(RULES.iter().all(|(key, ..)| purlin_settings::broker(key).is_some()));
         for (key, own, theirs, state) in [
             ("transaction.max.timeout.ms", "(9)", "10", Standing::LeftOut),
             ("transaction.max.timeout.ms", "(9)", "8", Standing::Noted),

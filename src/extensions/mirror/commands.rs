@@ -8,17 +8,16 @@ use super::{
     Error, Node, Result, Task, fail, failback, fence, on_thread, readiness, report, schemas, site,
     status, verify,
 };
-use crate::limits::mirror::{
+use crate::limits::{
     COMMAND_TIMEOUT, MIRRORS_MAX, NAME_BYTES_MAX, ROUND_INTERVAL, SETTINGS_BYTES_MAX, STALL_TIMEOUT,
 };
-use crate::metadata::Image;
-use crate::metadata::state;
-use crate::metadata::state::mirror::{Intake, Link, Mirror, Phase, Settings, Sheet, Step};
-use crate::protocol::ErrorCode;
-use crate::security::access::{Operation, Resource, Session, audit};
-use crate::types::{Offset, TopicId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{Offset, TopicId};
+use purlin_metadata::state::mirror::{Intake, Link, Mirror, Phase, Settings, Sheet, Step};
+use purlin_metadata::{Image, state};
+use purlin_security::access::{Operation, Resource, Session, audit};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -275,7 +274,7 @@ async fn expected(task: &Task, mirror: &Mirror) -> Result<Value> {
 
 pub(super) async fn admit(task: &Task, source: &Source) -> Result<Survey> {
     let (name, image) = (&task.name, task.node.image());
-    if name.len() > NAME_BYTES_MAX || crate::types::TopicName::new(name).is_err() {
+    if name.len() > NAME_BYTES_MAX || purlin_base::types::TopicName::new(name).is_err() {
         return fail(format!(
             "a mirror's name has 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' or '-'"
         ));

@@ -2,17 +2,17 @@
 
 use super::Result;
 use super::source::{Source, Topics};
-use crate::client::bulk::{Described, Resource, described};
-use crate::limits::mirror::ROWS_MAX;
-use crate::metadata::state::{ConfigMap, State};
-use crate::protocol::ErrorCode;
-use crate::settings::topic::names::{
+use crate::limits::ROWS_MAX;
+use purlin_base::ordered::Tree;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::restore::HIDDEN_CONFIGS;
+use purlin_client_core::bulk::{Described, Resource, described};
+use purlin_metadata::state::{ConfigMap, State};
+use purlin_settings::Setting;
+use purlin_settings::topic::names::{
     CLEANUP_POLICY, MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS,
     MESSAGE_TIMESTAMP_BEFORE_MAX_MS, RETENTION_BYTES, RETENTION_MS,
 };
-use crate::settings::{self, Setting};
-use crate::types::restore::HIDDEN_CONFIGS;
-use purlin_base::ordered::Tree;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -81,15 +81,17 @@ fn sort(Described { own, of_broker, mut effective }: Described, state: &State) -
     split_timestamp_bound(&mut effective);
     let mut configs = Configs::default();
     for (key, value) in effective.into_iter().filter(|(key, _)| {
-        settings::topic(key).is_some_and(Setting::is_pinned)
+        purlin_settings::topic(key).is_some_and(Setting::is_pinned)
             || own.contains_key(key)
             || of_broker.contains_key(key)
     }) {
         let reason = match () {
-            () if settings::topic(&key).is_some_and(|it| it.is_local) => "this cluster decides it",
+            () if purlin_settings::topic(&key).is_some_and(|it| it.is_local) => {
+                "this cluster decides it"
+            }
             () if (&*key, &*value) == (MAX_MESSAGE_BYTES, "0") => "it fences the source",
             () if !state.accepts_topic_config(&key, &value) => {
-                if settings::topic(&key).is_some() {
+                if purlin_settings::topic(&key).is_some() {
                     configs.refused.push(format!(
                         "{key}={value}: Purlin does not support this value; change it at the source"
                     ));
@@ -104,6 +106,6 @@ fn sort(Described { own, of_broker, mut effective }: Described, state: &State) -
         };
         configs.left.push(format!("{key}={value}: {reason}"));
     }
-    settings::reconcile(&mut configs.copied);
+    purlin_settings::reconcile(&mut configs.copied);
     configs
 }

@@ -5,18 +5,18 @@ use super::fetcher::{self, Shared};
 use super::slot::Slot;
 use super::source::Source;
 use super::{Result, Task, on_thread, pace};
-use crate::limits::mirror::{
+use crate::limits::{
     CHECKPOINT_INTERVAL, FETCH_BYTES_MAX, IDLE_CHECKPOINT_INTERVAL, RETRY_TIMEOUT,
 };
-use crate::metadata::Image;
-use crate::metadata::state::Topic;
-use crate::metadata::state::bounds::AdvanceBounds;
-use crate::metadata::state::mirror::{Checkpoint, Place, Step};
-use crate::types::memory::Pool;
-use crate::types::{NodeId, TimestampMs, TopicId};
 use futures::channel::mpsc;
 use futures::{FutureExt, SinkExt, StreamExt};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::memory::Pool;
+use purlin_base::types::{NodeId, TimestampMs, TopicId};
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::bounds::AdvanceBounds;
+use purlin_metadata::state::mirror::{Checkpoint, Place, Step};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -3,11 +3,11 @@
 use super::api::{Command, Lineage};
 use super::source::{Source, same_topic};
 use super::{Result, Task, fail, groups, pauses, peers, schemas};
-use crate::client::bulk::Bound;
-use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::{Fork, Phase, Step};
-use crate::types::{PartitionIndex, TopicId};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_client_core::bulk::Bound;
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::mirror::{Fork, Phase, Step};
 use std::collections::BTreeMap;
 
 /// Fails with what it waits for.

@@ -8,10 +8,10 @@ use super::writers::Sightings;
 use super::{
     Result, Task, access, broker_settings, cutover, fail, groups, quotas, schemas, topics,
 };
-use crate::backup::inventory::{INVENTORY, Kind};
-use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
-use crate::metadata::state::mirror::{Intake, Mirror, Phase};
+use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
+use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_base::ordered::CollectTree as _;
+use purlin_metadata::state::mirror::{Intake, Mirror, Phase};
 use std::cell::RefCell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -12,13 +12,13 @@
 use super::api::Command;
 use super::source::{self, Source, same_topic};
 use super::{Error, Result, Task, fail, on_thread, site};
-use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL, STALL_TIMEOUT};
-use crate::metadata::Image;
-use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::{Fence, Intake, Link, Mirror, Phase, Step};
-use crate::types::TopicId;
+use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, STALL_TIMEOUT};
 use futures::FutureExt;
 use purlin_base::ordered::Tree as _;
+use purlin_base::types::TopicId;
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::mirror::{Fence, Intake, Link, Mirror, Phase, Step};
 use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

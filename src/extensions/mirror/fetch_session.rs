@@ -1,10 +1,10 @@
 //! The client's side of an incremental fetch session (KIP-227). Pure.
 
-use crate::client::requests;
-use crate::metadata::state::mirror::Place;
-use crate::protocol::Str;
-use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
-use crate::types::TopicId;
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
+use purlin_base::types::TopicId;
+use purlin_client_core::requests;
+use purlin_metadata::state::mirror::Place;
 use std::collections::BTreeMap;
 
 /// One partition of a request, by the source's name and id for its topic.

@@ -10,13 +10,12 @@
 //! Invariant: only `Copy` appends, or learns the source's log start.
 
 use super::batches;
-use crate::copying::Rewriter;
-use crate::copying::select;
-use crate::limits::mirror::GAP_MAX;
-use crate::metadata::state::mirror::Checkpoint;
-use crate::protocol::records::{BatchError, BatchHeader};
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use crate::limits::GAP_MAX;
 use bytes::Bytes;
+use purlin_base::protocol::records::{BatchError, BatchHeader};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_metadata::state::mirror::Checkpoint;
+use purlin_records::copying::{Rewriter, select};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -317,8 +316,8 @@ impl Follower {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::rng::Seeded;
-    use crate::protocol::records::{BatchBuilder, BatchIter, Compression};
+    use purlin_base::env::rng::Seeded;
+    use purlin_base::protocol::records::{BatchBuilder, BatchIter, Compression};
 
     const NOW: TimestampMs = TimestampMs(1_000);
 

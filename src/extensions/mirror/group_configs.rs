@@ -6,16 +6,16 @@ use super::groups::SourceGroups;
 use super::items::Item;
 use super::source::{Source, is_denied};
 use super::{Result, Task};
-use crate::client::bulk::{Resource, described};
-use crate::limits::mirror::ROWS_MAX;
-use crate::metadata::state::configs::named::{self, Named, NamedUpdate};
-use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
-use crate::metadata::state::mirror::{Intake, Mirror, Step};
-use crate::metadata::state::{ConfigChange, ConfigMap};
-use crate::protocol::ErrorCode;
-use crate::settings::Only;
-use crate::settings::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
+use crate::limits::ROWS_MAX;
 use purlin_base::ordered::Tree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::bulk::{Resource, described};
+use purlin_metadata::state::configs::named::{self, Named, NamedUpdate};
+use purlin_metadata::state::configs::share::DEAD_LETTER_AUTHOR;
+use purlin_metadata::state::mirror::{Intake, Mirror, Step};
+use purlin_metadata::state::{ConfigChange, ConfigMap};
+use purlin_settings::Only;
+use purlin_settings::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The topics in which each of the source's groups has a position.

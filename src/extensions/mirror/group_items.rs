@@ -1,10 +1,10 @@
 //! Compares the positions that groups have here with those that the mirror has sent. Pure.
 
 use super::items::{Item, Standing};
-use crate::metadata::state::mirror::Notes;
-use crate::types::text::shell_word;
-use crate::types::{Offset, PartitionIndex};
 use purlin_base::ordered::Tree as _;
+use purlin_base::types::text::shell_word;
+use purlin_base::types::{Offset, PartitionIndex};
+use purlin_metadata::state::mirror::Notes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One group's committed offsets or start offsets, by topic and partition.

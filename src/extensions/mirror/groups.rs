@@ -6,21 +6,21 @@ use super::peers::{self, Call};
 use super::redrives::{self, Redrives};
 use super::source::{Source, same_topic};
 use super::{Error, Result, Task, fail, group_configs, group_items, readiness, visibility};
-use crate::client::admin::GroupListing;
-use crate::client::bulk::{Group, ShareGroup};
-use crate::client::requests::check;
-use crate::coordinator::OFFSETS_TOPIC;
-use crate::coordinator::group::{CopyMode, GroupType};
-use crate::coordinator::share::{Refusal, Reset};
-use crate::limits::mirror::{RETRY_TIMEOUT, ROWS_MAX};
-use crate::metadata::Image;
-use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::{Link, Phase, Place, Sheet};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::positions::{CommittedOffset, Positions, SharePosition};
-use crate::types::{Offset, TopicId};
+use crate::limits::{RETRY_TIMEOUT, ROWS_MAX};
 use futures::StreamExt;
+use purlin_admin_api::positions::{CommittedOffset, Positions, SharePosition};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, TopicId};
+use purlin_client_core::admin::GroupListing;
+use purlin_client_core::bulk::{Group, ShareGroup};
+use purlin_client_core::requests::check;
+use purlin_coordinator::OFFSETS_TOPIC;
+use purlin_coordinator::group::{CopyMode, GroupType};
+use purlin_coordinator::share::{Refusal, Reset};
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::mirror::{Link, Phase, Place, Sheet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -73,7 +73,7 @@ impl SourceGroups {
         Ok(all)
     }
 
-    fn open<T>(&mut self, name: String, read: Result<T, crate::client::Error>) -> Option<T> {
+    fn open<T>(&mut self, name: String, read: Result<T, purlin_client_core::Error>) -> Option<T> {
         let cause = match read {
             Ok(group) => return Some(group),
             Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {

@@ -4,9 +4,9 @@
 //! not be listed.
 
 use super::api::{State, TopicRow};
-use crate::limits::mirror::{FAILING_MS, ITEMS_MAX};
-use crate::types::text::shell_word;
+use crate::limits::{FAILING_MS, ITEMS_MAX};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::types::text::shell_word;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -28,6 +28,7 @@ mod group_configs;
 mod group_items;
 mod groups;
 mod items;
+mod limits;
 mod logs;
 mod memberships;
 mod pace;
@@ -55,19 +56,17 @@ pub(crate) use fence::Fences;
 pub(crate) use peers::serve_peer;
 pub(crate) use status::{Overview, describe_all};
 
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::{Mutex, MutexGuard};
-use crate::handles::Handles;
-use crate::limits::mirror::JOBS_MAX;
-use crate::metadata::Image;
-use crate::metadata::state::mirror::Change;
-use crate::metadata::state::mirror::{Intake, Mirror, Phase, Settings, Step};
-use crate::tiering::Tiering;
-use crate::types::TimestampMs;
-use crate::{metadata, registry};
+use crate::limits::JOBS_MAX;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::TimestampMs;
+use purlin_broker::handles::Handles;
+use purlin_broker::tiering::Tiering;
+use purlin_metadata::Image;
+use purlin_metadata::state::mirror::{Change, Intake, Mirror, Phase, Settings, Step};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -95,7 +94,7 @@ fn fail<T>(cause: impl Into<String>) -> Result<T> {
 #[derive(Debug)]
 pub(crate) struct Node {
     host: Arc<Handles>,
-    registry: Arc<registry::Registry>,
+    registry: Arc<purlin_registry::Registry>,
     boards: Mutex<BTreeMap<String, status::Board>>,
     verifications: verify::Jobs,
     jobs: Semaphore,
@@ -111,7 +110,7 @@ enum Role {
 }
 
 impl Node {
-    pub(crate) fn new(host: Arc<Handles>, registry: Arc<registry::Registry>) -> Arc<Self> {
+    pub(crate) fn new(host: Arc<Handles>, registry: Arc<purlin_registry::Registry>) -> Arc<Self> {
         Arc::new(Self {
             host,
             registry,
@@ -199,14 +198,14 @@ impl Node {
     /// Calls to the controller may open connections, which must outlive a mirror's thread.
     async fn ask_controller<T: Send + 'static, F>(
         &self,
-        call: impl FnOnce(metadata::Handle) -> F,
+        call: impl FnOnce(purlin_metadata::Handle) -> F,
     ) -> Result<T>
     where
-        F: Future<Output = Result<T, metadata::Error>> + Send + 'static,
+        F: Future<Output = Result<T, purlin_metadata::Error>> + Send + 'static,
     {
         Ok(spawn::run_on(self.host.peers.control(), "mirror", call(self.host.metadata.clone()))
             .await
-            .ok_or(metadata::Error::Stopped)??)
+            .ok_or(purlin_metadata::Error::Stopped)??)
     }
 
     async fn on_data<T: Send + 'static>(
@@ -215,7 +214,7 @@ impl Node {
     ) -> Result<T> {
         spawn::run_on(self.host.peers.data(), "mirror", work)
             .await
-            .ok_or(metadata::Error::Stopped)?
+            .ok_or(purlin_metadata::Error::Stopped)?
     }
 }
 
@@ -245,7 +244,7 @@ impl Task {
         self.node.host.clock.now()
     }
 
-    fn topics_in(&self, phase: Phase) -> Vec<metadata::state::Topic> {
+    fn topics_in(&self, phase: Phase) -> Vec<purlin_metadata::state::Topic> {
         self.node
             .image()
             .state()

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-pub(crate) use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
-
 /// Mirrors of a cluster. Each has a thread on the nodes that lead its partitions.
 pub(crate) const MIRRORS_MAX: usize = 32;
 pub(crate) const NAME_BYTES_MAX: usize = 100;

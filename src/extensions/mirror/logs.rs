@@ -1,15 +1,14 @@
 //! The mirrored logs that this node leads.
 
 use super::{Node, Result};
-use crate::copying::Rewriter;
-use crate::env::running::RunningInstant;
-use crate::limits::mirror::STALL_TIMEOUT;
-use crate::metadata::state::mirror::Place;
-use crate::partition::Partition;
-use crate::partition::{Isolation, ReadRequest};
-use crate::types::{LeaderEpoch, Offset, ProducerId};
+use crate::limits::STALL_TIMEOUT;
 use bytes::Bytes;
+use purlin_base::env::running::RunningInstant;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{LeaderEpoch, Offset, ProducerId};
+use purlin_metadata::state::mirror::Place;
+use purlin_records::copying::Rewriter;
+use purlin_replication::partition::{Isolation, Partition, ReadRequest};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::sleep;

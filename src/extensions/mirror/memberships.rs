@@ -5,11 +5,10 @@ use super::Result;
 use super::api::Command;
 use super::items::Item;
 use super::source::{Source, is_denied};
-use crate::client;
-use crate::metadata::state::mirror::Notes;
-use crate::security::access::{Change, Membership, Memberships};
-use crate::types::text::shell_word;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::text::shell_word;
+use purlin_metadata::state::mirror::Notes;
+use purlin_security::access::{Change, Membership, Memberships};
 use std::collections::BTreeSet;
 
 pub(super) fn name_of(Membership { user, group }: &Membership) -> String {
@@ -19,7 +18,7 @@ pub(super) fn name_of(Membership { user, group }: &Membership) -> String {
 /// `None` if the source stores none, or hides them. It then hides its ACLs too, which is a gap already.
 pub(super) async fn read(
     source: &Source,
-) -> std::result::Result<Option<BTreeSet<Membership>>, client::Error> {
+) -> std::result::Result<Option<BTreeSet<Membership>>, purlin_client_core::Error> {
     if !source.admin.is_purlin().await? {
         return Ok(None);
     }
@@ -99,7 +98,7 @@ fn command(verb: &str, Membership { user, group }: &Membership) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::access::Rules;
+    use purlin_security::access::Rules;
 
     /// The changes and the number of gaps, for one membership that is in the places that are named.
     fn follow(places: &str) -> (Vec<bool>, usize) {

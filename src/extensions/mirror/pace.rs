@@ -3,14 +3,14 @@
 
 use super::Task;
 use super::peers::{self, Call};
-use crate::backup::THROTTLED_MAX;
-use crate::env::sync::Mutex;
-use crate::limits::mirror::STALL_TIMEOUT;
-use crate::metadata::Image;
-use crate::metadata::state::mirror::Place;
-use crate::partition::fetcher::Throttle;
+use crate::limits::STALL_TIMEOUT;
 use futures::future::join_all;
+use purlin_backup::THROTTLED_MAX;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::Tree as _;
+use purlin_metadata::Image;
+use purlin_metadata::state::mirror::Place;
+use purlin_replication::partition::fetcher::Throttle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -4,16 +4,16 @@
 //! delete the only copy of every record.
 
 use super::{Result, Task, topics};
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::{
+use purlin_base::types::TimestampMs;
+use purlin_base::types::pauses::{PAUSES_CONFIG, Pauses};
+use purlin_base::types::retention::RetentionTime;
+use purlin_base::types::version::Feature;
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_metadata::state::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigMap, ConfigOp, ConfigOpKind,
     State, Topic,
 };
-use crate::settings::topic::{CLEANUP_POLICY, RETENTION_MS};
-use crate::types::TimestampMs;
-use crate::types::pauses::{PAUSES_CONFIG, Pauses};
-use crate::types::retention::RetentionTime;
-use crate::types::version::Feature;
+use purlin_settings::topic::{CLEANUP_POLICY, RETENTION_MS};
 use std::collections::BTreeMap;
 
 /// Keeps the records of each topic that fails over for longer, by the time since it last had all

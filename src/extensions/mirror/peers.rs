@@ -4,15 +4,15 @@ use super::api::{Readiness, Scope, Verification};
 use super::logs::{self, End};
 use super::site::Size;
 use super::{Node, Result, Task, director, fail, groups, pace, readiness, sizes, status, verify};
-use crate::coordinator::group::GroupType;
-use crate::env::spawn;
-use crate::limits::mirror::{COMMAND_TIMEOUT, RETRY_TIMEOUT, STALL_TIMEOUT};
-use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::Place;
-use crate::rpc::{self, Declined, Message, Payload, Request, Service};
-use crate::types::{LeaderEpoch, NodeId, Offset};
+use crate::limits::{COMMAND_TIMEOUT, RETRY_TIMEOUT, STALL_TIMEOUT};
 use futures::future::join_all;
+use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_coordinator::group::GroupType;
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::mirror::Place;
+use purlin_rpc::{Declined, Message, Payload, Request, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub(super) enum Call {
     TypedGroup(groups::Copy, GroupType, Reply<Option<String>>),
 }
 
-type Reply<T> = rpc::Reply<Result<T>>;
+type Reply<T> = purlin_rpc::Reply<Result<T>>;
 
 /// A call, after the name of its mirror.
 #[derive(Serialize, Deserialize)]

@@ -8,13 +8,13 @@ use super::topics::Survey;
 use super::{
     Result, Task, access, cutover, fail, groups, peers, readiness, schemas, status, writers,
 };
-use crate::client::bulk::{Bound, Offsets};
-use crate::env::running::RunningInstant;
-use crate::limits::mirror::STILLNESS;
-use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::{Intake, Phase, Step};
-use crate::types::TopicId;
+use crate::limits::STILLNESS;
+use purlin_base::env::running::RunningInstant;
 use purlin_base::ordered::{SortDyn as _, Tree as _};
+use purlin_base::types::TopicId;
+use purlin_client_core::bulk::{Bound, Offsets};
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::mirror::{Intake, Phase, Step};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,10 +3,10 @@
 use super::items::{Item, Standing};
 use super::source::{Source, is_denied};
 use super::{Result, Task, visibility};
-use crate::client::bulk::or_empty;
-use crate::metadata::state::mirror::Settings;
-use crate::security::access::{Quota, QuotaKind};
-use crate::types::text::shell_word;
+use purlin_base::types::text::shell_word;
+use purlin_client_core::bulk::or_empty;
+use purlin_metadata::state::mirror::Settings;
+use purlin_security::access::{Quota, QuotaKind};
 
 pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     if source.settings.without_access {
@@ -59,7 +59,7 @@ fn judge(quota: &Quota, own: Option<f64>, settings: &Settings, client_id: &str) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::access::Entity;
+    use purlin_security::access::Entity;
 
     #[test]
     fn a_missing_or_different_quota_is_a_gap_unless_it_throttles_the_mirror() {

@@ -7,9 +7,9 @@ use super::peers::{self, Call};
 use super::source::Source;
 use super::status::{self, Board, Duty};
 use super::{Error, Result, Task, fail, group_items};
-use crate::limits::mirror::{ROWS_MAX, SETTINGS_BYTES_MAX};
-use crate::metadata::state::mirror::{Intake, NOTES_MAX, Notes, Sheet, Step};
+use crate::limits::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use purlin_base::ordered::CollectTree as _;
+use purlin_metadata::state::mirror::{Intake, NOTES_MAX, Notes, Sheet, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -4,10 +4,10 @@
 use super::group_configs::Readers;
 use super::source::Source;
 use super::{Result, Task, cutover};
-use crate::metadata::Image;
-use crate::metadata::state::mirror::Link;
-use crate::types::TopicId;
-use crate::types::queues::REDRIVE_PREFIX;
+use purlin_admin_api::queues::REDRIVE_PREFIX;
+use purlin_base::types::TopicId;
+use purlin_metadata::Image;
+use purlin_metadata::state::mirror::Link;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A redrive advances its group without joining it, in either cluster. So its positions are merged.

@@ -8,13 +8,13 @@ use super::readiness::or_gap;
 use super::source::Source;
 use super::topics::Survey;
 use super::{Result, Task, access, batches, director, group_configs, schemas, source_sizes};
-use crate::backup::inventory::{INVENTORY, Kind};
-use crate::client::admin::{Resource, TransactionFilter};
-use crate::client::bulk::{self, Bound, Offsets, or_empty};
-use crate::limits::mirror::STALL_TIMEOUT;
-use crate::protocol::records::BatchError;
+use crate::limits::STALL_TIMEOUT;
 use futures::StreamExt;
+use purlin_backup::inventory::{INVENTORY, Kind};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::records::BatchError;
+use purlin_client_core::admin::{Resource, TransactionFilter};
+use purlin_client_core::bulk::{self, Bound, Offsets, or_empty};
 use std::collections::BTreeMap;
 use tokio::time::timeout;
 
@@ -187,7 +187,7 @@ async fn old_formats(
                         place.1,
                         *start,
                         1,
-                        crate::partition::Isolation::ReadUncommitted,
+                        purlin_replication::partition::Isolation::ReadUncommitted,
                     )
                     .await,
             )

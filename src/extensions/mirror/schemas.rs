@@ -3,12 +3,12 @@
 use super::items::Item;
 use super::source::Source;
 use super::{Error, Result, Task, readiness};
-use crate::metadata::state::mirror::{Intake, Mirror, Sheet, Step};
-use crate::schema_client::import::{Plan, Problem};
-use crate::schema_client::{Mode, Registry};
-use crate::types::registry::Reply;
-use crate::types::text::shell_word;
+use purlin_admin_api::registry::Reply;
 use purlin_base::ordered::{CollectTree as _, Tree};
+use purlin_base::types::text::shell_word;
+use purlin_metadata::state::mirror::{Intake, Mirror, Sheet, Step};
+use purlin_records::schema_client::import::{Plan, Problem};
+use purlin_records::schema_client::{Mode, Registry};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -147,7 +147,7 @@ pub(super) async fn release(task: &Task) -> Result<()> {
     if !is_promoted || has_gaps(task) {
         match local(task).skip_ids(UNSEEN_IDS).await {
             // A full registry must not hold up a failover.
-            Err(error @ crate::schema_client::Error::Refused { .. }) => {
+            Err(error @ purlin_records::schema_client::Error::Refused { .. }) => {
                 let gap = [(
                     "subjects".to_owned(),
                     format!("the source's ids could not be reserved: {error}"),

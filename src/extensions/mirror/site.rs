@@ -1,9 +1,9 @@
 //! The requests that concern the two sites of a mirror after a cut-over, and their replies.
 
 use super::{Result, Task, fail, failback, sizes};
-use crate::limits::mirror::NAME_BYTES_MAX;
-use crate::metadata::state::mirror::Step;
-use crate::types::{Offset, TopicId};
+use crate::limits::NAME_BYTES_MAX;
+use purlin_base::types::{Offset, TopicId};
+use purlin_metadata::state::mirror::Step;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -3,9 +3,9 @@
 use super::peers::{self, Call};
 use super::site::{Size, TopicOffsets};
 use super::{Error, Node, Result, Task, fail};
-use crate::metadata::state::mirror::Place;
-use crate::types::Offset;
 use futures::future::join_all;
+use purlin_base::types::Offset;
+use purlin_metadata::state::mirror::Place;
 use std::collections::BTreeMap;
 
 /// Asks the leaders. Topics that do not exist are left out.

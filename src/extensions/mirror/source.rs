@@ -2,22 +2,21 @@
 
 use super::api::{self, Command, Lineage};
 use super::{Error, Result, Task, fail};
-use crate::backup::Quota;
-use crate::client::bulk::{Bound, Bulk, Offsets};
-use crate::client::cluster::TopicInfo;
-use crate::client::requests::{self, check};
-use crate::client::{self, Address, ClusterOptions, Security};
-use crate::client::{Admin, Cluster};
-use crate::limits::mirror::{FETCH_WAIT_MS, RETRY_TIMEOUT};
-use crate::metadata::state::INTERNAL_TOPICS;
-use crate::metadata::state::mirror::{Login, Settings};
-use crate::partition::Isolation;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch::PartitionData;
-use crate::schema_client::{self, Outside, Registry};
-use crate::types::restore::may_be_same_topic;
-use crate::types::{Offset, TopicId};
+use crate::limits::{FETCH_WAIT_MS, RETRY_TIMEOUT};
+use purlin_backup::Quota;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::fetch::PartitionData;
+use purlin_base::types::restore::may_be_same_topic;
+use purlin_base::types::{Offset, TopicId};
+use purlin_client_core::bulk::{Bound, Bulk, Offsets};
+use purlin_client_core::cluster::TopicInfo;
+use purlin_client_core::requests::{self, check};
+use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Security};
+use purlin_metadata::state::INTERNAL_TOPICS;
+use purlin_metadata::state::mirror::{Login, Settings};
+use purlin_records::schema_client::{self, Outside, Registry};
+use purlin_replication::partition::Isolation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -51,12 +50,14 @@ fn parse(login: &Login) -> Result<(Security, Outside)> {
     Ok((Security::from_literals(others)?, registry))
 }
 
-pub(super) fn is_denied(error: &client::Error) -> bool {
+pub(super) fn is_denied(error: &purlin_client_core::Error) -> bool {
     error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
 }
 
 /// The outer error is one of the settings.
-pub(super) async fn connect(settings: &Settings) -> Result<Result<Arc<Cluster>, client::Error>> {
+pub(super) async fn connect(
+    settings: &Settings,
+) -> Result<Result<Arc<Cluster>, purlin_client_core::Error>> {
     let options = ClusterOptions {
         bootstrap: Address::parse_list(&settings.from)?,
         client_id: "purlin-mirror".to_owned(),
@@ -184,7 +185,7 @@ impl Source {
         command: Command,
     ) -> Result<Option<T>> {
         match Box::pin(api::ask(&self.cluster, mirror, command)).await {
-            Err(client::Error::Unsupported { .. }) => Ok(None),
+            Err(purlin_client_core::Error::Unsupported { .. }) => Ok(None),
             Err(error)
                 if is_denied(&error) || error.code() == Some(ErrorCode::UnsupportedVersion) =>
             {

@@ -5,16 +5,16 @@
 
 use super::api::TopicSize;
 use super::source::{Source, Topics};
-use crate::client::bulk::{Bound, Offsets};
-use crate::client::cluster::TopicInfo;
-use crate::limits::mirror::STALL_TIMEOUT;
-use crate::partition::Isolation;
-use crate::protocol::messages::list_offsets::ListOffsetsRequest;
-use crate::protocol::records::BatchIter;
-use crate::types::Offset;
-use crate::types::tier_usage::TierUsage;
+use crate::limits::STALL_TIMEOUT;
 use futures::StreamExt as _;
 use futures::future::join_all;
+use purlin_admin_api::tier_usage::TierUsage;
+use purlin_base::protocol::messages::list_offsets::ListOffsetsRequest;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::Offset;
+use purlin_client_core::bulk::{Bound, Offsets};
+use purlin_client_core::cluster::TopicInfo;
+use purlin_replication::partition::Isolation;
 use std::collections::BTreeMap;
 use tokio::time::{Instant, timeout_at};
 

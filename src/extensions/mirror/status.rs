@@ -3,15 +3,15 @@
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::peers::{self, Call};
 use super::{Node, Result, Task, readiness};
-use crate::limits::mirror::{FAILING_MS, FETCH_WAIT_MS, LAGGING_MS, ROWS_MAX, SKIP_REPORT_MS};
-use crate::metadata::Image;
-use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::{
-    Checkpoint, Intake, Link, Mirror, Phase, Place, Settings, Step,
-};
-use crate::types::{LeaderEpoch, PartitionIndex, TimestampMs};
+use crate::limits::{FAILING_MS, FETCH_WAIT_MS, LAGGING_MS, ROWS_MAX, SKIP_REPORT_MS};
 use futures::future::join_all;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{LeaderEpoch, PartitionIndex, TimestampMs};
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::mirror::{
+    Checkpoint, Intake, Link, Mirror, Phase, Place, Settings, Step,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

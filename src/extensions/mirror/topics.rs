@@ -5,19 +5,19 @@ use super::configs::{self, Configs};
 use super::items::{Item, Standing};
 use super::source::{Source, Topics, same_topic};
 use super::{Result, Task, fail, readiness, visibility};
-use crate::client::bulk::Bound;
-use crate::client::cluster::TopicInfo;
-use crate::env::rng;
-use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
-use crate::metadata::Image;
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::mirror::{Origin, Phase, Sheet, Step};
-use crate::metadata::state::{
+use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
+use purlin_base::env::rng;
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_client_core::bulk::Bound;
+use purlin_client_core::cluster::TopicInfo;
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_metadata::state::mirror::{Origin, Phase, Sheet, Step};
+use purlin_metadata::state::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigMap, ConfigOp, ConfigOpKind,
     CreatePartitions, CreateTopics, MorePartitions, NewTopic, Response, Topic,
 };
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
-use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::sleep;

@@ -3,16 +3,16 @@
 use super::Result;
 use super::items::{Item, Standing};
 use super::source::{Source, is_denied};
-use crate::client::bulk::or_empty;
-use crate::client::requests;
-use crate::metadata::state::INTERNAL_TOPICS;
-use crate::metadata::state::mirror::Settings;
-use crate::protocol::ErrorCode;
-use crate::security::access::{
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::TopicName;
+use purlin_client_core::bulk::or_empty;
+use purlin_client_core::requests;
+use purlin_metadata::state::INTERNAL_TOPICS;
+use purlin_metadata::state::mirror::Settings;
+use purlin_security::access::{
     Acl, AclFilter, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
-use crate::types::TopicName;
-use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// Stands for the unknown part of a name.

@@ -6,11 +6,11 @@
 use super::Result;
 use super::items::{Item, Standing};
 use super::source::{Source, Topics};
-use crate::client::bulk::{self, BROKER_TIMEOUT_MS, Bulk, PARTITIONS_PER_REQUEST};
-use crate::client::{self, requests};
-use crate::types::TimestampMs;
 use futures::future::try_join_all;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
+use purlin_base::types::TimestampMs;
+use purlin_client_core::bulk::{self, BROKER_TIMEOUT_MS, Bulk, PARTITIONS_PER_REQUEST};
+use purlin_client_core::requests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Older writes say nothing about a running producer.
@@ -142,7 +142,7 @@ async fn first_writes(
     session: &Bulk,
     partitions: &[(&str, i32)],
     time: i64,
-) -> Result<Vec<(String, i32, i64)>, client::Error> {
+) -> Result<Vec<(String, i32, i64)>, purlin_client_core::Error> {
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for (topic, index) in partitions {
         let (node, epoch) = session.leader(topic, *index)?;
@@ -201,7 +201,7 @@ pub(super) async fn probe(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::mirror::STILLNESS;
+    use crate::limits::STILLNESS;
 
     /// For writes of these ages.
     fn wait_ms(writes: impl IntoIterator<Item = i64>) -> i64 {

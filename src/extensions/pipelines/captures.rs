@@ -7,12 +7,11 @@
 use super::connector::Positions;
 use super::error::Error;
 use super::pipeline::{TABLE_PLACEHOLDER, topic_part};
-use super::postgres;
 use super::store::{self, Entry, View};
-use super::topics;
-use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::client::{self, Cluster};
-use crate::types::Offset;
+use super::{postgres, topics};
+use purlin_base::types::Offset;
+use purlin_client_core::Cluster;
+use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -124,7 +123,9 @@ impl Captures {
     /// Whether the noted topic was deleted. A restored one has a new id too, but has its records.
     async fn is_erased(&self, topic: &str, note: &Note) -> Result<bool, Error> {
         let info = match self.cluster.require_topic(topic).await {
-            Err(client::Error::UnknownTopic { .. }) => return Ok(note.topic_id.is_some()),
+            Err(purlin_client_core::Error::UnknownTopic { .. }) => {
+                return Ok(note.topic_id.is_some());
+            }
             info => info?,
         };
         let Some(noted) = note.topic_id.as_ref().filter(|id| **id != info.id.to_string()) else {

@@ -13,9 +13,9 @@ use super::events::Dialect;
 use super::record::Record;
 use super::report::Report;
 use crate::limits::connect as limits;
-use crate::schema_client::Registry;
-use crate::types::{Offset, TopicId};
 use futures::future::BoxFuture;
+use purlin_base::types::{Offset, TopicId};
+use purlin_records::schema_client::Registry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,7 +82,7 @@ pub(crate) trait SourceConnector: Send + Sync {
     ) -> Reply<'a, Box<dyn Source>>;
 
     /// How it reads CSV, if its values are rows of text.
-    fn csv(&self) -> Option<&crate::typed::csv::Options> {
+    fn csv(&self) -> Option<&purlin_records::typed::csv::Options> {
         None
     }
 

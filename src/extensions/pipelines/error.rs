@@ -1,8 +1,8 @@
 //! Failures of a pipeline, by what the runner does next.
 
 use super::record::Origin;
-use crate::client::{self, TransactionError};
-use crate::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::TransactionError;
 
 /// A failure. Its text names the cause and the next step, and holds no secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,10 +48,14 @@ pub(super) fn without_values(stored: String) -> String {
     }
 }
 
-impl From<client::Error> for Error {
-    fn from(error: client::Error) -> Self {
+impl From<purlin_client_core::Error> for Error {
+    fn from(error: purlin_client_core::Error) -> Self {
         let may_pass = error.is_retriable()
-            || matches!(error, client::Error::DeliveryTimeout { .. } | client::Error::Closed)
+            || matches!(
+                error,
+                purlin_client_core::Error::DeliveryTimeout { .. }
+                    | purlin_client_core::Error::Closed
+            )
             || matches!(
                 error.code(),
                 Some(
@@ -85,21 +89,24 @@ impl From<TransactionError> for Error {
 }
 
 /// Whether a repeated transaction would fail in the same way.
-fn is_permanent(error: &client::Error) -> bool {
-    matches!(error, client::Error::RecordTooLarge { .. } | client::Error::Unsupported { .. })
-        || matches!(
-            error.code(),
-            Some(
-                ErrorCode::TopicAuthorizationFailed
-                    | ErrorCode::GroupAuthorizationFailed
-                    | ErrorCode::ClusterAuthorizationFailed
-                    | ErrorCode::TransactionalIdAuthorizationFailed
-                    | ErrorCode::SaslAuthenticationFailed
-                    | ErrorCode::MessageTooLarge
-                    | ErrorCode::RecordListTooLarge
-                    | ErrorCode::InvalidRecord
-                    | ErrorCode::InvalidTimestamp
-                    | ErrorCode::InvalidTopicException
-            )
+fn is_permanent(error: &purlin_client_core::Error) -> bool {
+    matches!(
+        error,
+        purlin_client_core::Error::RecordTooLarge { .. }
+            | purlin_client_core::Error::Unsupported { .. }
+    ) || matches!(
+        error.code(),
+        Some(
+            ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::GroupAuthorizationFailed
+                | ErrorCode::ClusterAuthorizationFailed
+                | ErrorCode::TransactionalIdAuthorizationFailed
+                | ErrorCode::SaslAuthenticationFailed
+                | ErrorCode::MessageTooLarge
+                | ErrorCode::RecordListTooLarge
+                | ErrorCode::InvalidRecord
+                | ErrorCode::InvalidTimestamp
+                | ErrorCode::InvalidTopicException
         )
+    )
 }

@@ -2,7 +2,7 @@
 
 use super::error::Error;
 use super::settings::{LiveSecret, Settings};
-use crate::security::tls::{self, Anchor, TrustStore};
+use purlin_security::tls::{self, Anchor, TrustStore};
 pub use reqwest::Client;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Response, redirect};

@@ -4,10 +4,10 @@ use super::connector::Positions;
 use super::error::Error;
 use super::report::{State, Status};
 use super::store::{self, Stored, View};
-use crate::client::{Admin, Cluster};
-use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::connect as limits;
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::SortDyn as _;
+use purlin_client_core::{Admin, Cluster};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,9 +152,12 @@ pub(super) async fn partition_lags(
         for topic in topics {
             for (partition, (start, end)) in admin.offsets(topic).await.ok()? {
                 let offset = committed.get(&(topic.clone(), partition)).map(|at| at.offset.0);
-                let lag =
-                    crate::types::lag::lag(offset.map_or(start, crate::types::Offset), start, end)
-                        .unsigned_abs();
+                let lag = purlin_admin_api::lag::lag(
+                    offset.map_or(start, purlin_base::types::Offset),
+                    start,
+                    end,
+                )
+                .unsigned_abs();
                 let topic = topic.clone();
                 partitions.push(PartitionLag { topic, partition, offset, end: end.0, lag });
             }

@@ -15,6 +15,7 @@ mod file;
 pub mod http_client;
 mod inspect;
 mod jq;
+pub mod limits;
 mod manage;
 mod metrics;
 #[cfg(test)]

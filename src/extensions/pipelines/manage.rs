@@ -2,7 +2,6 @@
 
 use super::connector::{Context, Rewrite, Rewritten};
 use super::error::Error;
-use super::inspect;
 use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER, TopicSink, TopicSource};
 use super::record::Record;
 use super::report::{Status, shorten};
@@ -10,13 +9,13 @@ use super::retention::{Keeper, Sources};
 use super::run::{self, sample, writer};
 use super::steps::Steps;
 use super::store::{self, Entry, STATE_TOPIC, View};
-use super::topics;
 use super::webhook::Endpoint;
-use crate::client::admin::NewTopic;
-use crate::client::{Admin, Cluster};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::schema_client::Registry;
+use super::{inspect, topics};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::admin::NewTopic;
+use purlin_client_core::{Admin, Cluster};
+use purlin_records::schema_client::Registry;
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! An instance's metrics, served over HTTP in the Prometheus format.
 
 use super::report::{Report, State};
-use crate::http::{self, Limits};
-use crate::metrics::{CONTENT_TYPE, Page};
 use axum::Router;
 use axum::http::header;
 use axum::routing::get;
+use purlin_base::metrics::{CONTENT_TYPE, Page};
+use purlin_http_server::Limits;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
@@ -15,7 +15,7 @@ pub async fn serve(listener: TcpListener, pipeline: String, report: Arc<Report>)
         std::future::ready(([(header::CONTENT_TYPE, CONTENT_TYPE)], page(&pipeline, &report)))
     };
     let routes = Router::new().route("/metrics", get(scrape));
-    http::serve(listener, routes, None, Limits::DEFAULT).await;
+    purlin_http_server::serve(listener, routes, None, Limits::DEFAULT).await;
 }
 
 fn page(pipeline: &str, report: &Report) -> String {

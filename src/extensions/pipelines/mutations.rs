@@ -1,6 +1,6 @@
 //! Seeded input for the tests of this module's parsers.
 
-use crate::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 
 /// `count` copies of `samples`, each with up to three bytes changed, inserted or removed.
 pub(super) fn of<'a>(samples: &'a [&str], count: usize) -> impl Iterator<Item = Vec<u8>> + 'a {

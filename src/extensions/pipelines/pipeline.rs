@@ -9,12 +9,12 @@ use super::schemas::Schemas;
 use super::settings::{self, Settings};
 use super::store::STATE_TOPIC;
 use super::webhook::Webhook;
-use crate::client::StartAt;
-use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::connect as limits;
-use crate::types::TopicName;
-use crate::types::idempotency::CLOCK_SLACK_MS;
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::TopicName;
+use purlin_base::types::idempotency::CLOCK_SLACK_MS;
+use purlin_client_core::StartAt;
 use purlin_records::time;
 use std::path::Path;
 use std::time::Duration;
@@ -420,7 +420,7 @@ fn check_topic(settings: &Settings<'_>, key: &str, topic: &str) -> Result<(), Er
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::mutations;
+    use crate::mutations;
 
     #[test]
     fn a_mutated_file_is_valid_or_has_an_error_with_its_name_and_without_its_password() {

@@ -2,9 +2,9 @@
 
 use super::error::Error;
 use super::report::shorten;
-use crate::protocol::records::Header;
-use crate::schema::SchemaId;
 use bytes::Bytes;
+use purlin_base::protocol::records::Header;
+use purlin_schema::SchemaId;
 use std::fmt;
 use std::sync::Arc;
 

@@ -7,8 +7,8 @@ use super::pipeline::{Pipeline, RepeatedRows};
 use super::record::{Origin, Record};
 use super::store::{self, View};
 use super::topics;
-use crate::client::Cluster;
-use crate::types::Offset;
+use purlin_base::types::Offset;
+use purlin_client_core::Cluster;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

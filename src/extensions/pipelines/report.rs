@@ -3,9 +3,9 @@
 use super::bad_runs::BadRuns;
 use super::error::Error;
 use super::record::Record;
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::sync::Mutex;
 use crate::limits::connect::{BAD_RUN_WARNED, CAUSE_CHARS_MAX};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -8,11 +8,11 @@ use super::error::Error;
 use super::pipeline::{Pipeline, TopicSink};
 use super::record::{Origin, Record};
 use super::topics::{self, Topic};
-use crate::client::Cluster;
-use crate::client::admin::{ConfigEntry, NewTopic};
-use crate::types::pauses::{PAUSES_CONFIG, Pauses};
-use crate::types::{Offset, PartitionIndex, TimestampMs};
+use purlin_base::types::pauses::{PAUSES_CONFIG, Pauses};
 use purlin_base::types::retention::RetentionTime;
+use purlin_base::types::{Offset, PartitionIndex, TimestampMs};
+use purlin_client_core::Cluster;
+use purlin_client_core::admin::{ConfigEntry, NewTopic};
 use std::sync::Arc;
 
 /// A limit that never applies. Topics spell it -1.

@@ -7,12 +7,12 @@ use super::error::Error;
 use super::jq::Program;
 use super::record::{Record, WriterSchema};
 use super::settings::Settings;
-use crate::client::Cluster;
-use crate::protocol::records::Header;
-use crate::schema::{Allowance, CellFormat, Format, Framed, Input, SchemaId};
-use crate::schema_client::{self as schemas, Outside, Registry, Selector};
-use crate::typed::{Decoder, Encoder, NumberFormats, Part, Written, csv};
 use bytes::Bytes;
+use purlin_base::protocol::records::Header;
+use purlin_client_core::Cluster;
+use purlin_records::schema_client::{self as schemas, Outside, Registry, Selector};
+use purlin_records::typed::{Decoder, Encoder, NumberFormats, Part, Written, csv};
+use purlin_schema::{Allowance, CellFormat, Format, Framed, Input, SchemaId};
 use std::sync::{Arc, Once};
 
 /// The sections `[decode]`, `[encode]` and `[schema_registry]`.
@@ -382,7 +382,7 @@ fn replace(record: &mut Record, parts: impl IntoIterator<Item = (Part, Bytes)>) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::record::Origin;
+    use crate::record::Origin;
 
     #[test]
     fn a_replaced_part_loses_only_its_own_schema_header() {

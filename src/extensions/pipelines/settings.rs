@@ -4,8 +4,8 @@
 
 use super::error::Error;
 use super::placeholders::{self, Kind};
-use crate::env::sync::Mutex;
 use crate::limits::connect::FILE_BYTES_MAX;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub use crate::security::tls::Secret;
+pub use purlin_security::tls::Secret;
 
 /// A secret that follows its files, if it came from any. Kubernetes rotates tokens in that way.
 pub struct LiveSecret {
@@ -359,7 +359,7 @@ fn foreign_path(path: &str) -> Option<&'static str> {
         {
             Some("is a Windows path")
         }
-        _ if crate::bucket::url_scheme(path).is_some() => Some("is a URL"),
+        _ if purlin_bucket::url_scheme(path).is_some() => Some("is a URL"),
         Some((host, _)) if host.contains('@') => Some("names another host"),
         _ => None,
     }

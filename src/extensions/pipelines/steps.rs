@@ -8,9 +8,9 @@ use super::record::Record;
 use super::reload::Reloads;
 use super::repeats::Repeats;
 use super::schemas::Codec;
-use crate::client::Cluster;
 use crate::limits::connect as limits;
-use crate::schema_client::Registry;
+use purlin_client_core::Cluster;
+use purlin_records::schema_client::Registry;
 use std::collections::VecDeque;
 use std::sync::Arc;
 

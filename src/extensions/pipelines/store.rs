@@ -7,20 +7,20 @@ use super::connector::Positions;
 use super::error::Error;
 use super::report::Status;
 use super::topics;
-use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::client::{
-    self, Cluster, Consumer, ConsumerOptions, Producer, ProducerOptions, ProducerRecord, StartAt,
-};
 use crate::limits::connect as limits;
-use crate::types::point::PIPELINE_GROUP_PREFIX;
 use bytes::Bytes;
+use purlin_base::types::point::PIPELINE_GROUP_PREFIX;
+use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
+use purlin_client_core::{
+    Cluster, Consumer, ConsumerOptions, Producer, ProducerOptions, ProducerRecord, StartAt,
+};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The topic's name.
-pub const STATE_TOPIC: &str = crate::types::point::PIPELINES_TOPIC;
+pub const STATE_TOPIC: &str = purlin_base::types::point::PIPELINES_TOPIC;
 
 /// Starts the names of the positions that are copies of the group's offsets.
 pub(super) const OFFSET_PREFIX: &str = "offset/";
@@ -172,8 +172,8 @@ fn partition_of(pipeline: &str) -> i32 {
 }
 
 /// The state topic as it is created.
-pub(super) fn new_topic(cluster: &Cluster) -> client::admin::NewTopic {
-    client::admin::NewTopic {
+pub(super) fn new_topic(cluster: &Cluster) -> purlin_client_core::admin::NewTopic {
+    purlin_client_core::admin::NewTopic {
         name: STATE_TOPIC.to_owned(),
         partitions: Some(PARTITIONS),
         replication_factor: (cluster.snapshot().brokers.len() >= 3).then_some(3),
@@ -250,10 +250,10 @@ async fn read(
     let mut consumer = Consumer::new(cluster.clone(), options);
     match consumer.assign(STATE_TOPIC, partitions, StartAt::Earliest).await {
         // A source has just prepared the topic, and must not mistake a stale broker for a first run.
-        Err(error @ client::Error::UnknownTopic { .. }) if view == View::Complete => {
+        Err(error @ purlin_client_core::Error::UnknownTopic { .. }) if view == View::Complete => {
             return Err(Error::Outage(error.to_string()));
         }
-        Err(client::Error::UnknownTopic { .. }) => return Ok(BTreeMap::new()),
+        Err(purlin_client_core::Error::UnknownTopic { .. }) => return Ok(BTreeMap::new()),
         result => result?,
     }
     let up_to = if view == View::Stable { committed } else { uncommitted };

@@ -2,11 +2,11 @@
 
 use super::error::Error;
 use super::retention::Retention;
-use crate::client::admin::{NewTopic, Resource};
-use crate::client::requests::{TOPIC_RESOURCE, describe_configs, none_if};
-use crate::client::{self, Admin, Cluster};
-use crate::protocol::ErrorCode;
-use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
+use purlin_client_core::admin::{NewTopic, Resource};
+use purlin_client_core::requests::{TOPIC_RESOURCE, describe_configs, none_if};
+use purlin_client_core::{Admin, Cluster};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub(super) fn plain(name: &str, partitions: Option<i32>) -> NewTopic {
 /// The topic, if it exists.
 pub(super) async fn find(cluster: &Arc<Cluster>, name: &str) -> Result<Option<Topic>, Error> {
     let info = match cluster.require_topic(name).await {
-        Err(client::Error::UnknownTopic { .. }) => return Ok(None),
+        Err(purlin_client_core::Error::UnknownTopic { .. }) => return Ok(None),
         result => result?,
     };
     let resource = Resource::Topic(name.to_owned());
@@ -47,7 +47,8 @@ pub(super) async fn find(cluster: &Arc<Cluster>, name: &str) -> Result<Option<To
     Ok(Some(Topic {
         name: Arc::from(name),
         partitions: info.partitions.len(),
-        batch_bytes_max: batch_bytes_max.unwrap_or(crate::limits::BATCH_BYTES_MAX_DEFAULT as usize),
+        batch_bytes_max: batch_bytes_max
+            .unwrap_or(purlin_storage::limits::BATCH_BYTES_MAX_DEFAULT as usize),
         is_compacted: policy.is_some_and(|policy| policy.contains("compact")),
         expires: policy.map(|policy| policy.contains("delete")),
         retention: Retention::of(&configs),
@@ -79,7 +80,7 @@ pub(super) async fn configs(
     match result.error_code {
         ErrorCode::None => {}
         ErrorCode::TopicAuthorizationFailed => return Ok(None),
-        code => return Err(client::Error::refused(what, code, None).into()),
+        code => return Err(purlin_client_core::Error::refused(what, code, None).into()),
     }
     let mut values = BTreeMap::new();
     for config in &result.configs {

@@ -10,16 +10,16 @@
 //! `"value_encoding":"base64"`. A decoded key or value is JSON itself, and its neighbour names the
 //! schema or the format: `"value_schema_id":7`, `"value_format":"long"`.
 
-use crate::client::consumer::ConsumerRecord;
-use crate::protocol::records::{Header, TimestampKind};
-use crate::schema::SchemaId;
 use crate::spelling::{did_you_mean, nearest};
 use crate::time::absolute_time;
 use crate::typed::{NumberFormat, Part, Typed, Written};
-use crate::types::text::printable;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use purlin_base::protocol::records::{Header, TimestampKind};
+use purlin_base::types::text::printable;
+use purlin_client_core::consumer::ConsumerRecord;
+use purlin_schema::SchemaId;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -400,7 +400,7 @@ fn decode(text: String, field: &str, encoding: Option<&str>) -> Result<Bytes, St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{LeaderEpoch, Offset, TimestampMs};
+    use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
     use std::sync::Arc;
 
     #[test]

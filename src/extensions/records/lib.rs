@@ -10,11 +10,3 @@ pub mod schema_client;
 pub mod spelling;
 pub mod time;
 pub mod typed;
-
-#[cfg(test)]
-use purlin_base::testing::seed;
-use purlin_base::{env, protocol};
-use purlin_client::internal as client;
-use purlin_messages::types;
-use purlin_schema::schema;
-use purlin_security::security;

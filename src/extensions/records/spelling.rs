@@ -1,6 +1,6 @@
 //! Suggestions for mistyped names.
 
-use crate::types::text::printable;
+use purlin_base::types::text::printable;
 
 /// The name that a mistyped one most likely meant.
 pub fn nearest<'a>(wrong: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {

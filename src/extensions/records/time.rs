@@ -1,10 +1,10 @@
 //! Points in time, delays and places in a partition, as users write them.
 
-use crate::client::StartAt;
-use crate::types::{Offset, TimestampMs};
 use jiff::Unit;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz;
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_client_core::StartAt;
 
 /// Reads a place in a partition: `earliest`, `latest`, an offset, `-N` for the last N, or `@` and a
 /// point in time.
@@ -77,7 +77,7 @@ pub fn unit_mistaken_for_ms(number: i64) -> Option<(&'static str, i64)> {
 
 /// Reads a duration with a unit.
 pub fn span_ms(text: &str) -> Option<i64> {
-    purlin_net::config::units::duration_ms(text)?.try_into().ok()
+    purlin_settings::config::units::duration_ms(text)?.try_into().ok()
 }
 
 /// An ISO 8601 date, with an optional time and offset. The default is midnight UTC.

@@ -1,10 +1,9 @@
 //! ACLs and the audit log.
 
 use super::route::{Listing, Needs, Op, Route, Verb};
-use crate::coordinator::SCHEMAS_TOPIC;
-use crate::coordinator::schemas::{Error, Selector, code};
-use crate::metadata;
-use crate::security::access::{
+use purlin_coordinator::SCHEMAS_TOPIC;
+use purlin_coordinator::schemas::{Error, Selector, code};
+use purlin_security::access::{
     Enforced, Operation, Policy, Principal, Resource, Rules, Session, TokenGroups, audit,
 };
 use serde::{Deserialize, Serialize};
@@ -66,7 +65,7 @@ impl Caller {
         Self { policy: None, user: String::new(), address, listener: Arc::default(), groups: None }
     }
 
-    pub(super) fn rights(&self, metadata: &metadata::Handle) -> Rights {
+    pub(super) fn rights(&self, metadata: &purlin_metadata::Handle) -> Rights {
         Rights(self.policy.clone().map(|policy| {
             let (principal, listener) = (Principal::user(&self.user), Arc::clone(&self.listener));
             let groups = self.groups.clone().unwrap_or_default();
@@ -80,7 +79,11 @@ impl Caller {
     }
 
     /// Checks what the path alone decides.
-    pub(super) fn authorize(&self, metadata: &metadata::Handle, op: &Op) -> Result<(), Error> {
+    pub(super) fn authorize(
+        &self,
+        metadata: &purlin_metadata::Handle,
+        op: &Op,
+    ) -> Result<(), Error> {
         if self.policy.is_some() && metadata.has_outdated_access() {
             return Err(Error::new(code::UNAVAILABLE, "This node is starting; retry."));
         }

@@ -4,16 +4,16 @@ use super::Registry;
 use super::access::Caller;
 use super::route::Needs;
 use super::validation::{Found, Lookup};
-use crate::coordinator::SCHEMAS_TOPIC;
-use crate::coordinator::schemas::{Error, View, code};
-use crate::env::spawn;
-use crate::env::turns::Turns;
-use crate::limits::registry::{CALLS_MAX, CATCH_UP_MS_MAX, REQUEST_MS_MAX, RETRY_MS};
-use crate::rpc::{self, Declined, Message, Payload, Reply, Service};
-use crate::security::access::TokenGroups;
-use crate::types::registry::Request;
-use crate::types::{NodeId, PartitionIndex};
+use crate::limits::{CALLS_MAX, CATCH_UP_MS_MAX, REQUEST_MS_MAX, RETRY_MS};
 use futures::future::BoxFuture;
+use purlin_admin_api::registry::Request;
+use purlin_base::env::spawn;
+use purlin_base::env::turns::Turns;
+use purlin_base::types::{NodeId, PartitionIndex};
+use purlin_coordinator::SCHEMAS_TOPIC;
+use purlin_coordinator::schemas::{Error, View, code};
+use purlin_rpc::{Declined, Message, Payload, Reply, Service};
+use purlin_security::access::TokenGroups;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,7 +158,7 @@ impl Registry {
         if leader == self.host.node {
             return self.execute(&self.schemas.view().await?, call, deadline).await;
         }
-        let request = rpc::Request::new(|reply| Forwarded(call, reply)).holding(slot);
+        let request = purlin_rpc::Request::new(|reply| Forwarded(call, reply)).holding(slot);
         let wait = deadline.saturating_duration_since(Instant::now());
         let sending = self.host.peers.call(leader, request.within(wait));
         // A leader that hangs is replaced long before the call's deadline.

@@ -14,6 +14,7 @@ mod catalog;
 mod forward;
 pub mod http;
 mod leader;
+mod limits;
 mod read;
 mod register;
 mod route;
@@ -22,21 +23,22 @@ mod status;
 mod transfer;
 mod validation;
 
-use crate::coordinator::SCHEMAS_TOPIC;
-use crate::coordinator::schemas::{Error, Schemas, code};
-use crate::env::shutdown::Shutdown;
-use crate::handles::Handles;
-use crate::http::Responses;
-use crate::kafka::{self, Rejection};
-use crate::limits::registry::{BODY_BYTES_MAX, REQUEST_MS_MAX};
-use crate::metadata::state::configs::{advertised, validation::Validation};
-use crate::schema::Format;
-use crate::security::access::{Policy, Session};
-use crate::types::TopicPartition;
-use crate::types::registry::{NOT_ENABLED, Reply, Request};
+use crate::limits::{BODY_BYTES_MAX, REQUEST_MS_MAX};
 use access::{Audit, Caller};
 use forward::Call;
 use futures::future::BoxFuture;
+use purlin_admin_api::registry::{NOT_ENABLED, Reply, Request};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::types::TopicPartition;
+use purlin_broker::handles::Handles;
+use purlin_broker::kafka::{self, Rejection};
+use purlin_coordinator::SCHEMAS_TOPIC;
+use purlin_coordinator::schemas::{Error, Schemas, code};
+use purlin_http_server::Responses;
+use purlin_metadata::state::configs::advertised;
+use purlin_metadata::state::configs::validation::Validation;
+use purlin_schema::Format;
+use purlin_security::access::{Policy, Session};
 use route::{Op, Probe, Route};
 use serde::Serialize;
 use serde_json::json;
@@ -179,7 +181,7 @@ impl Registry {
                             &own.endpoint(&session.listener).or(own.endpoints.first())?.listener;
                         let host =
                             advertised::endpoint(image.state(), own, listener)?.into_owned().host;
-                        let address = crate::config::HostPort { host, port: *port };
+                        let address = purlin_settings::config::HostPort { host, port: *port };
                         Some(format!("{scheme}://{address}"))
                     }
                 });

@@ -1,7 +1,5 @@
 //! Limits of the schema registry's server.
 
-pub(crate) use purlin_coordinator::limits::registry::{ENTRIES_PER_STEP_MAX, STORE_BYTES_MAX};
-
 /// `metadata` and `ruleSet` of one schema.
 pub(crate) const ANNOTATION_BYTES_MAX: usize = 256 * 1024;
 

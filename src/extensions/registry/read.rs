@@ -4,14 +4,14 @@ use super::access::Rights;
 use super::leader::{Bundle, Task, response_too_large};
 use super::route::{Listing, Route};
 use super::to_json;
-use crate::coordinator::schemas::subject::{Name, context_of, qualify, split_prefix};
-use crate::coordinator::schemas::{
+use crate::limits::RESPONSE_BYTES_MAX;
+use purlin_base::ordered::CollectTree as _;
+use purlin_coordinator::schemas::subject::{Name, context_of, qualify, split_prefix};
+use purlin_coordinator::schemas::{
     Content, Error, SchemaEntry, Selector, Store, VersionEntry, View, code,
 };
-use crate::limits::registry::RESPONSE_BYTES_MAX;
-use crate::schema::{Format, Guid, Reference};
-use crate::security::access::Operation;
-use purlin_base::ordered::CollectTree as _;
+use purlin_schema::{Format, Guid, Reference};
+use purlin_security::access::Operation;
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;

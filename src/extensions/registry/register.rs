@@ -4,19 +4,16 @@ use super::forward::timed_out;
 use super::leader::{Bundle, Task, from_json};
 use super::read::{Item, no_schema};
 use super::route::Op;
-use crate::coordinator::schemas::View;
-use crate::coordinator::schemas::subject::{Name, context_of, qualify};
-use crate::coordinator::schemas::{
+use crate::limits::{ANNOTATION_BYTES_MAX, MESSAGES_MAX};
+use purlin_coordinator::limits::registry::STORE_BYTES_MAX;
+use purlin_coordinator::schemas::subject::{Name, context_of, qualify};
+use purlin_coordinator::schemas::{
     Basis, Change, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
-    VersionEntry, check_mode, code,
+    VersionEntry, View, check_mode, code,
 };
-use crate::limits::registry::STORE_BYTES_MAX;
-use crate::limits::registry::{ANNOTATION_BYTES_MAX, MESSAGES_MAX};
-use crate::limits::schema::REFERENCES_MAX;
-use crate::limits::schema::TEXT_BYTES_MAX;
-use crate::schema::{self, Format, Guid, Level, Reference, Schema};
-use crate::security::access::Principal;
-use crate::security::access::{Operation, Resource};
+use purlin_schema::limits::{REFERENCES_MAX, TEXT_BYTES_MAX};
+use purlin_schema::{Format, Guid, Level, Reference, Schema};
+use purlin_security::access::{Operation, Principal, Resource};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -183,8 +180,8 @@ impl Task<'_> {
                 if target.is_err() && is_known && self.route.flag("keepInvalid") {
                     continue;
                 }
-                let target =
-                    target.map_err(|_| schema::Error::MissingReference(reference.clone()))?;
+                let target = target
+                    .map_err(|_| purlin_schema::Error::MissingReference(reference.clone()))?;
                 reference.version = target.version;
                 targets.push(target.clone());
             }
@@ -202,7 +199,7 @@ impl Task<'_> {
                 result => result,
             };
             let lenient = schema.clone().or_else(|_| bundle.parse());
-            let form = |stored: schema::Source| {
+            let form = |stored: purlin_schema::Source| {
                 let (schema, references) = (stored.text, stored.references);
                 let content = Content { schema, references, ..Content::clone(&bundle.content) };
                 (content.guid(), Arc::new(content))
@@ -255,7 +252,7 @@ impl Task<'_> {
                 // It was hard-deleted meanwhile.
                 let Some(old) = old else { continue };
                 let reasons = match old.parse() {
-                    Ok(old) => schema::incompatibilities(&new, &old, level, policy),
+                    Ok(old) => purlin_schema::incompatibilities(&new, &old, level, policy),
                     Err(_) if level == Level::None => continue,
                     Err(error) => vec![format!(
                         "it cannot be compared ({}); set the level to NONE",

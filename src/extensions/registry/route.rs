@@ -1,9 +1,9 @@
 //! From a method and a path to an operation.
 
-use crate::coordinator::schemas::subject::{self, Name};
-use crate::coordinator::schemas::{Error, Selector, code};
-use crate::schema::Guid;
 use percent_encoding::percent_decode_str;
+use purlin_coordinator::schemas::subject::{self, Name};
+use purlin_coordinator::schemas::{Error, Selector, code};
+use purlin_schema::Guid;
 
 /// A request, without its body.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use super::leader::{Task, from_json};
 use super::route::Verb;
 use super::to_json;
-use crate::coordinator::schemas::subject::Name;
-use crate::coordinator::schemas::{Change, Config, Error, Mode, Store, code};
-use crate::schema::{Level, Policy};
+use purlin_coordinator::schemas::subject::Name;
+use purlin_coordinator::schemas::{Change, Config, Error, Mode, Store, code};
+use purlin_schema::{Level, Policy};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

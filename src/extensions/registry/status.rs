@@ -1,13 +1,14 @@
 //! Metrics and health findings.
 
 use super::Registry;
-use crate::coordinator::schemas::{Error, code};
-use crate::env::sync::Mutex;
-use crate::limits::registry::{FAILURE_SHOWN_MS, STORE_BYTES_MAX};
-use crate::metadata::state::configs::validation::Validation;
-use crate::metrics::Page;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use crate::limits::FAILURE_SHOWN_MS;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_base::env::sync::Mutex;
+use purlin_base::metrics::Page;
+use purlin_coordinator::limits::registry::STORE_BYTES_MAX;
+use purlin_coordinator::schemas::{Error, code};
+use purlin_metadata::state::configs::validation::Validation;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 

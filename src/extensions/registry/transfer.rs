@@ -5,8 +5,9 @@
 
 use super::leader::{Task, from_json};
 use super::to_json;
-use crate::coordinator::schemas::{Change, Entry, Error, Outcome, code};
-use crate::limits::registry::{ENTRIES_PER_STEP_MAX, EXPORT_PAGE_BYTES};
+use crate::limits::EXPORT_PAGE_BYTES;
+use purlin_coordinator::limits::registry::ENTRIES_PER_STEP_MAX;
+use purlin_coordinator::schemas::{Change, Entry, Error, Outcome, code};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

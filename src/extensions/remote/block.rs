@@ -3,12 +3,12 @@
 
 use super::format::{self, Aborted, Entry, Unfinished};
 use super::key_spans::KeySpan;
-use crate::protocol::records::{BatchHeader, BatchIter};
-use crate::types::restore::RESTORED_PRODUCER_MIN;
-use crate::types::tier::ObjectId;
-use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::types::restore::RESTORED_PRODUCER_MIN;
+use purlin_base::types::tier::ObjectId;
+use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Collects the batches of one block.

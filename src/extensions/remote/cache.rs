@@ -7,13 +7,13 @@
 //!   and do not evict each other's downloads.
 
 use super::Error;
-use crate::env::sync::Mutex;
-use crate::limits::remote::{
+use crate::limits::{
     CACHE_HOLD_MS, CACHE_IDLE_MS, CACHED_BYTES_MIN, DOWNLOADS_MAX, FAILURE_MS, LOAD_WAIT_MS,
     LOADS_MAX, ROOM_WAIT_MS, SLICE_IDLE_MS,
 };
-use crate::types::TopicId;
-use crate::types::tier::ObjectId;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::TopicId;
+use purlin_base::types::tier::ObjectId;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;

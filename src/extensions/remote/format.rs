@@ -1,12 +1,12 @@
 //! Names and encodings in the bucket (docs/contributing/FORMAT.md#the-remote-tier). The order of
 //! fields is the format.
 
-use crate::types::tier::{ObjectId, Pointer};
-use crate::types::{
-    ClusterId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
-};
 use bytes::Bytes;
 use purlin_base::binary::{self, VARINT};
+use purlin_base::types::tier::{ObjectId, Pointer};
+use purlin_base::types::{
+    ClusterId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

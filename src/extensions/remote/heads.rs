@@ -5,11 +5,11 @@
 
 use super::format::{self, head_id};
 use super::{Error, Home, Store};
-use crate::limits::remote::HEAD_READS_MAX;
-use crate::types::tier::Head;
-use crate::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
+use crate::limits::HEAD_READS_MAX;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::tier::Head;
+use purlin_base::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
 use std::collections::BTreeMap;
 
 /// Listings of one partition, while a live cluster keeps replacing its head.

@@ -3,7 +3,7 @@
 //!
 //! Invariant: each key is in a span whose time is not before its own.
 
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 

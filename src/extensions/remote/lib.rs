@@ -15,6 +15,7 @@ mod error;
 pub mod format;
 pub mod heads;
 mod key_spans;
+pub mod limits;
 mod manifest;
 mod objects;
 mod pace;

@@ -8,11 +8,11 @@
 use super::block::Summary;
 use super::format::{self, Entry, Home, Unfinished};
 use super::key_spans::KeySpans;
-use crate::limits::remote::{EPOCHS_MAX, PAGE_ENTRIES};
-use crate::types::restore::RESTORED_PRODUCER_MIN;
-use crate::types::tier::{ObjectId, Pointer};
-use crate::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
+use crate::limits::{EPOCHS_MAX, PAGE_ENTRIES};
 use bytes::Bytes;
+use purlin_base::types::restore::RESTORED_PRODUCER_MIN;
+use purlin_base::types::tier::{ObjectId, Pointer};
+use purlin_base::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;

@@ -2,10 +2,10 @@
 
 use super::block::Block;
 use super::{Entry, Error, Home, Manifest, Store};
-use crate::types::tier::Pointer;
-use crate::types::{Offset, PartitionIndex};
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::tier::Pointer;
+use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

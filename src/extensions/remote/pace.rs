@@ -1,6 +1,6 @@
 //! A limit on bytes per second.
 
-use crate::env::rate::Limiter;
+use purlin_base::env::rate::Limiter;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -8,16 +8,16 @@ use super::cache::{Cache, Key, Load};
 use super::readers::{Mark, Readers};
 use super::store::Usage;
 use super::{Counts, Entry, Error, Home, Manifest, Miss, Objects, Store, slice};
-use crate::bucket::{Bucket, ConnectOptions};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::limits::remote::{
+use crate::limits::{
     INDEX_CACHE_BYTES_MIN, READ_AHEAD_BLOCKS_MAX, SLICE_BYTES_MIN, SLOW_AHEAD_BYTES_MAX,
 };
-use crate::protocol::records::{BatchHeader, BatchIter};
-use crate::types::tier::{Pointer, TierSettings};
-use crate::types::{Offset, PartitionIndex, ProducerId, TopicId};
 use bytes::Bytes;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::types::tier::{Pointer, TierSettings};
+use purlin_base::types::{Offset, PartitionIndex, ProducerId, TopicId};
+use purlin_bucket::{Bucket, ConnectOptions};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;

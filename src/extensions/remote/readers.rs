@@ -1,8 +1,8 @@
 //! How fast each partition's cold readers are, and where in a block they go on.
 
 use super::cache::Key;
-use crate::limits::remote::{MARKS_MAX, SLICE_IDLE_MS, SPEED_WINDOW_MS};
-use crate::types::{Offset, PartitionIndex, TopicId};
+use crate::limits::{MARKS_MAX, SLICE_IDLE_MS, SPEED_WINDOW_MS};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -5,12 +5,12 @@
 
 use super::format::{self, Aborted, object_id};
 use super::{BlockBuilder, Entry, Error, Manifest, Objects, Summary};
-use crate::limits::remote::REBUILD_BASES_MAX;
-use crate::protocol::records::{BatchHeader, BatchIter};
-use crate::types::tier::{ObjectId, Pointer};
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use crate::limits::REBUILD_BASES_MAX;
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::types::tier::{ObjectId, Pointer};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -195,7 +195,7 @@ fn blocks_of(id: ObjectId, mut rest: Bytes, now: TimestampMs) -> Option<Vec<Summ
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::records::{BatchBuilder, Compression};
+    use purlin_base::protocol::records::{BatchBuilder, Compression};
 
     const NOW: TimestampMs = TimestampMs(1);
 

@@ -1,11 +1,11 @@
 //! Look-ups by time. Each entry has its largest timestamp, so most need a single block.
 
 use super::{Entry, Error, Source, settled};
-use crate::env::spawn;
-use crate::limits::DECOMPRESSED_BYTES_MAX;
-use crate::protocol::records::{BatchIter, scan_records};
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_base::env::spawn;
+use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::records::{BatchIter, scan_records};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use std::cmp::Reverse;
 use std::ops::Range;
 

@@ -7,8 +7,8 @@ use super::block::Block;
 use super::format::{self, Aborted};
 use super::readers::Mark;
 use super::{Entry, Error, Objects};
-use crate::protocol::records::{BatchHeader, BatchIter};
 use bytes::Bytes;
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
 
 /// A cut-off batch is completed if it is more than this part of the download.
 const WASTE_DIVISOR: usize = 8;

@@ -2,15 +2,15 @@
 
 use super::pace::Pace;
 use super::{Entry, Error, Home, Manifest};
-use crate::bucket::{Bucket, ConnectOptions};
-use crate::env::sync::Mutex;
-use crate::limits::remote::{
+use crate::limits::{
     ATTACHED_URLS_MAX, DELETE_BATCH, HEAD_BYTES_MAX, OBJECT_BYTES_MAX, REQUEST_BYTES_PER_MS_MIN,
     REQUEST_MS, SINGLE_LOOKUPS_MAX,
 };
-use crate::types::{ClusterId, PartitionIndex};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{ClusterId, PartitionIndex};
+use purlin_bucket::{Bucket, ConnectOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::ops::Range;

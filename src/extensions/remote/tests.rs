@@ -2,14 +2,14 @@
 
 use super::block::Block;
 use super::*;
-use crate::bucket::ConnectOptions;
-use crate::bucket::faulty::{Fault, Server};
-use crate::env::rng::Seeded;
-use crate::limits::remote::PAGE_ENTRIES;
-use crate::protocol::records::{BatchBuilder, Compression};
-use crate::types::tier::{Head, ObjectId, TierSettings};
-use crate::types::{ClusterId, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::limits::PAGE_ENTRIES;
 use bytes::Bytes;
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::tier::{Head, ObjectId, TierSettings};
+use purlin_base::types::{ClusterId, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_bucket::ConnectOptions;
+use purlin_bucket::faulty::{Fault, Server};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ async fn pages_of_pages_keep_the_manifest_small_and_a_look_up_to_four_requests()
     assert_eq!((found.unwrap().unwrap().1, source.remote.counts().gets), (Offset(9_000), 4));
     let levels = Vec::from_iter(source.manifest().unwrap().entries().iter().map(|it| it.level));
     assert_eq!(levels, [0, 2, 1, 0]);
-    let mut random = Seeded::new(crate::seed::get(1));
+    let mut random = Seeded::new(purlin_base::testing::seed::get(1));
     for _ in 0..100 {
         let offset = random.below(count.unsigned_abs()) as i64;
         assert_eq!(first_batch(&source, offset).await, batch(offset));
@@ -164,7 +164,7 @@ fn damaged_bytes_are_refused_and_forged_ones_do_not_panic() {
     let (pointer, sealed) = manifest.seal(ClusterId::ZERO, id(7));
     let root = Entry::root(&pointer);
     assert_eq!(Manifest::decode(&root, &sealed), Some(manifest));
-    let mut random = Seeded::new(crate::seed::get(1));
+    let mut random = Seeded::new(purlin_base::testing::seed::get(1));
     for original in [sealed.to_vec(), chunks.concat()].iter().cycle().take(20_000) {
         let mut bytes = original.clone();
         bytes[random.below(original.len() as u64) as usize] ^= 1 + random.below(255) as u8;

@@ -1,7 +1,7 @@
 //! Compatibility levels, and what the three formats' comparisons share: messages and a budget.
 
 use super::error::shortened;
-use crate::limits::schema::{COMPARE_DEPTH_MAX, COMPARE_STEPS_MAX, MESSAGES_MAX, QUOTED_CHARS_MAX};
+use crate::limits::{COMPARE_DEPTH_MAX, COMPARE_STEPS_MAX, MESSAGES_MAX, QUOTED_CHARS_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -2,7 +2,7 @@
 
 use super::document;
 use super::source::{Format, Source};
-use crate::limits::schema::DIFF_LINES_MAX;
+use crate::limits::DIFF_LINES_MAX;
 use serde::Serialize;
 use similar::{Algorithm, ChangeTag};
 use std::fmt::Write;

@@ -3,7 +3,7 @@
 
 use super::error::{Error, Mismatch, shortened};
 use super::text::{lookalike, offset_of, position};
-use crate::limits::schema::{DEPTH_MAX, QUOTED_CHARS_MAX};
+use crate::limits::{DEPTH_MAX, QUOTED_CHARS_MAX};
 use purlin_base::encoding::text_without_bom;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;

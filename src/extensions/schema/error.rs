@@ -1,7 +1,7 @@
 //! The module's error, and the parts of its messages.
 
 use super::source::Reference;
-use crate::limits::schema::QUOTED_CHARS_MAX;
+use crate::limits::QUOTED_CHARS_MAX;
 
 /// Why a schema or a payload was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

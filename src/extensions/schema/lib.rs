@@ -14,6 +14,7 @@ mod diff;
 mod document;
 mod error;
 mod json;
+pub mod limits;
 mod protobuf;
 mod rest;
 mod shape;
@@ -49,7 +50,7 @@ pub use wire::KEY_HEADER;
 pub use wire::SchemaId;
 pub use wire::VALUE_HEADER;
 
-use crate::limits::schema::MESSAGES_MAX;
+use crate::limits::MESSAGES_MAX;
 use compatibility::Findings;
 use purlin_base::encoding::text_without_bom;
 use source::Printed;

@@ -2,7 +2,7 @@
 
 use super::document;
 use super::error::{Error, quoted};
-use crate::limits::schema::{REFERENCE_DEPTH_MAX, REFERENCES_MAX, TEXT_BYTES_MAX, TOTAL_BYTES_MAX};
+use crate::limits::{REFERENCE_DEPTH_MAX, REFERENCES_MAX, TEXT_BYTES_MAX, TOTAL_BYTES_MAX};
 use md5::{Digest, Md5};
 use purlin_base::encoding::text_without_bom;
 use serde::{Deserialize, Serialize};

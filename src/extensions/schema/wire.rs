@@ -2,7 +2,7 @@
 
 use super::error::Error;
 use super::source::{Format, Guid};
-use crate::limits::schema::DEPTH_MAX;
+use crate::limits::DEPTH_MAX;
 use std::fmt;
 
 /// The header that names the schema of a record's key.

@@ -1,15 +1,14 @@
 //! The parts of a node that its services use.
 
-use crate::config::BrokerConfig;
-use crate::coordinator::Coordinators;
-use crate::env::clock::Clock;
-use crate::env::shutdown::Shutdown;
-use crate::metadata;
-use crate::metadata::state::configs::StaticConfigs;
-use crate::partition::Table;
-use crate::rpc::Peers;
-use crate::security::access::{Enforced, Rules};
-use crate::types::NodeId;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::types::NodeId;
+use purlin_coordinator::Coordinators;
+use purlin_metadata::state::configs::StaticConfigs;
+use purlin_replication::partition::Table;
+use purlin_rpc::Peers;
+use purlin_security::access::{Enforced, Rules};
+use purlin_settings::config::BrokerConfig;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +26,7 @@ pub struct Core {
 
 impl Core {
     /// The rules of `image`, as this node enforces them.
-    pub fn enforced<'a>(&self, image: &'a metadata::Image) -> Enforced<'a> {
+    pub fn enforced<'a>(&self, image: &'a purlin_metadata::Image) -> Enforced<'a> {
         image.enforced(self.node, &self.config)
     }
 
@@ -42,7 +41,7 @@ impl Core {
 #[derive(Debug)]
 pub struct Handles {
     pub core: Arc<Core>,
-    pub metadata: metadata::Handle,
+    pub metadata: purlin_metadata::Handle,
     pub coordinators: Arc<Coordinators>,
     pub peers: Peers,
     /// Ends the background work.

@@ -1,10 +1,10 @@
 //! The host names that this cluster's settings and metadata vouch for.
 
-use crate::env::platform;
 use crate::handles::Handles;
-use crate::http::hosts::{is_listed, leads_to};
-use crate::metadata::state::configs::advertised;
-use crate::settings::broker::{
+use purlin_base::env::platform;
+use purlin_http_server::hosts::{is_listed, leads_to};
+use purlin_metadata::state::configs::advertised;
+use purlin_settings::broker::{
     HTTP_ADVERTISED_URL, HTTP_ALLOWED_HOSTS, HTTP_LISTENER, SCHEMA_REGISTRY_ADVERTISED_URL,
     SCHEMA_REGISTRY_LISTENER,
 };

@@ -1,28 +1,14 @@
 //! The limits that this crate uses.
 
+use purlin_base::limits::REQUEST_BYTES_MAX;
+use purlin_rpc::limits::METADATA_ENTRY_BYTES_MAX;
+use purlin_settings::limits::FETCH_BYTES_MAX;
 pub(crate) mod access;
 pub mod delivery;
 pub(crate) mod login;
 pub(crate) mod quorum;
 pub mod read_only;
-pub(crate) mod registry;
 pub mod remote;
-
-pub(crate) use purlin_base::limits::{DECOMPRESSED_BYTES_MAX, PARTITIONS_MAX, REQUEST_BYTES_MAX};
-pub(crate) use purlin_coordinator::limits::backup;
-pub(crate) use purlin_coordinator::limits::txn;
-pub(crate) use purlin_coordinator::limits::{
-    GROUP_ANSWER_BYTES_MAX, GROUP_MEMBERS_MAX, GROUP_PATTERN_WORK_PER_STEP,
-};
-pub(crate) use purlin_metadata::limits::{
-    CONTROL_CALL_MS_MAX, GROUP_NAME_BYTES_MAX, METADATA_DOUBT_MS, METADATA_PROPOSAL_TIMEOUT_MS,
-    PARTITIONS_PER_TOPIC_MAX,
-};
-pub(crate) use purlin_net::limits::{
-    FETCH_BYTES_MAX, METADATA_ENTRY_BYTES_MAX, RPC_FRAME_BYTES_MAX, SMALL_GROUP_BYTES_MAX,
-};
-pub(crate) use purlin_schema::limits::schema;
-pub(crate) use purlin_storage::limits::BATCH_BYTES_MAX_DEFAULT;
 
 /// Bytes of one request frame of any API but Produce: those carry names and numbers, not records,
 /// and unpack to several times their size.

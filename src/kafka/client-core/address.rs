@@ -1,6 +1,6 @@
 //! Host and port of a broker, as people write them.
 
-use crate::security::login::Protocol;
+use purlin_security::login::Protocol;
 use std::fmt;
 
 /// Where a broker listens. The host is a name or an IP address; it is resolved at each connect.

@@ -6,19 +6,19 @@
 mod login;
 
 use super::{Address, Error, Security, requests};
-use crate::env::shutdown::{self, Shutdown, Trigger};
-use crate::env::spawn;
 use crate::limits;
-use crate::security::login::Credentials;
-use crate::security::tls::{self, ReadHalf, Stream, WriteHalf};
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures::future::BoxFuture;
+use purlin_base::env::shutdown::{self, Shutdown, Trigger};
+use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::header::{decode_response, encode_request};
 use purlin_base::protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use purlin_base::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
 use purlin_base::protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use purlin_base::protocol::{ApiKey, ErrorCode, Request, Str};
+use purlin_security::login::Credentials;
+use purlin_security::tls::{self, ReadHalf, Stream, WriteHalf};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::marker::PhantomData;

@@ -1,8 +1,6 @@
 //! The limits that this crate uses.
 
-pub(crate) use purlin_base::limits::access;
-pub(crate) use purlin_base::limits::login;
-pub(crate) use purlin_base::limits::{DECOMPRESSED_BYTES_MAX, REQUEST_BYTES_MAX};
+use purlin_base::limits::REQUEST_BYTES_MAX;
 
 /// Requests that may be open on one connection of the client.
 pub const CLIENT_IN_FLIGHT_MAX: usize = 64;

@@ -3,6 +3,8 @@
 use super::connection::Connection;
 use super::group::coordinator::Coordinator;
 use super::{Error, bulk};
+use purlin_admin_api::receipts::{FetchMode, Holder, Verb};
+use purlin_admin_api::tags::RECEIPT_TAG;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
@@ -14,8 +16,6 @@ use purlin_base::protocol::messages::share_fetch::{
 use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use purlin_base::protocol::{ErrorCode, Str, TaggedFields};
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
-use purlin_messages::types::receipts::{FetchMode, Holder, Verb};
-use purlin_messages::types::tags::RECEIPT_TAG;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

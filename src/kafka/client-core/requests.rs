@@ -3,6 +3,7 @@
 
 use super::Error;
 use bytes::Bytes;
+use purlin_admin_api::tags::COPIER_TAG;
 use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -23,7 +24,6 @@ use purlin_base::protocol::messages::produce::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_messages::types::tags::COPIER_TAG;
 
 /// The last version of Fetch that names topics.
 pub const FETCH_BY_NAME: i16 = 12;
@@ -70,9 +70,7 @@ pub fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
 pub fn positions(groups: &[&str]) -> OffsetFetchRequest {
     let mut request = offset_fetch(groups);
     for group in &mut request.groups {
-        group
-            .unknown_tagged_fields
-            .push(purlin_messages::types::tags::POSITION_TAG, Default::default());
+        group.unknown_tagged_fields.push(purlin_admin_api::tags::POSITION_TAG, Default::default());
     }
     request
 }

@@ -2,20 +2,7 @@
 //!
 #![doc = include_str!("README.md")]
 
-#[path = "mod.rs"]
-mod client;
-
-/// For Purlin's other crates. No part of the API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::client::*;
-}
-
-use crate::client::limits;
-use purlin_base::env;
-use purlin_security::security;
-
-pub use crate::client::{
+pub use purlin_client_core::{
     Address, Admin, Cluster, ClusterOptions, Consumer, ConsumerOptions, Error, GroupConsumer,
     GroupOffsets, GroupOptions, Producer, ProducerOptions, ProducerRecord, Security, ShareConsumer,
     ShareOptions, ShareRecord, StartAt, TransactionError, TransactionOptions,
@@ -24,12 +11,12 @@ pub use crate::client::{
 
 /// Addresses of brokers.
 pub mod address {
-    pub use crate::client::address::{Address, AddressError};
+    pub use purlin_client_core::address::{Address, AddressError};
 }
 
 /// Administration: topics, partitions, settings, groups, transactions, the cluster.
 pub mod admin {
-    pub use crate::client::admin::{
+    pub use purlin_client_core::admin::{
         Admin, ClusterBroker, ClusterInfo, ConfigChange, ConfigEntry, CreatedTopic, GroupInfo,
         GroupListing, GroupMember, Move, Moving, NewTopic, OpenTransaction, PartitionState,
         QuorumInfo, QuorumMember, ReplicaUsage, Resource, ShareOffset, TopicPartition,
@@ -39,37 +26,37 @@ pub mod admin {
 
 /// The client's picture of the cluster: brokers, topics and leaders.
 pub mod cluster {
-    pub use crate::client::cluster::{
+    pub use purlin_client_core::cluster::{
         BrokerInfo, Cluster, ClusterOptions, PartitionInfo, Snapshot, TopicInfo,
     };
 }
 
 /// Reading the records of partitions that the caller or a [`group`] assigns.
 pub mod consumer {
-    pub use crate::client::consumer::{
+    pub use purlin_client_core::consumer::{
         Batch, Consumer, ConsumerOptions, ConsumerRecord, Isolation, OffsetQuery, Progress, StartAt,
     };
 }
 
 /// Why a call failed.
 pub mod error {
-    pub use crate::client::error::{Attempt, Error, Unread};
+    pub use purlin_client_core::error::{Attempt, Error, Unread};
 }
 
 /// Reading topics together with the other members of a group (KIP-848): the coordinator shares the
 /// partitions out, and keeps how far each was read.
 pub mod group {
-    pub use crate::client::group::{Committed, GroupConsumer, GroupOptions, Membership, Next};
+    pub use purlin_client_core::group::{Committed, GroupConsumer, GroupOptions, Membership, Next};
 }
 
 /// How a record's key chooses its partition.
 pub mod partitioner {
-    pub use crate::client::partitioner::Partitioner;
+    pub use purlin_client_core::partitioner::Partitioner;
 }
 
 /// Writing records, with or without transactions.
 pub mod producer {
-    pub use crate::client::producer::{
+    pub use purlin_client_core::producer::{
         Acknowledged, Acks, Delivery, GroupOffsets, Producer, ProducerOptions, ProducerRecord,
         Totals, TransactionError, TransactionOptions, TransactionVersion, TransactionalProducer,
     };
@@ -87,7 +74,7 @@ pub mod protocol {
 
 /// Working off a topic as a queue, in a share group (KIP-932).
 pub mod share {
-    pub use crate::client::share::{
+    pub use purlin_client_core::share::{
         AckKind, Acknowledgement, Commit, ShareConsumer, ShareOptions, ShareRecord,
     };
 }

@@ -1,8 +1,8 @@
 //! Decides who may create more stored state once its memory is short: all but those who have
 //! created much of it lately.
 
-use crate::env::sync::Mutex;
-use crate::protocol::messages::offset_commit::OffsetCommitTopic;
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::messages::offset_commit::OffsetCommitTopic;
 use std::collections::BTreeMap;
 
 /// What anyone may create: about 1,000 groups or transactional ids.

@@ -3,11 +3,11 @@
 use super::group::record::Encoded;
 use super::machine::{Entry, ReplayError};
 use crate::limits::GROUP_BATCH_BYTES_MAX;
-use crate::protocol::records::{
+use bytes::Bytes;
+use purlin_base::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, ControlKind, ControlRecord, decode_records,
 };
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use bytes::Bytes;
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::fmt::Display;
 
 /// What a record takes besides key and value.

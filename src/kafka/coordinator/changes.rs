@@ -5,7 +5,7 @@ use super::group::record::share::ShareRecord;
 use super::group::record::streams::StreamsRecord;
 use super::group::record::{ClassicGroupValue, Encoded, Record};
 use crate::limits::metrics::{LOGGED_CHANGES_MAX, LOGGED_MEMBERS_MAX, LOGGED_NAME_BYTES_MAX};
-use crate::metrics;
+use purlin_base::metrics;
 
 /// Reports the records of one step.
 pub(super) fn report(records: &[Encoded]) {

@@ -1,6 +1,6 @@
 //! Why a coordinator did not answer.
 
-use crate::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 
 /// By what a client does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

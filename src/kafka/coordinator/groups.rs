@@ -11,13 +11,16 @@ use super::group::{
 use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use super::runtime::Driver;
 use super::share::Refusal;
-use crate::metadata::state::{State, configs::defaults};
-use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitTopicResult};
-use crate::protocol::{ErrorCode, Str};
-use crate::settings::broker::OFFSETS_RETENTION_MINUTES;
-use crate::types::positions::CommittedOffset;
-use crate::types::{LeaderEpoch, ProducerId};
 use futures::future::BoxFuture;
+use purlin_admin_api::positions::CommittedOffset;
+use purlin_base::protocol::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitTopicResult,
+};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, ProducerId};
+use purlin_metadata::state::State;
+use purlin_metadata::state::configs::defaults;
+use purlin_settings::broker::OFFSETS_RETENTION_MINUTES;
 use std::convert::Infallible;
 
 /// A request to a shard of groups.

@@ -28,6 +28,7 @@ mod error;
 mod export;
 pub mod group;
 mod groups;
+pub mod limits;
 mod loader;
 mod machine;
 mod oversight;
@@ -53,19 +54,18 @@ pub use topic::OFFSETS_TOPIC;
 pub use topic::SCHEMAS_TOPIC;
 pub use topic::SHARE_STATE_TOPIC;
 
-use crate::config::BrokerConfig;
-use crate::env::clock::Clock;
-use crate::env::shutdown::Shutdown;
-use crate::limits::GROUP_NAME_BYTES_MAX;
-use crate::metadata;
-use crate::partition::Table;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::delete_groups::DeletedGroup;
-use crate::types::positions::CommittedOffset;
-use crate::types::{NodeId, Offset, PartitionIndex};
 use futures::future::BoxFuture;
 use group::{Groups, WhoseOffset};
 use groups::{GroupRequest, GroupResponse};
+use purlin_admin_api::positions::CommittedOffset;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::delete_groups::DeletedGroup;
+use purlin_base::types::{NodeId, Offset, PartitionIndex};
+use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
+use purlin_replication::partition::Table;
+use purlin_settings::config::BrokerConfig;
 use runtime::{Local, Runtime};
 use share::Shares;
 use source::Source;
@@ -96,7 +96,7 @@ impl Coordinators {
     #[must_use]
     pub fn new(
         node_id: NodeId,
-        metadata: metadata::Handle,
+        metadata: purlin_metadata::Handle,
         partitions: Arc<Table>,
         clock: Arc<dyn Clock>,
         settings: Settings,
@@ -107,7 +107,7 @@ impl Coordinators {
 
     /// The coordinators of a node in a cluster.
     pub fn of_node(
-        metadata: metadata::Handle,
+        metadata: purlin_metadata::Handle,
         partitions: Arc<Table>,
         clock: Arc<dyn Clock>,
         config: &BrokerConfig,
@@ -159,7 +159,7 @@ impl Coordinators {
     ///
     /// # Errors
     /// When the metadata group did not answer; the topic may be there all the same.
-    pub async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+    pub async fn ensure_topic(&self) -> Result<(), purlin_metadata::Error> {
         self.groups.ensure_topic().await
     }
 

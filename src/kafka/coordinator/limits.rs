@@ -1,15 +1,11 @@
 //! The limits that this crate uses.
 
+use purlin_base::limits::REQUEST_BYTES_MAX;
 pub mod backup;
 pub mod metrics;
 pub mod registry;
 pub(crate) mod share;
 pub mod txn;
-
-pub(crate) use purlin_base::limits::{PARTITIONS_MAX, REQUEST_BYTES_MAX};
-pub(crate) use purlin_metadata::limits::{GROUP_NAME_BYTES_MAX, GROUP_SHARDS_ALONE};
-pub(crate) use purlin_net::limits::{RPC_CALLS_PER_CONNECTION_MAX, RPC_FRAME_BYTES_MAX};
-pub(crate) use purlin_schema::limits::schema;
 
 /// Timers that one step of a shard handles; the next step goes on.
 pub const GROUP_TIMERS_PER_STEP_MAX: usize = 256;

@@ -6,11 +6,11 @@
 
 use super::batch::{Malformed, unpack};
 use super::machine::Machine;
-use crate::env::spawn;
 use crate::limits::{GROUP_LOAD_BYTES, GROUP_STALLED_LOOK_MS};
-use crate::partition::{self, Isolation, Partition, ReadRequest, Records};
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::env::spawn;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_replication::partition::{self, Isolation, Partition, ReadRequest, Records};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;

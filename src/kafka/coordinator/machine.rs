@@ -2,9 +2,9 @@
 
 use super::group::record::Encoded;
 use super::group::{Now, Ticket, Topics, TopicsChange};
-use crate::metadata::state::State;
-use crate::types::{ProducerId, TimestampMs};
 use bytes::Bytes;
+use purlin_base::types::{ProducerId, TimestampMs};
+use purlin_metadata::state::State;
 use std::fmt::Debug;
 
 /// Why a record is malformed.

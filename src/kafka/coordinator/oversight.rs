@@ -3,9 +3,9 @@
 use super::machine::Machine;
 use super::runtime::Runtime;
 use super::topics::change;
-use crate::env::pulse;
-use crate::env::shutdown::Shutdown;
 use crate::limits::GROUP_OVERSIGHT_MS;
+use purlin_base::env::pulse;
+use purlin_base::env::shutdown::Shutdown;
 use std::time::Duration;
 use tokio::time::timeout;
 

@@ -9,10 +9,10 @@
 //! - The time runs from when the node began that work. So the holds of one request do not add up, and
 //!   a node whose disk hangs soon refuses at once.
 
-use crate::metadata::{Handle, Image};
-use crate::partition::Table;
-use crate::types::{NodeId, PartitionIndex, TopicId};
 use futures::future::{BoxFuture, Either, Ready, ready};
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_metadata::{Handle, Image};
+use purlin_replication::partition::Table;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 

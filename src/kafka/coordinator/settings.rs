@@ -1,8 +1,8 @@
 //! Settings of the coordinators, from those of the node.
 
 use super::group::GroupConfig;
-use crate::config::BrokerConfig;
-use crate::settings::broker;
+use purlin_settings::broker;
+use purlin_settings::config::BrokerConfig;
 use std::sync::Arc;
 
 /// What the coordinators of a node go by.

@@ -4,7 +4,7 @@
 
 use super::Coordinators;
 use super::group::Groups;
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
 
 /// About how much a description of something holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -1,13 +1,13 @@
 //! Where the coordinators read metadata: the quorum, or the deterministic simulation.
 
 use super::simulated::Surroundings;
-use crate::metadata::{self, Command, Image, Response, Subscription};
+use purlin_metadata::{Command, Image, Response, Subscription};
 use std::sync::Arc;
 
 /// The part of [`metadata::Handle`] that coordinators use.
 #[derive(Debug, Clone)]
 pub(super) enum Source {
-    Quorum(metadata::Handle),
+    Quorum(purlin_metadata::Handle),
     Simulated(Arc<Surroundings>),
 }
 
@@ -34,10 +34,13 @@ impl Source {
         }
     }
 
-    pub(super) async fn propose(&self, command: Command) -> Result<Response, metadata::Error> {
+    pub(super) async fn propose(
+        &self,
+        command: Command,
+    ) -> Result<Response, purlin_metadata::Error> {
         match self {
             Self::Quorum(handle) => handle.propose(command).await,
-            Self::Simulated(_) => Err(metadata::Error::Stopped),
+            Self::Simulated(_) => Err(purlin_metadata::Error::Stopped),
         }
     }
 }

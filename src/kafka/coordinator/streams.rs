@@ -6,14 +6,14 @@ use super::group::streams::{Heartbeat, StreamsRequest, StreamsResponse};
 use super::groups::{GroupRequest, GroupResponse};
 use super::share::Refusal;
 use super::{Caller, Coordinators, Error};
-use crate::limits::GROUP_NAME_BYTES_MAX;
-use crate::metadata::state::configs::streams::StreamsSettings;
-use crate::protocol::messages::streams_group_describe::DescribedStreamsGroup;
-use crate::protocol::messages::streams_group_heartbeat::{
+use purlin_base::protocol::messages::streams_group_describe::DescribedStreamsGroup;
+use purlin_base::protocol::messages::streams_group_heartbeat::{
     InternalTopic, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
-use crate::protocol::messages::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest;
-use crate::protocol::{ErrorCode, Message as _, Str, Writer};
+use purlin_base::protocol::messages::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest;
+use purlin_base::protocol::{ErrorCode, Message as _, Str, Writer};
+use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
+use purlin_metadata::state::configs::streams::StreamsSettings;
 
 async fn ask(
     Coordinators { groups, .. }: &Coordinators,

@@ -3,14 +3,14 @@
 use super::OffsetsTopic;
 use super::machine::Machine;
 use super::runtime::Runtime;
-use crate::env::rng;
-use crate::limits::{GROUP_SHARDS_ALONE, GROUP_SHARDS_DEFAULT, INTERNAL_REPLICAS_MAX};
-use crate::metadata;
-use crate::metadata::Image;
-use crate::metadata::state::plan::{Layout, plan_replication_factor};
-use crate::metadata::state::{AlterReassignments, Broker, Command, CreateTopics, NewTopic};
-use crate::settings::topic;
-use crate::types::{PartitionIndex, TopicId};
+use crate::limits::{GROUP_SHARDS_DEFAULT, INTERNAL_REPLICAS_MAX};
+use purlin_base::env::rng;
+use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_metadata::Image;
+use purlin_metadata::limits::GROUP_SHARDS_ALONE;
+use purlin_metadata::state::plan::{Layout, plan_replication_factor};
+use purlin_metadata::state::{AlterReassignments, Broker, Command, CreateTopics, NewTopic};
+use purlin_settings::topic;
 use std::sync::Arc;
 
 /// Kafka's name for it.
@@ -63,7 +63,7 @@ impl From<&OffsetsTopic> for TopicSpec {
 
 impl<M: Machine> Runtime<M> {
     /// Creates the topic unless it exists. After an error it may exist all the same.
-    pub(super) async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+    pub(super) async fn ensure_topic(&self) -> Result<(), purlin_metadata::Error> {
         let image = self.local.metadata.image();
         if image.topic_by_name(M::TOPIC).is_some() {
             return Ok(());

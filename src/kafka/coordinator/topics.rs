@@ -1,15 +1,14 @@
 //! The topics of an image, as the rules look at them.
 
 use super::group::{Topic, Topics, TopicsChange};
-use crate::metadata::Image;
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::configs::named::Named;
-use crate::metadata::state::mirror::Phase;
-use crate::metadata::state::{self, Delta, TopicChange};
-use crate::protocol::Str;
-use crate::types::TopicId;
-use crate::types::restore::{Ancestor, LINEAGE_CONFIG};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
+use purlin_base::protocol::Str;
+use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_metadata::state::configs::named::Named;
+use purlin_metadata::state::mirror::Phase;
+use purlin_metadata::state::{self, Delta, TopicChange};
 
 /// The topics of one image.
 #[derive(Debug, Clone, Copy)]

@@ -1,16 +1,16 @@
 //! Logins on the admin port: HTTP Basic against the SCRAM users. Without them, it checks `Host`.
 
 use super::Probes;
-use crate::host_names;
-use crate::http::Peer;
-use crate::http::hosts::{self, ForeignHost};
-use crate::security::access::{Operation, Principal, Resource, Session};
-use crate::security::login::{BasicLogins, BasicRefusal};
-use crate::security::trust::{AdminCaller, AdminLogin};
 use axum::extract::{Extension, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use purlin_broker::host_names;
+use purlin_http_server::Peer;
+use purlin_http_server::hosts::{self, ForeignHost};
+use purlin_security::access::{Operation, Principal, Resource, Session};
+use purlin_security::login::{BasicLogins, BasicRefusal};
+use purlin_security::trust::{AdminCaller, AdminLogin};
 use std::net::IpAddr;
 use std::sync::Arc;
 

@@ -1,12 +1,12 @@
 //! `/can-stop`: whether this node, other nodes or a rack can stop now.
 
 use super::Probes;
-use crate::metadata::state::stop_cost::{Answer, Question, Target};
-use crate::types::NodeId;
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use purlin_base::types::NodeId;
 use purlin_http::{Error, Params};
+use purlin_metadata::state::stop_cost::{Answer, Question, Target};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,8 +1,8 @@
 //! TLS on the admin port of a secure node.
 
-use crate::http::Tls;
-use crate::security::tls;
-use crate::security::trust::{self, Trust};
+use purlin_http_server::Tls;
+use purlin_security::tls;
+use purlin_security::trust::{self, Trust};
 use rustls::ServerConfig;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -13,7 +13,7 @@ const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\
 
 /// What a secure node's admin port requires of a connection.
 #[derive(Debug, Clone)]
-pub(in crate::node) struct Guard {
+pub(crate) struct Guard {
     config: Arc<ServerConfig>,
     /// During a migration the port also serves plain HTTP, and needs no login.
     pub(super) allows_plaintext: bool,
@@ -34,7 +34,7 @@ impl ResolvesServerCert for Certificate {
 }
 
 impl Guard {
-    pub(in crate::node) fn new(
+    pub(crate) fn new(
         trust: Arc<OnceLock<Arc<Trust>>>,
         allows_plaintext: bool,
     ) -> Result<Self, trust::Error> {

@@ -1,15 +1,15 @@
 //! Bounds the admin port's responses, and the work for them. The probes do not pass through here.
 
 use super::Probes;
-use crate::env::turns::Turns;
-use crate::http::{self, NoRoom};
-use crate::security::trust::AdminCaller;
 use axum::body::Body;
 use axum::extract::{Extension, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures::FutureExt as _;
+use purlin_base::env::turns::Turns;
 use purlin_http::Error;
+use purlin_http_server::NoRoom;
+use purlin_security::trust::AdminCaller;
 use std::sync::Arc;
 
 /// Pages of metrics that are built at once. Raft needs the same few threads for its disk.
@@ -59,7 +59,7 @@ pub(super) async fn bound(
     let Some(services) = lanes.probes.services.get() else { return next.run(request).await };
     let responses = services.http.admin_responses();
     let user: &str = caller.login.as_ref().map_or("", |login| &login.user);
-    let owner = http::owner(user, caller.address.ip());
+    let owner = purlin_http_server::owner(user, caller.address.ip());
     if !request.method().is_safe() {
         let response = next.run(request).await;
         let charged = responses.charge(&owner, response).await;

@@ -2,19 +2,18 @@
 
 use super::compare::Pace;
 use super::{Auditor, Place};
-use crate::env::pulse;
-use crate::env::rng;
-use crate::env::shutdown::Shutdown;
 use crate::limits::audit::{PARTITION_COST_BYTES, SETTINGS_CHECK_MS};
-use crate::settings::broker::{AUDIT_BYTES_PER_SECOND, AUDIT_INTERVAL_MS};
-use crate::settings::{ClusterWide, Key};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::{pulse, rng};
+use purlin_settings::broker::{AUDIT_BYTES_PER_SECOND, AUDIT_INTERVAL_MS};
+use purlin_settings::{ClusterWide, Key};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 impl Auditor {
     /// Runs until the shutdown.
-    pub(in crate::node) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
+    pub(crate) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
         let passes = async {
             let mut last_pass = Instant::now();
             loop {

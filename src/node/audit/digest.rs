@@ -2,14 +2,14 @@
 //!
 //! Nodes of different releases compare these digests, so their definition never changes.
 
-use crate::limits::COMPACT_BATCH_BYTES_MAX;
 use crate::limits::audit::{RECORD_COST_BYTES, STEP_BYTES};
-use crate::log::is_filler;
-use crate::partition::inspect::{Chunk, Obstacle};
-use crate::protocol::records::{BatchHeader, BatchIter, RawRecords, unpack_records};
-use crate::types::{Offset, ProducerId};
 use aws_lc_rs::digest::{Context, SHA256, digest};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::records::{BatchHeader, BatchIter, RawRecords, unpack_records};
+use purlin_base::types::{Offset, ProducerId};
+use purlin_replication::partition::inspect::{Chunk, Obstacle};
+use purlin_storage::is_filler;
+use purlin_storage::limits::COMPACT_BATCH_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -191,10 +191,10 @@ impl KeyScan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::rng::Seeded;
-    use crate::log::AbortedTransaction;
-    use crate::protocol::records::{BatchBuilder, Compression};
-    use crate::types::{LeaderEpoch, ProducerEpoch, Sequence, TimestampMs};
+    use purlin_base::env::rng::Seeded;
+    use purlin_base::protocol::records::{BatchBuilder, Compression};
+    use purlin_base::types::{LeaderEpoch, ProducerEpoch, Sequence, TimestampMs};
+    use purlin_storage::AbortedTransaction;
 
     /// A batch of one record. Each is a transaction of its own.
     #[derive(Clone, Copy)]

@@ -2,9 +2,9 @@
 
 use super::digest::Digest;
 use crate::limits::audit::CALL_MS;
-use crate::partition::inspect::{Obstacle, Position};
-use crate::rpc::{Message, Reply, Service};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_replication::partition::inspect::{Obstacle, Position};
+use purlin_rpc::{Message, Reply, Service};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -22,16 +22,16 @@ pub(super) use sessions::Sessions;
 
 use super::counts::Count;
 use super::reconcile::Reconciler;
-use crate::env::spawn;
-use crate::env::sync::{Mutex, MutexGuard};
-use crate::handles::Handles;
 use crate::limits::audit::{CALL_MS, OUTVOTED_NOTICE_MS};
-use crate::partition::inspect::Obstacle;
-use crate::rpc::{Declined, Payload, Request};
-use crate::types::audit::{Outcome, Status};
-use crate::types::{NodeId, PartitionIndex, TopicId, TopicPartition};
 use compare::Pacer;
 use messages::{Addressed, Answer, AuditId, Call};
+use purlin_admin_api::audit::{Outcome, Status};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::{NodeId, PartitionIndex, TopicId, TopicPartition};
+use purlin_broker::handles::Handles;
+use purlin_replication::partition::inspect::Obstacle;
+use purlin_rpc::{Declined, Payload, Request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -77,7 +77,7 @@ impl Auditor {
         Self {
             sessions: Arc::new(Sessions::new(
                 Arc::clone(&reconciler.clock),
-                reconciler.config.memory_budget().share(crate::types::memory::Pool::AUDIT),
+                reconciler.config.memory_budget().share(purlin_base::types::memory::Pool::AUDIT),
             )),
             reconciler,
             host,

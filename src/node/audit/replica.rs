@@ -1,11 +1,10 @@
 //! A replica's side of an audit. Takes the partition's lock, and waits for the disk.
 
-use super::digest;
 use super::messages::{Answer, AuditId, Call, Conclusion, Method, Response, Step, View};
-use super::{Auditor, Mark};
-use crate::partition::Partition;
-use crate::partition::inspect::Obstacle;
-use crate::types::Offset;
+use super::{Auditor, Mark, digest};
+use purlin_base::types::Offset;
+use purlin_replication::partition::Partition;
+use purlin_replication::partition::inspect::Obstacle;
 
 impl Auditor {
     pub(super) fn answer(&self, id: AuditId, call: Call) -> Answer {

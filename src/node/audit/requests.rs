@@ -3,13 +3,13 @@
 use super::super::losses;
 use super::compare::{Pace, Pacer};
 use super::{Auditor, Place};
-use crate::env::spawn;
-use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::audit::{ABANDONED_MS, POLL_MS, REQUESTS_MAX};
-use crate::metadata::Image;
-use crate::tiering::{self, Tiering};
-use crate::types::PartitionIndex;
-use crate::types::audit::{Outcome, Reply, Request, Target, TierCheck};
+use purlin_admin_api::audit::{Outcome, Reply, Request, Target, TierCheck};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::PartitionIndex;
+use purlin_broker::tiering::{self, Tiering};
+use purlin_metadata::Image;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +32,7 @@ struct Job {
 
 impl Auditor {
     /// Responds within about [`POLL_MS`].
-    pub(in crate::node) async fn serve_command(
+    pub(crate) async fn serve_command(
         self: Arc<Self>,
         tiering: Arc<Tiering>,
         request: Request,

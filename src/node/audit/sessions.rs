@@ -6,21 +6,21 @@
 use super::Place;
 use super::digest::KeyScan;
 use super::messages::AuditId;
-use crate::env::clock::Clock;
-use crate::env::rate::Limiter;
-use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::audit::{
     CLEANER_CLAIM_MS, KEY_BYTES, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX,
 };
-use crate::partition::inspect::Obstacle;
-use crate::types::Offset;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::rate::Limiter;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::Offset;
+use purlin_replication::partition::inspect::Obstacle;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// At most one audit per partition.
 #[derive(Debug)]
-pub(in crate::node) struct Sessions {
+pub(crate) struct Sessions {
     clock: Arc<dyn Clock>,
     keys_max: usize,
     state: Mutex<State>,
@@ -49,7 +49,7 @@ struct Session {
 
 /// Keeps audits away from a partition until it is dropped.
 #[derive(Debug)]
-pub(in crate::node) struct Compacting<'a>(&'a Sessions);
+pub(crate) struct Compacting<'a>(&'a Sessions);
 
 impl Drop for Compacting<'_> {
     fn drop(&mut self) {
@@ -92,17 +92,13 @@ impl Sessions {
     }
 
     /// The bytes that audits may use for keys, and whether the cleaner is at work.
-    pub(in crate::node) fn memory(&self) -> (usize, bool) {
+    pub(crate) fn memory(&self) -> (usize, bool) {
         let state = self.state();
         (state.open.values().map(|it| it.keys_max * KEY_BYTES).sum(), state.compacting.is_some())
     }
 
     /// Lets the cleaner work on a partition. An audit of it ends if it has made the cleaner wait for `wait_ms`.
-    pub(in crate::node) fn begin_compaction(
-        &self,
-        place: Place,
-        wait_ms: i64,
-    ) -> Option<Compacting<'_>> {
+    pub(crate) fn begin_compaction(&self, place: Place, wait_ms: i64) -> Option<Compacting<'_>> {
         let (mut state, now_ms) = (self.state(), self.clock.monotonic_ms());
         if let Some(session) = state.open.get_mut(&place) {
             let waited_ms = now_ms - *session.awaited_since_ms.get_or_insert(now_ms);
@@ -199,9 +195,9 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::clock::ManualClock;
     use crate::limits::audit::COMPACTION_PAUSE_MS_MAX;
-    use crate::types::{LeaderEpoch, PartitionIndex, TopicId};
+    use purlin_base::env::clock::ManualClock;
+    use purlin_base::types::{LeaderEpoch, PartitionIndex, TopicId};
 
     const ID: AuditId = AuditId {
         topic: TopicId([1; 16]),

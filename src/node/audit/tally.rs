@@ -1,6 +1,6 @@
 //! Decides which replicas are in the minority. Pure.
 
-use crate::types::{NodeId, Offset};
+use purlin_base::types::{NodeId, Offset};
 use std::collections::BTreeSet;
 use std::ops::Range;
 

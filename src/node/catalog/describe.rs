@@ -1,20 +1,20 @@
 //! The part of the catalog that the metadata has.
 
-use crate::backup::inventory::{INVENTORY, Kind};
-use crate::backup::tier::catalog::{Catalog, CatalogReceipt, CatalogTopic};
-use crate::client::bulk::Resource;
-use crate::metadata::Image;
-use crate::metadata::state::configs::named::Named;
-use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
-use crate::metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
-use crate::metadata::state::receipts::Coverage;
-use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
-use crate::settings::broker::KEPT_SETTINGS;
-use crate::settings::topic::CLEANUP_POLICY;
-use crate::settings::{self, Only};
-use crate::types::tier::TopicFacts;
-use crate::types::{NodeId, TimestampMs};
+use purlin_backup::inventory::{INVENTORY, Kind};
+use purlin_backup::tier::catalog::{Catalog, CatalogReceipt, CatalogTopic};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_base::types::tier::TopicFacts;
+use purlin_base::types::{NodeId, TimestampMs};
+use purlin_client_core::bulk::Resource;
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::named::Named;
+use purlin_metadata::state::configs::share::DEAD_LETTER_AUTHOR;
+use purlin_metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
+use purlin_metadata::state::receipts::Coverage;
+use purlin_metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
+use purlin_settings::Only;
+use purlin_settings::broker::KEPT_SETTINGS;
+use purlin_settings::topic::CLEANUP_POLICY;
 use std::collections::BTreeMap;
 
 /// A copy that lags by less is left unmarked, so that its progress does not change the catalog.
@@ -62,7 +62,7 @@ fn topics(
 ) -> BTreeMap<String, CatalogTopic> {
     let state = image.state();
     let retention = |layers: &ConfigLayers<'_>| {
-        let keys = settings::TOPIC.iter().filter(|it| it.protects_records());
+        let keys = purlin_settings::TOPIC.iter().filter(|it| it.protects_records());
         ConfigMap::of(keys.map(|row| (row.name().to_owned(), layers.topic_text(row))))
     };
     let (own, unset) = (image.config_layers(None, node, statics), StaticConfigs::default());

@@ -2,9 +2,9 @@
 
 use super::super::running::Services;
 use super::peers::{Call, call};
-use crate::backup::tier::point::Point;
-use crate::env::sync::Mutex;
-use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_backup::tier::point::Point;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -44,7 +44,7 @@ impl StoredPoint {
 }
 
 /// Where each partition ends in the point. If one falls short, the keeper takes a point first.
-pub(in crate::node) async fn saved_ends(
+pub(crate) async fn saved_ends(
     services: &Arc<Services>,
     wanted: Wanted,
 ) -> Result<Vec<Offset>, String> {

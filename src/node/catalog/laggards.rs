@@ -3,11 +3,11 @@
 
 use super::cut::saved_topics;
 use super::failure::Failure;
-use crate::backup::tier::lag::Lag;
-use crate::backup::tier::point::Point;
-use crate::metadata::Image;
-use crate::metadata::state::INTERNAL_TOPICS;
-use crate::tiering::Points;
+use purlin_backup::tier::lag::Lag;
+use purlin_backup::tier::point::Point;
+use purlin_broker::tiering::Points;
+use purlin_metadata::Image;
+use purlin_metadata::state::INTERNAL_TOPICS;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

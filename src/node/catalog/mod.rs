@@ -22,17 +22,17 @@ pub(super) use ends::saved_ends;
 pub(super) use peers::{prepare_removals, serve_peer};
 
 use super::running::Services;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::{Mutex, MutexGuard};
-use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use crate::limits::backup::{
     CATALOG_LOOK_MS, CATALOG_PAUSE_FACTOR, CATALOG_PAUSE_MS_MAX, FLUSH_RETRY_MS,
 };
-use crate::limits::remote::LOOK_MS;
-use crate::metadata::Image;
-use crate::types::tier::TierSettings;
 use peers::Call;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::tier::TierSettings;
+use purlin_broker::limits::remote::LOOK_MS;
+use purlin_metadata::Image;
+use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -3,13 +3,13 @@
 use super::super::running::Services;
 use super::ends::{self, Wanted};
 use super::ties;
-use crate::env::spawn;
 use crate::limits::backup::BUCKET_CALL_MS;
-use crate::limits::remote::FLUSH_MS_MAX;
-use crate::rpc::{self, Declined, Message, Payload, Request, Service};
-use crate::tiering::{Copied, Led, Order, Outcome, Removal, Saving, Surveyed};
-use crate::types::point::Saved;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::env::spawn;
+use purlin_base::types::point::Saved;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_broker::limits::remote::FLUSH_MS_MAX;
+use purlin_broker::tiering::{Copied, Led, Order, Outcome, Removal, Saving, Surveyed};
+use purlin_rpc::{Declined, Message, Payload, Request, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 const RETIRED: &str = "this call is no longer served";
 
-pub(super) type Reply<T = ()> = rpc::Reply<Result<T, String>>;
+pub(super) type Reply<T = ()> = purlin_rpc::Reply<Result<T, String>>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
@@ -74,7 +74,7 @@ pub(super) async fn call<T: DeserializeOwned>(
 }
 
 /// Has a leader upload what is about to be deleted.
-pub(in crate::node) async fn prepare_removals(
+pub(crate) async fn prepare_removals(
     services: &Arc<Services>,
     leader: NodeId,
     removals: Vec<Removal>,
@@ -84,7 +84,7 @@ pub(in crate::node) async fn prepare_removals(
         .await
 }
 
-pub(in crate::node) async fn serve_peer(
+pub(crate) async fn serve_peer(
     services: &Arc<Services>,
     request: &Payload,
 ) -> Result<Payload, Declined> {

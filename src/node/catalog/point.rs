@@ -6,19 +6,19 @@ use super::failure::Failure;
 use super::laggards::Laggards;
 use super::peers::{Call, call};
 use super::slow::{Orders, SlowTopics};
-use crate::backup::tier::catalog::Catalog;
-use crate::backup::tier::lag::{Lag, Tie};
-use crate::backup::tier::point::Point;
-use crate::env::rng;
 use crate::limits::backup::{
     CATALOG_PAUSE_MS_MAX, COMMIT_PAUSE_FACTOR, COMMIT_PAUSE_FREE_MS, OVERTAKEN_CUTS_MAX,
 };
-use crate::metadata::Image;
-use crate::metadata::state::bucket::Change;
-use crate::tiering::{Led, Order};
-use crate::types::{ClusterId, NodeId};
 use futures::future::{join_all, try_join_all};
+use purlin_backup::tier::catalog::Catalog;
+use purlin_backup::tier::lag::{Lag, Tie};
+use purlin_backup::tier::point::Point;
+use purlin_base::env::rng;
 use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_base::types::{ClusterId, NodeId};
+use purlin_broker::tiering::{Led, Order};
+use purlin_metadata::Image;
+use purlin_metadata::state::bucket::Change;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 use super::super::running::Services;
 use super::peers::{Call, call};
 use crate::limits::backup::{PROBE_MS, PROBE_REST_MS, PROBES_NEEDED};
-use crate::metadata::state::bucket::Change;
+use purlin_metadata::state::bucket::Change;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;

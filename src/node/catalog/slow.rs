@@ -4,8 +4,8 @@
 //! Invariant: no upload is wasted. A topic that is set aside finishes its uploads, and the next point
 //! that has the topic continues from them.
 
-use crate::tiering::{Copied, Led, Order, Outcome};
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_broker::tiering::{Copied, Led, Order, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -147,8 +147,8 @@ impl SlowTopics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::LeaderEpoch;
-    use crate::types::point::{Cut, Saved};
+    use purlin_base::types::LeaderEpoch;
+    use purlin_base::types::point::{Cut, Saved};
 
     const NODE: NodeId = NodeId(1);
     const LARGE: TopicId = TopicId([1; 16]);

@@ -1,15 +1,15 @@
 //! Deletes the snapshots and parts that neither the catalog nor a kept restore point names.
 
 use super::super::running::Services;
-use crate::backup::Error;
-use crate::backup::tier::catalog::Catalog;
-use crate::backup::tier::parts::{Parts, read_point};
-use crate::bucket::Bucket;
-use crate::client::bulk::concurrently;
 use crate::limits::backup::{CATALOG_STALE_MS, SNAPSHOT_REMOVALS_MAX, SUPERSEDED_SNAPSHOT_MS_MAX};
-use crate::remote::Store;
-use crate::types::ClusterId;
+use purlin_backup::Error;
+use purlin_backup::tier::catalog::Catalog;
+use purlin_backup::tier::parts::{Parts, read_point};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::ClusterId;
+use purlin_bucket::Bucket;
+use purlin_client_core::bulk::concurrently;
+use purlin_remote::Store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

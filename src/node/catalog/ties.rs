@@ -3,14 +3,14 @@
 
 use super::super::running::Services;
 use super::peers::{Call, call};
-use crate::backup::tier::lag::Tie;
-use crate::coordinator::OFFSETS_TOPIC;
-use crate::coordinator::txn::record::{Record, State};
-use crate::log::Queueing;
-use crate::partition::Partition;
-use crate::protocol::records::{BatchIter, decode_records};
-use crate::tiering::Led;
-use crate::types::{NodeId, Offset};
+use purlin_backup::tier::lag::Tie;
+use purlin_base::protocol::records::{BatchIter, decode_records};
+use purlin_base::types::{NodeId, Offset};
+use purlin_broker::tiering::Led;
+use purlin_coordinator::OFFSETS_TOPIC;
+use purlin_coordinator::txn::record::{Record, State};
+use purlin_replication::partition::Partition;
+use purlin_storage::Queueing;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::ops::Range;

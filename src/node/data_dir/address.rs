@@ -4,9 +4,9 @@
 //! full disk can store one.
 
 use super::reserve;
-use crate::env::disk::{Disk, OpenMode};
-use crate::log::{read_small, replace_small};
-use crate::metadata::ownership::AddressRecord;
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_metadata::ownership::AddressRecord;
+use purlin_storage::{read_small, replace_small};
 use std::io;
 use std::path::Path;
 
@@ -15,7 +15,7 @@ const BARRED: &str = "barred";
 const ADDRESS_PREFIX: &str = "version=1\nrpc=";
 
 /// The stored address. `None` if the file is missing or corrupt; the metadata then has the address.
-pub(in crate::node) fn read(disk: &dyn Disk, root: &Path) -> Option<String> {
+pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Option<String> {
     let text = read_text(disk, &root.join(ADDRESS))?;
     if text.is_empty() && disk.exists(&root.join(BARRED)).ok()? {
         return Some(text);
@@ -24,7 +24,7 @@ pub(in crate::node) fn read(disk: &dyn Disk, root: &Path) -> Option<String> {
 }
 
 /// Why the directory is barred, if it is.
-pub(in crate::node) fn read_bar(disk: &dyn Disk, root: &Path) -> io::Result<Option<String>> {
+pub(crate) fn read_bar(disk: &dyn Disk, root: &Path) -> io::Result<Option<String>> {
     let path = root.join(BARRED);
     let evidence = || {
         let text = read_text(disk, &path).filter(|text| !text.is_empty());
@@ -34,7 +34,7 @@ pub(in crate::node) fn read_bar(disk: &dyn Disk, root: &Path) -> io::Result<Opti
 }
 
 /// Makes the files say what `record` does. `evidence` is the reason for a bar.
-pub(in crate::node) fn save(
+pub(crate) fn save(
     disk: &dyn Disk,
     root: &Path,
     record: &AddressRecord<String>,
@@ -68,7 +68,7 @@ fn empty(disk: &dyn Disk, root: &Path, name: &str) -> io::Result<()> {
 }
 
 /// Removes the bar, and returns whether there was one.
-pub(in crate::node) fn lift_bar(disk: &dyn Disk, root: &Path) -> io::Result<bool> {
+pub(crate) fn lift_bar(disk: &dyn Disk, root: &Path) -> io::Result<bool> {
     remove(disk, root, BARRED)
 }
 
@@ -95,8 +95,8 @@ fn read_text(disk: &dyn Disk, path: &Path) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk_memory::MemoryDisk;
-    use crate::metadata::ownership::Start;
+    use purlin_base::env::disk_memory::MemoryDisk;
+    use purlin_metadata::ownership::Start;
 
     #[test]
     fn a_bar_on_a_full_disk_outlasts_a_power_loss() {
@@ -115,7 +115,7 @@ mod tests {
             disk.set_capacity(0);
             for _ in (0..2).filter(|_| !can_create) {
                 disk.fail(
-                    crate::env::disk_memory::OpKind::CreateFile,
+                    purlin_base::env::disk_memory::OpKind::CreateFile,
                     BARRED,
                     0,
                     io::ErrorKind::StorageFull,

@@ -4,10 +4,10 @@
 //! others are ignored; with it, [`finish`] moves everything in place, also after a crash.
 
 use super::{JOINING, Joining, META_PROPERTIES, METADATA, address};
-use crate::env::disk::Disk;
-use crate::log::checkpoint::MetaProperties;
-use crate::log::{prepare_old_logs, replace_small};
-use crate::types::version::MetadataVersion;
+use purlin_base::env::disk::Disk;
+use purlin_base::types::version::MetadataVersion;
+use purlin_storage::checkpoint::MetaProperties;
+use purlin_storage::{prepare_old_logs, replace_small};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use std::sync::Arc;
 const PREVIOUS: &str = "metadata.previous";
 
 /// The directory's next identity.
-pub(in crate::node) struct Generation {
-    pub(in crate::node) identity: MetaProperties,
-    pub(in crate::node) version: MetadataVersion,
+pub(crate) struct Generation {
+    pub(crate) identity: MetaProperties,
+    pub(crate) version: MetadataVersion,
     /// Set if the node gets its metadata from the cluster.
-    pub(in crate::node) joining: Option<Joining>,
+    pub(crate) joining: Option<Joining>,
 }
 
 /// Switches to `next`. `write_raft` fills the new Raft directory.
-pub(in crate::node) fn switch(
+pub(crate) fn switch(
     disk: &Arc<dyn Disk>,
     root: &Path,
     next: &Generation,
@@ -54,7 +54,7 @@ pub(in crate::node) fn switch(
 }
 
 /// Completes a switch whose files are all staged. The caller holds the directory's lock.
-pub(in crate::node) fn finish(disk: &dyn Disk, root: &Path) -> io::Result<()> {
+pub(crate) fn finish(disk: &dyn Disk, root: &Path) -> io::Result<()> {
     if !disk.exists(&staged(root, META_PROPERTIES))? {
         return Ok(());
     }
@@ -82,9 +82,9 @@ fn staged(root: &Path, name: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk_memory::MemoryDisk;
-    use crate::log::read_small;
-    use crate::types::{ClusterId, DirectoryId, NodeId};
+    use purlin_base::env::disk_memory::MemoryDisk;
+    use purlin_base::types::{ClusterId, DirectoryId, NodeId};
+    use purlin_storage::read_small;
 
     fn generation(number: u8) -> Generation {
         let directory_id = DirectoryId([9; 16]);
@@ -114,7 +114,7 @@ mod tests {
                 let disk: Arc<dyn Disk> = Arc::new(memory.clone());
                 memory.cut_power_at(memory.changes() + step);
                 done = switch_to(&disk, 2).is_ok();
-                memory.crash(crate::seed::get(0) + seed);
+                memory.crash(purlin_base::testing::seed::get(0) + seed);
                 finish(&*disk, root).unwrap();
                 let number = MetaProperties::read(&disk, root).unwrap().unwrap().cluster_id.0[0];
                 let vote = read_small(&*disk, &root.join("metadata/raft/vote")).unwrap();

@@ -3,10 +3,10 @@
 //! Produce requests stop well before that, but other programs may fill the disk. A node needs a few
 //! entries to register, to learn that it lost leadership, and to delete topics.
 
-use crate::env::disk::{Disk, OpenMode};
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::limits::DISK_RESERVE_BYTES;
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_storage::limits::DISK_RESERVE_BYTES;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -58,7 +58,7 @@ fn refill(disk: &dyn Disk, root: &Path) -> io::Result<()> {
 }
 
 /// Maintains the reserve until the shutdown. Half of it is kept for the next start.
-pub(in crate::node) async fn maintain(disk: Arc<dyn Disk>, root: PathBuf, mut stop: Shutdown) {
+pub(crate) async fn maintain(disk: Arc<dyn Disk>, root: PathBuf, mut stop: Shutdown) {
     loop {
         let (disk, root) = (Arc::clone(&disk), root.clone());
         let adjust =
@@ -76,7 +76,7 @@ pub(in crate::node) async fn maintain(disk: Arc<dyn Disk>, root: PathBuf, mut st
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk_memory::MemoryDisk;
+    use purlin_base::env::disk_memory::MemoryDisk;
 
     #[test]
     fn a_disk_that_fills_again_still_has_space_for_a_start() {

@@ -1,10 +1,10 @@
 //! The last few minutes of this node's traffic, so that the console's charts start filled.
 
 use super::super::running::Services;
-use crate::env::sync::Mutex;
-use crate::kafka::Metrics;
-use crate::limits::console::{SAMPLE_MS, SAMPLES_MAX};
-use crate::types::health::{Activity, Sample};
+use purlin_admin_api::health::{Activity, Sample};
+use purlin_base::env::sync::Mutex;
+use purlin_broker::kafka::Metrics;
+use purlin_console::limits::console::{SAMPLE_MS, SAMPLES_MAX};
 use std::collections::VecDeque;
 
 /// Recent samples.
@@ -34,7 +34,7 @@ impl Samples {
 
 /// Takes a sample, and returns the milliseconds until the next is due. Samples fall on multiples
 /// of the interval, so that those of different nodes line up.
-pub(in crate::node) fn sample(services: &Services) -> u64 {
+pub(crate) fn sample(services: &Services) -> u64 {
     let (kafka, clock) = (&services.kafka, &services.broker.clock);
     let counters = [&kafka.produce_bytes, &kafka.fetch_bytes, &kafka.requests].map(Metrics::get);
     let (now, interval) = (clock.now().0, SAMPLE_MS.cast_signed());

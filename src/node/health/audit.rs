@@ -3,8 +3,8 @@
 use super::super::audit::Mark;
 use super::super::running::Services;
 use super::partitions::listing;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
 
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let (mut disputed, mut outvoted) = (Vec::new(), Vec::new());

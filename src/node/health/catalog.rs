@@ -2,8 +2,8 @@
 
 use super::super::running::Services;
 use crate::limits::backup::CATALOG_STALE_MS;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
 use std::time::Duration;
 
 pub(super) fn findings(services: &Services) -> Option<Finding> {

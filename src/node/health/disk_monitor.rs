@@ -5,12 +5,12 @@
 use super::super::running::Services;
 use super::disk_state::{DiskFault, DiskState, Observation};
 use super::sync_speed::SyncSpeed;
-use crate::env::disk::{Disk, OpenMode};
-use crate::env::disk_watch::Activity;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::kafka::ClientSockets;
-use crate::settings::broker::DISK_TIMEOUT_MS;
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::env::disk_watch::Activity;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_broker::kafka::ClientSockets;
+use purlin_settings::broker::DISK_TIMEOUT_MS;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak, mpsc};
@@ -22,7 +22,7 @@ const DISK_CHECK_MS: u64 = 500;
 const PROBE_FILE: &str = "disk-probe";
 
 /// Starts monitoring the data directory `root`, until the shutdown.
-pub(in crate::node) fn start(
+pub(crate) fn start(
     services: &Arc<Services>,
     root: PathBuf,
     activity: Arc<Activity>,
@@ -92,7 +92,7 @@ impl Monitor {
         if let Some(bytes) = probed {
             self.available_bytes = bytes;
             services.vitals.conditions.lock().usable_bytes =
-                bytes.saturating_sub(crate::limits::DISK_RESERVE_BYTES);
+                bytes.saturating_sub(purlin_storage::limits::DISK_RESERVE_BYTES);
         }
         let sample = self.activity.take_sample();
         let seen = Observation {

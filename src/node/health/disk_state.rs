@@ -1,6 +1,6 @@
 //! Decides whether the disk is hung or full, with hysteresis. Pure.
 
-use crate::limits::DISK_RESERVE_BYTES;
+use purlin_storage::limits::DISK_RESERVE_BYTES;
 
 /// Milliseconds for which a bad disk must work before it counts as healthy. Each relapse doubles it.
 const DISK_RECOVERY_MS_MIN: u64 = 2_000;

@@ -3,18 +3,18 @@
 use super::super::clock::{CheckedClock, Verdict};
 use super::super::reconcile::{Fetchers, Reconciler};
 use super::partitions::listing;
-use crate::env::clock::Clock as _;
-use crate::metadata::Image;
-use crate::metadata::state::configs::defaults::{self, Difference};
-use crate::settings::broker::RETAINED_DEFAULTS;
-use crate::types::NodeId;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_base::env::clock::Clock as _;
+use purlin_base::types::NodeId;
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::defaults::{self, Difference};
+use purlin_settings::broker::RETAINED_DEFAULTS;
 
 const SUSPENDED: &str = "time-based retention, compaction and the expiry of offsets, producers and transactional ids \
      are suspended here";
 
-pub(in crate::node) fn findings<F: Fetchers>(
+pub(crate) fn findings<F: Fetchers>(
     reconciler: &Reconciler<F>,
     image: &Image,
     clock: &CheckedClock,

@@ -3,9 +3,8 @@
 use super::super::lag::Reading;
 use super::super::running::Services;
 use super::partitions::listing;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
-use crate::types::span;
+use purlin_admin_api::health::Finding;
+use purlin_admin_api::{findings as codes, span};
 
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let readings = services.lags.readings();

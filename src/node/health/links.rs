@@ -2,9 +2,9 @@
 
 use super::super::running::Services;
 use super::partitions::listing;
-use crate::types::NodeId;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_base::types::NodeId;
 
 pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + use<> {
     let (image, links, own) =

@@ -1,8 +1,8 @@
 //! Compares this node's applied metadata with the controller's.
 
 use super::super::running::Services;
-use crate::env::running;
-use crate::env::shutdown::Shutdown;
+use purlin_base::env::running;
+use purlin_base::env::shutdown::Shutdown;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 const METADATA_CHECK_MS: u64 = 2_000;
 
 /// Checks for a stall and for a different digest, until the shutdown.
-pub(in crate::node) async fn run(services: Arc<Services>, mut shutdown: Shutdown) {
+pub(crate) async fn run(services: Arc<Services>, mut shutdown: Shutdown) {
     loop {
         tokio::select! {
             () = shutdown.wait() => return,

@@ -1,10 +1,10 @@
 //! Findings about the two sites of a mirror that has failed over.
 
 use super::partitions::listing;
-use crate::metadata::Image;
-use crate::mirror::Fences;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_metadata::Image;
+use purlin_mirror::fence::Fences;
 
 pub(super) fn findings(image: &Image) -> Vec<Finding> {
     let Fences { imposed, returned, open } = Fences::of(image);

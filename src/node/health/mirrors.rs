@@ -1,10 +1,10 @@
 //! Findings about mirrors.
 
 use super::partitions::listing;
-use crate::mirror::Overview;
-use crate::node::running::Services;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use crate::running::Services;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_mirror::status::Overview;
 
 pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> {
     let all = Overview::of(&services.mirrors);

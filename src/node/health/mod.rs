@@ -19,19 +19,19 @@ mod throttles;
 mod transactions;
 
 use super::running::Services;
-use crate::env::descriptors::Shares;
-use crate::env::sync::{Mutex, MutexGuard};
-use crate::env::{running, spawn};
-use crate::kafka::{CommittedAt, Metrics, Reporter};
-use crate::metadata::state::configs::voters;
-use crate::metadata::state::{State, features, migration};
-use crate::settings::broker::METADATA_COLD_START_QUORUM;
-use crate::types::BrokerEpoch;
-use crate::types::audit::{Reply, Request};
-use crate::types::findings as codes;
-use crate::types::health::{Finding, NodeVersions, QuorumView, Report};
 use disk_state::DiskFault;
 use futures::future::BoxFuture;
+use purlin_admin_api::audit::{Reply, Request};
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::{Finding, NodeVersions, QuorumView, Report};
+use purlin_base::env::descriptors::Shares;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::env::{running, spawn};
+use purlin_base::types::BrokerEpoch;
+use purlin_broker::kafka::{CommittedAt, Metrics, Reporter};
+use purlin_metadata::state::configs::voters;
+use purlin_metadata::state::{State, features, migration};
+use purlin_settings::broker::METADATA_COLD_START_QUORUM;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -308,10 +308,10 @@ impl Reporter for Services {
 
     fn mirror(
         &self,
-        session: Arc<crate::security::access::Session>,
+        session: Arc<purlin_security::access::Session>,
         request: &[u8],
     ) -> BoxFuture<'static, Vec<u8>> {
-        crate::mirror::serve(&self.mirrors, session, request)
+        purlin_mirror::commands::serve(&self.mirrors, session, request)
     }
 
     fn verify(&self, request: Request) -> BoxFuture<'static, Reply> {

@@ -3,12 +3,12 @@
 use super::super::reconcile::{Fetchers, Reconciler};
 use super::super::running::Services;
 use crate::limits::links::WRITE_WAIT_MS_MAX;
-use crate::log::{DamageKind, Reason, WAL_DIR};
-use crate::metadata::Image;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
-use crate::types::{NodeId, Offset};
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{NodeId, Offset};
+use purlin_metadata::Image;
+use purlin_storage::{DamageKind, Reason, WAL_DIR};
 use std::fmt::Display;
 
 /// Items that one finding names.
@@ -43,7 +43,7 @@ pub(super) fn stalls(services: &Services) -> (Vec<Finding>, Vec<String>) {
     (finding.into_iter().collect(), names)
 }
 
-pub(in crate::node) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
+pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
     let range = |log: &dyn Display, from: Offset, upto: Offset| match upto.0 - 1 {
         last if last > from.0 => format!("{log} offsets {from} to {last}"),
         _ => format!("{log} offset {from}"),
@@ -177,7 +177,7 @@ fn elections(image: &Image, node: NodeId) -> [Option<Finding>; 2] {
 }
 
 /// One finding for all `items` of a kind, if there are any.
-pub(in crate::node) fn listing(
+pub(crate) fn listing(
     code: codes::Code,
     what: &str,
     mut items: Vec<String>,

@@ -2,13 +2,13 @@
 
 use super::super::running::Services;
 use super::partitions::listing;
-use crate::delivery::lacks_author;
-use crate::limits::delivery::SHARE_PARTITIONS_MAX;
-use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
-use crate::settings::group::DEAD_LETTER_TOPIC;
-use crate::types::findings as codes;
-use crate::types::health::{Finding, Impact};
-use crate::types::queues::{QueueFigures, REDRIVE_PREFIX};
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::{Finding, Impact};
+use purlin_admin_api::queues::{QueueFigures, REDRIVE_PREFIX};
+use purlin_broker::delivery::lacks_author;
+use purlin_broker::limits::delivery::SHARE_PARTITIONS_MAX;
+use purlin_metadata::state::configs::share::DEAD_LETTER_AUTHOR;
+use purlin_settings::group::DEAD_LETTER_TOPIC;
 
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let mut queues = services.delivery.figures();

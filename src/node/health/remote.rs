@@ -4,15 +4,15 @@ use super::super::running::Services;
 use super::super::settings::remote::with_setting;
 use super::expiry;
 use super::partitions::listing;
-use crate::metadata::state::State;
-use crate::metadata::state::configs::defaults::Difference;
-use crate::metadata::state::configs::remote_url;
-use crate::metadata::state::receipts::Coverage;
-use crate::settings::broker::REMOTE_URL;
-use crate::tiering::{PartitionStatus, Status};
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
 use purlin_base::ordered::CollectTree as _;
+use purlin_broker::tiering::{PartitionStatus, Status};
+use purlin_metadata::state::State;
+use purlin_metadata::state::configs::defaults::Difference;
+use purlin_metadata::state::configs::remote_url;
+use purlin_metadata::state::receipts::Coverage;
+use purlin_settings::broker::REMOTE_URL;
 
 /// Milliseconds for which an upload may be due before it counts as lagging.
 const UPLOAD_LAG_MS_MAX: u64 = 300_000;
@@ -158,7 +158,7 @@ fn differing_urls(state: &State) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{PartitionIndex, TopicName, TopicPartition};
+    use purlin_base::types::{PartitionIndex, TopicName, TopicPartition};
 
     #[test]
     fn late_uploads_are_reported_once_by_their_deepest_cause() {

@@ -3,12 +3,12 @@
 use super::super::reconcile::throttles::{CopyRate, RateOrigin};
 use super::super::running::Services;
 use super::partitions::listing;
-use crate::metadata::state::Partition;
-use crate::settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
-use crate::settings::topic::MOVE_THROTTLES;
-use crate::types::NodeId;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_base::types::NodeId;
+use purlin_metadata::state::Partition;
+use purlin_settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
+use purlin_settings::topic::MOVE_THROTTLES;
 use std::collections::BTreeMap;
 
 /// One finding for each rate. Takes the fetchers' locks, which are held during appends.

@@ -2,8 +2,8 @@
 
 use super::super::running::Services;
 use super::partitions::listing;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
 
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let age_ms = services.coordinators.transactions().hanging_after_ms();

@@ -4,9 +4,9 @@
 //! - A directory that holds anything of Kafka's is never written to.
 //! - A new node never keeps its data in the container while a volume was mounted for it.
 
-use crate::env::disk::{Disk as _, RealDisk};
-use crate::env::mounts::Mounts;
-use crate::node::data_dir;
+use crate::data_dir;
+use purlin_base::env::disk::{Disk as _, RealDisk};
+use purlin_base::env::mounts::Mounts;
 use rustix::fs::Access;
 use std::path::{Path, PathBuf};
 

@@ -1,17 +1,17 @@
 //! What a coordinator asks the leaders of partitions.
 
 use super::{Extents, Place};
-use crate::env::spawn;
-use crate::handles::Handles;
-use crate::kafka::CommittedAt;
-use crate::metadata::Image;
-use crate::partition::{Isolation, Partition, ReadRequest};
-use crate::protocol::records::{BatchHeader, BatchIter, decode_records};
-use crate::rpc::{Declined, Message, Payload, Reply, Request, Service};
-use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::join_all;
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::{BatchHeader, BatchIter, decode_records};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs};
+use purlin_broker::handles::Handles;
+use purlin_broker::kafka::CommittedAt;
+use purlin_metadata::Image;
+use purlin_replication::partition::{Isolation, Partition, ReadRequest};
+use purlin_rpc::{Declined, Message, Payload, Reply, Request, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,7 +153,7 @@ async fn ask<T: DeserializeOwned>(
 }
 
 /// Serves a call of another node.
-pub(in crate::node) async fn serve_peer(
+pub(crate) async fn serve_peer(
     node: &Arc<Handles>,
     request: &Payload,
 ) -> Result<Payload, Declined> {

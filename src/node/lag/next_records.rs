@@ -2,10 +2,11 @@
 
 use super::leader::{Extent, Next};
 use super::{Extents, Place};
-use crate::kafka::CommittedAt;
 use crate::limits::GROUP_LAG_OFFSETS_MAX;
-use crate::types::{Offset, TimestampMs, lag};
+use purlin_admin_api::lag;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_broker::kafka::CommittedAt;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -113,7 +114,7 @@ impl NextRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{PartitionIndex, TopicId};
+    use purlin_base::types::{PartitionIndex, TopicId};
 
     const PLACE: Place = (TopicId::ZERO, PartitionIndex(0));
     const LOG: Extent = Extent {

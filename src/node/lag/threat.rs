@@ -1,17 +1,17 @@
 //! Whether retention is about to delete a group's next record. Pure.
 
 use super::leader::Extent;
-use crate::metadata::state::configs::TopicConfig;
-use crate::settings::topic::{RETENTION_BYTES, RETENTION_MS};
-use crate::types::lag::GroupPosition;
+use purlin_admin_api::lag::GroupPosition;
+use purlin_metadata::state::configs::TopicConfig;
+use purlin_settings::topic::{RETENTION_BYTES, RETENTION_MS};
 
 /// A limit of which a group's backlog has used more than three quarters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) struct Threat {
+pub(crate) struct Threat {
     /// The name of the topic config.
-    pub(in crate::node) limit: &'static str,
+    pub(crate) limit: &'static str,
     /// Until the limit is reached, if the group stands still.
-    pub(in crate::node) left_ms: Option<i64>,
+    pub(crate) left_ms: Option<i64>,
 }
 
 impl Threat {
@@ -54,7 +54,7 @@ impl Threat {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Offset;
+    use purlin_base::types::Offset;
 
     /// In a log of 100 offsets and 1,000 bytes.
     fn threat(

@@ -80,4 +80,4 @@ pub(crate) const POLL_MS: u64 = 500;
 pub(crate) const ABANDONED_MS: i64 = 10_000;
 
 const _: () = assert!(2 * CALL_MS + PAUSE_MS_MAX < SESSION_MS as u64);
-const _: () = assert!(5 * CLOCK_CALL_MS <= super::CLOCK_DIFFERENCE_MS_MAX as u64);
+const _: () = assert!(5 * CLOCK_CALL_MS <= purlin_metadata::limits::CLOCK_DIFFERENCE_MS_MAX as u64);

@@ -1,8 +1,6 @@
 //! Bounds of link monitoring and relaying. Spans are counted in pings, so that a paused process
 //! does not take its own pause for a broken link.
 
-pub(crate) use purlin_net::limits::links::RELAYS_MAX;
-
 /// Milliseconds between two pings of a peer, at least.
 pub(crate) const PING_MS_MIN: u64 = 250;
 

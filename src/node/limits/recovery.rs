@@ -1,9 +1,5 @@
 //! Bounds of recovery elections.
 
-pub(crate) use purlin_metadata::limits::recovery::{
-    BATCH_PARTITIONS_MAX, FORCED_CALL_MS_MAX, REPEAT_MS,
-};
-
 /// Interval at which a node without a controller asks its seeds who they are.
 pub(crate) const DISCOVERY_MS: u64 = 300;
 

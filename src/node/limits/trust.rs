@@ -1,6 +1,6 @@
 //! Limits of certificates and join tokens.
 
-pub(crate) use purlin_security::limits::trust::{ADMIN_LOGIN_WAIT_MS_MAX, CERTIFICATE_LIFETIME_S};
+use purlin_security::limits::trust::{ADMIN_LOGIN_WAIT_MS_MAX, CERTIFICATE_LIFETIME_S};
 
 const DAY_S: i64 = 24 * 60 * 60;
 
@@ -29,5 +29,7 @@ pub(crate) const ADMIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
 pub(crate) const ADMIN_SILENCE_MS_MAX: u64 = 30_000;
 
 const _: () = assert!(CERTIFICATE_LIFETIME_S < CA_WARNING_S);
-const _: () =
-    assert!(super::console::REQUEST_MS_MAX + ADMIN_LOGIN_WAIT_MS_MAX < ADMIN_SILENCE_MS_MAX);
+const _: () = assert!(
+    purlin_console::limits::console::REQUEST_MS_MAX + ADMIN_LOGIN_WAIT_MS_MAX
+        < ADMIN_SILENCE_MS_MAX
+);

@@ -2,15 +2,15 @@
 
 mod routes;
 
-use crate::env::shutdown::Shutdown;
-use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::links::{PING_MS_MAX, PING_MS_MIN, PINGS_PER_S_MAX};
-use crate::metadata::{self, Image};
-use crate::rpc::{Declined, Hop, Payload, Pool};
-use crate::types::{IncarnationId, NodeId};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::{IncarnationId, NodeId};
+use purlin_metadata::Image;
+use purlin_rpc::{Declined, Hop, Payload, Pool};
 use routes::{Ping, Pong, Routes};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl Monitor {
     /// Runs until the shutdown.
     pub(super) async fn run(
         self: Arc<Self>,
-        metadata: metadata::Handle,
+        metadata: purlin_metadata::Handle,
         pool: Pool,
         mut shutdown: Shutdown,
     ) {

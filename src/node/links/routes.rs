@@ -4,11 +4,11 @@
 //! from itself, so routes to a dead node vanish instead of growing.
 
 use crate::limits::links::{
-    BROKEN_PINGS, DOUBTED_PINGS, RELAY_TRIAL_PINGS, RELAYS_MAX, RETURN_PINGS, STEADY_PINGS,
-    UNREACHABLE_PINGS,
+    BROKEN_PINGS, DOUBTED_PINGS, RELAY_TRIAL_PINGS, RETURN_PINGS, STEADY_PINGS, UNREACHABLE_PINGS,
 };
-use crate::metadata::Links;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
+use purlin_metadata::Links;
+use purlin_rpc::limits::links::RELAYS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -203,5 +203,4 @@ impl Routes {
 }
 
 #[cfg(test)]
-#[path = "routes_tests.rs"]
 mod tests;

@@ -4,14 +4,13 @@ use super::super::cleaner::Throttle;
 use super::super::reconcile::Reconciler;
 use super::super::running::Services;
 use super::sleep;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::metadata;
-use crate::partition::{Partition, Sweep, fetcher};
-use crate::rpc::replica::RangeRequest;
-use crate::settings::broker::SCRUB_BYTES_PER_SECOND;
-use crate::types::{PartitionIndex, TopicId};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_replication::partition::{Partition, Sweep, fetcher};
+use purlin_rpc::replica::RangeRequest;
+use purlin_settings::broker::SCRUB_BYTES_PER_SECOND;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -80,7 +79,11 @@ async fn scrub(reconciler: &Arc<Reconciler>, mut shutdown: Shutdown) {
 }
 
 /// Repairs damaged replicas, one at a time.
-async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
+async fn repair(
+    reconciler: &Arc<Reconciler>,
+    metadata: &purlin_metadata::Handle,
+    mut shutdown: Shutdown,
+) {
     let (mut sweep, mut intervals) = (Sweep::default(), 1);
     while sleep(REPAIR_INTERVAL * intervals, &mut shutdown).await {
         let partitions = reconciler.table.sweep(&mut sweep);
@@ -100,7 +103,7 @@ async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut s
 
 fn repair_one(
     reconciler: &Reconciler,
-    metadata: &metadata::Handle,
+    metadata: &purlin_metadata::Handle,
     partition: &Partition,
     stopping: &Shutdown,
 ) {
@@ -160,7 +163,11 @@ fn repair_one(
 }
 
 /// Gives reserved space back, retries postponed flushes, and reopens replicas that stopped although their disk works.
-async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
+async fn resume(
+    reconciler: &Arc<Reconciler>,
+    metadata: &purlin_metadata::Handle,
+    mut shutdown: Shutdown,
+) {
     let mut next_check = 0;
     for round in 0_u64.. {
         if !sleep(REPAIR_INTERVAL, &mut shutdown).await {
@@ -191,7 +198,7 @@ async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut s
 
 async fn sync_evidence(
     reconciler: &Arc<Reconciler>,
-    metadata: &metadata::Handle,
+    metadata: &purlin_metadata::Handle,
     mut shutdown: Shutdown,
 ) {
     let mut pruned_at = None;

@@ -1,6 +1,6 @@
 //! What a node does about metadata that may need a migration.
 
-use crate::types::version::MetadataVersion;
+use purlin_base::types::version::MetadataVersion;
 
 /// What a node knows at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

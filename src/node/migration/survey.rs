@@ -1,19 +1,18 @@
 //! Asks who else runs, in which release, and at which metadata version.
 
 use super::decision::{Decision, Facts, OlderNodes};
-use crate::metadata;
-use crate::node::Error;
-use crate::rpc::{self, Own, Pool, Sighting, Stage};
-use crate::security::trust::Trust;
-use crate::types::ClusterId;
-use crate::types::version::MetadataVersion;
+use crate::Error;
 use futures::future::join_all;
+use purlin_base::types::ClusterId;
+use purlin_base::types::version::MetadataVersion;
+use purlin_rpc::{Own, Pool, Sighting, Stage};
+use purlin_security::trust::Trust;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The only older release that can run the previous metadata version.
-pub(in crate::node) const PREVIOUS_RELEASE: &str = "0.1.4";
+pub(crate) const PREVIOUS_RELEASE: &str = "0.1.4";
 
 /// The pause between two rounds of questions.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
@@ -130,10 +129,11 @@ impl Survey {
     }
 
     async fn sight(&self, address: &str) -> Option<Peer> {
-        let mut sighting = rpc::sight(address, self.trust.as_deref()).await;
+        let mut sighting = purlin_rpc::sight(address, self.trust.as_deref()).await;
         // A node that runs must not count as stopped because TLS fails. It names its release to anybody.
         if sighting.is_none() && self.trust.is_some() {
-            sighting = rpc::sight(address, None).await.filter(|found| found.stage == Stage::Older);
+            sighting =
+                purlin_rpc::sight(address, None).await.filter(|found| found.stage == Stage::Older);
         }
         Some(Peer { address: address.to_owned(), sighting: sighting? })
     }
@@ -143,7 +143,7 @@ impl Survey {
         let asked = &peer.sighting.identity;
         let own = Own { cluster_id: asked.cluster_id, ..self.own.clone() };
         let pool = Pool::with_trust(own, self.trust.clone());
-        let version = metadata::ask_version(&pool, asked.node_id, &peer.address).await;
+        let version = purlin_metadata::ask_version(&pool, asked.node_id, &peer.address).await;
         for node in pool.connected() {
             pool.forget(node);
         }

@@ -3,24 +3,24 @@
 use super::decision::{Decision, Facts};
 use super::survey::{PAUSE, Survey};
 use super::{member_addresses, read_log, seed_addresses};
-use crate::config::NodeConfig;
-use crate::env::clock::Clock;
-use crate::env::disk::Disk;
-use crate::env::{shutdown, spawn};
-use crate::metadata::state::migration::kept_values;
-use crate::metadata::{self, Survivor};
-use crate::node::data_dir::DataDir;
-use crate::node::peers::PoolPeers;
-use crate::node::services::ReplicaService;
-use crate::node::version::Recorder;
-use crate::node::{Error, discovery};
-use crate::partition::Table;
-use crate::partition::serve::ReplicaServer;
-use crate::rpc::{self, Pool, Protocol};
-use crate::security::trust::Trust;
-use crate::types::NodeId;
-use crate::types::version::MetadataVersion;
+use crate::data_dir::DataDir;
+use crate::peers::PoolPeers;
+use crate::services::ReplicaService;
+use crate::version::Recorder;
+use crate::{Error, discovery};
 use futures::future::join_all;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::disk::Disk;
+use purlin_base::env::{shutdown, spawn};
+use purlin_base::types::NodeId;
+use purlin_base::types::version::MetadataVersion;
+use purlin_metadata::Survivor;
+use purlin_metadata::state::migration::kept_values;
+use purlin_replication::partition::Table;
+use purlin_replication::partition::serve::ReplicaServer;
+use purlin_rpc::{Pool, Protocol};
+use purlin_security::trust::Trust;
+use purlin_settings::config::NodeConfig;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
@@ -29,31 +29,31 @@ use tokio::net::TcpListener;
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What a node has started when its metadata is paused.
-pub(in crate::node) struct Migration<'a> {
-    pub(in crate::node) config: &'a NodeConfig,
-    pub(in crate::node) dir: &'a DataDir,
-    pub(in crate::node) disk: &'a Arc<dyn Disk>,
-    pub(in crate::node) clock: &'a Arc<dyn Clock>,
-    pub(in crate::node) trust: Option<Arc<Trust>>,
-    pub(in crate::node) metadata: &'a metadata::Handle,
-    pub(in crate::node) pool: &'a Pool,
-    pub(in crate::node) peers: &'a PoolPeers,
+pub(crate) struct Migration<'a> {
+    pub(crate) config: &'a NodeConfig,
+    pub(crate) dir: &'a DataDir,
+    pub(crate) disk: &'a Arc<dyn Disk>,
+    pub(crate) clock: &'a Arc<dyn Clock>,
+    pub(crate) trust: Option<Arc<Trust>>,
+    pub(crate) metadata: &'a purlin_metadata::Handle,
+    pub(crate) pool: &'a Pool,
+    pub(crate) peers: &'a PoolPeers,
 }
 
 impl Migration<'_> {
     /// Returns once the broker may start, however long a quorum takes. Meanwhile `listener` serves Raft.
-    pub(in crate::node) async fn run(&self, listener: &TcpListener) -> Result<(), Error> {
+    pub(crate) async fn run(&self, listener: &TcpListener) -> Result<(), Error> {
         // Followers of nodes that are done hear what any starting node tells them.
         let no_partitions = Arc::new(Table::new());
         let budget = self.config.broker.memory_budget();
         let replicas = ReplicaServer::within(no_partitions, Arc::clone(self.clock), budget);
-        let handlers = rpc::Handlers {
+        let handlers = purlin_rpc::Handlers {
             raft: Arc::new(self.metadata.clone()),
             control: Arc::new(self.metadata.clone()),
             replica: Arc::new(ReplicaService { server: replicas }),
         };
         let (_running, stop) = shutdown::channel();
-        let serving = rpc::Server::new(self.pool.clone(), handlers).serve(listener, stop);
+        let serving = purlin_rpc::Server::new(self.pool.clone(), handlers).serve(listener, stop);
         let steps = async {
             tokio::select! {
                 biased;
@@ -189,8 +189,8 @@ impl Migration<'_> {
             purlin_base::warn!(
                 "waiting for nodes {}: start them with this release; a majority of the voters ({}) \
                  is needed",
-                crate::node::recover::list(&nodes),
-                crate::node::recover::list(&status.voters)
+                crate::recover::list(&nodes),
+                crate::recover::list(&status.voters)
             );
         }
         *last = Some((Instant::now(), nodes));

@@ -1,10 +1,10 @@
 //! Asks a node's seeds and stored peers who they are, for a [`CopyCheck`].
 
-use crate::metadata::ownership::{CopyCheck, Process, Round, Verdict};
-use crate::rpc::{self, Identity};
-use crate::security::trust::Trust;
-use crate::types::{ClusterId, NodeId};
 use futures::future::join_all;
+use purlin_base::types::{ClusterId, NodeId};
+use purlin_metadata::ownership::{CopyCheck, Process, Round, Verdict};
+use purlin_rpc::Identity;
+use purlin_security::trust::Trust;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -73,7 +73,7 @@ impl Search {
         let mut addresses = BTreeSet::new();
         addresses.extend(self.seeds.iter().chain(&self.peers));
         let trust = self.trust.as_deref();
-        let asking = addresses.iter().map(|address| rpc::who_responds(address, trust));
+        let asking = addresses.iter().map(|address| purlin_rpc::who_responds(address, trust));
         let responses = join_all(asking).await;
         let mut round = Round::default();
         self.responses.clear();

@@ -1,11 +1,11 @@
 //! Keeps the metadata informed of this node's disk.
 
 use super::super::reconcile::Reconciler;
-use crate::env::{spawn, usage};
-use crate::limits::DISK_RESERVE_BYTES;
-use crate::metadata::state::rebalance::Disk;
-use crate::metadata::{self, Image};
-use crate::settings::broker::{REBALANCE_DISK_CAPACITY_BYTES, REBALANCE_DISK_THRESHOLD_PERCENT};
+use purlin_base::env::{spawn, usage};
+use purlin_metadata::Image;
+use purlin_metadata::state::rebalance::Disk;
+use purlin_settings::broker::{REBALANCE_DISK_CAPACITY_BYTES, REBALANCE_DISK_THRESHOLD_PERCENT};
+use purlin_storage::limits::DISK_RESERVE_BYTES;
 use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use std::time::Duration;
 const DISK_MEASURE_MS: u64 = 1_000;
 
 /// Runs until it is dropped.
-pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle) {
+pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &purlin_metadata::Handle) {
     loop {
         let image = metadata.image();
         // A single node has nowhere else to put a replica.

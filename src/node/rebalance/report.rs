@@ -1,13 +1,13 @@
 //! The controller's findings and metrics about dead nodes, crowded disks and racks.
 
 use super::super::running::Services;
-use crate::metadata::state::rebalance;
-use crate::metrics::Page;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
-use crate::types::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_admin_api::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
+use purlin_base::metrics::Page;
+use purlin_metadata::state::rebalance;
 
-pub(in crate::node) fn findings(services: &Services) -> Vec<Finding> {
+pub(crate) fn findings(services: &Services) -> Vec<Finding> {
     let HealingStatus { down, disks, .. } = services.metadata.healing_status();
     let mut all = Vec::new();
     let mut add = |code: codes::Code, message: String| all.push(code.finding(message));
@@ -61,7 +61,7 @@ pub(in crate::node) fn findings(services: &Services) -> Vec<Finding> {
 }
 
 /// On the controller, this visits every partition.
-pub(in crate::node) fn rack_findings(services: &Services) -> Vec<Finding> {
+pub(crate) fn rack_findings(services: &Services) -> Vec<Finding> {
     let status = services.metadata.status();
     // An isolated node's metadata may be out of date.
     if status.controller != Some(status.node_id)
@@ -76,7 +76,7 @@ pub(in crate::node) fn rack_findings(services: &Services) -> Vec<Finding> {
     rebalance::rack_findings(image.state(), &voters, &services.metadata.healing_status())
 }
 
-pub(in crate::node) fn metrics(out: &mut Page, services: &Services) {
+pub(crate) fn metrics(out: &mut Page, services: &Services) {
     let HealingStatus { maintenance, down, disks, .. } = services.metadata.healing_status();
     let help = "Brokers of the cluster that are marked for maintenance.";
     out.gauge("purlin_brokers_maintenance", help, maintenance.len());

@@ -2,16 +2,16 @@
 
 use super::throttles::Throttles;
 use super::{Fetchers, Reconciler};
-use crate::log::LogConfig;
-use crate::metadata::state::configs::{ConfigResource, TopicConfig};
-use crate::metadata::state::{LeaderRecoveryState, Topic, TopicChange};
-use crate::metadata::{Delta, Image};
-use crate::partition::{Assignment, Partition};
-use crate::protocol::records::TimestampKind;
-use crate::replica::Settings;
-use crate::settings::broker::{PRODUCER_ID_EXPIRATION_MS, REPLICA_LAG_TIME_MAX_MS};
-use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::records::TimestampKind;
+use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};
+use purlin_metadata::state::configs::{ConfigResource, TopicConfig};
+use purlin_metadata::state::{LeaderRecoveryState, Topic, TopicChange};
+use purlin_metadata::{Delta, Image};
+use purlin_replication::partition::{Assignment, Partition};
+use purlin_replication::replica::Settings;
+use purlin_settings::broker::{PRODUCER_ID_EXPIRATION_MS, REPLICA_LAG_TIME_MAX_MS};
+use purlin_storage::LogConfig;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// The rates for replicas that are far behind.
-    pub(in crate::node) fn throttles(&self, image: &Image) -> Throttles {
+    pub(crate) fn throttles(&self, image: &Image) -> Throttles {
         Throttles::new(image, self.node, &self.statics())
     }
 
@@ -95,7 +95,7 @@ impl<F: Fetchers> Reconciler<F> {
         if decided.leader == Some(self.node) && decided.leader_epoch > partition.leader_epoch() {
             self.petitions.counts.leaderships.add_one();
             if decided.recovery == LeaderRecoveryState::Recovering {
-                crate::metrics::elected_uncleanly();
+                purlin_base::metrics::elected_uncleanly();
             }
         }
         let registration =
@@ -140,7 +140,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Takes a peer's word that it stops. The image is asked for under the lock, so that it is no
     /// older than the assignments.
-    pub(in crate::node) fn note_stop(
+    pub(crate) fn note_stop(
         &self,
         node: NodeId,
         epoch: BrokerEpoch,

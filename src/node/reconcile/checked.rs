@@ -2,10 +2,10 @@
 //!
 //! The file is a value in the form of [`codec`], followed by its big-endian CRC-32C.
 
-use crate::env::disk::Disk;
-use crate::log::{self, read_small, replace_small};
-use crate::metadata::state::codec;
-use crate::types::{BrokerEpoch, Offset, TopicId, TopicPartition};
+use purlin_base::env::disk::Disk;
+use purlin_base::types::{BrokerEpoch, Offset, TopicId, TopicPartition};
+use purlin_metadata::state::codec;
+use purlin_storage::{read_small, replace_small};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -47,9 +47,14 @@ impl Checked {
         checked
     }
 
-    pub(super) fn write(&self, disk: &dyn Disk, logs_dir: &Path) -> Result<(), log::Error> {
+    pub(super) fn write(
+        &self,
+        disk: &dyn Disk,
+        logs_dir: &Path,
+    ) -> Result<(), purlin_storage::Error> {
         let path = logs_dir.join(FILE);
-        replace_small(disk, &path, &encode(self)).map_err(|source| log::Error::Io { path, source })
+        replace_small(disk, &path, &encode(self))
+            .map_err(|source| purlin_storage::Error::Io { path, source })
     }
 }
 

@@ -2,19 +2,19 @@
 
 use super::checked::{Checked, Known};
 use super::{Fetchers, Reconciler};
-use crate::env::sync::Mutex;
-use crate::log::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
-use crate::metadata::Image;
-use crate::partition::{Checkpoint, Partition};
-use crate::types::{BrokerEpoch, ClusterId, Offset, TopicPartition};
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{BrokerEpoch, ClusterId, Offset, TopicPartition};
+use purlin_metadata::Image;
+use purlin_replication::partition::{Checkpoint, Partition};
+use purlin_storage::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// The state of the checkpoint writer.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Checkpoints {
+pub(crate) struct Checkpoints {
     /// Held while gathering and writing, so that older offsets never replace newer ones.
     writing: Mutex<()>,
     /// This process's registration; set once the checksummed file may be written.
@@ -58,7 +58,7 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Moves the recovery points to the flushed offsets, and writes them.
-    pub(in crate::node) fn checkpoint(&self) {
+    pub(crate) fn checkpoint(&self) {
         let partitions = self.table.all();
         // First, so that the sync covers what the recovery checkpoints describe.
         partitions.iter().for_each(|partition| partition.advance_recovery_point());
@@ -69,13 +69,13 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Replaces the checkpoint files by what is true now. When that fails, they stay as they are.
-    pub(in crate::node) fn write_checkpoints(&self) {
+    pub(crate) fn write_checkpoints(&self) {
         self.write_capped(false);
     }
 
     /// As [`Self::write_checkpoints`], before a truncation. After a failover many logs truncate
     /// their uncommitted records, so no log's are promised: one write then serves them all.
-    pub(in crate::node) fn write_checkpoints_for_truncation(&self) {
+    pub(crate) fn write_checkpoints_for_truncation(&self) {
         self.write_capped(true);
     }
 
@@ -102,10 +102,10 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Replaces the checkpoint files. What did not open keeps what they said of it.
-    pub(in crate::node) fn save_checkpoints(
+    pub(crate) fn save_checkpoints(
         &self,
         found: &BTreeMap<TopicPartition, Checkpoint>,
-    ) -> Result<(), crate::log::Error> {
+    ) -> Result<(), purlin_storage::Error> {
         if self.checkpoints.is_suspended() {
             return Ok(());
         }

@@ -5,9 +5,9 @@
 
 use super::checked::{self, Checked};
 use super::{Fetchers, Reconciler};
-use crate::log::{read_small, replace_small};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, ClusterId, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, ClusterId, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_storage::{read_small, replace_small};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "clean-stop";
@@ -25,7 +25,7 @@ struct CleanStop {
 impl<F: Fetchers> Reconciler<F> {
     /// Follows the last checkpoint of the closed logs. A run that never registered has changed no
     /// log, and leaves the record of the one before it.
-    pub(in crate::node) fn record_clean_stop(&self) {
+    pub(crate) fn record_clean_stop(&self) {
         let Some(run) = self.checkpoints.run() else { return };
         let Some(last) = Checked::read(&*self.disk, &self.logs_dir) else { return };
         let ends = last.rows.iter().filter_map(|(name, row)| {

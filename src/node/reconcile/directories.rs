@@ -2,16 +2,16 @@
 
 use super::super::data_dir::rename_aside;
 use super::{Fetchers, Reconciler};
-use crate::env::chores::Chores;
-use crate::env::disk::{Disk, OpenMode};
-use crate::env::sync::Mutex;
-use crate::log::checkpoint::{self, PARTITION_METADATA, resembles};
-use crate::log::{self, is_old_log, remove_dir};
-use crate::metadata::Image;
-use crate::metadata::state::{LeaderRecoveryState, Topic};
-use crate::partition::Partition;
-use crate::types::mutant::Mutant;
-use crate::types::{TopicId, TopicPartition};
+use purlin_base::env::chores::Chores;
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{TopicId, TopicPartition};
+use purlin_metadata::Image;
+use purlin_metadata::state::{LeaderRecoveryState, Topic};
+use purlin_replication::partition::Partition;
+use purlin_storage::checkpoint::{self, PARTITION_METADATA, resembles};
+use purlin_storage::{is_old_log, remove_dir};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ const STRAY: &str = "stray";
 
 /// The directories that belong to no replica of this node any more.
 #[derive(Debug)]
-pub(in crate::node) struct Removal {
+pub(crate) struct Removal {
     /// Removes them in the background: what the metadata decides next must not wait for that. The
     /// next start goes on with what is left.
     chores: Arc<Chores<PathBuf>>,
@@ -35,7 +35,7 @@ pub(in crate::node) struct Removal {
     strays: Mutex<Vec<PathBuf>>,
 }
 
-pub(in crate::node) fn removal(disk: Arc<dyn Disk>) -> Removal {
+pub(crate) fn removal(disk: Arc<dyn Disk>) -> Removal {
     let chores = Chores::new("remove partitions", move |dir: PathBuf| remove(&*disk, &dir));
     Removal { chores, is_due: AtomicBool::new(true), strays: Mutex::default() }
 }
@@ -47,7 +47,7 @@ impl Removal {
     }
 
     /// The directories that only an operator can decide to remove.
-    pub(in crate::node) fn strays(&self) -> Vec<PathBuf> {
+    pub(crate) fn strays(&self) -> Vec<PathBuf> {
         self.strays.lock().clone()
     }
 }
@@ -120,7 +120,9 @@ impl<F: Fetchers> Reconciler<F> {
                 checkpointed.unwrap_or_else(unnamed)
             }
             Ok(_) => checkpointed.unwrap_or(topic.id),
-            Err(log::Error::Malformed { .. }) if checks => checkpointed.unwrap_or_else(unnamed),
+            Err(purlin_storage::Error::Malformed { .. }) if checks => {
+                checkpointed.unwrap_or_else(unnamed)
+            }
             Err(error) if error.is_disk_fault() && checkpointed == Some(topic.id) => topic.id,
             Err(error) => return Err(io::Error::other(error.to_string())),
         };
@@ -247,7 +249,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Removes the replicas that were not open when their topic was deleted or they moved away, the
     /// latter once they are redundant, and lists the strays. The image is asked for under the lock, so
     /// that it is no older than the open partitions.
-    pub(in crate::node) fn remove_moved(&self, image: impl FnOnce() -> Arc<Image>) {
+    pub(crate) fn remove_moved(&self, image: impl FnOnce() -> Arc<Image>) {
         if !self.removal.is_due.load(Ordering::Relaxed) {
             return;
         }

@@ -1,12 +1,12 @@
 //! The reconciler's interface to replica fetching, which a simulation replaces.
 
-use crate::partition::Partition;
-use crate::partition::fetcher::{ListedReplicas, Manager};
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_replication::partition::Partition;
+use purlin_replication::partition::fetcher::{ListedReplicas, Manager};
 use std::sync::Arc;
 
 /// Copies partitions from their leaders. The methods are those of [`Manager`].
-pub(in crate::node) trait Fetchers: Send + Sync {
+pub(crate) trait Fetchers: Send + Sync {
     /// Whether the node may start threads. A deterministic simulation may not.
     const THREADED: bool;
 

@@ -3,18 +3,18 @@
 use super::checked::Known;
 use super::remembered::Remembered;
 use super::{Fetchers, Reconciler, watermarks};
-use crate::env::spawn;
 use crate::limits::PARTITION_OPENERS_MAX;
-use crate::log::{OpenHints, Redundancy, checkpoint};
-use crate::metadata::Image;
-use crate::metadata::state::Topic;
-use crate::partition::{OpenOptions, Partition};
-use crate::types::{Offset, PartitionIndex, TopicPartition};
+use purlin_base::env::spawn;
+use purlin_base::types::{Offset, PartitionIndex, TopicPartition};
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
+use purlin_replication::partition::{OpenOptions, Partition};
+use purlin_storage::{OpenHints, Redundancy, checkpoint};
 use std::sync::Arc;
 
 /// A partition that did not open.
 #[derive(Debug)]
-pub(in crate::node) struct Unopened {
+pub(crate) struct Unopened {
     pub(super) name: TopicPartition,
     pub(super) known: Known,
     /// False during the first attempt.
@@ -152,7 +152,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Tries again to open what did not open before. The image is asked for once nobody else opens
     /// or deletes: an older one could bring a deleted topic back.
-    pub(in crate::node) fn retry_failed(&self, image: impl FnOnce() -> Arc<Image>) {
+    pub(crate) fn retry_failed(&self, image: impl FnOnce() -> Arc<Image>) {
         let _turn = self.take_turn();
         let image = &*image();
         if !self.is_current(image) {
@@ -174,7 +174,7 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Takes back the disk space that logs have set aside, if it is needed for records.
-    pub(in crate::node) fn release_unused(&self) {
+    pub(crate) fn release_unused(&self) {
         let all = self.table.all();
         if self.shared.count_unused(all.iter().map(|it| it.ask_log(|log| log.unused_bytes())).sum())
         {
@@ -184,7 +184,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Whether a replica is stopped although its disk works: by its own account, or because its
     /// directory was removed and peers can refill it.
-    pub(in crate::node) fn can_reopen(&self, image: &Image, partition: &Partition) -> bool {
+    pub(crate) fn can_reopen(&self, image: &Image, partition: &Partition) -> bool {
         let name = partition.topic_partition();
         let is_gone = || {
             matches!(self.disk.exists(&self.logs_dir), Ok(true))
@@ -196,7 +196,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Opens a stopped replica again, once the metadata shows it offline. Before that it could resume
     /// its old leadership with a shorter log.
-    pub(in crate::node) fn reopen(&self, image: &Image, stopped: &Partition) {
+    pub(crate) fn reopen(&self, image: &Image, stopped: &Partition) {
         let _turn = self.take_turn();
         let (topic_id, name) = (stopped.topic_id(), stopped.topic_partition());
         let index = name.partition;

@@ -4,9 +4,9 @@
 //! A row names records by their leader epoch, so it stays true however old the file is.
 
 use super::{Fetchers, Reconciler, checked};
-use crate::log::{read_small, replace_small};
-use crate::replica::seal::Acknowledged;
-use crate::types::{PartitionIndex, TopicId};
+use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_replication::replica::seal::Acknowledged;
+use purlin_storage::{read_small, replace_small};
 
 const FILE: &str = "promised-offsets";
 
@@ -15,7 +15,7 @@ type Rows = Vec<(TopicId, PartitionIndex, Acknowledged)>;
 
 impl<F: Fetchers> Reconciler<F> {
     /// Writes the file, unless it would say nothing new. May wait for the disk.
-    pub(in crate::node) fn record_promised(&self) {
+    pub(crate) fn record_promised(&self) {
         let partitions = self.table.all();
         let rows = partitions.iter().filter_map(|partition| {
             Some((

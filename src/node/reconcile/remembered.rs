@@ -4,11 +4,11 @@
 //! is safe to underestimate, so a disagreement yields the lower one.
 
 use super::checked::{Checked, Known};
-use crate::env::disk::Disk;
-use crate::log::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
-use crate::log::read_small;
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, Offset, TopicPartition};
+use purlin_base::env::disk::Disk;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, Offset, TopicPartition};
+use purlin_storage::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
+use purlin_storage::read_small;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

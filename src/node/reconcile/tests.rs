@@ -1,25 +1,25 @@
 //! The first start on a migrated directory, whose logs no process has opened since.
 
-use crate::config::BrokerConfig;
-use crate::env::clock::{Clock, ManualClock};
-use crate::env::disk::Disk;
-use crate::env::disk_memory::MemoryDisk;
-use crate::log::checkpoint::MetaProperties;
-use crate::log::flush::Flusher;
-use crate::log::{Log, LogConfig, OpenHints, Origin, prepare_old_logs};
-use crate::metadata::state::{
-    self, AdmitNode, ChangeFencing, CreateTopics, Endpoint, FencingChange, NewTopic,
-    RegisterBroker, State, features,
-};
-use crate::metadata::{Command, Delta};
-use crate::node::simulated::Host;
-use crate::partition::Table;
-use crate::protocol::records::{BatchBuilder, Compression};
-use crate::types::version::MetadataVersion;
-use crate::types::{
+use crate::simulated::Host;
+use purlin_base::env::clock::{Clock, ManualClock};
+use purlin_base::env::disk::Disk;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{
     ClusterId, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs,
     TopicId,
 };
+use purlin_metadata::state::{
+    self, AdmitNode, ChangeFencing, CreateTopics, Endpoint, FencingChange, NewTopic,
+    RegisterBroker, State, features,
+};
+use purlin_metadata::{Command, Delta};
+use purlin_replication::partition::Table;
+use purlin_settings::config::BrokerConfig;
+use purlin_storage::checkpoint::MetaProperties;
+use purlin_storage::flush::Flusher;
+use purlin_storage::{Log, LogConfig, OpenHints, Origin, prepare_old_logs};
 use std::path::Path;
 use std::sync::Arc;
 

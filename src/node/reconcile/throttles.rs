@@ -6,20 +6,20 @@
 //!
 //! The throttle of `purlin partition reassign` is a further limit, and changes no other rate.
 
-use crate::metadata::Image;
-use crate::metadata::state::configs::{ConfigResource, StaticConfigs};
-use crate::partition::fetcher::ListedReplicas;
-use crate::settings::Only;
-use crate::settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
-use crate::settings::topic::{
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::{ConfigResource, StaticConfigs};
+use purlin_replication::partition::fetcher::ListedReplicas;
+use purlin_settings::Only;
+use purlin_settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
+use purlin_settings::topic::{
     FOLLOWER_REPLICATION_THROTTLED_REPLICAS, LEADER_REPLICATION_THROTTLED_REPLICAS,
 };
-use crate::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where a rate is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::node) enum RateOrigin {
+pub(crate) enum RateOrigin {
     Move,
     Rebalance,
     Broker,
@@ -29,14 +29,14 @@ pub(in crate::node) enum RateOrigin {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::node) struct CopyRate {
-    pub(in crate::node) bytes_per_second: u64,
-    pub(in crate::node) origin: RateOrigin,
+pub(crate) struct CopyRate {
+    pub(crate) bytes_per_second: u64,
+    pub(crate) origin: RateOrigin,
 }
 
 /// The rates of one node.
 #[derive(Debug)]
-pub(in crate::node) struct Throttles {
+pub(crate) struct Throttles {
     /// The rate of the replicas that are not listed.
     pub(super) general: CopyRate,
     pub(super) listed: Option<(ListedReplicas, RateOrigin)>,
@@ -46,7 +46,7 @@ pub(in crate::node) struct Throttles {
 
 impl Throttles {
     /// Visits every topic.
-    pub(in crate::node) fn new(image: &Image, node: NodeId, statics: &StaticConfigs) -> Self {
+    pub(crate) fn new(image: &Image, node: NodeId, statics: &StaticConfigs) -> Self {
         let rate = |bytes: u64, origin| CopyRate { bytes_per_second: bytes.max(1), origin };
         let default = rate(RATE.default(), RateOrigin::Default);
         let layers = image.config_layers(None, node, statics);
@@ -74,7 +74,7 @@ impl Throttles {
     }
 
     /// The lowest rate that applies to a replica.
-    pub(in crate::node) fn rate(&self, topic: TopicId, index: PartitionIndex) -> CopyRate {
+    pub(crate) fn rate(&self, topic: TopicId, index: PartitionIndex) -> CopyRate {
         let shared = match &self.listed {
             Some((listed, origin)) if listed.contains((topic, index)) => {
                 CopyRate { bytes_per_second: listed.bytes_per_second, origin: *origin }

@@ -5,12 +5,12 @@
 //! against the log, so a torn, outdated or missing row only hides the newest records.
 
 use super::{Fetchers, Reconciler};
-use crate::env::disk::{Disk, OpenMode};
-use crate::log::read_small;
-use crate::partition::Watermark;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::{Buf as _, BufMut as _};
+use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_replication::partition::Watermark;
+use purlin_storage::read_small;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -23,7 +23,7 @@ type Watermarks = BTreeMap<(TopicId, PartitionIndex), Watermark>;
 
 /// Keeps the file current, looking only at the partitions that are active.
 #[derive(Debug, Default)]
-pub(in crate::node) struct WatermarkFile {
+pub(crate) struct WatermarkFile {
     /// `None` until all partitions were looked at.
     rows: Option<Watermarks>,
     is_outdated: bool,
@@ -31,15 +31,12 @@ pub(in crate::node) struct WatermarkFile {
 
 impl WatermarkFile {
     /// Whether [`Self::refresh`] has nothing to look at. Takes no partition's lock.
-    pub(in crate::node) fn is_current<F: Fetchers>(&self, node: &Reconciler<F>) -> bool {
+    pub(crate) fn is_current<F: Fetchers>(&self, node: &Reconciler<F>) -> bool {
         self.rows.is_some() && !self.is_outdated && !node.table.has_active()
     }
 
     /// The file's next content, if it has to be written.
-    pub(in crate::node) fn refresh<F: Fetchers>(
-        &mut self,
-        node: &Reconciler<F>,
-    ) -> Option<Vec<u8>> {
+    pub(crate) fn refresh<F: Fetchers>(&mut self, node: &Reconciler<F>) -> Option<Vec<u8>> {
         let partitions = if self.rows.is_some() { node.table.active() } else { node.table.all() };
         let rows = self.rows.get_or_insert_default();
         for partition in partitions {
@@ -57,7 +54,7 @@ impl WatermarkFile {
         })
     }
 
-    pub(in crate::node) fn write<F: Fetchers>(
+    pub(crate) fn write<F: Fetchers>(
         &mut self,
         node: &Reconciler<F>,
         bytes: &[u8],

@@ -4,14 +4,14 @@
 //! Invariant: nothing here contacts an address in the copy's metadata.
 
 use super::{Plan, Refused, Stopped, refused, unwritable};
-use crate::config::{HostPort, KEPT_SETTINGS_FILE};
-use crate::env::rng;
-use crate::log::{read_small, replace_small};
-use crate::metadata::Survivor;
-use crate::metadata::state::forced;
-use crate::node::data_dir::address;
-use crate::types::{ClusterId, NodeId};
+use crate::data_dir::address;
+use purlin_base::env::rng;
 use purlin_base::ordered::Tree as _;
+use purlin_base::types::{ClusterId, NodeId};
+use purlin_metadata::Survivor;
+use purlin_metadata::state::forced;
+use purlin_settings::config::{HostPort, KEPT_SETTINGS_FILE};
+use purlin_storage::{read_small, replace_small};
 use std::collections::BTreeSet;
 use std::io;
 

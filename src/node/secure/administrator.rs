@@ -4,20 +4,19 @@
 
 use super::login::{self, Borrower};
 use super::{Security, unusable};
-use crate::config::{BrokerConfig, HostPort};
-use crate::env::{pulse, spawn};
-use crate::metadata::{self, state::Endpoint};
-use crate::node::Error;
-use crate::rpc::Peers;
-use crate::rpc::{Declined, Payload};
-use crate::security::access::{Change, Rules, ScramCredential, ScramMechanism};
-use crate::security::login::{Protocol, verify_password};
-use crate::security::random;
-use crate::security::tls::{self, Secret};
-use crate::security::trust::store;
-use crate::settings::broker::{SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION};
+use crate::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use purlin_base::env::{pulse, spawn};
+use purlin_metadata::state::Endpoint;
+use purlin_rpc::{Declined, Payload, Peers};
+use purlin_security::access::{Change, Rules, ScramCredential, ScramMechanism};
+use purlin_security::login::{Protocol, verify_password};
+use purlin_security::random;
+use purlin_security::tls::{self, Secret};
+use purlin_security::trust::store;
+use purlin_settings::broker::{SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION};
+use purlin_settings::config::{BrokerConfig, HostPort};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,9 +49,9 @@ fn credentials(rules: &Rules) -> Vec<ScramCredential> {
 impl Security {
     /// Creates the administrator if this start secures the cluster or resets it, and keeps
     /// `admin.properties` pointing at the node's SASL_SSL listener.
-    pub(in crate::node) async fn provide_administrator(
+    pub(crate) async fn provide_administrator(
         &self,
-        metadata: &metadata::Handle,
+        metadata: &purlin_metadata::Handle,
         settings: &BrokerConfig,
         endpoints: &[Endpoint],
     ) -> Result<(), Error> {
@@ -85,11 +84,7 @@ impl Security {
         Ok(())
     }
 
-    pub(in crate::node) fn admin_file(
-        &self,
-        settings: &BrokerConfig,
-        endpoints: &[Endpoint],
-    ) -> AdminFile {
+    pub(crate) fn admin_file(&self, settings: &BrokerConfig, endpoints: &[Endpoint]) -> AdminFile {
         let endpoint = endpoints
             .iter()
             .find(is_usable)
@@ -114,7 +109,7 @@ impl Security {
 
 /// A node's `admin.properties`.
 #[derive(Debug, Clone)]
-pub(in crate::node) struct AdminFile {
+pub(crate) struct AdminFile {
     path: PathBuf,
     bootstrap: HostPort,
     ca: Option<PathBuf>,
@@ -126,7 +121,7 @@ pub(in crate::node) struct AdminFile {
 impl AdminFile {
     /// Updates the file whenever the given password or the user's changes. While it has no password
     /// that works, this asks the other nodes for theirs.
-    pub(in crate::node) async fn follow(mut self, metadata: metadata::Handle, peers: Peers) {
+    pub(crate) async fn follow(mut self, metadata: purlin_metadata::Handle, peers: Peers) {
         let mut known = credentials(metadata.image().state().access());
         let (mut borrower, mut had_login) = (Borrower::new(peers), None);
         while self.given.is_some() {
@@ -186,7 +181,7 @@ impl AdminFile {
     }
 
     /// A node that was given no password keeps the one that it generated to itself.
-    pub(in crate::node) async fn serve_peer(&self, request: &Payload) -> Result<Payload, Declined> {
+    pub(crate) async fn serve_peer(&self, request: &Payload) -> Result<Payload, Declined> {
         let file = self.given.as_ref().map(|_| self.clone());
         let read = move || file?.stored(PASSWORD);
         login::respond(request, spawn::blocking("admin password", read).await.flatten().as_ref())

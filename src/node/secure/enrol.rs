@@ -1,12 +1,11 @@
 //! Gets the cluster's CA from a seed, with a token or the pre-shared secret.
 
-use crate::config::HostPort;
-use crate::limits::JOIN_MS_MAX;
-use crate::node::Error;
-use crate::node::join::{PAUSE, no_seed_answers};
-use crate::rpc;
-use crate::security::trust::Keyring;
-use crate::security::trust::join::Pass;
+use crate::Error;
+use crate::join::{PAUSE, no_seed_answers};
+use purlin_rpc::limits::JOIN_MS_MAX;
+use purlin_security::trust::Keyring;
+use purlin_security::trust::join::Pass;
+use purlin_settings::config::HostPort;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -43,12 +42,12 @@ pub(super) async fn try_once(seeds: &[HostPort], pass: &Pass) -> Result<Option<K
 }
 
 /// The outer error is final. After the inner one, asking again may help.
-async fn ask(seed: &str, pass: &Pass) -> Result<Result<Keyring, rpc::Error>, Error> {
-    match rpc::enrol(seed, pass).await {
-        Err(rpc::Error::Refused { reason, .. }) => {
+async fn ask(seed: &str, pass: &Pass) -> Result<Result<Keyring, purlin_rpc::Error>, Error> {
+    match purlin_rpc::enrol(seed, pass).await {
+        Err(purlin_rpc::Error::Refused { reason, .. }) => {
             Err(Error::NotAdmitted { seed: seed.to_owned(), reason })
         }
-        Err(error @ rpc::Error::NotANode { .. }) => Err(Error::BadSeed(error.to_string())),
+        Err(error @ purlin_rpc::Error::NotANode { .. }) => Err(Error::BadSeed(error.to_string())),
         outcome => Ok(outcome),
     }
 }

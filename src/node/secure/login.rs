@@ -3,11 +3,10 @@
 //!
 //! Every member can already set that password. The node that asks stores only one that still works.
 
-use crate::metadata::Image;
-use crate::rpc::{Declined, Payload};
-use crate::rpc::{Message, Peers, Reply, Request, Service};
-use crate::security::tls::Secret;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
+use purlin_metadata::Image;
+use purlin_rpc::{Declined, Message, Payload, Peers, Reply, Request, Service};
+use purlin_security::tls::Secret;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

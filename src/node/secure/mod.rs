@@ -14,16 +14,16 @@ pub(super) use upkeep::Upkeep;
 use super::Error;
 use super::data_dir::{self, DataDir};
 use super::migration::Guest;
-use crate::config::{BrokerConfig, HostPort, NodeConfig, StartMode};
-use crate::limits::trust::CERTIFICATE_LIFETIME_S;
-use crate::security::tls::Secret;
-use crate::security::trust::join::{ClusterSecret, Pass};
-use crate::security::trust::{
+use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::NodeId;
+use purlin_security::limits::trust::CERTIFICATE_LIFETIME_S;
+use purlin_security::tls::Secret;
+use purlin_security::trust::join::{ClusterSecret, Pass};
+use purlin_security::trust::{
     self, Issuance, Keyring, PeerFiles, Source, Token, Trust, now_s, store,
 };
-use crate::settings::broker;
-use crate::types::NodeId;
-use purlin_base::ordered::SortDyn as _;
+use purlin_settings::broker;
+use purlin_settings::config::{BrokerConfig, HostPort, NodeConfig, StartMode};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};

@@ -1,21 +1,20 @@
 //! A secure node's background work: renews its certificate, disconnects removed nodes, and rotates
 //! the CA. Also responds to `node token` and `node ca`.
 
-use crate::env::shutdown::Shutdown;
-use crate::env::sync::Mutex;
-use crate::env::{pulse, spawn};
 use crate::limits::trust::{
     CA_WARNING_S, RETIRE_DELAY_MS, TOKEN_LIFETIME_S_MAX, UPKEEP_MS, WARNING_INTERVAL_MS,
 };
-use crate::metadata;
-use crate::metrics;
-use crate::rpc::{self, Pool};
-use crate::security::trust::control::{
+use futures::future::{BoxFuture, join_all};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::{pulse, spawn};
+use purlin_base::metrics;
+use purlin_base::types::{BrokerEpoch, NodeId};
+use purlin_rpc::Pool;
+use purlin_security::trust::control::{
     Authorities, AuthorityRow, Handler, IssuedToken, Request, Response,
 };
-use crate::security::trust::{Keyring, Revision, Stage, Token, Trust, now_s, time_text};
-use crate::types::{BrokerEpoch, NodeId};
-use futures::future::{BoxFuture, join_all};
+use purlin_security::trust::{Keyring, Revision, Stage, Token, Trust, now_s, time_text};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,24 +26,24 @@ const PERIOD: Duration = Duration::from_millis(UPKEEP_MS);
 type Confirmation = (Option<BrokerEpoch>, Revision);
 
 #[derive(Debug)]
-pub(in crate::node) struct Upkeep {
+pub(crate) struct Upkeep {
     trust: Arc<Trust>,
-    metadata: metadata::Handle,
+    metadata: purlin_metadata::Handle,
     pool: Pool,
     confirmed: Mutex<BTreeMap<NodeId, Confirmation>>,
 }
 
 impl Upkeep {
-    pub(in crate::node) fn new(
+    pub(crate) fn new(
         trust: Arc<Trust>,
-        metadata: metadata::Handle,
+        metadata: purlin_metadata::Handle,
         pool: Pool,
     ) -> Arc<Self> {
         Arc::new(Self { trust, metadata, pool, confirmed: Mutex::default() })
     }
 
     /// Runs until the shutdown. The loops are separate, so that a hung disk or peer delays only one.
-    pub(in crate::node) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
+    pub(crate) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
         let spreading = async {
             loop {
                 if let Some(keyring) = self.trust.keyring() {
@@ -120,7 +119,7 @@ impl Upkeep {
             if self.confirmed.lock().get(&node.id) == Some(&wanted) {
                 return None;
             }
-            match rpc::offer(&self.trust, keyring, node.id, &node.rpc).await {
+            match purlin_rpc::offer(&self.trust, keyring, node.id, &node.rpc).await {
                 Ok(theirs) if theirs == revision => {
                     self.confirmed.lock().insert(node.id, wanted);
                     None

@@ -1,8 +1,8 @@
 //! Refuses a node that asks clients to log in, while its rpc port lets anyone past that.
 
-use crate::config::{Error, ListenerConfig, NodeConfig};
-use crate::security::tls::ClientAuth;
-use crate::settings::broker::{AUTHORIZER_CLASS_NAME, RPC_WITHOUT_LOGIN_ENABLE};
+use purlin_security::tls::ClientAuth;
+use purlin_settings::broker::{AUTHORIZER_CLASS_NAME, RPC_WITHOUT_LOGIN_ENABLE};
+use purlin_settings::config::{Error, ListenerConfig, NodeConfig};
 
 fn needs_login(listener: &ListenerConfig) -> bool {
     let tls = listener.security.tls.as_ref();

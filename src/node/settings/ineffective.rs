@@ -1,16 +1,16 @@
 //! Finds valid settings that can never have their intended effect.
 
 use super::definitions;
-use crate::config::{ListenerConfig, NodeConfig, Resolved, split_listener_key};
 use crate::limits;
-use crate::limits::login::JWKS_REFRESH_MS_MIN;
-use crate::security::login::{Location, Protocol};
-use crate::security::tls::ClientAuth;
-use crate::settings::broker::names;
-use crate::settings::{BROKER, TOPIC, listed};
+use purlin_security::limits::login::JWKS_REFRESH_MS_MIN;
+use purlin_security::login::{Location, Protocol};
+use purlin_security::tls::ClientAuth;
+use purlin_settings::broker::names;
+use purlin_settings::config::{ListenerConfig, NodeConfig, Resolved, split_listener_key};
+use purlin_settings::{BROKER, TOPIC, listed};
 
 fn is_unused(key: &str) -> bool {
-    crate::settings::broker(key).is_some_and(|it| it.is_unused)
+    purlin_settings::broker(key).is_some_and(|it| it.is_unused)
 }
 
 /// A switch, the value that turns it off, and the prefix of the settings that need it to be on.
@@ -194,7 +194,7 @@ impl<'a> Check<'a> {
         }
         let overrides = names::MAX_CONNECTIONS_PER_IP_OVERRIDES;
         if let Some(problem) =
-            self.given(overrides).and_then(crate::settings::address_limits::problem)
+            self.given(overrides).and_then(purlin_settings::address_limits::problem)
         {
             self.warn(overrides, &format!("has no effect for {problem}"));
         }
@@ -208,16 +208,16 @@ impl<'a> Check<'a> {
             );
             self.warn(names::LOG_RETENTION_BYTES, &problem);
         }
-        let partitions_max = limits::PARTITIONS_PER_TOPIC_MAX;
+        let partitions_max = purlin_metadata::limits::PARTITIONS_PER_TOPIC_MAX;
         if given(names::NUM_PARTITIONS).is_some_and(|count| count > partitions_max as i64) {
             let problem = format!("cannot work: a topic has at most {partitions_max} partitions");
             self.warn(names::NUM_PARTITIONS, &problem);
         }
         for (key, used) in [
-            (names::SOCKET_REQUEST_MAX_BYTES, limits::REQUEST_BYTES_MAX as u64),
-            (names::FETCH_MAX_BYTES, limits::FETCH_BYTES_MAX as u64),
-            (names::GROUP_MAX_SIZE, limits::GROUP_MEMBERS_MAX as u64),
-            (names::GROUP_CONSUMER_MAX_SIZE, limits::GROUP_MEMBERS_MAX as u64),
+            (names::SOCKET_REQUEST_MAX_BYTES, purlin_base::limits::REQUEST_BYTES_MAX as u64),
+            (names::FETCH_MAX_BYTES, purlin_settings::limits::FETCH_BYTES_MAX as u64),
+            (names::GROUP_MAX_SIZE, purlin_coordinator::limits::GROUP_MEMBERS_MAX as u64),
+            (names::GROUP_CONSUMER_MAX_SIZE, purlin_coordinator::limits::GROUP_MEMBERS_MAX as u64),
             (names::METADATA_HEARTBEAT_INTERVAL_MS, config.broker.metadata_heartbeat_ms()),
         ] {
             // Kafka writes "no limit" as the largest integer.

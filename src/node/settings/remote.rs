@@ -1,11 +1,11 @@
 //! Checks the settings of tiered storage. Sends no request, so an outage never stops a start.
 
-use crate::bucket::{Bucket, ConnectOptions, Location, url_scheme};
-use crate::config::{Error, Resolved};
-use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::settings::broker::{
+use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
+use purlin_bucket::{Bucket, ConnectOptions, Location, url_scheme};
+use purlin_settings::broker::{
     REMOTE_INSTANCE_CREDENTIALS, REMOTE_LOG_STORAGE_SYSTEM_ENABLE, REMOTE_URL,
 };
+use purlin_settings::config::{Error, Resolved};
 use std::time::Duration;
 
 const EXPECTED: &str =
@@ -65,7 +65,7 @@ pub(super) fn unusable(resolved: &Resolved) -> Option<Error> {
 }
 
 /// Names the setting where a bucket's error suggests instance credentials.
-pub(in crate::node) fn with_setting(cause: &str) -> String {
+pub(crate) fn with_setting(cause: &str) -> String {
     let advice = "allow instance credentials";
     cause.replace(advice, &format!("{advice} with {REMOTE_INSTANCE_CREDENTIALS}=true"))
 }

@@ -3,20 +3,20 @@
 //! Every method must be called, and every future polled, inside the process's tokio runtime.
 
 use super::{Host, PeerCall};
-use crate::coordinator::Coordinators;
-use crate::coordinator::simulated::Surroundings;
-use crate::coordinator::transactions::Writer;
-use crate::coordinator::txn::{Operation, Producer, Response};
-use crate::env::spawn;
-use crate::metadata::Delta;
-use crate::metadata::state::bounds::{Advance, AdvanceBounds};
-use crate::partition::late::{Connection, Late};
-use crate::partition::{Acks, Appended, Error, Group, Partition};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
-use crate::rpc::Payload;
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use bytes::Bytes;
+use purlin_base::env::spawn;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
+use purlin_coordinator::Coordinators;
+use purlin_coordinator::simulated::Surroundings;
+use purlin_coordinator::transactions::Writer;
+use purlin_coordinator::txn::{Operation, Producer, Response};
+use purlin_metadata::Delta;
+use purlin_metadata::state::bounds::{Advance, AdvanceBounds};
+use purlin_replication::partition::late::{Connection, Late};
+use purlin_replication::partition::{Acks, Appended, Error, Group, Partition};
+use purlin_rpc::Payload;
 use std::sync::Arc;
 
 /// A transactional producer, as its requests name it.
@@ -197,8 +197,9 @@ impl Services {
                 return Err(Refusal::Coordinator(ErrorCode::TransactionAbortable));
             }
         }
-        let repeats =
-            |stored: &Bytes| crate::partition::late::have_same_records(&batch, stored, false);
+        let repeats = |stored: &Bytes| {
+            purlin_replication::partition::late::have_same_records(&batch, stored, false)
+        };
         writer.screen(partition, &mut guard, &repeats).map_err(|why| match why {
             Late::Contradicted => Refusal::Coordinator(ErrorCode::InvalidTxnState),
             Late::Superseded | Late::Unproven => Refusal::Coordinator(ErrorCode::NotEnoughReplicas),

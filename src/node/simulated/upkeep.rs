@@ -4,15 +4,15 @@ use super::super::clock::CheckedClock;
 use super::super::reconcile::Reconciler;
 use super::super::{commits, defaults, health, history};
 use super::{Host, Outbox};
-use crate::env::clock::Clock as _;
-use crate::handles::Core;
-use crate::log::compact::Compacted;
-use crate::log::{self, Integrity};
-use crate::metadata::state::bounds::AdvanceBounds;
-use crate::metadata::{Command, Image};
-use crate::partition::{Error, Partition};
-use crate::types::health::Impact;
-use crate::types::{NodeId, TimestampMs};
+use purlin_admin_api::health::Impact;
+use purlin_base::env::clock::Clock as _;
+use purlin_base::types::{NodeId, TimestampMs};
+use purlin_broker::handles::Core;
+use purlin_metadata::state::bounds::AdvanceBounds;
+use purlin_metadata::{Command, Image};
+use purlin_replication::partition::{Error, Partition};
+use purlin_storage::Integrity;
+use purlin_storage::compact::Compacted;
 use std::sync::Arc;
 
 /// One health finding.
@@ -107,7 +107,7 @@ impl Upkeep {
     ///
     /// # Errors
     /// Those of the disk.
-    pub fn sync_evidence(&self) -> Result<(), log::Error> {
+    pub fn sync_evidence(&self) -> Result<(), purlin_storage::Error> {
         let (shared, Core { table, node, .. }) = (&self.reconciler.shared, &*self.reconciler.core);
         self.reconciler.release_unused();
         shared.refresh_quarantine()?;

@@ -17,6 +17,7 @@
 //!
 //! Must never: know how a broker works inside.
 
+pub mod limits;
 mod meter;
 mod outcome;
 mod payload;
@@ -26,17 +27,17 @@ mod writers;
 
 pub use outcome::{Broker, Flow, Latency, Outcome};
 
-use crate::client::admin::NewTopic;
-use crate::client::producer::Totals;
-use crate::client::{
+use meter::{Counts, Meter, Moment, Sums};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::{page_cache, rng, usage};
+use purlin_base::plot::{self, Band, Values};
+use purlin_client_core::admin::NewTopic;
+use purlin_client_core::producer::Totals;
+use purlin_client_core::{
     Admin, Cluster, ClusterOptions, ConsumerOptions, Error as ClientError, ProducerOptions,
     Security, StartAt,
 };
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::shutdown::Shutdown;
-use crate::env::{page_cache, rng, usage};
-use crate::plot::{self, Band, Values};
-use meter::{Counts, Meter, Moment, Sums};
 use readers::{Found, Readers};
 use std::io;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! Counts and times what clients do, second by second.
 
 use super::outcome::Latency;
-use crate::env::sync::Mutex;
 use hdrhistogram::Histogram;
+use purlin_base::env::sync::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;

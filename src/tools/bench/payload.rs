@@ -1,7 +1,7 @@
 //! What the records of a run carry: when each was due, and enough else to fill it.
 
-use crate::env::rng::Seeded;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use purlin_base::env::rng::Seeded;
 
 /// Bytes before the filling: the run, the writer, the moment, the number.
 pub(super) const HEAD_BYTES: usize = 24;

@@ -3,10 +3,10 @@
 use super::meter::Meter;
 use super::seen::Seen;
 use super::{Error, Options, payload};
-use crate::client::{Consumer, Error as ClientError, StartAt};
-use crate::env::shutdown::{Shutdown, Trigger, channel};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
+use purlin_base::env::shutdown::{Shutdown, Trigger, channel};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_client_core::{Consumer, Error as ClientError, StartAt};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;

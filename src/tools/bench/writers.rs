@@ -6,13 +6,13 @@
 use super::meter::Meter;
 use super::payload::{Filling, Head};
 use super::{Error, Options};
-use crate::client::producer::{Delivery, Totals};
-use crate::client::{Error as ClientError, Producer, ProducerRecord};
-use crate::env::shutdown::{Shutdown, Trigger, channel};
-use crate::env::spawn;
 use crate::limits::BENCH_HANDOVERS_MAX;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use purlin_base::env::shutdown::{Shutdown, Trigger, channel};
+use purlin_base::env::spawn;
+use purlin_client_core::producer::{Delivery, Totals};
+use purlin_client_core::{Error as ClientError, Producer, ProducerRecord};
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;

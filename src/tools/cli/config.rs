@@ -4,12 +4,12 @@ use super::command_config::{JavaArgs, print_java};
 use super::failure::{Failure, warn};
 use super::output::Output;
 use super::text::counted;
-use crate::config::{
+use purlin_metadata::state::configs::ConfigKind;
+use purlin_node::settings;
+use purlin_settings::config::{
     NodeFlags, OWN_KEYS, Origin, Resolved, Setting, derived_from, split_listener_key,
 };
-use crate::metadata::state::configs::ConfigKind;
-use crate::node::settings;
-use crate::settings::{Unset, broker};
+use purlin_settings::{Unset, broker};
 use serde::Serialize;
 use std::path::PathBuf;
 
@@ -101,7 +101,7 @@ impl Inputs {
 
 fn check(inputs: &Inputs) -> Result<(), Failure> {
     let mut resolved = inputs.resolve();
-    resolved.problems.errors.extend(crate::node::check_certificates(&resolved.config).err());
+    resolved.problems.errors.extend(purlin_node::check_certificates(&resolved.config).err());
     let verdict = Verdict {
         valid: resolved.problems.errors.is_empty(),
         settings: resolved.settings.len(),

@@ -3,9 +3,9 @@
 use super::failure::Failure;
 use super::output::printable;
 use super::progress::note;
-use crate::client::admin::assessment::{Assessment, Assessor};
-use crate::client::admin::{Admin, ConfigChange, Resource};
-use crate::types::risks::Risk;
+use purlin_admin_api::risks::Risk;
+use purlin_client_core::admin::assessment::{Assessment, Assessor};
+use purlin_client_core::admin::{Admin, ConfigChange, Resource};
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 
 const ANSWER_BYTES_MAX: u64 = 256;

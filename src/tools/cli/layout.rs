@@ -2,16 +2,16 @@
 
 use super::failure::Failure;
 use super::moves::wait_for_moves;
-use crate::client::Admin;
-use crate::client::admin::{Move, Resource};
 use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
-use crate::metadata::state::Reassignment;
-use crate::metadata::state::configs::DRAIN;
-use crate::metadata::state::plan::{Layout, LayoutBroker, LayoutPartition};
-use crate::protocol::ErrorCode;
-use crate::settings::broker::{CORDONED_LOG_DIRS, MAINTENANCE};
-use crate::types::{NodeId, PartitionIndex};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{NodeId, PartitionIndex};
+use purlin_client_core::Admin;
+use purlin_client_core::admin::{Move, Resource};
+use purlin_metadata::state::Reassignment;
+use purlin_metadata::state::configs::DRAIN;
+use purlin_metadata::state::plan::{Layout, LayoutBroker, LayoutPartition};
+use purlin_settings::broker::{CORDONED_LOG_DIRS, MAINTENANCE};
 use std::time::Duration;
 
 /// Between two looks at work that goes on in the cluster.
@@ -58,7 +58,7 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
 /// Whether a node is drained or cordoned; no for one that does not tell.
 async fn takes_no_replicas(admin: &Admin, node: NodeId) -> bool {
     let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await;
-    let drains = |entry: &crate::client::admin::ConfigEntry| {
+    let drains = |entry: &purlin_client_core::admin::ConfigEntry| {
         let flags = [(DRAIN, "true"), (MAINTENANCE.name, "true"), (CORDONED_LOG_DIRS.name, "*")];
         flags.contains(&(&entry.name, entry.value.as_deref().unwrap_or_default()))
     };

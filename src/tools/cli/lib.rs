@@ -20,6 +20,7 @@ mod dev;
 mod documented;
 mod group;
 mod layout;
+pub mod limits;
 mod logging;
 mod mirror;
 mod moves;
@@ -38,9 +39,10 @@ mod user;
 
 use clap::{Parser, Subcommand};
 use purlin_base::development;
-use purlin_terminal::terminal::{
-    bench, client_file, command_config, connect, consume, context, failure, interrupt, log, output,
-    produce, progress, registry, strangers, text, units,
+use purlin_record_commands::{bench, consume, log, produce};
+use purlin_terminal::{
+    client_file, command_config, connect, context, failure, interrupt, output, progress, registry,
+    strangers, text, units,
 };
 use std::process::ExitCode;
 
@@ -48,7 +50,7 @@ use std::process::ExitCode;
 #[derive(Debug, Parser)]
 #[command(
     name = "purlin",
-    version = crate::version::VERSION,
+    version = purlin_node::release::VERSION,
     propagate_version = true,
     max_term_width = 100,
     after_help = "Try it:         purlin dev\n\
@@ -153,9 +155,9 @@ pub fn run() -> ExitCode {
 /// Runs the command, and returns its exit code.
 fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
     development::plant_from_environment().map_err(failure::Failure::Usage)?;
-    crate::env::signals::end_as_usual()?;
-    crate::jq::process::allow();
-    crate::env::spawn::silence_shutdown_panics();
+    purlin_base::env::signals::end_as_usual()?;
+    purlin_records::jq::process::allow();
+    purlin_base::env::spawn::silence_shutdown_panics();
     logging::start(
         &parsed.logs,
         matches!(&parsed.command, Command::Node(command) if command.serves()),

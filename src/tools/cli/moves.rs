@@ -4,11 +4,12 @@ use super::failure::Failure;
 use super::layout::LOOK_EVERY;
 use super::progress::{StatusLine, note};
 use super::text::bytes_for_people;
-use crate::client::Admin;
-use crate::client::admin::{Moving, ReplicaUsage, TopicPartition};
-use crate::types::{NodeId, span};
 use futures::future::join_all;
+use purlin_admin_api::span;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_client_core::Admin;
+use purlin_client_core::admin::{Moving, ReplicaUsage, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
@@ -30,7 +31,7 @@ const ESTIMATE_AFTER: Duration = Duration::from_secs(3);
 
 /// Parses `--throttle`.
 pub(super) fn rate(text: &str) -> Result<u64, String> {
-    let bytes = crate::config::units::bytes(text).ok().filter(|bytes| *bytes > 0);
+    let bytes = purlin_settings::config::units::bytes(text).ok().filter(|bytes| *bytes > 0);
     bytes.ok_or_else(|| {
         "expected bytes per second above zero, such as 500kB, 50MB or 1GiB".to_owned()
     })

@@ -1,10 +1,10 @@
 //! Parses the command line, with what clap cannot know about paths and about Kafka's flags.
 
-use crate::bucket::{Location, url_scheme};
-use crate::config::expand_home;
-use crate::types::text::{UNEXPANDED_PATH, is_unexpanded_path};
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 use clap::{Arg, ArgMatches, Command, Parser};
+use purlin_base::types::text::{UNEXPANDED_PATH, is_unexpanded_path};
+use purlin_bucket::{Location, url_scheme};
+use purlin_settings::config::expand_home;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 

@@ -5,16 +5,17 @@ use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 use super::output::table;
 use super::text::counted;
-use crate::client::Admin;
-use crate::client::admin::health::is_superseded;
-use crate::client::admin::{ConfigChange, QuorumInfo, Resource};
-use crate::protocol::ErrorCode;
-use crate::settings::broker::METADATA_VOTERS_TARGET;
-use crate::types::health::QuorumView;
-use crate::types::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
-use crate::types::version::Feature;
-use crate::types::{NodeId, risks};
+use purlin_admin_api::health::QuorumView;
+use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
+use purlin_admin_api::risks;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::NodeId;
+use purlin_base::types::version::Feature;
+use purlin_client_core::Admin;
+use purlin_client_core::admin::health::is_superseded;
+use purlin_client_core::admin::{ConfigChange, QuorumInfo, Resource};
+use purlin_settings::broker::METADATA_VOTERS_TARGET;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -413,7 +414,7 @@ async fn move_controller(args: MoveControllerArgs) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::admin::QuorumMember;
+    use purlin_client_core::admin::QuorumMember;
     use serde_json::{Value, json};
 
     /// Node 1 describes the voters 1 to 3 and the learner 4. Nodes 3 and 4 are down, and it has

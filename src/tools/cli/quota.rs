@@ -4,8 +4,8 @@ use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 use super::output::Output;
 use super::user::user_name;
-use crate::security::access::{Entity, EntityType, Quota, QuotaKind, Rate};
 use purlin_base::ordered::CollectTree as _;
+use purlin_security::access::{Entity, EntityType, Quota, QuotaKind, Rate};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -97,7 +97,7 @@ fn assignment(text: &str) -> Result<(QuotaKind, Rate), String> {
     let (name, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     let kind = key(name)?;
     let number = if matches!(kind, QuotaKind::Produce | QuotaKind::Fetch) {
-        let bytes = crate::config::units::bytes(value).map(|bytes| bytes as f64);
+        let bytes = purlin_settings::config::units::bytes(value).map(|bytes| bytes as f64);
         bytes.map_err(|_| "expected bytes per second, such as 500K or 10MiB")?
     } else {
         value.parse().map_err(|_| "expected a number")?

@@ -1,8 +1,8 @@
 //! Partitions as users name them.
 
 use super::failure::Failure;
-use crate::client::{Admin, Error};
 use purlin_base::ordered::SortDyn as _;
+use purlin_client_core::{Admin, Error};
 use std::collections::BTreeMap;
 
 /// A topic, or some of its partitions: `TOPIC` or `TOPIC:0,3`.

@@ -5,17 +5,16 @@ use super::failure::Failure;
 use super::interrupt::Interrupts;
 use super::progress::note;
 use super::topic::tell;
-use crate::client::{Address, Security};
-use crate::env::shutdown::{self, Trigger};
-use crate::env::{rng, spawn};
-use crate::node;
-use crate::torture::{
+use clap::ValueEnum as _;
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use purlin_base::env::shutdown::{self, Trigger};
+use purlin_base::env::{rng, spawn};
+use purlin_base::types::text::shell_word;
+use purlin_client_core::{Address, Security};
+use purlin_torture::{
     Bounds, Chore, Error, FaultKind, FileSystem, Options, Own, ProxyKind, Routine, Scenario,
     Target, Verdict, Who, Workload, check, history, network, page, report,
 };
-use crate::types::text::shell_word;
-use clap::ValueEnum as _;
-use clap::builder::{PossibleValue, PossibleValuesParser};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read as _};
@@ -320,7 +319,7 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
         let mut tell = |step: &str| {
             note(&format!("{:>5.1} s  {step}", begun.elapsed().as_secs_f64()));
         };
-        let running = crate::torture::run(&options, stop, &mut tell);
+        let running = purlin_torture::run(&options, stop, &mut tell);
         tokio::select! {
             verdict = running => verdict.map_err(|error| match error {
                 Error::Occupied(_) => Failure::Usage(error.to_string()),
@@ -610,7 +609,7 @@ impl TortureArgs {
                     is_apart: self.inside.is_some(),
                     file_system: self.file_system,
                 };
-                node::check_settings(&own.settings)?;
+                purlin_node::check_settings(&own.settings)?;
                 if own.mutant.is_some()
                     && self.binary.is_none()
                     && !purlin_base::development::HAS_BUGS

@@ -4,12 +4,12 @@ use super::connect::{ClusterArgs, block_on};
 use super::coordinated::Listed;
 use super::failure::{Failure, did_you_mean};
 use super::output::{Output, printable, table};
-use crate::client::Admin;
-use crate::client::admin::{TransactionFilter, TransactionInfo};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::types::text::shell_word;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::text::shell_word;
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_client_core::Admin;
+use purlin_client_core::admin::{TransactionFilter, TransactionInfo};
 use serde::Serialize;
 use serde_json::json;
 

@@ -7,15 +7,15 @@ use super::confirm::{self, Confirm};
 use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean, warn};
 use super::output::printable;
-use crate::client::Admin;
-use crate::security::access::{
+use purlin_admin_api::risks;
+use purlin_base::encoding;
+use purlin_client_core::Admin;
+use purlin_console::limits::access::PASSWORD_BYTES_MAX;
+use purlin_security::access::{
     AclFilter, Principal, ScramCredential, ScramMechanism, check_user_name,
 };
-use crate::security::tls::Secret;
-use crate::types::risks;
-use purlin_base::encoding;
-use purlin_console::limits::access::PASSWORD_BYTES_MAX;
 use purlin_security::limits::access::SCRAM_ITERATIONS;
+use purlin_security::tls::Secret;
 use serde::Serialize;
 use serde_json::json;
 use std::io::{self, Read as _};

@@ -1,19 +1,19 @@
 //! `purlin bench`: how fast brokers are, and what they take for it.
 
-use super::connect::{Connect, block_on};
-use super::failure::Failure;
-use super::interrupt::Interrupts;
-use super::output::Output;
-use super::progress::note;
 use super::sending::{AcksName, Codec};
-use super::units::{self, pair};
-use crate::bench::{self, Options};
-use crate::client::partitioner::Partitioner;
-use crate::client::producer::Acks;
-use crate::client::{ConsumerOptions, ProducerOptions};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::{descriptors, shutdown};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::{descriptors, shutdown};
 use purlin_base::ordered::CollectTree as _;
+use purlin_bench::Options;
+use purlin_client_core::partitioner::Partitioner;
+use purlin_client_core::producer::Acks;
+use purlin_client_core::{ConsumerOptions, ProducerOptions};
+use purlin_terminal::connect::{Connect, block_on};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::interrupt::Interrupts;
+use purlin_terminal::output::Output;
+use purlin_terminal::progress::note;
+use purlin_terminal::units::{self, pair};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -145,7 +145,7 @@ impl BenchArgs {
         if self.pid.iter().collect_tree::<BTreeSet<_>>().len() < self.pid.len() {
             return Err(Failure::Usage("--pid: a process is named twice".to_owned()));
         }
-        let words: Vec<String> = super::command_config::arguments().skip(1).collect();
+        let words: Vec<String> = purlin_terminal::command_config::arguments().skip(1).collect();
         Ok(Options {
             topic: self.topic.clone(),
             partitions: self.partitions,
@@ -213,7 +213,7 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
         let (trigger, stop) = shutdown::channel();
         interrupts.at_first(move || trigger.begin());
         tokio::select! {
-            report = bench::run(&cluster, &security, &options, stop, note) => Ok(report?),
+            report = purlin_bench::run(&cluster, &security, &options, stop, note) => Ok(report?),
             () = interrupts.wait(2) => Err(Failure::plain("interrupted before it was over")),
         }
     });
@@ -248,13 +248,13 @@ fn rasterise(words: &[&str], folder: &Path) -> Result<(), Failure> {
     Err(Failure::plain(format!("--png: rsvg-convert: {cause}")))
 }
 
-impl From<bench::Error> for Failure {
-    fn from(error: bench::Error) -> Self {
+impl From<purlin_bench::Error> for Failure {
+    fn from(error: purlin_bench::Error) -> Self {
         match error {
-            bench::Error::Client(error) => error.into(),
-            bench::Error::NoProcess(_) => Self::Usage(format!("--pid: {error}")),
-            bench::Error::Machine(error) => error.into(),
-            bench::Error::NotEvicted(..) | bench::Error::Interrupted => {
+            purlin_bench::Error::Client(error) => error.into(),
+            purlin_bench::Error::NoProcess(_) => Self::Usage(format!("--pid: {error}")),
+            purlin_bench::Error::Machine(error) => error.into(),
+            purlin_bench::Error::NotEvicted(..) | purlin_bench::Error::Interrupted => {
                 Self::plain(error.to_string())
             }
         }

@@ -1,9 +1,9 @@
 //! The flags for keys and values from Kafka's serializers for numbers.
 
-use crate::typed::{NumberFormat, NumberFormats};
+use purlin_records::typed::{NumberFormat, NumberFormats};
 
 #[derive(Debug, clap::Args)]
-pub(super) struct FormatArgs {
+pub(crate) struct FormatArgs {
     /// Keys are binary numbers, as Kafka's serializers write them: short, int, long, float or double
     #[arg(long, value_name = "FORMAT", help_heading = "Binary numbers")]
     key_format: Option<NumberFormat>,
@@ -13,7 +13,7 @@ pub(super) struct FormatArgs {
 }
 
 impl FormatArgs {
-    pub(super) fn get(&self) -> NumberFormats {
+    pub(crate) fn get(&self) -> NumberFormats {
         NumberFormats { key: self.key_format, value: self.value_format }
     }
 }

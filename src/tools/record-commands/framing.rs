@@ -1,14 +1,14 @@
 //! How records follow one another in a stream of bytes, both ways.
 
-use super::failure::Failure;
-use super::text::unescape;
-use crate::limits;
 use bytes::{Buf as _, Bytes, BytesMut};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::limits;
+use purlin_terminal::text::unescape;
 use std::io::{self, Read, Write};
 
 /// Names of the framings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum FramingName {
+pub(crate) enum FramingName {
     /// One record per line
     Lines,
     /// Records end with a NUL byte
@@ -21,7 +21,7 @@ pub(super) enum FramingName {
 
 /// How records follow one another.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Framing {
+pub(crate) enum Framing {
     /// This ends each record.
     Delimiter(Vec<u8>),
     /// Value after its length.
@@ -32,7 +32,7 @@ pub(super) enum Framing {
 
 /// The flags.
 #[derive(Debug, Clone, clap::Args)]
-pub(super) struct FramingArgs {
+pub(crate) struct FramingArgs {
     /// How records follow one another; `length` and `keyed-length` are safe for any bytes
     #[arg(long, value_enum, value_name = "HOW", conflicts_with_all = ["delimiter", "nul"],
           help_heading = "Framing")]
@@ -52,7 +52,7 @@ pub(super) struct FramingArgs {
 }
 
 impl FramingArgs {
-    pub(super) fn framing(&self) -> Result<Framing, Failure> {
+    pub(crate) fn framing(&self) -> Result<Framing, Failure> {
         Ok(match (self.framing, &self.delimiter) {
             (Some(FramingName::Length), _) => Framing::Length,
             (Some(FramingName::KeyedLength), _) => Framing::KeyedLength,
@@ -71,21 +71,21 @@ impl FramingArgs {
     }
 
     /// Whether any of the flags was given.
-    pub(super) fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         self.framing.is_some() || self.delimiter.is_some() || self.nul
     }
 }
 
 /// One framed record: the key where the framing has one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Frame {
-    pub(super) key: Option<Bytes>,
-    pub(super) value: Option<Bytes>,
+pub(crate) struct Frame {
+    pub(crate) key: Option<Bytes>,
+    pub(crate) value: Option<Bytes>,
 }
 
 /// Cuts a stream into frames. Holds one frame and a read-ahead at most.
 #[derive(Debug)]
-pub(super) struct Frames<R> {
+pub(crate) struct Frames<R> {
     from: R,
     framing: Framing,
     buffer: BytesMut,
@@ -96,7 +96,7 @@ pub(super) struct Frames<R> {
 }
 
 impl<R: Read> Frames<R> {
-    pub(super) fn new(from: R, framing: Framing) -> Self {
+    pub(crate) fn new(from: R, framing: Framing) -> Self {
         Self { from, framing, buffer: BytesMut::new(), searched: 0, may_read: true, ended: false }
     }
 
@@ -104,7 +104,7 @@ impl<R: Read> Frames<R> {
     ///
     /// # Errors
     /// Those of the stream; `InvalidData` for a frame that is cut short or too long.
-    pub(super) fn next_frame(&mut self) -> io::Result<Option<Frame>> {
+    pub(crate) fn next_frame(&mut self) -> io::Result<Option<Frame>> {
         self.may_read = true;
         self.take_frame()
     }
@@ -113,7 +113,7 @@ impl<R: Read> Frames<R> {
     ///
     /// # Errors
     /// Those of [`Self::next_frame`].
-    pub(super) fn next_buffered(&mut self) -> io::Result<Option<Frame>> {
+    pub(crate) fn next_buffered(&mut self) -> io::Result<Option<Frame>> {
         self.may_read = false;
         match self.take_frame() {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
@@ -152,7 +152,7 @@ impl<R: Read> Frames<R> {
                 return Ok(Some(Frame { key: None, value: Some(value) }));
             }
             self.searched = (self.buffer.len() + 1).saturating_sub(delimiter.len());
-            if self.buffer.len() > limits::CLIENT_RECORD_BYTES_MAX {
+            if self.buffer.len() > purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX {
                 return Err(too_long(self.buffer.len()));
             }
             if self.fill()? == 0 {
@@ -175,7 +175,7 @@ impl<R: Read> Frames<R> {
         }
         let length = usize::try_from(length)
             .ok()
-            .filter(|length| *length <= limits::CLIENT_RECORD_BYTES_MAX)
+            .filter(|length| *length <= purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX)
             .ok_or_else(|| too_long(length as u32 as usize))?;
         if !self.have(at + 4 + length)? {
             return Err(cut_short());
@@ -242,13 +242,13 @@ fn too_long(length: usize) -> io::Error {
     let what = format!(
         "a record of {length} bytes or more is above the limit of {}; is the input framed as \
          --framing or --delimiter says?",
-        limits::CLIENT_RECORD_BYTES_MAX
+        purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX
     );
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 /// Writes a field after its length.
-pub(super) fn write_counted(out: &mut impl Write, field: Option<&[u8]>) -> io::Result<()> {
+pub(crate) fn write_counted(out: &mut impl Write, field: Option<&[u8]>) -> io::Result<()> {
     let length = match field {
         None => -1,
         Some(field) => i32::try_from(field.len()).map_err(|_| too_long(field.len()))?,

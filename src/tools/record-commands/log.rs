@@ -6,14 +6,14 @@ mod missing;
 
 pub use check::hold_stopped;
 
-use super::failure::Failure;
-use super::output::{Format, Output};
-use crate::env::disk::RealDisk;
-use crate::limits;
-use crate::log::dump::{BatchEntry, Entries, Entry, ProducerEntry, RecordEntry, dump, kind_of};
-use crate::metadata::{describe_entry, describe_file, without_login};
 use bytes::Bytes;
+use purlin_base::env::disk::RealDisk;
+use purlin_metadata::{describe_entry, describe_file, without_login};
 use purlin_records::json_record::text_of;
+use purlin_storage::dump::{BatchEntry, Entries, Entry, ProducerEntry, RecordEntry, dump, kind_of};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::limits;
+use purlin_terminal::output::{Format, Output};
 use serde_json::{Map, Value};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};

@@ -1,11 +1,11 @@
 //! Words of the flags that say how records are sent.
 
-use crate::client::producer::Acks;
-use crate::protocol::records::Compression;
+use purlin_base::protocol::records::Compression;
+use purlin_client_core::producer::Acks;
 
 /// How batches are packed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Codec {
+pub(crate) enum Codec {
     None,
     Gzip,
     Snappy,
@@ -27,7 +27,7 @@ impl From<Codec> for Compression {
 
 /// Who must have a record before it counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum AcksName {
+pub(crate) enum AcksName {
     #[value(name = "0")]
     None,
     #[value(name = "1")]

@@ -1,12 +1,12 @@
 //! `consume -f`: a line per record as kcat's users write it.
 
-use super::text::unescape_one;
-use crate::client::consumer::ConsumerRecord;
+use purlin_client_core::consumer::ConsumerRecord;
+use purlin_terminal::text::unescape_one;
 use std::io::{self, Write};
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Template(Vec<Piece>);
+pub(crate) struct Template(Vec<Piece>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
@@ -24,7 +24,7 @@ enum Piece {
 }
 
 /// What a template may hold, for the help.
-pub(super) const TEMPLATE_HELP: &str = "%t topic, %p partition, %o offset, %k key, %K key length, \
+pub(crate) const TEMPLATE_HELP: &str = "%t topic, %p partition, %o offset, %k key, %K key length, \
 %s value, %S value length, %R value length as four bytes, %T timestamp (ms), %h headers, %% a percent sign; \
 \\n \\r \\t \\0 \\xNN";
 
@@ -33,7 +33,7 @@ impl Template {
     ///
     /// # Errors
     /// Says what in it has no meaning.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut plain = Vec::new();
         let mut rest = text;
@@ -79,7 +79,7 @@ impl Template {
     }
 
     /// Writes a record. `null` stands for a key or value that is null.
-    pub(super) fn write(
+    pub(crate) fn write(
         &self,
         record: &ConsumerRecord,
         null: &[u8],
@@ -121,9 +121,9 @@ impl Template {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::records::{Header, TimestampKind};
-    use crate::types::{LeaderEpoch, Offset, TimestampMs};
     use bytes::Bytes;
+    use purlin_base::protocol::records::{Header, TimestampKind};
+    use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
     use std::sync::Arc;
 
     #[test]

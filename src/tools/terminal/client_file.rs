@@ -2,9 +2,9 @@
 
 use super::command_config::BOOTSTRAP;
 use super::failure::{Failure, warn};
-use crate::client::{Address, Cluster};
-use crate::config::client_file::parse;
-use crate::security::trust::store::PRIVATE;
+use purlin_client_core::{Address, Cluster};
+use purlin_security::trust::store::PRIVATE;
+use purlin_settings::config::client_file::parse;
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;

@@ -2,10 +2,10 @@
 
 use super::failure::{Failure, warn};
 use super::sourced::{Sourced, WithSource};
-use crate::client::Security;
-use crate::config::read_client_file;
-use crate::schema_client::Outside;
 use clap::builder::PathBufValueParser;
+use purlin_client_core::Security;
+use purlin_records::schema_client::Outside;
+use purlin_settings::config::read_client_file;
 use std::path::PathBuf;
 
 pub(super) const BOOTSTRAP: &str = "bootstrap.servers";

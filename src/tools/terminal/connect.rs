@@ -1,19 +1,17 @@
 //! Flags of every command that talks to a cluster, and the runtime it runs in.
 
 use super::command_config::{ClientSettings, CommandConfig};
-use super::context::ContextFlag;
-use super::context::{Selection, conflict};
-use super::failure::Failure;
-use super::failure::warn;
+use super::context::{ContextFlag, Selection, conflict};
+use super::failure::{Failure, warn};
 use super::output::{Output, printable};
 use super::progress::note;
 use super::sourced::{Sourced, WithSource};
 use super::strangers;
-use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, Security};
-use crate::config::KAFKA_ADDRESS_DEFAULT;
-use crate::schema_client::Outside;
-use crate::types::text::shell_word;
 use clap::builder::StringValueParser;
+use purlin_base::types::text::shell_word;
+use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Error, Security};
+use purlin_records::schema_client::Outside;
+use purlin_settings::config::KAFKA_ADDRESS_DEFAULT;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -196,7 +194,7 @@ impl Connect {
         }
         let own = self
             .own_node
-            .get_or_init(|| crate::node::image::own_address().map(|at| at.to_string()));
+            .get_or_init(|| purlin_node::image::own_address().map(|at| at.to_string()));
         Ok(own.as_deref().unwrap_or(KAFKA_ADDRESS_DEFAULT))
     }
 

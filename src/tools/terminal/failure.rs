@@ -1,14 +1,12 @@
 //! How a command fails: the cause, the next thing to try, the exit code.
 
-pub use purlin_records::spelling::{did_you_mean, nearest};
-
 use super::output::printable;
-use crate::client::Error;
-use crate::client::connection::LOGIN;
-use crate::node::recover::Refused;
-use crate::protocol::ErrorCode;
-use crate::types::text::shell_word;
-use crate::{backup, config, connect, node};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::text::shell_word;
+use purlin_client_core::Error;
+use purlin_client_core::connection::LOGIN;
+use purlin_node::recover::Refused;
+use purlin_settings::config;
 use std::io::{self, Write as _};
 
 /// Why a command did not do what was asked.
@@ -132,8 +130,8 @@ impl From<config::Error> for Failure {
     }
 }
 
-impl From<node::Error> for Failure {
-    fn from(error: node::Error) -> Self {
+impl From<purlin_node::Error> for Failure {
+    fn from(error: purlin_node::Error) -> Self {
         match error.exit_code() {
             2 => Self::Usage(error.to_string()),
             _ => Self::plain(error.to_string()),
@@ -147,33 +145,37 @@ impl From<Refused> for Failure {
     }
 }
 
-impl From<connect::Error> for Failure {
-    fn from(error: connect::Error) -> Self {
+impl From<purlin_pipelines::Error> for Failure {
+    fn from(error: purlin_pipelines::Error) -> Self {
         match error {
-            connect::Error::Settings(cause) => Self::Usage(cause),
+            purlin_pipelines::Error::Settings(cause) => Self::Usage(cause),
             error => Self::plain(error.to_string()),
         }
     }
 }
 
-impl From<backup::Error> for Failure {
-    fn from(error: backup::Error) -> Self {
+impl From<purlin_backup::Error> for Failure {
+    fn from(error: purlin_backup::Error) -> Self {
         let cause = printable(&error.to_string());
         let next = match &error {
-            backup::Error::Cluster(error) if !error.is_retriable() => return Self::plain(cause),
-            backup::Error::Cluster(_) | backup::Error::Interrupted(_) => {
+            purlin_backup::Error::Cluster(error) if !error.is_retriable() => {
+                return Self::plain(cause);
+            }
+            purlin_backup::Error::Cluster(_) | purlin_backup::Error::Interrupted(_) => {
                 "purlin cluster health; then run this command again, and it resumes"
             }
-            backup::Error::Io { .. } => {
+            purlin_backup::Error::Io { .. } => {
                 "fix the cause; then run this command again, and a backup or restore resumes"
             }
-            backup::Error::Corrupt { .. } => {
+            purlin_backup::Error::Corrupt { .. } => {
                 "another copy of the backup, or an earlier --snapshot; \
                  purlin cluster backup --full takes a new one"
             }
-            backup::Error::TooNew { .. } => "the release that wrote the backup, or a later one",
-            backup::Error::Locked { .. } => "wait until that command ends",
-            backup::Error::Refused { next, .. } => next,
+            purlin_backup::Error::TooNew { .. } => {
+                "the release that wrote the backup, or a later one"
+            }
+            purlin_backup::Error::Locked { .. } => "wait until that command ends",
+            purlin_backup::Error::Refused { next, .. } => next,
         };
         Self::new(cause, printable(next))
     }
@@ -291,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_change_of_unknown_outcome_says_that_it_may_still_be_made() {
-        let address = crate::client::Address::new("h", 9092);
+        let address = purlin_client_core::Address::new("h", 9092);
         let late = Error::Timeout { address, what: "CreateTopics", waited_ms: 30_000 };
         let refused = |code| Error::refused("creating topic 't'", code, None);
         for error in [late, refused(ErrorCode::RequestTimedOut)] {

@@ -2,7 +2,7 @@
 //! second for any end.
 
 use super::failure::Failure;
-use crate::env::spawn;
+use purlin_base::env::spawn;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ impl Interrupts {
     pub fn listen() -> Result<Self, Failure> {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
-        crate::env::signals::take_over();
+        purlin_base::env::signals::take_over();
         let (sender, receiver) = watch::channel(0);
         drop(spawn::spawn("interrupts", async move {
             let mut last: Option<Instant> = None;

@@ -1,7 +1,5 @@
 //! The limits that this crate uses.
 
-pub(crate) use purlin_client::internal::limits::CLIENT_RECORD_BYTES_MAX;
-
 /// Bytes that `purlin produce` reads at once.
 pub const CLI_READ_BYTES: usize = 128 * 1024;
 

@@ -1,9 +1,9 @@
 //! Listings: a table for people, JSON for programs.
 
 use super::failure::Failure;
-use crate::types::text::is_unprintable;
-pub use crate::types::text::printable;
 use comfy_table::{Table, presets};
+use purlin_base::types::text::is_unprintable;
+pub use purlin_base::types::text::printable;
 use serde::Serialize;
 use serde_json::Value;
 use std::io::{self, Write as _};
@@ -136,7 +136,7 @@ fn table_of_values(
     for row in rows {
         let row = row.map_err(io::Error::from)?;
         let span =
-            |column| row.get(format!("{column}_ms"))?.as_i64().map(crate::types::span::rounded);
+            |column| row.get(format!("{column}_ms"))?.as_i64().map(purlin_admin_api::span::rounded);
         table.add_row(columns.iter().map(|column| match row.get(*column) {
             None => span(column).unwrap_or_else(|| cell(None)),
             value => cell(value),

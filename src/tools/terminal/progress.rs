@@ -19,7 +19,7 @@ pub async fn noting_bucket_waits<T>(work: impl Future<Output = T>) -> T {
         if let Ok(done) = tokio::time::timeout(Duration::from_secs(1), &mut work).await {
             return done;
         }
-        let now = crate::bucket::waits::progress();
+        let now = purlin_bucket::waits::progress();
         silent_s = if now.is_some() && now == last { silent_s + 1 } else { 0 };
         last = now;
         if silent_s % BUCKET_REMINDER_S == BUCKET_SILENCE_S {

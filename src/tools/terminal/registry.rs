@@ -1,10 +1,11 @@
 //! Which schema registry a command uses, and how its failures are reported.
 
 use super::connect::Connect;
-use super::failure::{Failure, did_you_mean, warn};
-use crate::client::Cluster;
-use crate::schema_client::{Error, Outside, Registry};
-use crate::types::text::shell_word;
+use super::failure::{Failure, warn};
+use purlin_base::types::text::shell_word;
+use purlin_client_core::Cluster;
+use purlin_records::schema_client::{Error, Outside, Registry};
+use purlin_records::spelling::did_you_mean;
 use std::sync::Arc;
 
 const VARIABLE: &str = "PURLIN_SCHEMA_REGISTRY_URL";

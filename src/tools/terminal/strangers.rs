@@ -3,11 +3,11 @@
 //! A client uses the first address that responds, so such a list works until that node is down.
 //! Addresses that the cluster advertises are not asked, and silence is no conflict.
 
-use crate::client::connection::Connection;
-use crate::client::{Address, Cluster, Error};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::metadata::MetadataRequest;
 use futures::future::join_all;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::metadata::MetadataRequest;
+use purlin_client_core::connection::Connection;
+use purlin_client_core::{Address, Cluster, Error};
 use std::time::Duration;
 
 /// What resolves the conflict.

@@ -1,7 +1,5 @@
 //! Small languages of the command line: escapes, points in time, sizes for people.
 
-pub use purlin_records::time::{absolute_time, span_ms, start_at, timestamp, unit_mistaken_for_ms};
-
 /// A count with its noun: `1 node`, `3 nodes`.
 pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

@@ -1,7 +1,7 @@
 //! Parsers of flags that take a duration or a size. A bare number is in the flag's own unit.
 
 use super::failure::Failure;
-use crate::config::units;
+use purlin_settings::config::units;
 use std::ops::RangeInclusive;
 
 /// The range of a flag without limits of its own.

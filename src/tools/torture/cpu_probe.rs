@@ -6,7 +6,7 @@
 
 use super::check::{CPU_WAIT, CpuWait};
 use super::workload::Recorder;
-use crate::env::{spawn, usage};
+use purlin_base::env::{spawn, usage};
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};

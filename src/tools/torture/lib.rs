@@ -48,17 +48,17 @@ pub use routine::{Chore, Routine};
 pub use site::{Error as SiteError, ProxyKind};
 pub use workload::Workload;
 
-use crate::client::{Address, Error as ClientError};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::shutdown::Shutdown;
-use crate::settings::broker::DEFAULT_REPLICATION_FACTOR;
-use crate::types::NodeId;
 use clap::ValueEnum as _;
 use cpu_probe::CpuProbe;
 use futures::future::LocalBoxFuture;
 use history::Op;
 use nemesis::Nemesis;
 use note::{Note, Setup};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::types::NodeId;
+use purlin_client_core::{Address, Error as ClientError};
+use purlin_settings::broker::DEFAULT_REPLICATION_FACTOR;
 use site::Site;
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -134,7 +134,7 @@ pub struct Options {
     /// The program that the nodes run, instead of this one.
     pub binary: Option<PathBuf>,
     /// How clients connect to a standing cluster.
-    pub security: crate::client::Security,
+    pub security: purlin_client_core::Security,
     /// Whether the run's own cluster is secure.
     pub is_secure: bool,
     /// Whether the run's own cluster has a bucket, and tiers its topics.

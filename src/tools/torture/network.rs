@@ -21,7 +21,7 @@ const NEEDS: [(&str, &str); 4] =
 /// What is missing for a network of one's own; nothing if it can be made.
 #[must_use]
 pub fn missing() -> Option<String> {
-    if !crate::env::platform::is_linux() {
+    if !purlin_base::env::platform::is_linux() {
         return Some("Linux".to_owned());
     }
     if !rustix::process::geteuid().is_root() {

@@ -11,11 +11,10 @@
 //!
 //! Must never: listen anywhere but on the loopback.
 
-use crate::env::rng;
-use crate::env::spawn;
-use crate::rpc::handshake::{hello_bytes, read_hello};
-use crate::rpc::{FROM_PREFIX, is_relayed, preface, read_preface};
-use crate::security::tls::is_tls;
+use purlin_base::env::{rng, spawn};
+use purlin_rpc::handshake::{hello_bytes, read_hello};
+use purlin_rpc::{FROM_PREFIX, is_relayed, preface, read_preface};
+use purlin_security::tls::is_tls;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;

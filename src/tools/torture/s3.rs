@@ -3,8 +3,8 @@
 //! It serves the requests of tiered storage. All bucket names mean the same bucket, and signatures
 //! are not checked.
 
-use crate::env::sync::{Condvar, Mutex};
 use bytes::Bytes;
+use purlin_base::env::sync::{Condvar, Mutex};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read as _, Write as _};

@@ -100,7 +100,7 @@ fn s15_kafka_2_8_is_copied_and_old_formats_are_named() {
     crate::common::cluster::block_on(async {
         let cluster =
             crate::common::load::native::connect(&kafka, std::time::Duration::from_secs(60)).await;
-        purlin_client::internal::Admin::new(cluster)
+        purlin_client_core::Admin::new(cluster)
             .commit("g", &[(("t".to_owned(), 0), purlin_base::types::Offset(2))].into())
             .await
             .unwrap();

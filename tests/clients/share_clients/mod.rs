@@ -10,7 +10,7 @@ use crate::common::scratch;
 use crate::common::site::{PATIENCE, Site};
 use crate::common::wait::Wait;
 use crate::conformance::java::{tool, tool_well};
-use purlin_client::internal::{Producer, ProducerOptions, ProducerRecord};
+use purlin_client_core::{Producer, ProducerOptions, ProducerRecord};
 use serde_json::Value;
 use std::ops::Range;
 use std::time::Duration;

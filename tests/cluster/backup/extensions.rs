@@ -5,7 +5,7 @@ use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::well_text;
 use crate::common::load::native;
 use crate::common::scratch;
-use purlin_client::internal::{ShareConsumer, ShareOptions, ShareRecord};
+use purlin_client_core::{ShareConsumer, ShareOptions, ShareRecord};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -17,8 +17,8 @@ use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
 use purlin_base::types::{Offset, PartitionIndex};
-use purlin_client::internal::admin::Resource;
-use purlin_client::internal::{TransactionOptions, TransactionalProducer};
+use purlin_client_core::admin::Resource;
+use purlin_client_core::{TransactionOptions, TransactionalProducer};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -6,7 +6,7 @@ use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::purlin_at;
 use crate::common::load::native;
 use crate::common::wait::LIMIT;
-use purlin_client::internal::{ProducerRecord, TransactionOptions, TransactionalProducer};
+use purlin_client_core::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 

@@ -2,8 +2,8 @@
 
 use super::{json_lines, well_text};
 use crate::common::purlin;
-use purlin_metadata::metadata::state::configs::named::Named;
-use purlin_net::settings::{
+use purlin_metadata::state::configs::named::Named;
+use purlin_settings::{
     ABSENT, BROKER, Dynamic, Listed, Setting, TOPIC, Valid, Verdict, listed, verdict,
 };
 

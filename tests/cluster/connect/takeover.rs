@@ -4,7 +4,7 @@ use super::harness::Site;
 use crate::common::cluster::block_on;
 use crate::common::commands::LIMIT;
 use crate::common::load::native;
-use purlin_client::internal::{ProducerRecord, TransactionOptions, TransactionalProducer};
+use purlin_client_core::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use rustix::process::Signal;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@ use super::{PATIENCE, join, shown, take, wait_for_lag, write};
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::load::native;
 use purlin_base::protocol::ErrorCode;
-use purlin_client::internal::share::AckKind;
-use purlin_client::internal::{ShareConsumer, ShareOptions};
+use purlin_client_core::share::AckKind;
+use purlin_client_core::{ShareConsumer, ShareOptions};
 
 fn queue(cluster: &Cluster, name: &str, replicas: i32) {
     cluster.create_topic(name, 1, replicas, &[]);

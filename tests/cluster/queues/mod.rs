@@ -12,7 +12,7 @@ mod waiting;
 use crate::common::cluster::Cluster;
 use crate::common::load::native;
 use crate::common::wait::Wait;
-use purlin_client::internal::{
+use purlin_client_core::{
     Producer, ProducerOptions, ProducerRecord, ShareConsumer, ShareOptions, ShareRecord,
 };
 use std::time::{Duration, Instant};

@@ -7,7 +7,7 @@ use crate::common::shell::{Output, run};
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, Place, binary, purlin, scratch};
 use purlin_base::types::{DirectoryId, IncarnationId};
-use purlin_metadata::metadata::{Admission, admission_call};
+use purlin_metadata::{Admission, admission_call};
 use std::path::Path;
 
 const FLAGS: [&str; 4] = [
@@ -151,7 +151,7 @@ fn a_node_that_never_finished_joining_can_be_removed() {
     let [_, rpc, _] = ports.addresses("127.0.0.1");
     let admission = Admission { directory: DirectoryId([7; 16]), wanted: None, rpc: rpc.clone() };
     let (seed, call) = (&cluster.nodes()[0].ready().rpc, admission_call(&admission));
-    block_on(purlin_net::rpc::admit(seed, IncarnationId([7; 16]), &rpc, call, LIMIT, None))
+    block_on(purlin_rpc::admit(seed, IncarnationId([7; 16]), &rpc, call, LIMIT, None))
         .expect("admitted");
     cluster.output("node remove 2");
     let again = cluster.command(&["node", "remove", "2"]).expect_err("it is gone");

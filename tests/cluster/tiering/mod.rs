@@ -18,4 +18,4 @@ mod stores;
 mod undo;
 mod uploads;
 
-use purlin_torture::torture::s3;
+use purlin_torture::s3;

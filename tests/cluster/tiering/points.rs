@@ -9,7 +9,7 @@ use crate::common::load::native;
 use crate::common::wait::{LIMIT, Wait, eventually};
 use crate::common::{now_ms, scratch};
 use purlin_base::types::Offset;
-use purlin_client::internal::{
+use purlin_client_core::{
     Admin, GroupOffsets, ProducerRecord, TransactionOptions, TransactionalProducer,
 };
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use crate::common::cluster::{Cluster, Plan};
 use crate::common::{Node, Place, scratch, setting};
-use purlin_torture::torture::disk::{Cut, Losses, PowerDisk};
+use purlin_torture::disk::{Cut, Losses, PowerDisk};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //! it is told to.
 
 use purlin_base::env::disk::{Disk as _, OpenMode, RealDisk};
-use purlin_torture::torture::disk::{Cut, Fault, On, PowerDisk};
+use purlin_torture::disk::{Cut, Fault, On, PowerDisk};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
@@ -45,7 +45,7 @@ impl Bench {
         file
     }
 
-    fn cut(&mut self, cut: Cut) -> purlin_torture::torture::disk::Losses {
+    fn cut(&mut self, cut: Cut) -> purlin_torture::disk::Losses {
         self.disk.power_cycle(cut).expect("cut and mounted again")
     }
 }
@@ -65,7 +65,7 @@ fn what_was_synced_survives_and_the_rest_goes() {
     assert_eq!(bench.names(""), ["kept"], "a synced file without a synced name is gone");
     assert_eq!(fs::read(bench.path("kept")).expect("read"), b"synced");
     let losses = bench.cut(Cut::Everything);
-    assert_eq!(losses, purlin_torture::torture::disk::Losses::default(), "what is left is durable");
+    assert_eq!(losses, purlin_torture::disk::Losses::default(), "what is left is durable");
 }
 
 #[test]

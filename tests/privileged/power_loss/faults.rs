@@ -3,7 +3,7 @@
 use super::bench::{Bench, PATIENCE};
 use crate::common::cluster::View;
 use crate::common::load::{Plan, Run};
-use purlin_torture::torture::disk::{Cut, Fault, On};
+use purlin_torture::disk::{Cut, Fault, On};
 
 const TOPIC: &str = "ledger";
 

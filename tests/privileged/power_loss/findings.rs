@@ -5,7 +5,7 @@ use crate::common::Node;
 use crate::common::cluster::Cluster;
 use crate::common::commands::purlin_at;
 use crate::common::shell::Guard;
-use purlin_torture::torture::disk::{Cut, Fault, On};
+use purlin_torture::disk::{Cut, Fault, On};
 use std::process::Stdio;
 
 /// Starts a command that the disk keeps from finishing.

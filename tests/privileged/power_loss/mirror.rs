@@ -3,7 +3,7 @@
 use super::bench::Bench;
 use crate::common::Node;
 use crate::common::mirror::Pair;
-use purlin_torture::torture::disk::Cut;
+use purlin_torture::disk::Cut;
 
 // CI has this in `a_mirror_holds_the_same_history`, `the_standby_drill_runs_as_written` and
 // `nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once`.

@@ -6,7 +6,7 @@ use crate::common::history::History;
 use crate::common::load::librdkafka::read_all;
 use crate::common::load::{Load, Plan, Run, Start};
 use crate::common::setting;
-use purlin_torture::torture::disk::{Cut, PowerDisk};
+use purlin_torture::disk::{Cut, PowerDisk};
 use std::time::Instant;
 
 const PARTITIONS: i32 = 12;

@@ -6,7 +6,7 @@ use crate::common::history::History;
 use crate::common::load::native::read_all;
 use crate::common::load::{Load, Plan, Start};
 use crate::common::wait::Wait;
-use purlin_torture::torture::disk::{Cut, Fault, On};
+use purlin_torture::disk::{Cut, Fault, On};
 
 const PARTITIONS: i32 = 24;
 

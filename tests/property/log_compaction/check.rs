@@ -7,7 +7,7 @@ use purlin_base::protocol::records::{
     BatchHeader, BatchIter, ControlKind, ControlRecord, decode_records,
 };
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
-use purlin_storage::log::{AppendError, Origin};
+use purlin_storage::{AppendError, Origin};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ALL: Offset = Offset(i64::MAX);

@@ -9,8 +9,8 @@ use purlin_base::protocol::records::{BatchBuilder, Compression, ControlKind, Con
 use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
-use purlin_storage::log::compact::{Allowance, CompactTarget, Expiry, compact};
-use purlin_storage::log::{
+use purlin_storage::compact::{Allowance, CompactTarget, Expiry, compact};
+use purlin_storage::{
     AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
 };
 use std::cell::RefCell;

@@ -14,7 +14,7 @@ use purlin_base::protocol::records::{BatchBuilder, BatchIter, Compression, decod
 use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
-use purlin_storage::log::{
+use purlin_storage::{
     AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
 };
 use std::collections::BTreeMap;
@@ -560,7 +560,7 @@ impl World {
         let mut at = start;
         let mut found = Vec::new();
         let bytes_max = self.rng.below(2_000) as usize;
-        let cursors = purlin_storage::log::Cursors::default();
+        let cursors = purlin_storage::Cursors::default();
         while at < end {
             let plan = self.log().read(at, ALL, bytes_max, true).expect("in range");
             let bytes = plan.execute().expect("undamaged");

@@ -13,8 +13,8 @@ use purlin_replication::partition::{
     Assignment, Checkpoint, Notices, OpenOptions, Partition, Table,
 };
 use purlin_replication::replica::{FlushReport, IsrProposal, Settings};
-use purlin_storage::log::flush::Flusher;
-use purlin_storage::log::{LogConfig, OpenHints};
+use purlin_storage::flush::Flusher;
+use purlin_storage::{LogConfig, OpenHints};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};

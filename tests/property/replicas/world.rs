@@ -10,9 +10,9 @@ use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
     TimestampMs,
 };
-use purlin_net::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
 use purlin_replication::partition::{Acks, Appended, Error, Isolation, Partition, ReadRequest};
 use purlin_replication::replica::IsrProposal;
+use purlin_rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -260,7 +260,7 @@ impl World {
             }
             Err(Error::NotLeader | Error::NotEnoughReplicas | Error::Storage(_)) => {}
             // A former leader that has not heard yet lacks what the producer wrote since.
-            Err(Error::Append(purlin_storage::log::AppendError::OutOfOrderSequence(_)))
+            Err(Error::Append(purlin_storage::AppendError::OutOfOrderSequence(_)))
                 if leader != self.controller.partition(index).leader => {}
             Err(error) => panic!("{} refused its producer: {error}", partition.topic_partition()),
         }

@@ -2,9 +2,9 @@
 
 use super::trio::{ONE, THREE, TOPIC, TWO, Trio};
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_net::rpc::replica::ReplicaError;
 use purlin_replication::partition::{LeaderAnswer, Took};
 use purlin_replication::replica::FetchClaim;
+use purlin_rpc::replica::ReplicaError;
 
 /// Appends to a leader that nobody follows, on disk.
 fn write(trio: &mut Trio, id: NodeId, epoch: i32, values: &[&str]) {

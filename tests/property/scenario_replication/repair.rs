@@ -13,11 +13,11 @@ use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
 };
-use purlin_net::rpc::replica::RangeRequest;
 use purlin_replication::partition::{
     Acks, Checkpoint, Isolation, LeaderAnswer, ReadRequest, next_offset,
 };
-use purlin_storage::log::{Origin, Reason, read_small};
+use purlin_rpc::replica::RangeRequest;
+use purlin_storage::{Origin, Reason, read_small};
 use std::path::{Path, PathBuf};
 
 const ALL: [NodeId; 3] = [ONE, TWO, THREE];

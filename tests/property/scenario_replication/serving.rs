@@ -3,8 +3,8 @@
 use super::trio::{ONE, THREE, TWO, Trio};
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::{LeaderEpoch, Offset};
-use purlin_net::rpc::replica::{FetchResponse, ReplicaError};
 use purlin_replication::partition::{Error, Isolation, ReadRequest};
+use purlin_rpc::replica::{FetchResponse, ReplicaError};
 use std::collections::BTreeMap;
 
 #[test]

@@ -10,7 +10,6 @@ use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Sequence, TimestampMs, TopicId, TopicName, TopicPartition,
 };
-use purlin_net::rpc::replica::FetchResponse;
 use purlin_replication::partition::fetcher::{Core, Options, Sent, Throttle};
 use purlin_replication::partition::serve::ReplicaServer;
 use purlin_replication::partition::{
@@ -18,8 +17,9 @@ use purlin_replication::partition::{
     Partition, ReadRequest, Table,
 };
 use purlin_replication::replica::{FlushReport, IsrProposal, Settings};
-use purlin_storage::log::flush::Flusher;
-use purlin_storage::log::{LogConfig, OpenHints, RecoveryReport, Shared};
+use purlin_rpc::replica::FetchResponse;
+use purlin_storage::flush::Flusher;
+use purlin_storage::{LogConfig, OpenHints, RecoveryReport, Shared};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};

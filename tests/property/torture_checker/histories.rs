@@ -2,8 +2,8 @@
 //! fine. Both the judge and the witness have to say so.
 
 use super::{notation, witness};
-use purlin_torture::torture::check::check;
-use purlin_torture::torture::{Anomaly, Bounds};
+use purlin_torture::check::check;
+use purlin_torture::{Anomaly, Bounds};
 use std::collections::BTreeSet;
 
 /// An anomaly, a history that has it, and one that does not.

@@ -13,7 +13,7 @@
 //! +40000                     that many milliseconds pass
 //! ```
 
-use purlin_torture::torture::history::{
+use purlin_torture::history::{
     Action, Assign, Fault, Key, Kind, Offsets, Op, Own, Process, Register, Step, Watermark,
 };
 use std::collections::BTreeMap;

@@ -2,8 +2,8 @@
 
 use super::{notation, witness};
 use purlin_base::env::rng::Seeded;
-use purlin_torture::torture::Bounds;
-use purlin_torture::torture::check::check;
+use purlin_torture::Bounds;
+use purlin_torture::check::check;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 

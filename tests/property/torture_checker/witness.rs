@@ -1,8 +1,8 @@
 //! The definitions once more, as they are written down: every pair is looked at, nothing is sorted or kept.
 //! Slow, and of another mind than the judge.
 
-use purlin_torture::torture::Anomaly;
-use purlin_torture::torture::history::{Action, Key, Kind, Op, Own, Process, Step};
+use purlin_torture::Anomaly;
+use purlin_torture::history::{Action, Key, Kind, Op, Own, Process, Step};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, Copy)]

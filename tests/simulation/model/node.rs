@@ -4,7 +4,7 @@ use super::planned::Stop;
 use super::storage::{Storage, offset};
 use super::world::Image;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
-use purlin_metadata::metadata::state::recovery::{Departures, Provenance, Trust};
+use purlin_metadata::state::recovery::{Departures, Provenance, Trust};
 use purlin_replication::replica::seal::Handover;
 use purlin_replication::replica::short::{self, Tally};
 use purlin_replication::replica::{self, IsrProposal};

@@ -9,14 +9,10 @@ use super::replication;
 use super::sights::Sight;
 use super::world::{Alter, PARTITION, TOPIC, World, reassignment};
 use purlin_base::types::{BrokerEpoch, NodeId};
-use purlin_metadata::metadata::state::handover::preparation::{
-    Next, Preparation, Question, Readiness,
-};
-use purlin_metadata::metadata::state::handover::stop::{
-    Backlog, StopFacts, StopSequence, StopStep,
-};
-use purlin_metadata::metadata::state::handover::{Clearance, Due, PlannedChange, Transfer};
-use purlin_metadata::metadata::state::{
+use purlin_metadata::state::handover::preparation::{Next, Preparation, Question, Readiness};
+use purlin_metadata::state::handover::stop::{Backlog, StopFacts, StopSequence, StopStep};
+use purlin_metadata::state::handover::{Clearance, Due, PlannedChange, Transfer};
+use purlin_metadata::state::{
     ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, State,
 };
 use purlin_replication::replica::seal::{Drain, PAUSE_MS, SEAL_MS};

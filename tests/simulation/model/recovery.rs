@@ -8,10 +8,11 @@ use super::world::{Message, PARTITION, TOPIC, World};
 use purlin_base::types::bounds::Commit;
 use purlin_base::types::invariant::{self as catalogue, Check, Invariant};
 use purlin_base::types::{NodeId, Offset, TimestampMs};
-use purlin_metadata::metadata::state::bounds::{self, Advance};
-use purlin_metadata::metadata::state::recovery::{self, ElectRecovered, LogReports, Risk};
-use purlin_metadata::metadata::state::recovery::{Inspection, LogReport, Trust};
-use purlin_metadata::metadata::state::{Command, ReplicasFailed};
+use purlin_metadata::state::bounds::{self, Advance};
+use purlin_metadata::state::recovery::{
+    self, ElectRecovered, Inspection, LogReport, LogReports, Risk, Trust,
+};
+use purlin_metadata::state::{Command, ReplicasFailed};
 
 // The waits that the manual promises.
 pub const BRIEF_WAIT_MS: u64 = 2_000;

@@ -8,9 +8,7 @@ use super::storage::{Storage, index};
 use super::world::{Alter, Image, Message, PARTITION, TOPIC, Told, World};
 use super::{check, recovery};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
-use purlin_metadata::metadata::state::{
-    AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response,
-};
+use purlin_metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
 use purlin_replication::replica::short::{self, Extension, News, Tallied, Tally};
 use purlin_replication::replica::{self, Effect, FetchClaim, Input, Settings, Verdict};
 

@@ -1,6 +1,6 @@
 //! The storage of one replica in the model: a list that forgets what was not flushed.
 //!
-//! It keeps the rules of `purlin_storage::log` that replication depends on: leader epochs are recorded with
+//! It keeps the rules of `purlin_storage` that replication depends on: leader epochs are recorded with
 //! their start, an epoch without records gives way to the next, a truncation takes epochs back, and
 //! of what a power cut finds unflushed nothing is certain.
 

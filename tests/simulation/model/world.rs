@@ -13,12 +13,11 @@ use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionEpoch,
     PartitionIndex, TimestampMs, TopicId,
 };
-use purlin_metadata::metadata::state::features;
-use purlin_metadata::metadata::state::handover::{Clearance, PlannedChange};
-use purlin_metadata::metadata::state::recovery::{LogReports, Recovery};
-use purlin_metadata::metadata::state::{
+use purlin_metadata::state::handover::{Clearance, PlannedChange};
+use purlin_metadata::state::recovery::{LogReports, Recovery};
+use purlin_metadata::state::{
     self, AdmitNode, AlterReassignments, ChangeFencing, Command, CreateTopics, Delta, Endpoint,
-    FencingChange, NewTopic, Partition, Reassignment, RegisterBroker, Response, Topic,
+    FencingChange, NewTopic, Partition, Reassignment, RegisterBroker, Response, Topic, features,
 };
 use purlin_replication::replica::{Answer, FetchClaim, IsrProposal};
 use std::collections::BTreeSet;

@@ -11,12 +11,10 @@ use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Sequence,
     TimestampMs,
 };
-use purlin_metadata::metadata::state::handover::PlannedChange;
-use purlin_metadata::metadata::state::{
-    AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response,
-};
+use purlin_metadata::state::handover::PlannedChange;
+use purlin_metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
 use purlin_replication::replica::{self, Answer, Effect, Input, LogView, Settings, State, Verdict};
-use purlin_storage::log::{Log, LogConfig, OpenHints, Origin};
+use purlin_storage::{Log, LogConfig, OpenHints, Origin};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 //! controller may drop. A lease ends no later than its session.
 
 use purlin_base::types::{IncarnationId, NodeId};
-use purlin_metadata::metadata::ownership::{
+use purlin_metadata::ownership::{
     AddressRecord, CopyCheck, Decision, Holder, Presence, Probe, Process, Registrations, Round,
     Start, Verdict,
 };

@@ -7,15 +7,13 @@ use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, decode_records,
 };
-use purlin_base::types::invariant as catalogue;
 use purlin_base::types::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs,
-    TopicId,
+    TopicId, invariant as catalogue,
 };
 use purlin_replication::partition::rejected::{Sent, Topic};
 use purlin_replication::partition::{Acks, Error, Isolation, ReadRequest, Records};
-use purlin_storage::log::AppendError;
-use purlin_storage::log::Cursors;
+use purlin_storage::{AppendError, Cursors};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};

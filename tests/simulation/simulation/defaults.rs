@@ -1,6 +1,6 @@
 //! The timers that the simulated shells take from production's default settings.
 
-use purlin_net::config::BrokerConfig;
+use purlin_settings::config::BrokerConfig;
 use std::sync::LazyLock;
 
 static CONFIG: LazyLock<BrokerConfig> = LazyLock::new(BrokerConfig::default);

@@ -6,7 +6,7 @@ use super::{Event, Sim, TOPIC_NAME};
 use purlin_base::env::disk::Disk as _;
 use purlin_base::env::disk_memory::OpKind;
 use purlin_base::types::{NodeId, PartitionIndex};
-use purlin_metadata::metadata::state::{
+use purlin_metadata::state::{
     AlterReassignments, Command, ElectLeaders, ElectionKind, Reassignment,
 };
 use purlin_replication::partition::Partition;

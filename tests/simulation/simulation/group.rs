@@ -15,13 +15,13 @@ use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
-use purlin_metadata::metadata::liveness::{
+use purlin_metadata::liveness::{
     Beat, BrokerView, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
-use purlin_metadata::metadata::state::bounds::{self, AdvanceBounds};
-use purlin_metadata::metadata::state::handover::{Clearance, PlannedChange};
-use purlin_metadata::metadata::state::recovery::{self, ElectRecovered, LogReports, Recovery};
-use purlin_metadata::metadata::state::{
+use purlin_metadata::state::bounds::{self, AdvanceBounds};
+use purlin_metadata::state::handover::{Clearance, PlannedChange};
+use purlin_metadata::state::recovery::{self, ElectRecovered, LogReports, Recovery};
+use purlin_metadata::state::{
     self, ChangeFencing, Command, CreateTopics, Delta, Endpoint, FencingChange, NewTopic,
     RegisterBroker, State, TopicChange, features,
 };

@@ -4,12 +4,12 @@ use super::group::NO_CALL;
 use super::state::rare::Rare;
 use super::{Event, Sim};
 use purlin_base::types::{NodeId, TopicId};
-use purlin_metadata::metadata::state::Command;
-use purlin_metadata::metadata::state::handover::preparation::{
+use purlin_metadata::state::Command;
+use purlin_metadata::state::handover::preparation::{
     Inquiry, Next, Preparation, Question, Readiness,
 };
-use purlin_metadata::metadata::state::handover::{Clearance, Due, PlannedChange, Transfer};
-use purlin_server::node::simulated::readiness;
+use purlin_metadata::state::handover::{Clearance, Due, PlannedChange, Transfer};
+use purlin_node::simulated::readiness;
 
 /// How often the controller looks for postponed moves.
 pub const ATTEMPT_MS: i64 = 500;

@@ -3,10 +3,10 @@
 use super::state::rare::Rare;
 use super::{Event, Sim};
 use purlin_base::types::NodeId;
-use purlin_metadata::metadata::state::handover::Due;
-use purlin_metadata::metadata::state::handover::preparation::Preparation;
-use purlin_metadata::metadata::state::handover::stop::{StopFacts, StopSequence, StopStep};
-use purlin_server::node::simulated::{Backlogs, stop_sequence};
+use purlin_metadata::state::handover::Due;
+use purlin_metadata::state::handover::preparation::Preparation;
+use purlin_metadata::state::handover::stop::{StopFacts, StopSequence, StopStep};
+use purlin_node::simulated::{Backlogs, stop_sequence};
 
 /// A node counts as isolated after two sessions without a controller.
 const ISOLATED_MS: i64 = 2_000;

@@ -1,11 +1,11 @@
 //! Whole clusters in one thread and one queue of events, by seed.
 //!
 //! Real: `purlin_replication::partition` (log, replica rules, waiters, fetcher core, fetch sessions) on
-//! `env::disk_memory`, `purlin_metadata::metadata::state` and `purlin_metadata::metadata::liveness`. Simulated: the
+//! `env::disk_memory`, `purlin_metadata::state` and `purlin_metadata::liveness`. Simulated: the
 //! network, the clocks, the flusher's moments, and the metadata group as a replicated log with
 //! terms (openraft runs on a runtime of its own and cannot be made to do the same thing twice; it
-//! is tested in `src/metadata/raft/tests`). The node's reconciler, checkpoints and ISR proposals are
-//! real too, through `purlin_server::node::simulated`.
+//! is tested in `src/core/metadata/raft/tests`). The node's reconciler, checkpoints and ISR proposals are
+//! real too, through `purlin_node::simulated`.
 //!
 //! Everything follows from the seed: one generator, ordered maps, no thread, no clock.
 
@@ -28,12 +28,12 @@ use plan::{Mode, Plan};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::invariant::{EpochLeaders, Violation};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_metadata::metadata::liveness::{Beat, BeatAnswer};
-use purlin_metadata::metadata::state::bounds::AdvanceBounds;
-use purlin_metadata::metadata::state::recovery::{ElectRecovered, LogReports};
-use purlin_metadata::metadata::state::{Command, Response};
-use purlin_net::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
+use purlin_metadata::liveness::{Beat, BeatAnswer};
+use purlin_metadata::state::bounds::AdvanceBounds;
+use purlin_metadata::state::recovery::{ElectRecovered, LogReports};
+use purlin_metadata::state::{Command, Response};
 use purlin_replication::partition::rejected::Sent;
+use purlin_rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::pin::Pin;

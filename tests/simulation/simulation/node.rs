@@ -15,16 +15,16 @@ use purlin_base::types::invariant::{self as catalogue, Invariant};
 use purlin_base::types::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs,
 };
-use purlin_metadata::metadata::liveness::Beat;
-use purlin_metadata::metadata::state::configs::ConfigResource;
-use purlin_metadata::metadata::state::{Command, Response};
-use purlin_net::config::BrokerConfig;
-use purlin_net::rpc::replica::{FetchResponse, Report, ReportResponse};
+use purlin_metadata::liveness::Beat;
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_metadata::state::{Command, Response};
+use purlin_node::simulated::{FetchOrder, Host};
 use purlin_replication::partition::fetcher::{Core, Options, Throttle};
 use purlin_replication::partition::serve::{Fetching, ReplicaServer};
 use purlin_replication::partition::{Isolation, Partition, ReadRequest, Records, Table};
-use purlin_server::node::simulated::{FetchOrder, Host};
-use purlin_storage::log::flush::Flusher;
+use purlin_rpc::replica::{FetchResponse, Report, ReportResponse};
+use purlin_settings::config::BrokerConfig;
+use purlin_storage::flush::Flusher;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@ use purlin_base::env::disk::{Disk as _, OpenMode};
 use purlin_base::env::disk_memory::MemoryDisk;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::{LeaderEpoch, NodeId};
-use purlin_storage::log::read_small;
+use purlin_storage::read_small;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;

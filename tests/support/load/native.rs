@@ -4,9 +4,9 @@ use super::{Client, Plan, READ_STALL_LIMIT, Shared, Watch, note, send_by_plan, v
 use crate::cluster::block_on;
 use crate::history::Reading;
 use purlin_base::types::Offset;
-use purlin_client::internal::consumer::Batch;
-use purlin_client::internal::producer::Acks;
-use purlin_client::internal::{
+use purlin_client_core::consumer::Batch;
+use purlin_client_core::producer::Acks;
+use purlin_client_core::{
     Address, Admin, Cluster, ClusterOptions, Consumer, ConsumerOptions, Producer, ProducerOptions,
     ProducerRecord, StartAt,
 };

@@ -1,7 +1,7 @@
 //! The findings with their cures, in one region for each impact.
 
 use super::{fill, keep_current};
-use purlin_messages::types::findings::EXPLANATIONS;
+use purlin_admin_api::findings::EXPLANATIONS;
 
 #[test]
 fn the_manual_has_each_finding_with_its_cure() {

@@ -25,10 +25,10 @@ const CALLS: &[(&str, &str)] = &[
 ];
 
 /// Here a call gives only the end of a name, and the pipeline adds its prefix and its label.
-const OF_PIPELINES: &[&str] = &["src/connect/", "src/tables/"];
+const OF_PIPELINES: &[&str] = &["src/extensions/pipelines/", "src/extensions/tables/"];
 
 /// Its metrics have their types and labels only at run time.
-const RECORDER: &str = "src/base/metrics/recorder.rs";
+const RECORDER: &str = "src/core/base/metrics/recorder.rs";
 
 #[derive(Debug, PartialEq)]
 struct Metric {
@@ -158,7 +158,7 @@ fn help_and_labels_are_read_from_literals_and_variables() {
         out.gauges("purlin_b", help, labels, rows);
         command.flag("--other", help);
     }"#;
-    let found = exported_by(&Source::parse("src/server/node/a.rs", text.to_owned()));
+    let found = exported_by(&Source::parse("src/node/a.rs", text.to_owned()));
     let shown = |(name, it): &(String, Metric)| format!("{name} {:?} {}", it.labels, it.help);
     let expected = [r#"purlin_a_total ["kind"] All of a."#, r#"purlin_b ["group", "topic"] Of b."#];
     assert_eq!(found.iter().map(shown).collect::<Vec<_>>(), expected);

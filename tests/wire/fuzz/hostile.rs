@@ -226,7 +226,7 @@ fn damaged_packed_bytes_take_little() {
 
 #[test]
 fn calls_between_nodes_take_what_was_sent_and_no_more() {
-    use purlin_net::rpc::{Payload, replica};
+    use purlin_rpc::{Payload, replica};
     // Counts without end, in front of as many bytes as a real call has.
     let mut random = Random::new(crate::seed::get(13));
     for size in [0, 10, 1_000, 100_000] {

@@ -239,7 +239,7 @@ fn frames_between_nodes() {
 #[test]
 fn hellos_between_nodes() {
     use purlin_base::types::{ClusterId, IncarnationId, NodeId};
-    use purlin_net::rpc::handshake::{Class, Hello, hello_bytes};
+    use purlin_rpc::handshake::{Class, Hello, hello_bytes};
     run(harness::rpc_hello, 20_000, |random| {
         let text = |random: &mut Random| String::from_utf8_lossy(&random.bytes(20)).into_owned();
         let hello = Hello {
@@ -259,7 +259,7 @@ fn hellos_between_nodes() {
 
 #[test]
 fn tokens_proofs_and_certificates() {
-    use purlin_net::rpc::fuzzing::{trust, trust_samples};
+    use purlin_rpc::fuzzing::{trust, trust_samples};
     let samples = trust_samples();
     run(trust, 2_000, |random| {
         let damage = random.bytes(6);

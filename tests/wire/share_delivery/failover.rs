@@ -5,7 +5,7 @@ use purlin_base::protocol::ErrorCode::{
 };
 use purlin_base::protocol::records::{BatchBuilder, Compression, Header};
 use purlin_base::types::{NodeId, PartitionIndex};
-use purlin_server::node::RunningNode;
+use purlin_node::RunningNode;
 
 use super::dead_letters::{COPY, ENABLED, TOPIC_NAME, expect_blocked, letters, sources};
 use super::support::*;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use purlin_base::protocol::ErrorCode::KafkaStorageError;
 use purlin_base::protocol::records::{BatchBuilder, Compression};
 use purlin_base::types::TimestampMs;
-use purlin_server::node::RunningNode;
+use purlin_node::RunningNode;
 
 use super::dead_letters::{COPY, ENABLED, TOPIC_NAME, letters};
 use super::support::*;

@@ -2,28 +2,26 @@
 //!
 //! Invariant: a call that may have had an effect is made again only if doing it twice is harmless.
 
-use super::super::Error;
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
 use super::super::raft::{Contacts, node_id, raft_id};
-use super::super::wire;
+use super::super::{Error, wire};
 use super::messages::{ControlAnswer, ControlCall, Failure};
 use super::service::Service;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
-use crate::rpc;
-use crate::types::NodeId;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Asks the controller on behalf of this node.
 #[derive(Debug)]
-pub(in crate::metadata) struct Asker {
-    pub(in crate::metadata) proposer: Arc<Proposer>,
-    pub(in crate::metadata) service: Arc<Service>,
-    pub(in crate::metadata) peers: Arc<dyn Peers>,
-    pub(in crate::metadata) contacts: Arc<Contacts>,
+pub(crate) struct Asker {
+    pub(crate) proposer: Arc<Proposer>,
+    pub(crate) service: Arc<Service>,
+    pub(crate) peers: Arc<dyn Peers>,
+    pub(crate) contacts: Arc<Contacts>,
 }
 
 /// A node to ask, and where: nothing for where this node knows it to be.
@@ -47,7 +45,7 @@ enum Miss {
 
 impl Asker {
     /// Asks until there is an answer or the time is up.
-    pub(in crate::metadata) async fn ask(
+    pub(crate) async fn ask(
         &self,
         call: ControlCall,
         within: Duration,
@@ -107,7 +105,7 @@ impl Asker {
     }
 
     /// Asks one node, once, whether its partitions follow so many entries, and waits until they do.
-    pub(in crate::metadata) async fn ask_taken_up(
+    pub(crate) async fn ask_taken_up(
         &self,
         node: NodeId,
         applied_count: u64,
@@ -239,6 +237,6 @@ fn timeout(within: Duration) -> Error {
     Error::Timeout(u64::try_from(within.as_millis()).unwrap_or(u64::MAX))
 }
 
-fn unknown(error: &rpc::Error) -> Error {
+fn unknown(error: &purlin_rpc::Error) -> Error {
     Error::Unknown(error.to_string())
 }

@@ -21,11 +21,11 @@ use super::super::{Error, Handle, wire};
 use super::LocalNode;
 use super::messages::{ControlAnswer, ControlCall};
 use super::validator::while_leading;
-use crate::env::{pulse, spawn};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
-use crate::rpc::Alive;
-use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use futures::future::{BoxFuture, join, join_all};
+use purlin_base::env::{pulse, spawn};
+use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};
+use purlin_rpc::Alive;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -48,7 +48,7 @@ const POLL: Duration = Duration::from_millis(1);
 
 /// Both sides of the calls that drain leaders.
 #[derive(Debug)]
-pub(in crate::metadata) struct Handovers {
+pub(crate) struct Handovers {
     node_id: NodeId,
     publisher: Arc<Publisher>,
     peers: Arc<dyn Peers>,
@@ -56,15 +56,11 @@ pub(in crate::metadata) struct Handovers {
     /// Held from a proposal's last check until its commit, but not while leaders drain.
     turn: Mutex<()>,
     /// How many entries each successor's partitions are known to follow.
-    taken_up: crate::env::sync::Mutex<BTreeMap<NodeId, Arc<Mutex<u64>>>>,
+    taken_up: purlin_base::env::sync::Mutex<BTreeMap<NodeId, Arc<Mutex<u64>>>>,
 }
 
 impl Handovers {
-    pub(in crate::metadata) fn new(
-        node_id: NodeId,
-        publisher: Arc<Publisher>,
-        peers: Arc<dyn Peers>,
-    ) -> Self {
+    pub(crate) fn new(node_id: NodeId, publisher: Arc<Publisher>, peers: Arc<dyn Peers>) -> Self {
         let (local, turn, taken_up) = Default::default();
         Self { node_id, publisher, peers, local, turn, taken_up }
     }
@@ -74,7 +70,7 @@ impl Handovers {
     }
 
     /// Drains the leaders that `proposal` replaces. The caller keeps the guard until the commit.
-    pub(in crate::metadata) async fn prepare(
+    pub(crate) async fn prepare(
         &self,
         proposer: &Proposer,
         proposal: &Proposal,

@@ -4,7 +4,7 @@ use super::super::raft::{Contacts, raft_id};
 use super::super::state::links::LeaderMove;
 use super::super::{Image, Links};
 use crate::limits::links::SETTLE_MS;
-use crate::types::{NodeId, PartitionIndex, TimestampMs};
+use purlin_base::types::{NodeId, PartitionIndex, TimestampMs};
 use std::sync::Arc;
 
 pub(super) struct LinkWatch {

@@ -6,15 +6,14 @@
 use super::super::Error;
 use super::super::raft::{History, LogId, Release};
 use super::super::state::bounds::AdvanceBounds;
-use super::super::state::bucket;
 use super::super::state::configs::named::NamedUpdate;
 use super::super::state::handover::Transfer;
 use super::super::state::handover::preparation::Readiness;
 use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
-use super::super::state::{Command, Refusal, RegisterBroker, Response};
-use crate::types::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
-use crate::types::{
+use super::super::state::{Command, Refusal, RegisterBroker, Response, bucket};
+use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
+use purlin_base::types::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId, Offset, PartitionIndex, TopicId,
     TopicPartition,
 };
@@ -123,7 +122,7 @@ pub(crate) enum ControlCall {
     /// Any node responds for itself.
     ReplicaSizes,
     /// A proposal, with the response of one.
-    AlterAccess(Vec<crate::security::access::Change>),
+    AlterAccess(Vec<purlin_security::access::Change>),
     /// Any node responds for its own replicas.
     HighWatermarks(Vec<TopicPartition>),
     /// A proposal, with the response of one.

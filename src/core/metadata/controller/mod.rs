@@ -33,11 +33,10 @@ pub(super) use handover::Handovers;
 pub(super) use messages::{ControlAnswer, ControlCall, Failure};
 pub(super) use service::Service;
 
-use super::Error;
 use super::state::Refusal;
-use super::wire;
-use crate::rpc::Payload;
-use crate::types::NodeId;
+use super::{Error, wire};
+use purlin_base::types::NodeId;
+use purlin_rpc::Payload;
 
 /// The control call by which a node that is not in the cluster yet asks to be let in, for any
 /// member's `serve_control`.

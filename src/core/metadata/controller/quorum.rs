@@ -3,7 +3,7 @@
 use super::super::proposer::Proposer;
 use super::super::raft::{Contacts, raft_id};
 use super::messages::{Quorum, Replica};
-use crate::types::TimestampMs;
+use purlin_base::types::TimestampMs;
 
 /// What is known of every member; `None` when this node does not lead.
 pub(super) fn describe(

@@ -14,16 +14,16 @@ use super::super::state::rebalance::{
 use super::super::state::{AlterReassignments, Response, State};
 use super::super::{Error, Handle, Image, wire};
 use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
-use crate::env::running::RunningInstant;
-use crate::env::sync::Mutex;
-use crate::env::{pulse, spawn};
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::metadata::state::configs::{StaticConfigs, defaults};
-use crate::settings::broker::REBALANCE_AUTO_ENABLE;
-use crate::types::rebalance::{HealingStatus, Order, Query, Reply};
-use crate::types::version::Feature;
-use crate::types::{BrokerEpoch, NodeId, Offset, TopicPartition};
+use crate::state::configs::{StaticConfigs, defaults};
+use purlin_admin_api::rebalance::{HealingStatus, Order, Query, Reply};
+use purlin_base::env::running::RunningInstant;
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::{pulse, spawn};
+use purlin_base::types::version::Feature;
+use purlin_base::types::{BrokerEpoch, NodeId, Offset, TopicPartition};
+use purlin_settings::broker::REBALANCE_AUTO_ENABLE;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -52,7 +52,7 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
 
 /// Feeds a [`Driver`] and proposes what it decides.
 #[derive(Debug)]
-pub(in crate::metadata) struct Rebalancer {
+pub(crate) struct Rebalancer {
     proposer: Arc<Proposer>,
     peers: Arc<dyn Peers>,
     contacts: Arc<Contacts>,

@@ -3,8 +3,8 @@
 //! Fenced one by one, the first would leave the ISR while it still has its minimum, and so not enter
 //! the ELR. If another is dead, the third would be a sole witness, and wait for minutes.
 
-use crate::types::NodeId;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 
 /// The unfenced brokers whose fate a controller that has just started does not know yet.

@@ -20,20 +20,20 @@ use super::rebalancer::Rebalancer;
 use super::recovery::Elector;
 use super::shell::{Message, Reply, Shell};
 use super::validator::Validator;
-use crate::env::clock::Clock;
-use crate::env::spawn;
 use crate::limits::{
     CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX,
     METADATA_PROPOSAL_TIMEOUT_MS,
 };
-use crate::types::{IncarnationId, NodeId};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::spawn;
+use purlin_base::types::{IncarnationId, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// Answers control calls on this node.
 #[derive(Debug)]
-pub(in crate::metadata) struct Service {
+pub(crate) struct Service {
     proposer: Arc<Proposer>,
     voter: Arc<Voter>,
     contacts: Arc<Contacts>,
@@ -48,7 +48,7 @@ pub(in crate::metadata) struct Service {
 impl Service {
     /// Starts the controller's task, which acts while this node leads the group and ends with the
     /// engine.
-    pub(in crate::metadata) fn start(
+    pub(crate) fn start(
         proposer: Arc<Proposer>,
         voter: Arc<Voter>,
         contacts: Arc<Contacts>,
@@ -97,13 +97,13 @@ impl Service {
     }
 
     /// The connections of a process were closed or reset.
-    pub(in crate::metadata) fn suspect(&self, node_id: NodeId, incarnation: IncarnationId) {
+    pub(crate) fn suspect(&self, node_id: NodeId, incarnation: IncarnationId) {
         // With so much waiting that this doesn't fit, the session's end will tell.
         let _ = self.shell.try_send(Message::Suspected(node_id, incarnation));
     }
 
     /// Answers a call; most only if this node is the controller.
-    pub(in crate::metadata) async fn answer(&self, call: ControlCall) -> ControlAnswer {
+    pub(crate) async fn answer(&self, call: ControlCall) -> ControlAnswer {
         let mut failure = match self.act(call).await {
             Ok(answer) => return answer,
             Err(error) => Failure::of(&error),

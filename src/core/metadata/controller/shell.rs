@@ -32,19 +32,19 @@ use super::rebalancer::Rebalancer;
 use super::roll_call::RollCall;
 use super::validator::Validator;
 use super::{handover, membership};
-use crate::env::pulse;
-use crate::env::running::RunningInstant;
-use crate::env::spawn::{self, AbortOnDrop};
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, LEADER_REBALANCE_PARTITIONS_MAX,
     METADATA_QUORUM_LOOK_MS,
 };
-use crate::rpc::Alive;
-use crate::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use openraft::errors::RaftError;
+use purlin_base::env::pulse;
+use purlin_base::env::running::RunningInstant;
+use purlin_base::env::spawn::{self, AbortOnDrop};
+use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex};
+use purlin_rpc::Alive;
 use registration::Application;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -12,9 +12,9 @@ use super::super::state::{
 use super::super::{Error, Image};
 use super::membership;
 use super::membership::succession::{Succession, Wanted};
-use crate::env::spawn;
 use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::types::{NodeId, TimestampMs};
+use purlin_base::env::spawn;
+use purlin_base::types::{NodeId, TimestampMs};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard};

@@ -1,10 +1,10 @@
 //! Changes ACLs, users and quotas.
 
 use super::Handle;
+use crate::controller::ControlCall;
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
-use crate::metadata::controller::ControlCall;
-use crate::metadata::{Error, proposer};
-use crate::security::access::{Change, DecoyKey};
+use crate::{Error, proposer};
+use purlin_security::access::{Change, DecoyKey};
 use std::time::Duration;
 
 impl Handle {

@@ -1,12 +1,11 @@
 //! Commits decisions about what is kept: log starts, compaction horizons, mirrors and the bucket.
 
 use super::Handle;
+use crate::Error;
+use crate::controller::ControlCall;
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
-use crate::metadata::Error;
-use crate::metadata::controller::ControlCall;
-use crate::metadata::state::bounds::AdvanceBounds;
-use crate::metadata::state::bucket;
-use crate::metadata::state::mirror;
+use crate::state::bounds::AdvanceBounds;
+use crate::state::{bucket, mirror};
 use std::time::Duration;
 use tokio::time::Instant;
 

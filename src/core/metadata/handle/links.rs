@@ -1,8 +1,8 @@
 //! Takes the state of the links from the node's monitor.
 
 use super::Handle;
-use crate::metadata::Links;
-use crate::metadata::raft::node_id;
+use crate::Links;
+use crate::raft::node_id;
 use std::sync::Arc;
 
 impl Handle {

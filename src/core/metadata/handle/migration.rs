@@ -4,15 +4,15 @@
 //! the migration's entry.
 
 use super::Handle;
+use crate::controller::{ControlAnswer, ControlCall, Failure};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::metadata::controller::{ControlAnswer, ControlCall, Failure};
-use crate::metadata::proposer::Urgency;
-use crate::metadata::state::handover::Clearance;
-use crate::metadata::state::{Command, Response, UpdateFeatures, features, migration};
-use crate::metadata::{Error, Peers, wire};
-use crate::types::NodeId;
-use crate::types::version::MetadataVersion;
+use crate::proposer::Urgency;
+use crate::state::handover::Clearance;
+use crate::state::{Command, Response, UpdateFeatures, features, migration};
+use crate::{Error, Peers, wire};
 use openraft::ServerState;
+use purlin_base::types::NodeId;
+use purlin_base::types::version::MetadataVersion;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 

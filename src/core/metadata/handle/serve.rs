@@ -1,15 +1,15 @@
 //! Responds to the Raft and control calls of other nodes.
 
 use super::Handle;
-use crate::metadata::controller::{ControlAnswer, ControlCall};
-use crate::metadata::{Error, RaftCall, raft, wire};
-use crate::rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler};
-use crate::types::NodeId;
+use crate::controller::{ControlAnswer, ControlCall};
+use crate::{Error, RaftCall, raft, wire};
 use futures::future::BoxFuture;
+use purlin_base::types::NodeId;
+use purlin_rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler};
 
 impl Handle {
     /// A node called; its handshake said who it is and where it is reached.
-    pub(in crate::metadata) fn heard_from(&self, caller: &Caller) {
+    pub(crate) fn heard_from(&self, caller: &Caller) {
         if let Some(node) = caller.node {
             self.found_at(node, &caller.rpc);
         }
@@ -119,8 +119,8 @@ impl ControlHandler for Handle {
     }
 }
 
-impl crate::rpc::Addresses for Handle {
-    fn rpc_address(&self, node: crate::types::NodeId) -> Option<String> {
+impl purlin_rpc::Addresses for Handle {
+    fn rpc_address(&self, node: purlin_base::types::NodeId) -> Option<String> {
         self.image().broker(node).map(|it| it.rpc.clone())
     }
 }

@@ -1,20 +1,20 @@
 //! Starts this node's member of the metadata quorum, and its background tasks.
 
 use super::{Handle, Inner};
-use crate::env::spawn;
+use crate::contact::Contact;
+use crate::controller::{self, Asker};
 use crate::limits::{
     METADATA_PROPOSAL_TIMEOUT_MS, METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS,
 };
-use crate::metadata::contact::Contact;
-use crate::metadata::controller::{self, Asker};
-use crate::metadata::proposer::Proposer;
-use crate::metadata::publisher::Publisher;
-use crate::metadata::raft::{self, Peer, Running};
-use crate::metadata::state::State;
-use crate::metadata::{Error, MetadataOptions, StartAs};
-use crate::rpc::Disconnected;
+use crate::proposer::Proposer;
+use crate::publisher::Publisher;
+use crate::raft::{self, Peer, Running};
+use crate::state::State;
+use crate::{Error, MetadataOptions, StartAs};
 use futures::future::BoxFuture;
+use purlin_base::env::spawn;
 use purlin_base::ordered::Tree as _;
+use purlin_rpc::Disconnected;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,8 +6,8 @@
 
 use super::super::state::State;
 use super::Beat;
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, NodeId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
 /// Milliseconds without applying a committed metadata entry after which a broker is fenced.
@@ -77,8 +77,8 @@ impl Fitness {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::state::tests::versions::upgraded;
-    use crate::types::IncarnationId;
+    use crate::state::tests::versions::upgraded;
+    use purlin_base::types::IncarnationId;
 
     fn beat(id: i32, applied_index: u64, ready: bool) -> Beat {
         let (broker_epoch, incarnation) = (BrokerEpoch(1), IncarnationId([1; 16]));

@@ -16,7 +16,7 @@ mod fitness;
 mod sessions;
 mod silence;
 
-use crate::types::{BrokerEpoch, IncarnationId, NodeId};
+use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
 
 pub(crate) use fitness::Fitness;
 pub use sessions::Liveness;

@@ -5,8 +5,8 @@ use super::{
     Beat, BeatAnswer, BrokerView, FenceReason, Input, LivenessConfig, Output, ProbeOutcome,
 };
 use crate::limits::links::FENCING_HOLD_MS_MAX;
-use crate::types::{BrokerEpoch, NodeId};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
 /// The sessions of all brokers. Does nothing outside of a term.

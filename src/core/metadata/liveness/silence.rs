@@ -9,9 +9,9 @@
 
 use super::{Fitness, Liveness};
 use crate::limits::quorum::{LATE_VOTER_MS, SILENT_VOTER_MS_MAX, SILENT_VOTER_SESSIONS};
-use crate::types::NodeId;
-use crate::types::mutant::Mutant;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
 
 /// What a controller knows of a fenced broker.
@@ -74,8 +74,9 @@ impl Patience {
 mod tests {
     use super::super::{Beat, BrokerView, Input, LivenessConfig, Output};
     use super::*;
-    use crate::limits::{BROKER_HEARTBEAT_MS, BROKER_SESSION_TIMEOUT_MS, CONTROL_CALL_MS_MAX};
-    use crate::types::{BrokerEpoch, IncarnationId};
+    use crate::limits::CONTROL_CALL_MS_MAX;
+    use purlin_base::types::{BrokerEpoch, IncarnationId};
+    use purlin_settings::limits::{BROKER_HEARTBEAT_MS, BROKER_SESSION_TIMEOUT_MS};
 
     const NODE: NodeId = NodeId(3);
     const MINUTE_MS: u64 = 60_000;

@@ -2,9 +2,9 @@
 //! who they are, in rounds that do not overlap.
 
 use super::Process;
-use crate::types::NodeId;
-use crate::types::mutant::Mutant;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
 
 /// The processes of this cluster that responded in one round.

@@ -26,7 +26,7 @@ pub use copy_check::{CopyCheck, Round, Verdict};
 pub use record::{AddressRecord, Start};
 pub use registrations::{Decision, Holder, Presence, Probe, Registrations};
 
-use crate::types::{IncarnationId, NodeId};
+use purlin_base::types::{IncarnationId, NodeId};
 
 /// One run of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

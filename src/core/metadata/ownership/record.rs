@@ -1,6 +1,6 @@
 //! What a data directory remembers of its address, and how it starts at a given one.
 
-use crate::types::mutant::Mutant;
+use purlin_base::types::mutant::Mutant;
 
 /// The durable record of one directory. `A` is the type of an rpc address.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -4,8 +4,8 @@
 //! session is over, or a probe has shown that the process is gone.
 
 use super::Process;
-use crate::types::mutant::Mutant;
-use crate::types::{IncarnationId, NodeId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{IncarnationId, NodeId};
 use std::collections::BTreeMap;
 
 /// The process that is registered under an id.

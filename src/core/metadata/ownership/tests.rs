@@ -1,7 +1,7 @@
 //! The rules that only narrow a window. The model in `tests/simulation/ownership` checks the others.
 
 use super::*;
-use crate::types::mutant::Mutant;
+use purlin_base::types::mutant::Mutant;
 
 fn process(node: i32, incarnation: u8) -> Process {
     Process { node: NodeId(node), incarnation: IncarnationId([incarnation; 16]) }

@@ -1,8 +1,8 @@
 //! Times the writes that openraft waits for, to tell a slow disk from a hung one.
 
-use crate::env::running::RunningInstant;
-use crate::env::sync::Mutex;
 use crate::limits::quorum::{OVERDUE_WRITES, WRITE_TIME_MS_MAX};
+use purlin_base::env::running::RunningInstant;
+use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 

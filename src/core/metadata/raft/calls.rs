@@ -92,8 +92,8 @@ mod tests {
     use super::super::super::wire;
     use super::super::types::{Members, Membership, Peer, log_id};
     use super::*;
-    use crate::types::{BrokerEpoch, NodeId};
     use openraft::EntryPayload;
+    use purlin_base::types::{BrokerEpoch, NodeId};
     use serde::de::DeserializeOwned;
     use std::collections::BTreeMap;
     use std::fmt::Debug;

@@ -6,12 +6,11 @@
 
 use super::rules::{self, Candidate, Survey, Verdict};
 use super::voter::Voter;
-use crate::env::pulse;
-use crate::env::rng;
 use crate::limits::quorum::{
     BUSY_LEADER_LEASES, DEFERRALS_MAX, ELECTION_DOUBLINGS_MAX, SURVEY_PAUSE_MS,
 };
 use crate::limits::{RAFT_HASTE_MARGIN_MS, RAFT_HASTE_STAGGER_MS};
+use purlin_base::env::{pulse, rng};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};

@@ -11,8 +11,8 @@
 //! the new one, never a mixture.
 
 use super::super::state::codec::CodecError;
-use crate::env::disk::{Disk, OpenMode};
 use crate::limits::METADATA_SNAPSHOT_BYTES_MAX;
+use purlin_base::env::disk::{Disk, OpenMode};
 use std::io;
 use std::path::Path;
 
@@ -155,7 +155,7 @@ pub(super) fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk::RealDisk;
+    use purlin_base::env::disk::RealDisk;
 
     const MAGIC: Magic = *b"TESTFILE";
 

@@ -7,8 +7,8 @@
 use super::super::state::State;
 use super::rules::{self, Report};
 use super::types::{LogId, Vote};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, IncarnationId, NodeId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

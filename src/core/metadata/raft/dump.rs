@@ -2,14 +2,13 @@
 
 use super::super::state::codec;
 use super::super::state::proposal::Proposal;
-use super::checked_file;
 use super::clean_stop::{self, CleanStop};
 use super::types::{Entry, LogId};
-use super::{entry, snapshots, vote};
-use crate::env::disk::{Disk, OpenMode};
-use crate::metadata::state::mirror::Step;
-use crate::metadata::state::proposal::Extension;
+use super::{checked_file, entry, snapshots, vote};
+use crate::state::mirror::Step;
+use crate::state::proposal::Extension;
 use openraft::EntryPayload;
+use purlin_base::env::disk::{Disk, OpenMode};
 use std::path::Path;
 
 /// Names and values of what a vote, mark or snapshot holds; nothing for any other file.
@@ -104,7 +103,7 @@ pub fn without_login(value: &[u8]) -> Option<Vec<u8>> {
 mod tests {
     use super::super::types::Vote;
     use super::*;
-    use crate::env::disk_memory::MemoryDisk;
+    use purlin_base::env::disk_memory::MemoryDisk;
 
     #[test]
     fn a_vote_can_be_read_and_a_damaged_one_is_an_error() {

@@ -12,7 +12,6 @@ use super::machine::Machine;
 use super::network::Network;
 use super::transfer::Release;
 use super::types::{LogId, Members, Membership, Snapshot, TypeConfig, Vote, log_id, raft_id};
-use crate::env::spawn;
 use crate::limits::RAFT_APPEND_MS_MAX;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
@@ -20,6 +19,7 @@ use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use openraft::{EntryPayload, Instant as _, LinearizerOption, Precondition, ServerState};
 use openraft::{SnapshotPolicy, StepDownPolicy};
+use purlin_base::env::spawn;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -33,7 +33,7 @@ type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 /// One member's engine. The calls of other members must go through the methods here.
 #[derive(Debug, Clone)]
-pub(in crate::metadata) struct Raft {
+pub(crate) struct Raft {
     engine: Engine,
     timing: RaftTiming,
     /// A leader's calls share it. A vote holds it alone, so that nothing renews the lease between
@@ -126,24 +126,24 @@ impl Raft {
     }
 
     /// Everything that the engine last reported.
-    pub(in crate::metadata) fn report(&self) -> RaftMetrics<TypeConfig> {
+    pub(crate) fn report(&self) -> RaftMetrics<TypeConfig> {
         self.engine.metrics().borrow_watched().clone()
     }
 
     /// The vote, the leader and the members.
-    pub(in crate::metadata) fn roles(&self) -> Roles {
+    pub(crate) fn roles(&self) -> Roles {
         self.engine.server_metrics().borrow_watched().clone()
     }
 
     /// Signals each later change of [`Self::roles`], and closes when the engine ends.
-    pub(in crate::metadata) fn role_changes(&self) -> watch::Receiver<()> {
+    pub(crate) fn role_changes(&self) -> watch::Receiver<()> {
         let mut changes = self.changes.clone();
         changes.mark_unchanged();
         changes
     }
 
     /// The members by the end of the log.
-    pub(in crate::metadata) fn membership(&self) -> Arc<Membership> {
+    pub(crate) fn membership(&self) -> Arc<Membership> {
         Arc::clone(&self.engine.server_metrics().borrow_watched().membership_config)
     }
 
@@ -161,13 +161,13 @@ impl Raft {
         deprecated,
         reason = "an instant would age during a sync, when the engine reads no acknowledgements"
     )]
-    pub(in crate::metadata) fn quorum_silence(&self) -> Option<Duration> {
+    pub(crate) fn quorum_silence(&self) -> Option<Duration> {
         let silent_ms = self.engine.data_metrics().borrow_watched().millis_since_quorum_ack;
         silent_ms.map(Duration::from_millis)
     }
 
     /// Waits while this is a leader so new that no quorum has responded: it rejects proposals.
-    pub(in crate::metadata) async fn await_first_quorum(&self) {
+    pub(crate) async fn await_first_quorum(&self) {
         let mut metrics = self.engine.metrics();
         while self.roles().state == ServerState::Leader
             && self.quorum_silence().is_none()
@@ -177,7 +177,7 @@ impl Raft {
 
     /// Waits until this leader has applied everything that was committed before its term. Its first
     /// heartbeats count as the proof that it leads, which saves a round trip.
-    pub(in crate::metadata) async fn catch_up(
+    pub(crate) async fn catch_up(
         &self,
     ) -> Result<(), RaftError<TypeConfig, LinearizableReadError<TypeConfig>>> {
         let recent = LinearizerOption::new(Some(self.timing.lease()), true);
@@ -191,10 +191,7 @@ impl Raft {
     ///
     /// openraft would skip the joint membership if the old and new quorums intersect. A demoted
     /// voter could then lack the commit of entries that it was needed for: see `rules::Seat`.
-    pub(in crate::metadata) async fn change_voters(
-        &self,
-        goal: &BTreeSet<u64>,
-    ) -> Result<(), String> {
+    pub(crate) async fn change_voters(&self, goal: &BTreeSet<u64>) -> Result<(), String> {
         let mut present = Membership::clone(&self.membership());
         loop {
             let voters = step_towards(present.get_joint_config(), goal);

@@ -5,10 +5,10 @@
 
 use super::super::state::codec;
 use super::types::Entry;
-use crate::limits::METADATA_ENTRY_BYTES_MAX;
-use crate::protocol::records::{BatchBuilder, BatchHeader, Compression, decode_records};
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
+use purlin_base::protocol::records::{BatchBuilder, BatchHeader, Compression, decode_records};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_rpc::limits::METADATA_ENTRY_BYTES_MAX;
 
 /// Version of the record's value.
 pub(super) const VERSION: u8 = 2;
@@ -80,8 +80,8 @@ mod tests {
     use super::super::super::state::{AllocateProducerIds, Command};
     use super::super::types::{Members, log_id};
     use super::*;
-    use crate::types::{BrokerEpoch, NodeId};
     use openraft::EntryPayload;
+    use purlin_base::types::{BrokerEpoch, NodeId};
 
     fn entry(index: u64, payload: EntryPayload<Proposal, Members>) -> Entry {
         Entry { log_id: log_id(7, 3, index), payload }

@@ -9,8 +9,8 @@ use super::rules::{self, Survey, Voters};
 use super::types::{LogId, Vote};
 use crate::limits::quorum::RANDOM_TERMS_MAX;
 use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
-use crate::types::TimestampMs;
-use crate::types::mutant::Mutant;
+use purlin_base::types::TimestampMs;
+use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -9,15 +9,15 @@ use super::divergence::History;
 use super::rules::Survey;
 use super::types::{LogId, node_id};
 use super::voter::Voter;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::types::NodeId;
 use futures::future::join_all;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
 use tokio::time::timeout;
 
 impl History {
-    pub(in crate::metadata) async fn of(voter: &Voter, theirs: Option<LogId>) -> Self {
+    pub(crate) async fn of(voter: &Voter, theirs: Option<LogId>) -> Self {
         let log = voter.log().clone();
         let read = move || log.id_at(theirs?.index);
         let counterpart = spawn::blocking("metadata history", read).await.flatten();

@@ -1,15 +1,12 @@
 //! Checks a member's files against each other. Never writes.
 
-use super::Error;
 use super::checked_file::{self, FileError};
-use super::rules;
 use super::segments::{self, Found, Scan};
-use super::snapshots;
 use super::store::{Applied, Owner};
 use super::types::{LogId, Membership, Vote, raft_id};
-use super::vote;
-use crate::env::disk::Disk;
+use super::{Error, rules, snapshots, vote};
 use openraft::EntryPayload;
+use purlin_base::env::disk::Disk;
 use std::path::Path;
 
 /// An empty file, present from the discovery of a loss until the member has caught up.

@@ -5,28 +5,26 @@
 //! known to be flushed and is gone keeps the store from opening.
 
 use super::super::publisher::Publisher;
-use super::Error;
 use super::activity::Activity;
-use super::checked_file;
-use super::entry;
 use super::progress::Progress;
 use super::room::Room;
 use super::rules::Voters;
 use super::segments::{self, Found, LOG_DIR};
 use super::snapshots::Snapshots;
 use super::types::{Entry, LogId, LogState, NO_VOTE, TypeConfig, Vote};
-use super::vote;
 use super::vote_slots::{self, Slots};
 use super::writer::{SharedLog, Writer};
-use crate::env::clock::Clock;
-use crate::env::disk::{Disk, OpenMode};
-use crate::env::sync::{Mutex, MutexGuard};
-use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_READ_BYTES_MAX};
-use crate::log::{AppendError, Log, LogConfig, OpenHints, Origin};
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use super::{Error, checked_file, entry, vote};
+use crate::limits::METADATA_READ_BYTES_MAX;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogIdOptionExt as _, OptionalSend, RaftLogReader};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
+use purlin_rpc::limits::METADATA_ENTRY_BYTES_MAX;
+use purlin_storage::{AppendError, Log, LogConfig, OpenHints, Origin};
 use std::fmt::Debug;
 use std::io;
 use std::iter::Peekable;
@@ -70,21 +68,21 @@ struct Attached {
 
 /// A look at the log from outside, which does not keep its thread alive.
 #[derive(Debug, Clone)]
-pub(in crate::metadata) struct LogView(Arc<Inner>);
+pub(crate) struct LogView(Arc<Inner>);
 
 impl LogView {
     /// Whether this member answers nobody, because the disk is full.
-    pub(in crate::metadata) fn waits_for_room(&self) -> bool {
+    pub(crate) fn waits_for_room(&self) -> bool {
         self.0.room.is_waited_for()
     }
 
     /// The age of a write that should have finished.
-    pub(in crate::metadata) fn overdue(&self) -> Option<Duration> {
+    pub(crate) fn overdue(&self) -> Option<Duration> {
         self.0.activity.overdue(self.0.attached.get()?.overdue)
     }
 
     /// Whether the disk is full or hung.
-    pub(in crate::metadata) fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         self.waits_for_room() || self.overdue().is_some()
     }
 
@@ -129,7 +127,7 @@ impl LogView {
     }
 
     /// The last entry.
-    pub(in crate::metadata) fn last(&self) -> Option<LogId> {
+    pub(crate) fn last(&self) -> Option<LogId> {
         self.0.ends.lock().last
     }
 

@@ -11,18 +11,18 @@ use super::store::{Applied, Step, StoreWriter};
 use super::types::{
     EngineSnapshotMeta, Entry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig,
 };
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::types::ClusterId;
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::ClusterId;
 use std::io;
 use std::sync::Arc;
 
 /// The state machine of one member.
 #[derive(Debug, Clone)]
-pub(in crate::metadata) struct Machine(Arc<Inner>);
+pub(crate) struct Machine(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {

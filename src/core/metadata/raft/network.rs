@@ -16,15 +16,10 @@ use super::progress;
 use super::room::Room;
 use super::transfer::Release;
 use super::types::{Peer, Snapshot, SnapshotMeta, TypeConfig, Vote, node_id};
-use crate::env::clock::Clock;
-use crate::env::sync::Mutex;
 use crate::limits::quorum::PIECE_ATTEMPTS_MAX;
 use crate::limits::{
     RAFT_APPEND_MS_MAX, RAFT_BACKOFF_MS, RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX,
 };
-use crate::rpc::{self, Payload};
-use crate::types::version::Feature;
-use crate::types::{NodeId, TimestampMs};
 use openraft::LogIdOptionExt as _;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -32,6 +27,11 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse,
 };
+use purlin_base::env::clock::Clock;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::version::Feature;
+use purlin_base::types::{NodeId, TimestampMs};
+use purlin_rpc::Payload;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +39,7 @@ use std::time::Duration;
 
 /// What is known of other members from their calls and answers.
 #[derive(Debug, Default)]
-pub(in crate::metadata) struct Contacts {
+pub(crate) struct Contacts {
     /// When members were last heard of, for people. Kept by the leader; the wall clock's time.
     heard: Mutex<BTreeMap<u64, Contact>>,
     /// Where members say that they are reached, in the handshakes of their own connections. A
@@ -63,11 +63,11 @@ struct Way {
 
 /// When one member was last heard of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::metadata) struct Contact {
+pub(crate) struct Contact {
     /// It last answered a call.
-    pub(in crate::metadata) answered: TimestampMs,
+    pub(crate) answered: TimestampMs,
     /// It last had everything that the leader had.
-    pub(in crate::metadata) caught_up: Option<TimestampMs>,
+    pub(crate) caught_up: Option<TimestampMs>,
 }
 
 impl Contacts {
@@ -81,7 +81,7 @@ impl Contacts {
     }
 
     /// When this member was last heard of.
-    pub(in crate::metadata) fn of(&self, member: u64) -> Option<Contact> {
+    pub(crate) fn of(&self, member: u64) -> Option<Contact> {
         self.heard.lock().get(&member).copied()
     }
 
@@ -90,28 +90,28 @@ impl Contacts {
     }
 
     /// The controller before this one, and how long it was silent at least. Given once per term.
-    pub(in crate::metadata) fn take_predecessor(&self) -> Option<(NodeId, Duration)> {
+    pub(crate) fn take_predecessor(&self) -> Option<(NodeId, Duration)> {
         self.followed.lock().take()
     }
 
-    pub(in crate::metadata) fn set_missed(&self, voters: Vec<NodeId>) {
+    pub(crate) fn set_missed(&self, voters: Vec<NodeId>) {
         *self.missed.lock() = voters;
     }
 
-    pub(in crate::metadata) fn is_missed(&self, voter: NodeId) -> bool {
+    pub(crate) fn is_missed(&self, voter: NodeId) -> bool {
         self.missed.lock().contains(&voter)
     }
 
-    pub(in crate::metadata) fn links(&self) -> Arc<Links> {
+    pub(crate) fn links(&self) -> Arc<Links> {
         Arc::clone(&self.links.lock())
     }
 
-    pub(in crate::metadata) fn set_links(&self, links: Links) {
+    pub(crate) fn set_links(&self, links: Links) {
         *self.links.lock() = Arc::new(links);
     }
 
     /// A member called, and says that it is reached there.
-    pub(in crate::metadata) fn heard_from(&self, member: u64, address: &str) {
+    pub(crate) fn heard_from(&self, member: u64, address: &str) {
         let mut ways = self.ways.lock();
         if ways.get(&member).is_none_or(|way| way.address != address) {
             ways.insert(member, Way { address: address.to_owned(), preferred: false });
@@ -119,15 +119,15 @@ impl Contacts {
     }
 
     /// Where to try to reach a member that the membership has at `known`.
-    pub(in crate::metadata) fn address(&self, member: u64, known: &str) -> String {
+    pub(crate) fn address(&self, member: u64, known: &str) -> String {
         let ways = self.ways.lock();
         let way = ways.get(&member).filter(|way| way.preferred);
         way.map_or_else(|| known.to_owned(), |way| way.address.clone())
     }
 
     /// Notes a failed call to `tried`. If the member was not there, the other address is next.
-    pub(in crate::metadata) fn failed(&self, member: u64, tried: &str, error: &rpc::Error) {
-        use rpc::Error::{NotANode, OtherCluster, OtherNode, Unreachable};
+    pub(crate) fn failed(&self, member: u64, tried: &str, error: &purlin_rpc::Error) {
+        use purlin_rpc::Error::{NotANode, OtherCluster, OtherNode, Unreachable};
         let absent = matches!(
             error,
             Unreachable { .. } | OtherNode { .. } | OtherCluster { .. } | NotANode { .. }
@@ -182,12 +182,12 @@ impl Network {
         known: &str,
         call: RaftCall,
         within: Duration,
-    ) -> Result<Payload, rpc::Error> {
+    ) -> Result<Payload, purlin_rpc::Error> {
         let address = self.contacts.address(target, known);
         let response = tokio::select! {
             response = self.peers.raft(node_id(target), &address, call, within) => response,
             () = self.room.stopped() => {
-                Err(rpc::Error::Unknown { address: address.clone(), reason: "this node is stopping".to_owned() })
+                Err(purlin_rpc::Error::Unknown { address: address.clone(), reason: "this node is stopping".to_owned() })
             }
         };
         if let Err(error) = &response {

@@ -8,9 +8,9 @@ use super::super::state::proposal::Proposal;
 use super::super::state::{Command, State};
 use super::calls::VoteResponse;
 use super::types::{Entry, LogId, Vote};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, NodeId};
 use openraft::EntryPayload;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
 /// The known progress of every member.

@@ -4,7 +4,7 @@
 //! safe when one member did forget. Only [`Seat`] grants a vote that openraft would refuse.
 
 use super::types::{LogId, NO_VOTE, Vote};
-use crate::types::mutant::Mutant;
+use purlin_base::types::mutant::Mutant;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The voters: one set, or two during a membership change.

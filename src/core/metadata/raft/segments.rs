@@ -5,10 +5,10 @@
 
 use super::entry;
 use super::types::{Entry, LogId};
-use crate::env::disk::{Disk, OpenMode};
 use crate::limits::quorum::BIT_SEARCH_BYTES_MAX;
-use crate::protocol::records::BatchHeader;
 use bytes::Bytes;
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::protocol::records::BatchHeader;
 use std::io;
 use std::path::{Path, PathBuf};
 

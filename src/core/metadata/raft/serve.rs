@@ -14,12 +14,12 @@ use super::rules::Intake;
 use super::types::{Entry, SnapshotMeta};
 use super::voter::Voter;
 use super::{cold_start, hearing, progress, snapshots, survey};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
-use crate::rpc::{Declined, Payload};
-use crate::types::ClusterId;
 use openraft::EntryPayload;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::ClusterId;
+use purlin_rpc::{Declined, Payload};
 use std::fmt;
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 /// Answers the calls of other members.
 #[derive(Debug)]
-pub(in crate::metadata) struct Service {
+pub(crate) struct Service {
     voter: Arc<Voter>,
     cluster_id: ClusterId,
     /// The snapshot that is arriving.
@@ -52,12 +52,12 @@ fn declined(what: impl fmt::Display) -> Declined {
 }
 
 impl Service {
-    pub(in crate::metadata) fn new(voter: Arc<Voter>, cluster_id: ClusterId) -> Self {
+    pub(crate) fn new(voter: Arc<Voter>, cluster_id: ClusterId) -> Self {
         Self { voter, cluster_id, gathered: Mutex::default(), undecodable: Once::new() }
     }
 
     /// Answers one call. An error means that nothing was acknowledged.
-    pub(in crate::metadata) async fn serve(&self, call: RaftCall) -> Result<Payload, Declined> {
+    pub(crate) async fn serve(&self, call: RaftCall) -> Result<Payload, Declined> {
         match call {
             RaftCall::Append(request) => {
                 self.gathered.lock().drop_stale();

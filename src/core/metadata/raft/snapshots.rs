@@ -19,11 +19,11 @@ use super::super::state::codec::{self, CodecError};
 use super::super::state::record::{self, Loader};
 use super::checked_file::{self, FileError, Magic};
 use super::types::{LogId, SnapshotMeta};
-use crate::env::disk::Disk;
-use crate::env::sync::Mutex;
 use crate::limits::METADATA_SNAPSHOTS_KEPT;
-use crate::types::ClusterId;
+use purlin_base::env::disk::Disk;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::ClusterId;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -250,7 +250,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 mod tests {
     use super::super::types::{Membership, log_id};
     use super::*;
-    use crate::env::disk::RealDisk;
+    use purlin_base::env::disk::RealDisk;
 
     const CLUSTER: ClusterId = ClusterId([7; 16]);
 

@@ -12,11 +12,12 @@
 use super::super::state::record::{self, Loader, RecordChange, fingerprint};
 use super::super::state::{Delta, State, codec};
 use super::types::{LogId, Membership};
-use crate::env::disk::{Disk as _, OpenMode, RealDisk};
-use crate::env::spawn;
 use crate::limits::quorum::STATE_STORE_FREE_BYTES_MIN;
-use crate::limits::{METADATA_STORE_CACHE_BYTES, METADATA_STORE_QUEUE_MAX, SCAN_BUFFER_BYTES};
-use crate::types::{ClusterId, NodeId};
+use crate::limits::{METADATA_STORE_CACHE_BYTES, METADATA_STORE_QUEUE_MAX};
+use purlin_base::env::disk::{Disk as _, OpenMode, RealDisk};
+use purlin_base::env::spawn;
+use purlin_base::types::{ClusterId, NodeId};
+use purlin_storage::limits::SCAN_BUFFER_BYTES;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io;

@@ -9,10 +9,10 @@ use super::calls::{VoteRequest, VoteResponse};
 use super::rules::{self, Report, Survey};
 use super::types::{LogId, NO_VOTE, Vote};
 use super::voter::Voter;
-use crate::env::spawn;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use purlin_base::env::spawn;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 

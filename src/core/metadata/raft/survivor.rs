@@ -9,13 +9,12 @@ use super::salvage::Salvage;
 use super::store::{self, Applied, Owner};
 use super::types::{LogId, Members, Membership, Peer, Vote, node_id, raft_id};
 use super::{Error, machine, rules, survey};
-use crate::env::disk::Disk;
 use crate::limits::recovery::{FORCED_CALL_MS_MAX, FORCED_INDEX_GAP};
-use crate::log::checkpoint::MetaProperties;
-use crate::rpc;
-use crate::types::{ClusterId, NodeId};
 use openraft::LogIdOptionExt as _;
+use purlin_base::env::disk::Disk;
 use purlin_base::ordered::{CollectTree as _, Tree};
+use purlin_base::types::{ClusterId, NodeId};
+use purlin_storage::checkpoint::MetaProperties;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -91,7 +90,7 @@ impl Survivor {
         peers: &dyn Peers,
         node: NodeId,
         address: &str,
-    ) -> Result<Compared, rpc::Error> {
+    ) -> Result<Compared, purlin_rpc::Error> {
         let call = RaftCall::Vote(wire::pack(&survey::request()));
         let within = Duration::from_millis(FORCED_CALL_MS_MAX);
         let response: VoteResponse = wire::unpack(&peers.raft(node, address, call, within).await?)?;

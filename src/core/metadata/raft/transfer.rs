@@ -10,8 +10,8 @@ use super::rules::{self, Report, Survey};
 use super::types::{Vote, node_id};
 use super::voter::Voter;
 use crate::limits::quorum::{SURVEY_PAUSE_MS, TRANSFER_LEASES};
-use crate::types::mutant::Mutant;
 use futures::future::join_all;
+use purlin_base::types::mutant::Mutant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -53,7 +53,7 @@ pub(super) fn is_supporter(leader: Vote, report: Option<Report>) -> bool {
 
 impl Voter {
     /// The other voters that could elect a successor now. It waits longest for the `favourite`.
-    pub(in crate::metadata) async fn supporters(&self, favourite: u64) -> BTreeSet<u64> {
+    pub(crate) async fn supporters(&self, favourite: u64) -> BTreeSet<u64> {
         let leader = self.log().vote();
         let voters = self.voters();
         let enough = |survey: &Survey| {
@@ -83,7 +83,7 @@ impl Voter {
 
     /// Gives up the leadership. Returns the next leader, which need not be the `successor`, or `None`
     /// if this member hears of none soon.
-    pub(in crate::metadata) async fn transfer_to(&self, successor: u64) -> Option<u64> {
+    pub(crate) async fn transfer_to(&self, successor: u64) -> Option<u64> {
         let leader = self.log().vote();
         if !leader.committed || leader.leader_id.node_id != self.id {
             return None;
@@ -104,7 +104,7 @@ impl Voter {
     }
 
     /// Takes the leader's announcement.
-    pub(in crate::metadata) fn note_release(&self, release: Release) {
+    pub(crate) fn note_release(&self, release: Release) {
         if release.ends(self.log().vote()) {
             self.raft.release(release);
             self.hear(release.leader);

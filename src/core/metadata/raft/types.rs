@@ -5,7 +5,7 @@
 
 use super::super::state::Response;
 use super::super::state::proposal::Proposal;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(

@@ -1,8 +1,8 @@
 //! Periodic reactions to the state of this member's storage and links.
 
 use super::voter::Voter;
-use crate::env::pulse;
 use crate::limits::METADATA_QUORUM_LOOK_MS;
+use purlin_base::env::pulse;
 use purlin_base::ordered::Tree;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

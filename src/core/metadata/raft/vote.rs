@@ -9,7 +9,7 @@ use super::super::state::codec;
 use super::checked_file::{self, FileError, Magic};
 use super::types::{LogId, Vote};
 use super::vote_slots::Slots;
-use crate::env::disk::{Disk, OpenMode};
+use purlin_base::env::disk::{Disk, OpenMode};
 use std::io;
 use std::path::Path;
 
@@ -127,7 +127,7 @@ pub(super) fn read_as<T: serde::de::DeserializeOwned>(
 mod tests {
     use super::super::types::log_id;
     use super::*;
-    use crate::env::disk::RealDisk;
+    use purlin_base::env::disk::RealDisk;
 
     /// The formats of version 1. If this fails, old data directories can no longer be read.
     #[test]

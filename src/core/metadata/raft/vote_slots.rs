@@ -8,7 +8,7 @@ use super::super::state::codec;
 use super::checked_file::{self, FileError};
 use super::types::Vote;
 use super::vote::{VERSION, VOTE, VOTE_MAGIC};
-use crate::env::disk::{Disk, DiskFile, OpenMode};
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ pub(super) fn save(disk: &dyn Disk, dir: &Path, vote: &Vote) -> io::Result<()> {
 mod tests {
     use super::super::vote::read_vote;
     use super::*;
-    use crate::env::disk_memory::{MemoryDisk, OpKind};
+    use purlin_base::env::disk_memory::{MemoryDisk, OpKind};
 
     fn voted(terms: u64) -> (MemoryDisk, &'static Path) {
         let (disk, dir) = (MemoryDisk::new(), Path::new("/raft"));
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_torn_write_or_a_corrupt_block_loses_no_durable_vote() {
-        for seed in crate::seed::range(0..300) {
+        for seed in purlin_base::testing::seed::range(0..300) {
             let terms = 1 + seed % 4;
             let (disk, dir) = voted(terms);
             let corrupt = disk.fork();

@@ -11,10 +11,10 @@ use super::log_store::LogView;
 use super::network::Network;
 use super::rules::{self, Seat, Standing, Trust, Voters};
 use super::types::{LogId, Membership, Vote, node_id, raft_id};
-use crate::env::spawn;
-use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
-use crate::types::{BrokerEpoch, NodeId};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::{BrokerEpoch, NodeId};
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// State shared by the RPC service and the background tasks of one member.
-pub(in crate::metadata) struct Voter {
+pub(crate) struct Voter {
     pub(super) id: u64,
     pub(super) raft: Raft,
     pub(super) network: Network,
@@ -74,7 +74,7 @@ impl Voter {
     }
 
     /// Starts the background tasks, which end with openraft. `stored` is from the previous run.
-    pub(in crate::metadata) async fn start(self: &Arc<Self>, stored: &Image) {
+    pub(crate) async fn start(self: &Arc<Self>, stored: &Image) {
         self.cold_start.remember_serving(stored.brokers_alive().map(|broker| raft_id(broker.id)));
         let committed =
             self.raft.with_raft_state(|state| *state.membership_state.committed().log_id());
@@ -151,19 +151,19 @@ impl Voter {
     }
 
     /// The connections of a node closed. If it leads, only its lease has to be waited for.
-    pub(in crate::metadata) fn suspect(&self, node: NodeId) {
+    pub(crate) fn suspect(&self, node: NodeId) {
         if node_id(self.log().vote().leader_id.node_id) == node {
             self.heard().disconnected = true;
         }
     }
 
     /// Whether another member could take over from this one.
-    pub(in crate::metadata) fn has_rivals(&self) -> bool {
+    pub(crate) fn has_rivals(&self) -> bool {
         self.membership().voter_ids().any(|id| id != self.id)
     }
 
     /// Whether most voters cannot connect to this member, so that it must not lead.
-    pub(in crate::metadata) fn set_cut_off(&self, is_cut_off: bool) {
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
         self.network.switches.cut_off.store(is_cut_off, Ordering::Relaxed);
     }
 
@@ -194,25 +194,25 @@ impl Voter {
     }
 
     /// Whether this member lost state, and has not caught up yet.
-    pub(in crate::metadata) fn is_recovering(&self) -> bool {
+    pub(crate) fn is_recovering(&self) -> bool {
         self.standing().trust == Trust::Lost
     }
 
     /// Other members that came back with less than they had.
-    pub(in crate::metadata) fn rolled_back(&self) -> Vec<NodeId> {
+    pub(crate) fn rolled_back(&self) -> Vec<NodeId> {
         self.log().progress().rolled_back().into_iter().map(node_id).collect()
     }
 
-    pub(in crate::metadata) fn configure_cold_start(&self, setting: &str) {
+    pub(crate) fn configure_cold_start(&self, setting: &str) {
         self.cold_start.configure(setting);
     }
 
     /// The members that this voter waits for before it stands for election.
-    pub(in crate::metadata) fn awaited(&self) -> Vec<NodeId> {
+    pub(crate) fn awaited(&self) -> Vec<NodeId> {
         self.cold_start.awaited().into_iter().map(node_id).collect()
     }
 
-    pub(in crate::metadata) fn conflicting(&self) -> Vec<NodeId> {
+    pub(crate) fn conflicting(&self) -> Vec<NodeId> {
         self.conflicts.nodes()
     }
 
@@ -235,12 +235,12 @@ impl Voter {
     }
 
     /// Why this member has stopped for good, if it has.
-    pub(in crate::metadata) fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         self.divergence().or_else(|| self.raft.failure())
     }
 
     /// How the leader contradicted entries that were applied here, if it did.
-    pub(in crate::metadata) fn divergence(&self) -> Option<String> {
+    pub(crate) fn divergence(&self) -> Option<String> {
         self.divergence.get().cloned()
     }
 

@@ -5,11 +5,11 @@
 //!
 //! Invariant: after a sync failed, no flush ever succeeds again.
 
-use crate::env::spawn;
-use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::FLUSH_RETRIES_MAX;
 use crate::limits::{METADATA_DISK_FULL_RETRY_MS, METADATA_LOG_QUEUE_MAX};
-use crate::log::Log;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_storage::Log;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,7 +6,7 @@
 use super::codec::{self, CodecError};
 use super::record::{RecordChange, VERSION};
 use super::{Refusal, State};
-use crate::security::access::{Change, Rules};
+use purlin_security::access::{Change, Rules};
 use std::sync::Arc;
 
 pub(super) const KEY: u8 = b'x';
@@ -66,10 +66,10 @@ pub(super) fn load(state: &mut State, stored_key: &[u8], value: &[u8]) -> Result
 mod tests {
     use super::super::{Delta, forced, record};
     use super::*;
-    use crate::security::access::{
+    use purlin_base::types::NodeId;
+    use purlin_security::access::{
         Acl, DecoyKey, Entity, Membership, Quota, QuotaKind, ScramCredential, ScramMechanism,
     };
-    use crate::types::NodeId;
     use std::collections::BTreeMap;
 
     fn records(state: &State) -> BTreeMap<Vec<u8>, Vec<u8>> {

@@ -6,10 +6,12 @@ use super::migration::OldRule;
 use super::model::{State, Topic};
 use super::recovery::RiskyElection;
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::bounds::{Commit, LogBounds};
-use crate::types::mutant::Mutant;
-use crate::types::tier::{Pointer, Tier};
-use crate::types::{LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::bounds::{Commit, LogBounds};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::tier::{Pointer, Tier};
+use purlin_base::types::{
+    LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId,
+};
 use serde::{Deserialize, Serialize};
 
 /// The decisions of one leader node. Repeating it changes nothing.

@@ -8,8 +8,8 @@ use super::model::{Broker, Partition, State};
 use super::nodes;
 use super::response::{Refusal, RefusalKind};
 use super::sweep::sweep;
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, NodeId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, NodeId};
 use std::sync::Arc;
 
 /// Registers a broker, fenced: it may lead once it says that it is ready.

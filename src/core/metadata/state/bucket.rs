@@ -8,9 +8,11 @@ use super::model::{State, Topic};
 use super::receipts::{self, Receipts};
 use super::sweep;
 use crate::limits::storage::{BUCKET_CLAIMS_KEPT, DELETED_TIERS_MAX};
-use crate::types::bounds::LogBounds;
-use crate::types::tier::{Effects, Head, Pointer, Tier};
-use crate::types::{ClusterId, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicName};
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::tier::{Effects, Head, Pointer, Tier};
+use purlin_base::types::{
+    ClusterId, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicName,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -10,8 +10,8 @@ use super::response::{Refusal, RefusalKind, Response, TopicResult};
 use super::{partitions, topics};
 use crate::limits::PARTITIONS_PER_TOPIC_MAX;
 use crate::limits::storage::NODE_PARTITIONS_MAX;
-use crate::types::{NodeId, TopicId};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{NodeId, TopicId};
 use std::collections::BTreeMap;
 
 pub const INTERNAL_TOPICS: [&str; 4] =

@@ -6,7 +6,7 @@
 //! proposer, so that every node that applies a command comes to the same state.
 
 use super::configs::ConfigResource;
-use crate::types::{
+use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex,
     TimestampMs, TopicId,
 };

@@ -6,7 +6,7 @@ use super::codec::{self, CodecError};
 use super::migration::OldRule;
 use super::model::State;
 use super::record::{RecordChange, VERSION};
-use crate::types::TopicId;
+use purlin_base::types::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ mod tests {
     use super::super::tests::Script;
     use super::super::{Command, DeleteTopics, Delta, TopicSelector, record};
     use super::*;
-    use crate::types::version::{FEATURE_NAME, MetadataVersion};
+    use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 
     fn at_version(version: MetadataVersion) -> Script {
         let mut script = Script::with_brokers(3);

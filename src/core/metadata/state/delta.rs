@@ -2,8 +2,8 @@
 
 use super::configs::ConfigResource;
 use super::model::State;
-use crate::types::{NodeId, PartitionIndex, TopicId, TopicName};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{NodeId, PartitionIndex, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Names everything that differs between two states, not how: the later state says that. Two

@@ -5,7 +5,7 @@
 
 use super::model::State;
 use super::response::{Refusal, RefusalKind};
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 
 /// Records a member's own report.
 pub(super) fn note(state: &mut State, id: NodeId) {

@@ -26,9 +26,9 @@ use super::configs::condition::Condition;
 use super::handover::Clearance;
 use super::migration::OldRule;
 use super::model::{Partition, State};
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ use super::model::{Partition, State};
 use super::recovery::{Risk, RiskyElection};
 use super::response::{ElectionResult, Refusal, RefusalKind};
 use super::sweep;
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
 
 /// Holds elections, each on its own.
 pub(super) fn elect(

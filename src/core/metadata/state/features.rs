@@ -5,8 +5,8 @@ use super::delta::Delta;
 use super::model::State;
 use super::response::{Refusal, RefusalKind};
 use crate::limits::FEATURES_MAX;
-use crate::types::NodeId;
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::types::NodeId;
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 use std::ops::RangeInclusive;
 
 /// A registration holds one level per name, so the low end of the range has a name of its own.

@@ -7,7 +7,7 @@ use super::codec::{self, CodecError};
 use super::migration::OldRule;
 use super::model::{State, Topic};
 use super::record::{RecordChange, VERSION};
-use crate::types::LeaderEpoch;
+use purlin_base::types::LeaderEpoch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -100,8 +100,8 @@ mod tests {
     };
     use super::*;
     use crate::limits::recovery::FORCED_EPOCH_GAP;
-    use crate::types::NodeId;
-    use crate::types::version::FEATURE_NAME;
+    use purlin_base::types::NodeId;
+    use purlin_base::types::version::FEATURE_NAME;
 
     fn epochs(state: &State, name: &str) -> Vec<i32> {
         let topic = state.topic_by_name(name).expect("created");

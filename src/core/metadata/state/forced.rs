@@ -6,7 +6,7 @@ use super::mirror;
 use super::model::{Broker, Node, Partition, State, Topic};
 use super::recovery::{Risk, RiskyElection};
 use crate::limits::recovery::{FORCED_EPOCH_GAP, FORCED_PRODUCER_ID_GAP};
-use crate::types::{ClusterId, LeaderEpoch, NodeId, PartitionEpoch};
+use purlin_base::types::{ClusterId, LeaderEpoch, NodeId, PartitionEpoch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

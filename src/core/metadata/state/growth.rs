@@ -6,8 +6,8 @@ use super::configs::{self, ConfigResource};
 use super::proposal::Extension;
 use super::validated::{self, AddedPartitions, unpinned};
 use super::{Delta, Refusal, State, Topic};
-use crate::types::TimestampMs;
-use crate::types::idempotency::{GROWTH_CONFIG, Growth};
+use purlin_base::types::TimestampMs;
+use purlin_base::types::idempotency::{GROWTH_CONFIG, Growth};
 
 /// Adds the time to an entry that adds partitions.
 pub(crate) fn dated(entry: Extension, now: TimestampMs) -> Extension {

@@ -7,9 +7,9 @@ use super::election::{self, Standings};
 use super::model::{Partition, State};
 use super::response::{Refusal, RefusalKind};
 use super::sweep;
-use crate::types::mutant::Mutant;
-use crate::types::{NodeId, PartitionIndex, TopicId};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
 /// Changes ISRs as their leader asks, each on its own, as far as the leader is up to date
@@ -126,7 +126,7 @@ fn check_eligible(
     standings: &Standings,
     partition: &Partition,
     asker: NodeId,
-    (id, epoch): (NodeId, crate::types::BrokerEpoch),
+    (id, epoch): (NodeId, purlin_base::types::BrokerEpoch),
 ) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(RefusalKind::IneligibleReplica, message));
     if let Err(refusal) = registered(state, id, epoch)

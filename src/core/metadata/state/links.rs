@@ -7,7 +7,7 @@ use super::election::Standings;
 use super::model::{Partition, State, Topic};
 use super::sweep;
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::{NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// The state of the links between nodes, as one node knows it.
@@ -146,7 +146,7 @@ pub(super) fn move_leaders(state: &mut State, moves: &[LeaderMove], delta: &mut 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::state::tests::Script;
+    use crate::state::tests::Script;
 
     fn settle(script: &mut Script, cuts: &[(i32, i32)]) -> Vec<LeaderMove> {
         let mut links = Links::default();

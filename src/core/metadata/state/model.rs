@@ -9,15 +9,15 @@ use super::configs::ConfigResource;
 use super::configs::named::Named;
 use super::rebalance::{Healing, Pins, Rebalancing};
 use super::recovery::RiskyElection;
-use crate::security::access::Rules;
-use crate::settings::broker::{DRAIN, MAINTENANCE};
-use crate::settings::{Key, Only, PerBroker};
-use crate::types::bounds::LogBounds;
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
-use crate::types::{
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex,
     ProducerId, TimestampMs, TopicId, TopicName,
 };
+use purlin_security::access::Rules;
+use purlin_settings::broker::{DRAIN, MAINTENANCE};
+use purlin_settings::{Key, Only, PerBroker};
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -280,7 +280,7 @@ impl State {
 
     /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading its own.
     pub fn is_cordoned(&self, id: NodeId) -> bool {
-        crate::settings::broker::CORDONED_LOG_DIRS
+        purlin_settings::broker::CORDONED_LOG_DIRS
             .has(&Only(self.configs(&ConfigResource::Broker(id))), "*")
     }
 
@@ -406,8 +406,8 @@ impl State {
     /// The value of `purlin.http.confluent.bytes.enable` that is in force.
     #[must_use]
     pub fn has_confluent_bytes(&self) -> bool {
-        let cluster = crate::settings::Only(self.configs(&ConfigResource::BrokerDefault));
-        let given = crate::settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&cluster);
+        let cluster = purlin_settings::Only(self.configs(&ConfigResource::BrokerDefault));
+        let given = purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&cluster);
         given.unwrap_or(self.has_defaults_of_version_11)
     }
 

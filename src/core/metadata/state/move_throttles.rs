@@ -5,10 +5,10 @@
 use super::configs::{self, ConfigResource};
 use super::delta::Delta;
 use super::model::{Partition, State, Topic};
-use crate::settings::topic::MOVE_THROTTLES;
-use crate::settings::{Only, partition_rate};
-use crate::types::PartitionIndex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::PartitionIndex;
+use purlin_settings::topic::MOVE_THROTTLES;
+use purlin_settings::{Only, partition_rate};
 use std::collections::BTreeSet;
 
 impl State {

@@ -9,8 +9,9 @@ use super::configs::ConfigResource;
 use super::delta::Delta;
 use super::model::{Node, State};
 use super::response::{Refusal, RefusalKind};
-use crate::limits::{METADATA_BROKERS_MAX, METADATA_NODES_EVER_MAX};
-use crate::types::{DirectoryId, NodeId};
+use crate::limits::METADATA_NODES_EVER_MAX;
+use purlin_base::limits::METADATA_BROKERS_MAX;
+use purlin_base::types::{DirectoryId, NodeId};
 use std::sync::Arc;
 
 /// Gives a directory its id: the one it has, the one it wants, or the next.

@@ -10,9 +10,9 @@ use super::rebalance;
 use super::response::{Refusal, RefusalKind, TopicResult};
 use super::topics::check_bounds;
 use crate::limits::PARTITIONS_PER_TOPIC_MAX;
-use crate::types::version::Feature;
-use crate::types::{NodeId, PartitionIndex, TopicId};
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::version::Feature;
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 /// Adds partitions, topic by topic.

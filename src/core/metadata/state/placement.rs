@@ -17,8 +17,8 @@ use super::model::{Broker, State};
 use super::rebalance::shares;
 use super::record::fingerprint;
 use super::response::{Refusal, RefusalKind};
-use crate::types::NodeId;
 use even::Even;
+use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

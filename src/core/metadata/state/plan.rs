@@ -11,8 +11,8 @@ use super::delta::{Delta, TopicChange};
 use super::model::{Broker, Partition, State, Topic};
 use super::rebalance::planner::{Item, balance_leaders};
 use super::response::{Refusal, RefusalKind};
-use crate::types::rebalance::DiskWeight;
-use crate::types::{NodeId, PartitionIndex};
+use purlin_admin_api::rebalance::DiskWeight;
+use purlin_base::types::{NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

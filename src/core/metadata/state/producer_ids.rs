@@ -8,7 +8,7 @@ use super::model::State;
 use super::record::fingerprint;
 use super::response::{ProducerIdBlock, Refusal, RefusalKind};
 use crate::limits::PRODUCER_ID_BLOCK;
-use crate::types::{IncarnationId, ProducerId};
+use purlin_base::types::{IncarnationId, ProducerId};
 
 /// Takes the next block. What a broker does not use of it is lost, which never matters: there are
 /// enough.

@@ -4,19 +4,17 @@
 //! and puts extensions under one variant index that `Command` does not use.
 
 use super::bounds::{self, AdvanceBounds};
-use super::bucket;
 use super::configs::named::{self, NamedUpdate};
 use super::handover::Clearance;
 use super::links::{self, LeaderMove};
-use super::rebalance;
 use super::recovery::{self, ElectRecovered};
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins, unpinned};
-use super::{Command, Delta, Response, State};
-use crate::security::access::Change;
-use crate::settings::broker::ACL_GROUPS_ENABLE;
-use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
-use crate::types::{NodeId, TimestampMs};
+use super::{Command, Delta, Response, State, bucket, rebalance};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::version::Feature;
+use purlin_base::types::{NodeId, TimestampMs};
+use purlin_security::access::Change;
+use purlin_settings::broker::ACL_GROUPS_ENABLE;
 use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
 use serde::de::{DeserializeSeed, EnumAccess, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

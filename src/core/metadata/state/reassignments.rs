@@ -16,7 +16,7 @@ use super::partitions::check_assignment;
 use super::response::{Refusal, RefusalKind};
 use super::sweep;
 use crate::limits::REASSIGNMENTS_MAX;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 
 /// Starts, replaces and cancels reassignments, each on its own.
 pub(super) fn alter(

@@ -2,8 +2,8 @@
 //! the order of fields and variants is a format.
 
 use super::model::State;
-use crate::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -53,11 +53,11 @@ use super::rebalance::{Healing, PinMap, Pins, Rebalancing};
 use super::receipts::Receipts;
 use super::recovery::RiskyElection;
 use super::{access, deletions, first_epochs, topics};
-use crate::types::bounds::LogBounds;
-use crate::types::{
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::{
     LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
 };
-use purlin_base::ordered::CollectTree as _;
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

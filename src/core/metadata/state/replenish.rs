@@ -10,11 +10,11 @@ use super::model::{Partition, State, Topic};
 use super::plan::{Layout, plan_replication_factor};
 use super::response::{Refusal, RefusalKind};
 use super::{INTERNAL_TOPICS, sweep};
-use crate::types::TopicId;
-use crate::types::mutant::Mutant;
-use crate::types::point::PIPELINES_TOPIC;
-use crate::types::restore::REPLICAS_TARGET_CONFIG;
-use crate::types::version::{Feature, MetadataVersion};
+use purlin_base::types::TopicId;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::point::PIPELINES_TOPIC;
+use purlin_base::types::restore::REPLICAS_TARGET_CONFIG;
+use purlin_base::types::version::{Feature, MetadataVersion};
 
 /// The factor of a topic whose creator chose none, in a cluster with enough nodes.
 pub(super) const FACTOR_DEFAULT: i16 = 3;

@@ -1,8 +1,8 @@
 //! What applying a command answers.
 
 use super::model::Partition;
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// The answer to one [`Command`](super::Command), variant by variant.

@@ -14,7 +14,7 @@ pub use answer::{Answer, Question, Target, Verdict};
 use super::election::{Election, Standings, insync_min, insync_min_of};
 use super::model::{Partition, State};
 use super::sweep::shared_config;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

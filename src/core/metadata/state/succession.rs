@@ -4,7 +4,7 @@
 //! once. It keeps its replicas until their copies are in sync, so a wrong guess only costs copying.
 
 use super::model::{Node, Partition, State};
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 
 fn precedes(old: &Node, new: &Node) -> bool {
     old.rpc == new.rpc && !old.removed && (old.admitted_at, old.id) < (new.admitted_at, new.id)

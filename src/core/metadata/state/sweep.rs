@@ -10,7 +10,7 @@ use super::election::{Election, Standings};
 use super::migration::OldRule;
 use super::model::{ConfigMap, Partition, State, Topic};
 use super::response::{Refusal, RefusalKind};
-use crate::types::{PartitionIndex, TopicId, TopicName};
+use purlin_base::types::{PartitionIndex, TopicId, TopicName};
 use std::sync::Arc;
 
 /// The configs of a topic that decide about its replicas, as the whole group has them.

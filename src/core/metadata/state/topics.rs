@@ -9,8 +9,9 @@ use super::model::{ConfigMap, Partition, State, Topic};
 use super::partitions::{self, check_assignment};
 use super::response::{CreatedTopic, DeletedTopic, Refusal, RefusalKind, TopicResult};
 use super::{rebalance, replenish};
-use crate::limits::{PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TOPICS_MAX};
-use crate::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
+use crate::limits::{PARTITIONS_PER_TOPIC_MAX, TOPICS_MAX};
+use purlin_base::limits::PARTITIONS_MAX;
+use purlin_base::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

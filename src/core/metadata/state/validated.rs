@@ -5,10 +5,12 @@
 
 use super::configs::ConfigResource;
 use super::proposal::Extension;
-use super::{Command, ConfigMap, Delta, Refusal, RefusalKind, Response, State, Topic};
-use super::{capacity, partitions, rebalance, topics};
-use crate::types::mutant::Mutant;
-use crate::types::{NodeId, PartitionIndex, TimestampMs, TopicId, TopicName};
+use super::{
+    Command, ConfigMap, Delta, Refusal, RefusalKind, Response, State, Topic, capacity, partitions,
+    rebalance, topics,
+};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{NodeId, PartitionIndex, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// A new topic, with its replicas by partition.

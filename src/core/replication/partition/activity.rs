@@ -8,11 +8,11 @@
 
 use super::serve::Key;
 use super::{Inner, Partition};
-use crate::env::clock::Clock;
-use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::PARTITION_QUIET_MS;
-use crate::log::Log;
 use crate::replica::{self, Input, State};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_storage::Log;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

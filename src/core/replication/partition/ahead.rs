@@ -9,12 +9,12 @@
 //! Must never: make a read fail, or give it anything else than it would have found.
 
 use super::Partition;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
 use crate::limits;
-use crate::log::{Piece, ReadPlan};
-use crate::types::Offset;
 use bytes::Bytes;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::Offset;
+use purlin_storage::{Piece, ReadPlan};
 use std::time::Duration;
 use tokio::sync::oneshot;
 

@@ -2,11 +2,11 @@
 
 use super::serve::Batch;
 use super::{Error, Inner, Partition};
-use crate::log::{AppendError, Incoming, Origin};
 use crate::replica::Input;
-use crate::types::bounds::Writers;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
+use purlin_base::types::bounds::Writers;
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_storage::{AppendError, Incoming, Origin};
 
 /// When a produce counts as done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! One-shot watches for consumer fetches. A fetch session keeps them between requests, and one that
 //! its client abandoned costs a partition a single call.
 
-use crate::env::sync::Mutex;
 use crate::limits::WATCHERS_PER_PARTITION_MAX;
+use purlin_base::env::sync::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,13 +3,14 @@
 //! Invariant: nothing is said about offsets above the local high watermark. Another replica may have
 //! committed more.
 
-use super::{Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition};
-use super::{ReadAnswer, ReadRequest};
-use crate::env::spawn;
-use crate::log::Log;
-use crate::log::compact::occupied::Audience;
+use super::{
+    Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadAnswer, ReadRequest,
+};
 use crate::replica::{self, Role};
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::env::spawn;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_storage::Log;
+use purlin_storage::compact::occupied::Audience;
 use std::sync::Arc;
 
 /// A high watermark with the leader epoch of the record before it. The epoch shows whether a log

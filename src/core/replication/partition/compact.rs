@@ -1,10 +1,10 @@
 //! Compaction of one partition: the log's own work, with the lock taken for its short steps alone.
 
 use super::{Error, Inner, Partition};
-use crate::log::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, Expiry};
-use crate::log::{self, Log};
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
+use purlin_storage::Log;
+use purlin_storage::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, Expiry};
 use std::sync::atomic::Ordering;
 
 /// The dirty ratio that is enough while the disk is nearly full.
@@ -69,7 +69,8 @@ impl Compaction<'_> {
             let lacks_space = due.is_some_and(|found| found.dirty_bytes >= usable_bytes / 2);
             Ok(CompactionNeed { due, has_sealed, lacks_space })
         };
-        let looked: Option<Result<_, log::Error>> = Target(self.0, Expiry::Deferred).with_log(look);
+        let looked: Option<Result<_, purlin_storage::Error>> =
+            Target(self.0, Expiry::Deferred).with_log(look);
         let need = looked.transpose().map_err(|error| self.failed(error))?.unwrap_or_default();
         if need.has_sealed {
             self.0.request_flush();
@@ -107,7 +108,7 @@ impl Compaction<'_> {
         self.0.compactions.fetch_add(1, Ordering::Release);
         match result {
             Ok(done) => Ok(done),
-            Err(log::Error::Moved | log::Error::CalledOff) => Ok(None),
+            Err(purlin_storage::Error::Moved | purlin_storage::Error::CalledOff) => Ok(None),
             Err(error) => Err(self.failed(error)),
         }
     }
@@ -119,8 +120,8 @@ impl Compaction<'_> {
 
     /// Draws the consequences: damage is for the replicas to repair, and a log that failed stops its
     /// replica. All else concerns the compaction alone.
-    fn failed(&self, error: log::Error) -> Error {
-        if matches!(error, log::Error::Corrupt { .. }) {
+    fn failed(&self, error: purlin_storage::Error) -> Error {
+        if matches!(error, purlin_storage::Error::Corrupt { .. }) {
             self.0.found_damage(&error);
         }
         self.0.change(Inner::fail_if_log_did);

@@ -6,8 +6,8 @@
 //! Invariant: nothing here takes the lock of a partition or a fetcher, which a hung disk can hold.
 
 use super::Partition;
-use crate::env::sync::Mutex;
 use crate::limits::REPLICA_FETCH_WAIT_MS;
+use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 

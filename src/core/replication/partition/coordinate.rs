@@ -2,9 +2,9 @@
 //! one leadership and no other, and to know how far that is committed.
 
 use super::{Acks, Appended, Error, Partition};
-use crate::log::Origin;
-use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_storage::Origin;
 
 impl Partition {
     /// The epoch in which this node leads, and the high watermark; nothing on a follower.

@@ -11,15 +11,15 @@
 
 use super::follow::view_of;
 use super::{Inner, Partition};
-use crate::env::spawn;
 use crate::limits::storage::{ELECTION_VERIFY_BYTES_MAX, REPAIR_READ_BYTES_MAX};
-use crate::log::{self, Damage, Log, ReadPlan, Reason};
-use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::replica::{FlushReport, Input};
-use crate::rpc::replica::ReplicaError;
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_rpc::replica::ReplicaError;
+use purlin_storage::{Damage, Log, ReadPlan, Reason};
 
 /// What a replica's log holds, for elections and health.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,7 +105,7 @@ impl Partition {
     }
 
     /// The leader of `epoch` counts with nothing of this replica's log above an offset: see
-    /// [`Fetched::spared_above`](crate::rpc::replica::Fetched::spared_above).
+    /// [`Fetched::spared_above`](purlin_rpc::replica::Fetched::spared_above).
     pub(super) fn spared_above(&self, epoch: LeaderEpoch, offset: Offset) {
         spawn::in_place(|| self.change(|inner| inner.repair(self.node, epoch, offset)));
     }
@@ -116,7 +116,7 @@ impl Partition {
             // Deleted meanwhile, or the first batch is larger than what is left of the answer.
             Ok(bytes) if bytes.is_empty() => Err(ReplicaError::NameAgain),
             Ok(bytes) => Ok(bytes),
-            Err(log::Error::Moved) => Err(ReplicaError::NameAgain),
+            Err(purlin_storage::Error::Moved) => Err(ReplicaError::NameAgain),
             Err(error) => {
                 self.read_failed(&error);
                 Err(if error.is_shortage() { ReplicaError::Busy } else { ReplicaError::Storage })
@@ -125,9 +125,9 @@ impl Partition {
     }
 
     /// Draws the consequences of a failed read from the disk.
-    pub(super) fn read_failed(&self, error: &log::Error) {
+    pub(super) fn read_failed(&self, error: &purlin_storage::Error) {
         match error {
-            log::Error::Corrupt { .. } => self.found_damage(error),
+            purlin_storage::Error::Corrupt { .. } => self.found_damage(error),
             // Nothing is wrong with the disk.
             _ if error.is_shortage() => {}
             _ => self.change(|inner| inner.fail_with(error)),
@@ -135,8 +135,8 @@ impl Partition {
     }
 
     /// Remembers damage that a read has found.
-    pub(super) fn found_damage(&self, error: &log::Error) {
-        let log::Error::Corrupt { offset, .. } = error else { return };
+    pub(super) fn found_damage(&self, error: &purlin_storage::Error) {
+        let purlin_storage::Error::Corrupt { offset, .. } = error else { return };
         let mut inner = self.lock();
         if !inner.log.as_ref().is_some_and(|log| log.ledger().knows(*offset)) {
             purlin_base::error!(partition = %self.name, %error, "corrupt records are not served");

@@ -1,7 +1,7 @@
 //! What can go wrong with a partition, by what the caller does next.
 
-use crate::log::{self, AppendError};
-use crate::types::{Offset, TopicPartition};
+use purlin_base::types::{Offset, TopicPartition};
+use purlin_storage::AppendError;
 
 /// Why a partition did not do what was asked.
 #[derive(Debug, thiserror::Error)]
@@ -51,15 +51,15 @@ pub enum Error {
     Append(#[from] AppendError),
 }
 
-impl From<log::Error> for Error {
-    fn from(error: log::Error) -> Self {
+impl From<purlin_storage::Error> for Error {
+    fn from(error: purlin_storage::Error) -> Self {
         match error {
-            log::Error::OutOfRange { asked, start, end } => {
+            purlin_storage::Error::OutOfRange { asked, start, end } => {
                 Self::OffsetOutOfRange { asked, start, end }
             }
             // The caller looks again and finds the log as it is now.
-            log::Error::Moved => Self::OffsetNotAvailable,
-            error @ log::Error::Corrupt { .. } => Self::Corrupt(error.to_string()),
+            purlin_storage::Error::Moved => Self::OffsetNotAvailable,
+            error @ purlin_storage::Error::Corrupt { .. } => Self::Corrupt(error.to_string()),
             other => Self::Storage(other.to_string()),
         }
     }

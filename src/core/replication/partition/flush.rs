@@ -5,10 +5,10 @@
 
 use super::inbox::Posted;
 use super::{Inner, Partition};
-use crate::env::spawn;
-use crate::log::flush::FlushTarget;
-use crate::log::{FlushJob, Log};
 use crate::replica::Input;
+use purlin_base::env::spawn;
+use purlin_storage::flush::FlushTarget;
+use purlin_storage::{FlushJob, Log};
 use std::io;
 use std::sync::MutexGuard;
 use std::task::Poll;

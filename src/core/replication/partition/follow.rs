@@ -1,13 +1,13 @@
 //! The follower's side of replication: what the leader's answers do to the local log.
 
 use super::{Inner, Order, Partition};
-use crate::env::spawn;
-use crate::log::{self, AppendError, Appended, Log, Origin, Reason};
-use crate::protocol::records::BatchIter;
 use crate::replica::short::{self, Extension};
 use crate::replica::{Answer, FlushReport, Input, LogView};
-use crate::types::{LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_storage::{AppendError, Appended, Log, Origin, Reason};
 
 /// Where a follower stands: what it asks its leader from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -422,7 +422,7 @@ impl Inner {
     }
 
     /// Stops the replica, unless the log only lacked a file descriptor and is unchanged.
-    pub(super) fn stop_or_retry(&mut self, error: &log::Error) -> FollowError {
+    pub(super) fn stop_or_retry(&mut self, error: &purlin_storage::Error) -> FollowError {
         if error.is_descriptor_shortage()
             && self.log.as_ref().is_some_and(|log| log.failure().is_none())
         {
@@ -445,7 +445,7 @@ fn append(log: &mut Log, records: &Bytes) -> Result<Appended, AppendError> {
     let Some(first) = reaches_back else {
         return log.append_as_follower(records.clone(), Origin::Replica);
     };
-    let failed = |error: log::Error| AppendError::Failed(error.to_string());
+    let failed = |error: purlin_storage::Error| AppendError::Failed(error.to_string());
     spawn::in_place(|| {
         log.reset_to(first.base_offset).map_err(failed)?;
         let appended = log.append_as_follower(records.clone(), Origin::Replica);

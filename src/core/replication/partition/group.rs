@@ -5,9 +5,9 @@
 
 use super::waiters::{Outcome, Waiter};
 use super::{Acks, Appended, Error, Inner, Partition, TxnGuard};
-use crate::log::{Incoming, KeyError, Origin};
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_storage::{Incoming, KeyError, Origin};
 use smallvec::SmallVec;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};

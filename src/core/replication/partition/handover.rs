@@ -1,11 +1,11 @@
 //! Planned changes of leader: carries the node's requests to [`Handover`].
 
 use super::{Acks, Error, Inner, Partition};
-use crate::log::{Log, Reason};
 use crate::replica::seal::Acknowledged;
 use crate::replica::{Drain, Handover, Intake, State};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use purlin_storage::{Log, Reason};
 use std::task::Poll;
 use std::time::Duration;
 

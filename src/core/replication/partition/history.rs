@@ -9,13 +9,12 @@
 
 use super::follow::view_of;
 use super::{Aftermath, Error, Inner, Partition};
-use crate::log::Log;
 use crate::replica::Input;
-use crate::types::bounds::Writers;
-use crate::types::bounds::{Horizon, LogBounds, Tombstones};
-use crate::types::mutant::Mutant;
-use crate::types::pauses::PartitionPauses;
-use crate::types::{LeaderEpoch, Offset, PartitionEpoch};
+use purlin_base::types::bounds::{Horizon, LogBounds, Tombstones, Writers};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::pauses::PartitionPauses;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionEpoch};
+use purlin_storage::Log;
 
 /// What a replica knows about the history that all replicas share.
 #[derive(Debug, Default)]

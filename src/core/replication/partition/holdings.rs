@@ -1,7 +1,7 @@
 //! The disk space and memory that a partition can be made to give back.
 
 use super::Partition;
-use crate::log::Log;
+use purlin_storage::Log;
 
 impl Partition {
     /// May wait for the disk.

@@ -12,12 +12,12 @@
 
 use super::Inner;
 use super::follow::Standing;
-use crate::env::sync::Mutex;
-use crate::log::{FlushJob, LoggedFlush};
 use crate::replica::FlushReport;
 use crate::replica::short::{self, News, Tallied, Tally};
-use crate::types::mutant::Mutant;
-use crate::types::{NodeId, Offset};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{NodeId, Offset};
+use purlin_storage::{FlushJob, LoggedFlush};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Debug, Default)]

@@ -1,10 +1,10 @@
 //! Reads for the replica audit, on a leader or a follower. May wait for the disk.
 
 use super::{Inner, Partition, next_offset};
-use crate::log::{self, AbortedTransaction, Log, Queueing};
-use crate::protocol::records::BatchIter;
-use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_storage::{AbortedTransaction, Log, Queueing};
 use serde::{Deserialize, Serialize};
 
 /// Where a replica's log stands.
@@ -93,13 +93,13 @@ impl Audited<'_> {
         Ok(Chunk { batches, aborted: aborted.map_err(|error| self.obstacle(error))? })
     }
 
-    fn obstacle(&self, error: log::Error) -> Obstacle {
+    fn obstacle(&self, error: purlin_storage::Error) -> Obstacle {
         self.partition.found_damage(&error);
         match error {
-            log::Error::OutOfRange { asked, start, .. } if asked < start => {
+            purlin_storage::Error::OutOfRange { asked, start, .. } if asked < start => {
                 Obstacle::Overtaken(start)
             }
-            log::Error::Moved => Obstacle::Busy("is changing its segments".to_owned()),
+            purlin_storage::Error::Moved => Obstacle::Busy("is changing its segments".to_owned()),
             error => Obstacle::Unavailable(format!("cannot read its log ({error})")),
         }
     }

@@ -7,14 +7,14 @@ use super::replicas::Replicas;
 use super::waiters::{Outcome, Sessions, Waiters, Watchers};
 use super::witness::Witness;
 use super::{Aftermath, Error, Inner, Notices, Partition};
-use crate::env::clock::Clock;
-use crate::env::disk::Disk;
-use crate::log::flush::Flusher;
-use crate::log::{Log, LogConfig, OpenHints, RecoveryReport, Removed};
 use crate::replica::{self, Input, Settings};
-use crate::types::{
+use purlin_base::env::clock::Clock;
+use purlin_base::env::disk::Disk;
+use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicId, TopicPartition,
 };
+use purlin_storage::flush::Flusher;
+use purlin_storage::{Log, LogConfig, OpenHints, RecoveryReport, Removed};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

@@ -1,6 +1,6 @@
 //! What a mirror tells the retention of its copy.
 
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The log start of a copy's source. It is not stored, so a copy keeps all its records until its

@@ -78,12 +78,12 @@ pub use transactions::TxnGuard;
 pub use upload::LocalLog;
 pub use waiters::WatchGuard;
 
-use crate::env::clock::Clock;
-use crate::env::spawn;
-use crate::log::flush::Flusher;
-use crate::log::{self, ActiveProducer, Log};
 use crate::replica::{self, Effect, FlushReport, Input, IsrProposal};
-use crate::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::spawn;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
+use purlin_storage::flush::Flusher;
+use purlin_storage::{ActiveProducer, Log};
 use serve::{Batch, Update};
 use std::fmt;
 use std::sync::atomic::AtomicU64;
@@ -497,8 +497,8 @@ impl Inner {
     }
 
     /// Stops the replica. The node reopens it if `error` says nothing against the disk.
-    fn fail_with(&mut self, error: &log::Error) {
-        let disk_works = matches!((&self.log, error), (Some(log), log::Error::Io { source, .. }) if log.home().reopening_fixes(source));
+    fn fail_with(&mut self, error: &purlin_storage::Error) {
+        let disk_works = matches!((&self.log, error), (Some(log), purlin_storage::Error::Io { source, .. }) if log.home().reopening_fixes(source));
         if disk_works && self.condition.failure().is_none() {
             self.step_aside(&error.to_string())
         } else {

@@ -2,9 +2,9 @@
 
 use super::tiers::Evicted;
 use super::{Error, Inner, Isolation, Partition};
-use crate::env::spawn;
-use crate::log::{Log, TimestampedOffset};
-use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use purlin_base::env::spawn;
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use purlin_storage::{Log, TimestampedOffset};
 use std::sync::Arc;
 
 /// The offsets of one replica at one moment.

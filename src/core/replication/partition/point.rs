@@ -1,9 +1,9 @@
 //! A leader's part in restore points: its cut, and the snapshot that repairs may read.
 
 use super::{Error, Partition};
-use crate::env::sync::Mutex;
-use crate::types::point::{Cut, Snapshot};
-use crate::types::{ClusterId, LeaderEpoch};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::point::{Cut, Snapshot};
+use purlin_base::types::{ClusterId, LeaderEpoch};
 use std::sync::{Arc, Weak};
 
 /// While it exists, no round of compaction begins, so no record after the cut replaces one before

@@ -2,9 +2,9 @@
 
 use super::Partition;
 use super::waiters::Outcome;
-use crate::env::clock::Clock;
 use crate::replica::State;
-use crate::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::env::clock::Clock;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 
 #[derive(Debug, Default)]
 pub(super) struct Progress(Option<Mark>);

@@ -3,7 +3,7 @@
 //! Invariant: a log is truncated below the promise only after the files have promised less.
 //! Otherwise a power loss during the truncation would look like a loss of records.
 
-use crate::types::Offset;
+use purlin_base::types::Offset;
 
 #[derive(Debug)]
 pub(super) struct Promise {

@@ -2,13 +2,13 @@
 
 use super::tiers::Admit;
 use super::{Error, Inner, Partition};
-use crate::env::spawn;
-use crate::log::compact::occupied::{Audience, Occupied, occupied};
-use crate::log::{self, Cursors, Log, Outgoing, ReadPlan};
-use crate::protocol::records::BatchIter;
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId};
 use bytes::Bytes;
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerId};
+use purlin_storage::compact::occupied::{Audience, Occupied, occupied};
+use purlin_storage::{Cursors, Log, Outgoing, ReadPlan};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ pub enum Records {
 
 impl Records {
     #[must_use]
-    pub fn within(mut self, limit: &std::sync::Arc<log::BatchLimit>) -> Self {
+    pub fn within(mut self, limit: &std::sync::Arc<purlin_storage::BatchLimit>) -> Self {
         if let Self::Cold(plan) = &mut self {
             plan.set_limit(limit);
         }
@@ -190,7 +190,7 @@ impl Partition {
         };
         match result {
             Ok(bytes) => Ok((plan, bytes)),
-            Err(log::Error::Moved) => Ok((plan, Bytes::new())),
+            Err(purlin_storage::Error::Moved) => Ok((plan, Bytes::new())),
             Err(error) => {
                 self.read_failed(&error);
                 Err(error.into())
@@ -245,7 +245,7 @@ impl<'a> Reads<'a> {
             if !self.partition.ahead.expects(plan)
                 && let Some(streamed) = plan.stream(cursors)
             {
-                log::yield_for(streamed.first.len()).await;
+                purlin_storage::yield_for(streamed.first.len()).await;
                 return Ok(streamed);
             }
         }

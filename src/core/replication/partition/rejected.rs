@@ -7,12 +7,12 @@
 //! The node keeps this state, because the first batch may arrive before the partition exists here.
 
 use super::{Inner, Partition};
-use crate::env::sync::{Mutex, MutexGuard};
-use crate::limits::PRODUCER_BATCHES_KEPT;
-use crate::protocol::ErrorCode;
-use crate::protocol::records::BatchHeader;
-use crate::types::mutant::Mutant;
-use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicName};
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicName};
+use purlin_storage::limits::PRODUCER_BATCHES_KEPT;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 

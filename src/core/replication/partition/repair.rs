@@ -6,13 +6,13 @@
 use super::damage::splits_records;
 use super::{Error, Inner, Partition};
 use crate::limits::storage::{REPAIR_READ_BYTES_MAX, SCRUB_SEGMENT_COST_BYTES};
-use crate::log::{self, Log, Queueing, RepairJob, is_filler};
-use crate::protocol::records::BatchIter;
 use crate::replica::Follower;
-use crate::rpc::replica::{RangeRequest, ReplicaError};
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_rpc::replica::{RangeRequest, ReplicaError};
+use purlin_storage::{Log, Queueing, RepairJob, is_filler};
 
 impl Partition {
     /// Verifies every segment, and isolates what is corrupt. `pace` is told the bytes that were read;
@@ -110,8 +110,11 @@ impl Repair<'_> {
             });
             match rebuilt {
                 Ok(true) => self.0.request_flush(),
-                Ok(false) | Err(log::Error::Moved | log::Error::CalledOff) => return Ok(()),
-                Err(error @ log::Error::Corrupt { .. }) => {
+                Ok(false)
+                | Err(purlin_storage::Error::Moved | purlin_storage::Error::CalledOff) => {
+                    return Ok(());
+                }
+                Err(error @ purlin_storage::Error::Corrupt { .. }) => {
                     self.0.found_damage(&error);
                     return Ok(());
                 }
@@ -122,7 +125,7 @@ impl Repair<'_> {
     }
 
     /// A leader that cannot mend its own files yields to an in-sync replica.
-    fn cannot_serve(&self, from: Offset, error: log::Error) -> Error {
+    fn cannot_serve(&self, from: Offset, error: purlin_storage::Error) -> Error {
         if !error.is_shortage() {
             self.0.change(|inner| inner.yield_leadership(from));
         }
@@ -139,8 +142,8 @@ impl Repair<'_> {
             return Ok(None);
         };
         match job.run(pace).and_then(|()| self.change_log(|log| log.finish_scrub(&job))) {
-            Ok(()) | Err(log::Error::Moved) => Ok(job.next()),
-            Err(log::Error::CalledOff) => Ok(None),
+            Ok(()) | Err(purlin_storage::Error::Moved) => Ok(job.next()),
+            Err(purlin_storage::Error::CalledOff) => Ok(None),
             Err(error) => {
                 let is_fault = error.is_disk_fault() && !Mutant::ScrubReadErrorIgnored.is_active();
                 if is_fault && self.0.lock().replicas.are_several() {
@@ -155,11 +158,12 @@ impl Repair<'_> {
     /// Runs a step under the lock, and draws the consequences of what it found.
     fn change_log<T>(
         &self,
-        step: impl FnOnce(&mut Log) -> Result<T, log::Error>,
-    ) -> Result<T, log::Error> {
+        step: impl FnOnce(&mut Log) -> Result<T, purlin_storage::Error>,
+    ) -> Result<T, purlin_storage::Error> {
         let mut inner = self.0.lock();
         let is_usable = inner.condition.is_usable() && !inner.condition.must_refetch();
-        let log = inner.log.as_mut().filter(|_| is_usable).ok_or(log::Error::CalledOff)?;
+        let log =
+            inner.log.as_mut().filter(|_| is_usable).ok_or(purlin_storage::Error::CalledOff)?;
         let before = log.damage();
         let result = step(log);
         match log.failure().map(str::to_owned) {
@@ -203,7 +207,7 @@ impl Repair<'_> {
             };
             match self.repair_hole(request, batches, &mut fetch) {
                 Ok(()) => repaired += 1,
-                Err(log::Error::Moved | log::Error::CalledOff) => {}
+                Err(purlin_storage::Error::Moved | purlin_storage::Error::CalledOff) => {}
                 Err(error) => return Err(self.cannot_serve(hole.from, error)),
             }
         }
@@ -254,25 +258,25 @@ impl Repair<'_> {
         mut request: RangeRequest,
         first: Bytes,
         fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
-    ) -> Result<(), log::Error> {
+    ) -> Result<(), purlin_storage::Error> {
         let mut job: RepairJob = self.change_log(|log| log.start_repair(request.from))?;
         // From here on, the job itself notices a truncation.
         if self.0.leader_epoch() != request.leader_epoch {
-            return Err(log::Error::Moved);
+            return Err(purlin_storage::Error::Moved);
         }
         if job.wanted() == Some(request.from..request.upto) {
             job.add(&first)?;
         }
         while let Some(wanted) = job.wanted() {
             (request.from, request.upto) = (wanted.start, wanted.end);
-            job.add(&fetch(&request).ok_or(log::Error::CalledOff)?)?;
+            job.add(&fetch(&request).ok_or(purlin_storage::Error::CalledOff)?)?;
         }
         job.copy_rest()?;
         self.change_log(|log| log.finish_repair(job))
     }
 
     /// Followers cannot copy past a hole that none of them has, so nothing more would be committed.
-    fn yield_if_uncommitted(&self, hole: log::Damage) {
+    fn yield_if_uncommitted(&self, hole: purlin_storage::Damage) {
         let mut inner = self.0.lock();
         let Some(leader) = inner.replica.leader() else { return };
         // An electable replica has every committed record, so one that ends before the hole

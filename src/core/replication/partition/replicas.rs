@@ -1,6 +1,6 @@
 //! A partition's replicas as the metadata last decided them, whatever this one's role. Pure.
 
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 
 /// Empty until the first assignment.

@@ -1,11 +1,11 @@
 //! The leader's side of a restore or a mirror: batches keep their offsets, and replicate like any others.
 
 use super::{Appended, Error, Inner, Partition};
-use crate::env::spawn;
-use crate::log::{AppendError, RestoredBatches};
 use crate::replica::Input;
-use crate::types::bounds::Writers;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::env::spawn;
+use purlin_base::types::bounds::Writers;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_storage::{AppendError, RestoredBatches};
 
 impl Partition {
     /// Appends the batches that the log lacks. [`Self::committed`] then waits for all of them.

@@ -1,9 +1,9 @@
 //! What the delivery of share groups needs of a partition.
 
 use super::{Acks, Appended, Error, Offsets, Partition};
-use crate::log::Origin;
-use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_storage::Origin;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::time::Instant;
 

@@ -1,12 +1,12 @@
 //! The leader's side of replication: what followers fetch and report.
 
 use super::{Error, Inner, Partition};
-use crate::log::{self, ReadPlan};
 use crate::replica::short::{News, Tallied};
 use crate::replica::{FetchClaim, Input, Verdict};
-use crate::rpc::replica::{ReplicaError, ReportPartition};
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use purlin_rpc::replica::{ReplicaError, ReportPartition};
+use purlin_storage::ReadPlan;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ pub enum ReplicaAnswer {
         log_start: Offset,
         /// The log end offset.
         log_end: Offset,
-        /// See [`Fetched::spared_above`](crate::rpc::replica::Fetched::spared_above).
+        /// See [`Fetched::spared_above`](purlin_rpc::replica::Fetched::spared_above).
         spared_above: Option<Offset>,
         /// The batches.
         records: ReplicaRecords,
@@ -340,16 +340,20 @@ fn refusal(verdict: Verdict) -> ReplicaError {
     }
 }
 
-fn read(log: &log::Log, from: Offset, fetch: &ReplicaFetch) -> Result<Supplied, ReplicaError> {
+fn read(
+    log: &purlin_storage::Log,
+    from: Offset,
+    fetch: &ReplicaFetch,
+) -> Result<Supplied, ReplicaError> {
     if let Some(batches) = log.read_cached(from, fetch.bytes_max, fetch.at_least_one) {
         return Ok(Supplied::Ready(batches));
     }
     match log.read(from, log.log_end_offset(), fetch.bytes_max, fetch.at_least_one) {
         Ok(plan) => Ok(Supplied::Cold(Box::new(plan))),
-        Err(log::Error::OutOfRange { start, end, .. }) => {
+        Err(purlin_storage::Error::OutOfRange { start, end, .. }) => {
             Err(ReplicaError::OffsetOutOfRange { start, end })
         }
-        Err(log::Error::Moved) => Err(ReplicaError::Busy),
+        Err(purlin_storage::Error::Moved) => Err(ReplicaError::Busy),
         Err(_) => Err(ReplicaError::Storage),
     }
 }

@@ -15,20 +15,22 @@ pub(super) mod touches;
 mod transactions;
 
 use super::*;
-use crate::env::clock::ManualClock;
-use crate::env::disk::{Disk as _, OpenMode};
-use crate::env::disk_memory::{MemoryDisk, OpKind};
-use crate::log::flush::FlushTarget;
-use crate::log::{AppendError, LogConfig, OpenHints, Origin, Shared};
-use crate::protocol::records::{BatchBuilder, BatchIter, Compression, ControlKind, ControlRecord};
 use crate::replica::Settings;
-use crate::types::bounds::LogBounds;
-use crate::types::version::{MetadataVersion, VersionGate};
-use crate::types::{
+use bytes::Bytes;
+use purlin_base::env::clock::ManualClock;
+use purlin_base::env::disk::{Disk as _, OpenMode};
+use purlin_base::env::disk_memory::{MemoryDisk, OpKind};
+use purlin_base::protocol::records::{
+    BatchBuilder, BatchIter, Compression, ControlKind, ControlRecord,
+};
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::version::{MetadataVersion, VersionGate};
+use purlin_base::types::{
     BrokerEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId,
     Sequence, TimestampMs, TopicName,
 };
-use bytes::Bytes;
+use purlin_storage::flush::FlushTarget;
+use purlin_storage::{AppendError, LogConfig, OpenHints, Origin, Shared};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -93,7 +95,7 @@ impl Fixture {
     }
 
     fn sharing(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, logs: Arc<Shared>) -> Self {
-        let shared: Arc<dyn crate::env::disk::Disk> = Arc::new(disk.clone());
+        let shared: Arc<dyn purlin_base::env::disk::Disk> = Arc::new(disk.clone());
         let flusher = Flusher::manual();
         let (heard, clock) = (Arc::new(Heard::default()), ManualClock::at(NOW));
         let name = TopicPartition::new(TopicName::new("t").expect("valid"), PartitionIndex(0));
@@ -129,7 +131,7 @@ impl Fixture {
             .with_wal(
                 (Arc::new(disk.clone()), Arc::new(ManualClock::at(NOW))),
                 (dir, dir),
-                log::WalBounds::SIMULATED,
+                purlin_storage::WalBounds::SIMULATED,
             );
         Self::sharing(disk, None, logs)
     }
@@ -763,5 +765,5 @@ fn corruption_above_the_high_watermark_is_known_before_an_election() {
         partition.damaged_from() == Some(Offset::ZERO)
     };
     assert!(is_found());
-    assert!(!crate::types::mutant::Mutant::DamagedTailOutranks.with(is_found));
+    assert!(!purlin_base::types::mutant::Mutant::DamagedTailOutranks.with(is_found));
 }

@@ -12,16 +12,16 @@ use super::{
     Aftermath, Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadAnswer,
     ReadRequest, Records,
 };
-use crate::env::sync::Mutex;
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
-use crate::log::Log;
-use crate::log::compact::occupied::{Audience, Occupied, occupied};
-use crate::protocol::records::BatchIter;
-use crate::remote::{self, Entry, Home, Miss, Objects, Remote, Source, settled};
-use crate::types::point::Snapshot;
-use crate::types::tier::Pointer;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::point::Snapshot;
+use purlin_base::types::tier::Pointer;
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_remote::{Entry, Home, Miss, Objects, Remote, Source, settled};
+use purlin_storage::Log;
+use purlin_storage::compact::occupied::{Audience, Occupied, occupied};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use tokio::time::{Instant, timeout_at};
@@ -40,7 +40,7 @@ pub struct Tiers {
 #[derive(Debug)]
 struct Fault {
     offset: Offset,
-    error: remote::Error,
+    error: purlin_remote::Error,
 }
 
 /// The offsets that only the bucket has.
@@ -53,16 +53,16 @@ pub(super) struct Evicted {
 /// Checks the replica's role and the offset for one kind of read.
 pub(super) type Admit = for<'a> fn(&'a Inner, &ReadRequest) -> Result<&'a Log, Error>;
 
-impl From<remote::Error> for Error {
-    fn from(error: remote::Error) -> Self {
+impl From<purlin_remote::Error> for Error {
+    fn from(error: purlin_remote::Error) -> Self {
         match error {
-            remote::Error::Unavailable(cause) => Self::Storage(cause),
+            purlin_remote::Error::Unavailable(cause) => Self::Storage(cause),
             lost => Self::Corrupt(lost.to_string()),
         }
     }
 }
 
-impl remote::Wake for Partition {
+impl purlin_remote::Wake for Partition {
     fn wake(&self) {
         self.finish(Aftermath { wake: true, ..Aftermath::default() });
     }
@@ -260,7 +260,7 @@ impl TieredLog<'_> {
     }
 
     /// Makes health report a remote offset until it can be read.
-    pub fn note_fault(self, offset: Offset, error: remote::Error) -> Error {
+    pub fn note_fault(self, offset: Offset, error: purlin_remote::Error) -> Error {
         let fault = Fault { offset, error: error.clone() };
         if self.0.tiers.fault.lock().replace(Box::new(fault)).is_none() {
             // For the leader's task, which repeats the read.
@@ -275,7 +275,7 @@ impl TieredLog<'_> {
         if let Some(Evicted { pointer, offsets, .. }) =
             self.evicted().filter(|_| self.0.tiers.fault.lock().is_none())
             && let Ok((store, _)) = self.source(pointer).remote.link()
-            && let Err(error @ remote::Error::Unavailable(_)) = store
+            && let Err(error @ purlin_remote::Error::Unavailable(_)) = store
                 .page(
                     &Home::new(pointer.cluster, self.0.topic_id),
                     self.0.name.partition,

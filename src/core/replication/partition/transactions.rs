@@ -5,11 +5,11 @@
 
 use super::late::{COMPARED_BYTES_MAX, Connection, Late, Moment, Past, Sender, Write};
 use super::{Acks, Appended, Error, Inner, Partition};
-use crate::env::spawn;
-use crate::log::{Log, Origin, ReadPlan};
-use crate::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
-use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::Bytes;
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
+use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_storage::{Log, Origin, ReadPlan};
 use serde::{Deserialize, Serialize};
 
 /// The control record that ends a transaction in one partition.

@@ -1,12 +1,12 @@
 //! What a leader's uploads read from its log, each within one leader epoch. May wait for the disk.
 
 use super::{Error, Partition};
-use crate::log::{Log, Position, Queueing};
-use crate::remote::format::Aborted;
-use crate::types::pauses::PartitionPauses;
-use crate::types::tier::{Retention, TierConfig};
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
+use purlin_base::types::pauses::PartitionPauses;
+use purlin_base::types::tier::{Retention, TierConfig};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_remote::format::Aborted;
+use purlin_storage::{Log, Position, Queueing};
 use std::ops::Range;
 
 /// A leader's local log, measured against its topic's tiering configs.

@@ -2,11 +2,11 @@
 
 use super::serve::{Index, Ready, Update};
 use super::{Error, Partition};
-use crate::env::clock::Clock;
-use crate::env::sync::Mutex;
 use crate::limits::{COMMIT_WAITERS_PER_PARTITION_MAX, WATCHERS_PER_PARTITION_MAX};
 use crate::replica::State;
-use crate::types::Offset;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::Offset;
 use slab::Slab;
 use smallvec::SmallVec;
 use std::collections::VecDeque;

@@ -1,12 +1,12 @@
 //! What a replica must not conclude from its own log alone (decision 010).
 
 use super::{Inner, Partition};
-use crate::env::spawn;
-use crate::log::Log;
 use crate::replica::{self, FetchClaim};
-use crate::types::bounds::Commit;
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::env::spawn;
+use purlin_base::types::bounds::Commit;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_storage::Log;
 use std::ops::Range;
 
 /// A replica's standing as a witness of the partition's history.

@@ -5,8 +5,8 @@
 //!
 //! Invariant: a wait lasts one tick at most, and is only for a follower that should need a tenth of it.
 
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 
 /// A follower keeps up if a tick committed this many times the records that it lacks.
 const PACE: i64 = 10;

@@ -1,7 +1,7 @@
 //! What a replica wants to be done.
 
 use super::IsrProposal;
-use crate::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 
 /// Something that the shell has to do, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Copying from a leader: what its answers mean for the local log.
 
 use super::{Answer, Effect, FlushReport, LogView, Role, State, lose_leadership, watermark};
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 
 /// The state of one followership.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -1,7 +1,7 @@
 //! What can happen to a replica.
 
 use super::{LogView, Settings};
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use std::collections::BTreeSet;
 
 /// Something that happened.

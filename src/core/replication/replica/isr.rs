@@ -2,9 +2,9 @@
 
 use super::chase::Chase;
 use super::{Counting, Effect, Leader, Role, State, retained, watermark};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use std::collections::BTreeSet;
 
 /// The ISR as decided, and at most one open proposal.

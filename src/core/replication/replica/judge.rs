@@ -1,8 +1,8 @@
 //! What a leader makes of a follower's fetch, before anything is read or counted.
 
 use super::State;
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 
 /// What a follower says of itself in a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

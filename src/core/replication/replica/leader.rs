@@ -3,9 +3,9 @@
 use super::chase::Chase;
 use super::isr::Isr;
 use super::{Counting, Effect, LogView, Role, State, isr, watermark};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of one leadership.

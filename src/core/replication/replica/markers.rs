@@ -3,8 +3,8 @@
 //! With `write.caching` that is what it has appended, except for transaction markers. Without its
 //! abort marker, a transaction's records would become part of the producer's next commit.
 
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 
 /// The transaction markers at the end of the local log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

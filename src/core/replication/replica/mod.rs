@@ -39,10 +39,10 @@ pub use leader::{Leader, Progress};
 pub(crate) use seal::{Drain, Handover, Intake};
 pub use watermark::unrecorded;
 
-use crate::types::invariant::{Invariant, ensure};
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, NodeId, Offset};
 use markers::{Counting, Markers};
+use purlin_base::types::invariant::{Invariant, ensure};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use watermark::Barrier;
 
 /// Settings of the topic that the rules depend on.

@@ -6,8 +6,8 @@
 //! Invariant: the high watermark passes no record that a member of the ELR lacks.
 
 use super::{Effect, Leader, Progress, Role, State, isr};
-use crate::types::NodeId;
-use crate::types::mutant::Mutant;
+use purlin_base::types::NodeId;
+use purlin_base::types::mutant::Mutant;
 
 /// How long commits wait for a retained replica whose node is neither fenced nor keeps up.
 pub(super) const RETAINED_WAIT_MS: i64 = 5_000;
@@ -56,7 +56,7 @@ mod tests {
     use super::super::seal::{Drain, Handover, Intake};
     use super::super::{Input, LogView, Settings, step};
     use super::*;
-    use crate::types::{BrokerEpoch, LeaderEpoch, Offset, PartitionEpoch};
+    use purlin_base::types::{BrokerEpoch, LeaderEpoch, Offset, PartitionEpoch};
 
     const ME: NodeId = NodeId(1);
     const TWO: NodeId = NodeId(2);

@@ -8,8 +8,8 @@
 //! Invariant: while a seal lasts, every record that was acknowledged before its commit lies below it.
 
 use super::{Leader, State};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use std::collections::BTreeMap;
 
 /// A successor is close if it fetches in this time what the log held at its beginning.

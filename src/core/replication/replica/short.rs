@@ -11,8 +11,8 @@
 use super::leader::{self, Report};
 use super::markers::Counting;
 use super::{Effect, FetchClaim, Role, State, watermark};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use smallvec::SmallVec;
 
 /// Something that a leader's commit waits for.
@@ -210,7 +210,7 @@ pub fn extend(state: &mut State, extension: Extension, effects: &mut Vec<Effect>
 mod tests {
     use super::*;
     use crate::replica::{Answer, Input, LogView, Settings, Verdict, step};
-    use crate::types::PartitionEpoch;
+    use purlin_base::types::PartitionEpoch;
 
     #[test]
     fn a_tally_takes_only_a_fetch_that_would_be_served() {

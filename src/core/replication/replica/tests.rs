@@ -1,7 +1,7 @@
 //! Scripts: a partition's life in a few lines, and what must hold after each.
 
 use super::*;
-use crate::types::{BrokerEpoch, PartitionEpoch};
+use purlin_base::types::{BrokerEpoch, PartitionEpoch};
 use std::collections::BTreeSet;
 
 const ME: NodeId = NodeId(1);
@@ -529,7 +529,7 @@ fn a_follower_that_fetches_but_never_flushes_leaves_the_isr_until_it_does() {
         script.fetch(TWO, 1, 5, 0);
         (proposed(&script.step(Input::Tick { now_ms: script.now_ms })), script)
     };
-    assert_eq!(crate::types::mutant::Mutant::LagByLogEnd.with(stall).0, None);
+    assert_eq!(purlin_base::types::mutant::Mutant::LagByLogEnd.with(stall).0, None);
     let (shrunk, mut script) = stall();
     assert_eq!(shrunk, Some(vec![ME]));
     assert_eq!(proposed(&script.lead(1, 1, &[ME, TWO], &[ME])), None);

@@ -1,9 +1,9 @@
 //! The high watermark: how far the partition is committed.
 
 use super::{Effect, Role, State};
-use crate::types::bounds::Commit;
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::types::bounds::Commit;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use std::ops::Range;
 
 /// Records of old epochs. The high watermark may pass them together with a newer record, but stops

@@ -3,14 +3,14 @@
 //! The time in which a large response trickles in does not count against any call. Otherwise a follower
 //! on a slow link would give up responses that are on their way, and its retries would queue behind them.
 
-use crate::env::alarm::Alarm;
-use crate::env::sync::Mutex;
 use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
-use crate::rpc::live::OURS;
-use crate::rpc::service::{WireRequest, WireResponse};
-use crate::rpc::tls::Socket;
-use crate::rpc::transport::{End, Transport};
+use crate::live::OURS;
+use crate::service::{WireRequest, WireResponse};
+use crate::tls::Socket;
+use crate::transport::{End, Transport};
 use futures::{SinkExt as _, StreamExt as _};
+use purlin_base::env::alarm::Alarm;
+use purlin_base::env::sync::Mutex;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
@@ -51,7 +51,7 @@ struct State<Req, Resp> {
 }
 
 /// Dropping it ends the connection.
-pub(in crate::rpc) struct Client<Req, Resp> {
+pub(crate) struct Client<Req, Resp> {
     state: Weak<Mutex<State<Req, Resp>>>,
     places: Semaphore,
     end: End,
@@ -71,7 +71,7 @@ impl<Req, Resp> Drop for Client<Req, Resp> {
 
 impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
     /// The future has to run for as long as the connection.
-    pub(in crate::rpc) fn new(
+    pub(crate) fn new(
         transport: Wire<Req, Resp>,
         end: End,
     ) -> (Self, impl Future<Output = ()> + Send) {
@@ -89,7 +89,7 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
         (client, poll_fn(move |cx| state.lock().poll(cx)))
     }
 
-    pub(in crate::rpc) async fn call(
+    pub(crate) async fn call(
         &self,
         context: context::Context,
         message: Req,

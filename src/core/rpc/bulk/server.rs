@@ -1,16 +1,16 @@
 //! The responding side: the connection's task polls its calls.
 
-use crate::env::alarm::Alarm;
-use crate::env::repoll::Signal;
-use crate::env::spawn;
+use crate::frame_bytes_max;
+use crate::handshake::Class;
 use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
-use crate::rpc::frame_bytes_max;
-use crate::rpc::handshake::Class;
-use crate::rpc::service::{ReplicaRequest, ReplicaResponse};
-use crate::rpc::tls::Socket;
-use crate::rpc::transport::{End, Transport};
+use crate::service::{ReplicaRequest, ReplicaResponse};
+use crate::tls::Socket;
+use crate::transport::{End, Transport};
 use futures::future::BoxFuture;
 use futures::{SinkExt as _, StreamExt as _};
+use purlin_base::env::alarm::Alarm;
+use purlin_base::env::repoll::Signal;
+use purlin_base::env::spawn;
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -32,7 +32,7 @@ struct Call {
 }
 
 /// Resolves when the connection ends.
-pub(in crate::rpc) struct Connection {
+pub(crate) struct Connection {
     transport: Transport<Socket, ClientMessage<ReplicaRequest>, Response<ReplicaResponse>>,
     service: Service,
     /// In order of arrival.
@@ -45,7 +45,7 @@ pub(in crate::rpc) struct Connection {
 }
 
 impl Connection {
-    pub(in crate::rpc) fn new(socket: Socket, end: End, service: Service) -> Self {
+    pub(crate) fn new(socket: Socket, end: End, service: Service) -> Self {
         let transport = Transport::new(socket, frame_bytes_max(Class::Bulk), end);
         let (calls, unsent, signal, alarm) = Default::default();
         Self { transport, service, calls, unsent, signal, alarm }

@@ -1,12 +1,12 @@
 //! Garbage, half frames, huge lengths and floods: the connection ends, others go on.
 
 use super::*;
-use crate::env::rng::Seeded;
+use crate::frame::{Frame, FrameReader, Kind};
+use crate::handshake::Class;
 use crate::limits::RPC_HANDSHAKES_PER_ADDRESS_MAX;
-use crate::rpc::frame::{Frame, FrameReader, Kind};
-use crate::rpc::handshake::Class;
-use crate::rpc::tls::Socket;
-use crate::rpc::{dial, frame_bytes_max, handshake};
+use crate::tls::Socket;
+use crate::{dial, frame_bytes_max, handshake};
+use purlin_base::env::rng::Seeded;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -171,7 +171,7 @@ async fn answers_that_nobody_asked_for_do_not_hurt_the_caller() {
 async fn garbage_instead_of_a_hello_is_turned_away() {
     let server = node(1, 1).await;
     let before = spawn::panics_caught();
-    let mut seeded = Seeded::new(crate::seed::get(11));
+    let mut seeded = Seeded::new(purlin_base::testing::seed::get(11));
     let mut garbage: Vec<Vec<u8>> = vec![
         b"GET / HTTP/1.1\r\n\r\n".to_vec(),
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03".to_vec(),
@@ -293,8 +293,8 @@ fn a_buffer_is_used_again_when_nobody_looks_at_it_any_more() {
 
 #[test]
 fn frames_come_out_as_they_went_in_however_they_are_cut() {
-    use crate::rpc::frame::FrameWriter;
-    let mut seeded = Seeded::new(crate::seed::get(5));
+    use crate::frame::FrameWriter;
+    let mut seeded = Seeded::new(purlin_base::testing::seed::get(5));
     let mut frames = Vec::new();
     let mut wire = Vec::new();
     for id in 0..200u64 {

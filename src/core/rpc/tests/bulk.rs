@@ -1,7 +1,7 @@
 //! Calls that their connection polls.
 
 use super::*;
-use crate::rpc::Error;
+use crate::Error;
 
 fn fetch(session_id: i32) -> FetchRequest {
     FetchRequest { session_id, ..fetch_request(0) }

@@ -1,8 +1,8 @@
 //! Calls, their deadlines, and what their errors say.
 
 use super::*;
-use crate::rpc::replica::{ReplicaError, ReportPartition};
-use crate::rpc::{Class, Error, admit};
+use crate::replica::{ReplicaError, ReportPartition};
+use crate::{Class, Error, admit};
 use tokio::io::AsyncReadExt as _;
 
 #[tokio::test]
@@ -177,10 +177,10 @@ async fn a_call_that_was_never_sent_is_told_from_one_that_may_have_been() {
     spawn::spawn("test", async move {
         let mut held = Vec::new();
         while let Ok((mut socket, _)) = listener.accept().await {
-            let (_, _) = crate::rpc::handshake::read_hello(&mut socket).await.expect("a hello");
+            let (_, _) = crate::handshake::read_hello(&mut socket).await.expect("a hello");
             let identity = Pool::new(own(1, 1, 1, "x")).identity();
-            let welcome = crate::rpc::handshake::Welcome { identity, version: 1 };
-            crate::rpc::handshake::write_answer(&mut socket, &Ok(welcome)).await.expect("sent");
+            let welcome = crate::handshake::Welcome { identity, version: 1 };
+            crate::handshake::write_answer(&mut socket, &Ok(welcome)).await.expect("sent");
             held.push(socket);
         }
     });
@@ -269,9 +269,9 @@ async fn a_silent_peer_is_given_up_on_both_sides_and_a_quiet_one_is_not() {
     // Quiet: no calls at all, longer than silence may be. Silent: reads and writes nothing.
     let quiet = pool.raft(NodeId(1), &server.address);
     quiet.append_entries(Payload::encode(&1u64), LONG).await.expect("answered");
-    let hello = crate::rpc::dial::hello_of(&own(1, 3, 3, "127.0.0.1:1"), None);
+    let hello = crate::dial::hello_of(&own(1, 3, 3, "127.0.0.1:1"), None);
     let (mut silent, _) =
-        crate::rpc::dial::dial(&server.address, Class::Bulk, &hello, None).await.expect("let in");
+        crate::dial::dial(&server.address, Class::Bulk, &hello, None).await.expect("let in");
     let mut news_of_server = server.pool.disconnections();
     let gone = news_of_server.recv().await.expect("told");
     assert_eq!((gone.node, gone.class), (NodeId(3), Class::Bulk));

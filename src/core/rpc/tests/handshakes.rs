@@ -1,8 +1,8 @@
 //! Who may talk to whom, and what is said when not.
 
 use super::*;
-use crate::rpc::handshake::{self, Class, Hello, Identity, Reason, Refusal, Welcome};
-use crate::rpc::{Alive, Error, admit, dial, identify};
+use crate::handshake::{self, Class, Hello, Identity, Reason, Refusal, Welcome};
+use crate::{Alive, Error, admit, dial, identify};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -62,8 +62,8 @@ async fn the_newest_common_version_is_spoken_and_none_is_refused_by_name() {
 
 #[tokio::test]
 async fn an_older_release_is_a_peer_only_at_the_previous_metadata_version() {
-    use crate::rpc::{Protocol, Stage, sight};
-    use crate::types::version::{MetadataVersion, VersionGate};
+    use crate::{Protocol, Stage, sight};
+    use purlin_base::types::version::{MetadataVersion, VersionGate};
 
     let server = node(1, 1).await;
     let hello = dial::hello_of(&own(1, 2, 2, "127.0.0.1:1"), Some(NodeId(1)));
@@ -117,15 +117,15 @@ async fn outsiders_may_ask_who_is_there_and_for_admission_but_not_for_records_or
     // On a control connection, too, only admission is answered.
     let (socket, _) =
         dial::dial(&server.address, Class::Control, &nobody, None).await.expect("let in");
-    let channel = crate::rpc::peer::start(socket, Class::Control, Default::default(), None);
+    let channel = crate::peer::start(socket, Class::Control, Default::default(), None);
     let request = Payload::encode(&1u64);
-    let answer = crate::rpc::peer::call_over(
+    let answer = crate::peer::call_over(
         &channel,
         &server.address,
         &request,
         tokio::time::Instant::now() + LONG,
-        |call| crate::rpc::service::ClusterRequest::Control { call },
-        |_: crate::rpc::service::ClusterResponse| None,
+        |call| crate::service::ClusterRequest::Control { call },
+        |_: crate::service::ClusterResponse| None,
     );
     let error = answer.await.expect_err("declined");
     assert!(matches!(&error, Error::Declined { .. }), "{error}");

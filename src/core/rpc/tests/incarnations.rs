@@ -1,7 +1,7 @@
 //! Two processes with one node id are never both listened to.
 
 use super::*;
-use crate::rpc::{Class, Error};
+use crate::{Class, Error};
 
 async fn calls(pool: &Pool, server: &TestNode) -> Result<Payload, Error> {
     let raft = pool.raft(server.pool.own().node_id, &server.address);

@@ -17,11 +17,11 @@ use super::{
     Caller, ControlHandler, Declined, Handlers, Own, Payload, Pool, RaftHandler, ReplicaHandler,
     Server,
 };
-use crate::env::{shutdown, spawn};
-use crate::types::{
+use bytes::Bytes;
+use purlin_base::env::{shutdown, spawn};
+use purlin_base::types::{
     BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId,
 };
-use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

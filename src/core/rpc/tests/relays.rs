@@ -3,8 +3,8 @@
 use super::super::relay::{Order, preface, read_preface};
 use super::super::{Class, Error, Hop, Payload, Pool};
 use super::{LONG, TestNode, caller, node, number};
-use crate::env::rng::Seeded;
-use crate::types::NodeId;
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

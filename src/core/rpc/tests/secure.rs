@@ -1,9 +1,9 @@
 //! Mutual TLS between nodes, and joins.
 
 use super::*;
-use crate::rpc::{Alive, Error, admit, enrol, identify, offer};
-use crate::security::trust::join::Pass;
-use crate::security::trust::{Issuance, Keyring, Source, Token, Trust, now_s};
+use crate::{Alive, Error, admit, enrol, identify, offer};
+use purlin_security::trust::join::Pass;
+use purlin_security::trust::{Issuance, Keyring, Source, Token, Trust, now_s};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -141,8 +141,8 @@ async fn an_unfinished_handshake_and_an_oversized_join_are_closed() {
     let connect = || tokio::net::TcpStream::connect(&server.address);
     let mut stalled = connect().await.unwrap();
     stalled.write_all(&[0x16, 3, 1]).await.unwrap();
-    let config = crate::security::trust::joining_config(None).unwrap();
-    let mut large = crate::rpc::tls::connect(connect().await.unwrap(), config).await.unwrap();
+    let config = purlin_security::trust::joining_config(None).unwrap();
+    let mut large = crate::tls::connect(connect().await.unwrap(), config).await.unwrap();
     large.write_all(&[0xff, 0xff]).await.unwrap();
     large.flush().await.unwrap();
     assert!(tokio::time::timeout(LONG, large.read_u8()).await.unwrap().is_err());

@@ -1,10 +1,12 @@
 //! The bytes on the wire, pinned. docs/contributing/FORMAT.md draws them.
 
 use super::*;
-use crate::rpc::frame::{Frame, FrameReader, FrameWriter, Kind};
-use crate::rpc::handshake::{Class, Hello, Reason, Refusal, VERSIONS, Welcome, hello_bytes};
-use crate::rpc::handshake::{read_answer, read_hello, write_answer};
-use crate::rpc::replica::ReplicaError;
+use crate::frame::{Frame, FrameReader, FrameWriter, Kind};
+use crate::handshake::{
+    Class, Hello, Reason, Refusal, VERSIONS, Welcome, hello_bytes, read_answer, read_hello,
+    write_answer,
+};
+use crate::replica::ReplicaError;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

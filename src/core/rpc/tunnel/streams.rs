@@ -10,13 +10,13 @@
 //! Invariant: a stream sends at most [`WINDOW_BYTES`] ahead of its reader, so one that stalls holds
 //! up no other.
 
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::rpc::live::OURS;
-use crate::rpc::tls::Socket;
-use crate::rpc::transport::End;
-use crate::security::tls::Pipe;
+use crate::live::OURS;
+use crate::tls::Socket;
+use crate::transport::End;
 use bytes::{Buf as _, Bytes};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_security::tls::Pipe;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};

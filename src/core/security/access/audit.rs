@@ -4,9 +4,9 @@
 //! will, so those lines are rate-limited. Metrics still count every denial.
 
 use super::{Decision, Operation, Resource, Session};
-use crate::env::sync::Mutex;
 use crate::limits::access::{AUDIT_LINES_PER_SECOND_MAX, AUDIT_TEXT_CHARS_MAX};
-use crate::metrics;
+use purlin_base::env::sync::Mutex;
+use purlin_base::metrics;
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};

@@ -4,12 +4,12 @@
 //! the debt is repaid, which holds its long-run rate at the quota.
 
 use super::{Limit, QuotaKind};
-use crate::env::rate::Limiter;
-use crate::env::sync::Mutex;
 use crate::limits::access::{
     METERS_MAX, MUTATION_BURST_MS, QUOTA_BURST_MS, QUOTA_SAVINGS_MS, REQUEST_THROTTLE_MS_MAX,
     THROTTLE_MS_MAX,
 };
+use purlin_base::env::rate::Limiter;
+use purlin_base::env::sync::Mutex;
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};

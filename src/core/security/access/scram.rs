@@ -1,7 +1,7 @@
 //! Stored SCRAM credentials (RFC 5802, KIP-554). They verify a password without containing it.
 
 use crate::limits::access::{SALT_BYTES_MAX, SCRAM_ITERATIONS};
-use crate::security::tls::Secret;
+use crate::tls::Secret;
 use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -85,7 +85,7 @@ pub struct DecoyKey(pub [u8; 32]);
 
 impl DecoyKey {
     pub fn generate() -> Self {
-        Self(crate::security::random())
+        Self(crate::random())
     }
 }
 
@@ -134,7 +134,7 @@ impl ScramCredential {
     }
 
     pub fn random_salt() -> Vec<u8> {
-        crate::security::random::<SALT_BYTES>().to_vec()
+        crate::random::<SALT_BYTES>().to_vec()
     }
 
     /// A password for a user who was given none.

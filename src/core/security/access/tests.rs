@@ -195,7 +195,7 @@ fn any_acl() -> impl Strategy<Value = Acl> {
 }
 
 proptest! {
-    #![proptest_config(crate::seed::proptest!(256))]
+    #![proptest_config(purlin_base::testing::seed::proptest!(256))]
 
     #[test]
     fn the_index_decides_as_a_scan_does(

@@ -1,17 +1,17 @@
 //! HTTP Basic logins against the SCRAM users.
 
 use super::{Guesses, verify_password};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
+use crate::access::{Rules, ScramMechanism, audit};
 use crate::limits::trust::{
     ADMIN_AUTHORIZATION_BYTES_MAX, ADMIN_LOGIN_CACHE_MS, ADMIN_LOGIN_WAIT_MS_MAX,
     ADMIN_LOGINS_CACHED_MAX, ADMIN_LOGINS_MAX,
 };
-use crate::metrics;
-use crate::security::access::{Rules, ScramMechanism, audit};
-use crate::security::random;
-use crate::security::tls::Secret;
-use crate::security::trust::{AdminLogin, mac};
+use crate::random;
+use crate::tls::Secret;
+use crate::trust::{AdminLogin, mac};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::metrics;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};

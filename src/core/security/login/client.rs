@@ -1,8 +1,8 @@
 //! The client's side of one SASL exchange.
 
 use super::{Mechanism, TokenSource, oauth, scram};
-use crate::security::access::ScramMechanism;
-use crate::security::tls::Secret;
+use crate::access::ScramMechanism;
+use crate::tls::Secret;
 
 /// What a client logs in with.
 #[derive(Debug, Clone)]

@@ -1,8 +1,8 @@
 //! The server's side of one SASL exchange. It decides, and leaves slow checks to its caller.
 
 use super::{Mechanism, oauth, plain, scram};
-use crate::security::access::{ScramCredential, ScramMechanism, TokenGroups};
-use crate::security::tls::Secret;
+use crate::access::{ScramCredential, ScramMechanism, TokenGroups};
+use crate::tls::Secret;
 
 /// Why a login failed.
 #[derive(Debug, Clone, PartialEq, Eq)]

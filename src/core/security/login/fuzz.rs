@@ -1,8 +1,8 @@
 //! Feeds arbitrary bytes to every SASL parser.
 
 use super::{ClientExchange, Exchange, Location, Mechanism, Step, TokenSettings, jwks, scram};
-use crate::security::access::ScramMechanism;
-use crate::security::tls::Secret;
+use crate::access::ScramMechanism;
+use crate::tls::Secret;
 
 /// A public key whose private half nobody has.
 const KEYS: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519",

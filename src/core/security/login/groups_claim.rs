@@ -3,7 +3,7 @@
 //! A claim that cannot be read does not fail the login, because the cluster may not use groups. The
 //! groups are then incomplete, so that no Deny is lost.
 
-use crate::security::access::TokenGroups;
+use crate::access::TokenGroups;
 use serde_json::Value;
 
 /// `path` is a claim's name, in which dots lead into nested objects. An empty one names no claim.

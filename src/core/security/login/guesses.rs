@@ -6,11 +6,11 @@
 //! failed recently cannot use up the last part of the address's allowance.
 
 use super::throttle::{INTERVAL, Throttle, origin};
-use crate::env::sync::Mutex;
 use crate::limits::login::{
     LOGIN_FAILURE_MEMORY_MS, LOGIN_FAILURES_BURST, LOGIN_FAILURES_RESERVED, LOGIN_NAMES_MAX,
     LOGIN_SUCCESS_MEMORY_MS,
 };
+use purlin_base::env::sync::Mutex;
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;

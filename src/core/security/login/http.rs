@@ -1,7 +1,7 @@
 //! Requests to an identity provider. All of them block.
 
 use crate::limits::login::{OAUTH_REQUEST_MS_MAX, SECURITY_FILE_BYTES_MAX};
-use crate::security::tls::{self, Secret};
+use crate::tls::{self, Secret};
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

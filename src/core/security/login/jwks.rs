@@ -2,11 +2,11 @@
 
 use super::signing_key::{Key, decode_base64, is_supported};
 use super::{Location, Login, Rejection, groups_claim};
-use crate::env::spawn;
-use crate::env::sync::RwLock;
 use crate::limits::login::{CREDENTIAL_BYTES_MAX, JWKS_REFRESH_MS_MIN};
-use crate::security::tls::Secret;
+use crate::tls::Secret;
 use purlin_base::encoding::without_bom;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::RwLock;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;

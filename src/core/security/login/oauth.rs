@@ -2,7 +2,7 @@
 
 use super::exchange::Rejection;
 use super::scram::split_gs2;
-use crate::security::tls::Secret;
+use crate::tls::Secret;
 
 /// Separates the fields. Alone, it acknowledges an error challenge.
 pub(super) const SEPARATOR: char = '\u{1}';

@@ -4,7 +4,7 @@
 //! connections loses its oldest.
 
 use super::throttle::origin;
-use crate::env::sync::Mutex;
+use purlin_base::env::sync::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use super::exchange::Rejection;
 use super::scram;
+use crate::access::{Rules, ScramCredential, ScramMechanism};
 use crate::limits::login::CREDENTIAL_BYTES_MAX;
-use crate::security::access::{Rules, ScramCredential, ScramMechanism};
-use crate::security::tls::Secret;
+use crate::tls::Secret;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 
 /// The user name and password of a message.

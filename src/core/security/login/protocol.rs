@@ -1,6 +1,6 @@
 //! The names of security protocols and SASL mechanisms.
 
-use crate::security::access::ScramMechanism;
+use crate::access::ScramMechanism;
 
 /// Kafka's `security.protocol`. The values are its numbers on the wire.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! SCRAM (RFC 5802), as Kafka's clients speak it: no channel binding, and no SASLprep.
 
 use super::exchange::Rejection;
+use crate::access::{ScramCredential, ScramMechanism};
 use crate::limits::login::{CREDENTIAL_BYTES_MAX, SCRAM_CLIENT_ITERATIONS};
-use crate::security::access::{ScramCredential, ScramMechanism};
-use crate::security::tls::Secret;
+use crate::tls::Secret;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
@@ -32,7 +32,7 @@ fn xor(left: &[u8], right: &[u8]) -> Zeroizing<Vec<u8>> {
 
 /// A nonce without commas.
 pub(super) fn nonce() -> String {
-    URL_SAFE_NO_PAD.encode(crate::security::random::<24>())
+    URL_SAFE_NO_PAD.encode(crate::random::<24>())
 }
 
 /// Stands in for an unknown user, who must not be distinguishable from one with another password.

@@ -2,11 +2,12 @@
 
 use super::scram::{Client, ClientFirst};
 use super::{Guesses, PendingLogins, Throttle};
+use crate::access::ScramCredential;
+use crate::access::ScramMechanism::Sha256;
 use crate::limits::login::{
     LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST, LOGIN_FAILURES_RESERVED,
 };
-use crate::security::access::{ScramCredential, ScramMechanism::Sha256};
-use crate::security::tls::{MappingRules, Secret};
+use crate::tls::{MappingRules, Secret};
 use base64::Engine as _;
 use futures::FutureExt as _;
 use std::net::IpAddr;

@@ -1,8 +1,8 @@
 //! Limits the rate of failed logins from one address. Successful logins are not counted.
 
-use crate::env::rate::Limiter;
-use crate::env::sync::Mutex;
 use crate::limits::login::{LOGIN_ADDRESSES_MAX, LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST};
+use purlin_base::env::rate::Limiter;
+use purlin_base::env::sync::Mutex;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};

@@ -1,12 +1,12 @@
 //! Where a client gets its OAUTHBEARER token.
 
 use super::{Location, http};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::security::tls::Secret;
+use crate::tls::Secret;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
 use serde_json::Value;
 use std::path::PathBuf;
 use std::sync::Arc;

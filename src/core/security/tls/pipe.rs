@@ -1,7 +1,7 @@
 //! A connection within the process. It takes no descriptor, and has no buffer while it is idle.
 
-use crate::env::sync::Mutex;
 use bytes::{Buf as _, Bytes};
+use purlin_base::env::sync::Mutex;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};

@@ -1,7 +1,7 @@
 //! The TLS configurations of the rpc port: TLS 1.3, no resumption, and ALPN to choose a purpose.
 
 use super::{Error, Subject};
-use crate::security::tls::{self, Anchor};
+use crate::tls::{self, Anchor};
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;

@@ -6,8 +6,7 @@
 use super::subject::is_cluster_name;
 use super::{Error, Subject, mac, sha256};
 use crate::limits::trust::{BACKDATE_S, CA_LIFETIME_S};
-use crate::security::random;
-use crate::security::tls;
+use crate::{random, tls};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType, SerialNumber,

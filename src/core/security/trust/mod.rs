@@ -32,10 +32,10 @@ pub use subject::Subject;
 pub use token::Token;
 
 use super::tls::{self, Secret};
-use crate::env::clock::{Clock as _, SystemClock};
 use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use std::net::SocketAddr;
 use zeroize::Zeroizing;
 

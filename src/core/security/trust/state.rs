@@ -3,10 +3,10 @@
 use super::join::ClusterSecret;
 use super::store::{self, CA_FILE, NODE_FILE, PRIVATE, PUBLIC};
 use super::{Credentials, Error, Keyring, PeerFiles, Revision, Subject, now_s, sha256, time_text};
-use crate::env::sync::Mutex;
 use crate::limits::trust::{BACKDATE_S, CERTIFICATE_LIFETIME_S};
-use crate::security::tls;
-use crate::types::NodeId;
+use crate::tls;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::NodeId;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

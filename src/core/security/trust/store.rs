@@ -11,7 +11,7 @@
 //! ```
 
 use super::{Error, Keyring, Source};
-use crate::security::tls;
+use crate::tls;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, Write as _};

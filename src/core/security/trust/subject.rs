@@ -1,7 +1,7 @@
 //! The identity in a node's certificate: the URI `purlin://CLUSTER/node/ID` among its names.
 
 use super::Error;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use std::fmt;
 use x509_parser::extensions::GeneralName;
 

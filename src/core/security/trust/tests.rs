@@ -3,7 +3,7 @@
 use super::join::{ClusterSecret, Pass};
 use super::*;
 use crate::limits::trust::{BACKDATE_S, CERTIFICATE_LIFETIME_S};
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 

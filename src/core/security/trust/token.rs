@@ -10,7 +10,7 @@
 //! ```
 
 use super::{Error, Keyring};
-use crate::security::random;
+use crate::random;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use purlin_base::encoding::text_without_bom;

@@ -1,10 +1,9 @@
 //! Broker settings under Kafka's names, with Kafka's defaults.
 
-use crate::limits;
-use crate::security::access::Policy;
-use crate::settings::{ReadOnly, Setting, Source, broker};
-use crate::types::memory::MemoryBudget;
+use crate::{ReadOnly, Setting, Source, broker, limits};
 use purlin_base::env::usage;
+use purlin_base::types::memory::MemoryBudget;
+use purlin_security::access::Policy;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -65,7 +64,7 @@ impl BrokerConfig {
 
     /// `socket.request.max.bytes`, within the limit on a request frame.
     pub fn request_bytes_max(&self) -> usize {
-        broker::SOCKET_REQUEST_MAX_BYTES.get(self).min(limits::REQUEST_BYTES_MAX)
+        broker::SOCKET_REQUEST_MAX_BYTES.get(self).min(purlin_base::limits::REQUEST_BYTES_MAX)
     }
 
     /// `fetch.max.bytes`, within the limit on a fetch response.
@@ -125,7 +124,7 @@ mod tests {
     #[test]
     fn the_limits_state_the_defaults() {
         let config = BrokerConfig::default();
-        assert_eq!(config.request_bytes_max(), limits::REQUEST_BYTES_MAX);
+        assert_eq!(config.request_bytes_max(), purlin_base::limits::REQUEST_BYTES_MAX);
         assert_eq!(config.fetch_bytes_max(), limits::FETCH_BYTES_MAX);
         assert_eq!(config.heartbeat_interval_ms(), limits::BROKER_HEARTBEAT_MS);
         assert_eq!(config.session_timeout_ms(), limits::BROKER_SESSION_TIMEOUT_MS);

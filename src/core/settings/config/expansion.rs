@@ -1,13 +1,13 @@
 //! What a shell or a template would have expanded, in values that none has seen.
 
 use super::layer::{Layer, Problems, excerpt};
-use crate::types::text::{UNEXPANDED_PATH, has_placeholder, is_unexpanded_path};
+use purlin_base::types::text::{UNEXPANDED_PATH, has_placeholder, is_unexpanded_path};
 use std::path::{Path, PathBuf};
 
 /// Refuses a placeholder where it would go unnoticed: all nodes would be in one rack, or all clusters
 /// in one prefix of a bucket. Only for a new node, because another may have data under such a value.
 pub(super) fn refuse_placeholders(layer: &Layer, problems: &mut Problems) {
-    use crate::settings::broker::{BROKER_RACK, REMOTE_URL};
+    use crate::broker::{BROKER_RACK, REMOTE_URL};
     for key in ["rack", BROKER_RACK.name, REMOTE_URL.name] {
         if let Some(setting) = layer.get(key).filter(|setting| has_placeholder(&setting.value)) {
             let reason = "it would be used without expansion; write the value itself";

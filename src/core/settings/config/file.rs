@@ -2,8 +2,8 @@
 
 use super::layer::excerpt;
 use super::{Error, properties};
+use crate::broker::SUPER_USERS;
 use crate::limits::SETTINGS_FILE_BYTES_MAX;
-use crate::settings::broker::SUPER_USERS;
 use purlin_base::encoding;
 use std::borrow::Cow;
 use std::io::{self, Read as _};

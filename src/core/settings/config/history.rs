@@ -2,7 +2,7 @@
 
 use super::layer::Origin;
 use super::{BrokerConfig, Provisions};
-use crate::env::sync::RwLock;
+use purlin_base::env::sync::RwLock;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The container image's defaults. Whatever a user sets outranks them.
 
 use super::layer::{Layer, Origin, Setting};
-use crate::settings::broker::{ADVERTISED_LISTENERS, KAFKA_VARIABLES_ENABLE, LISTENERS};
+use crate::broker::{ADVERTISED_LISTENERS, KAFKA_VARIABLES_ENABLE, LISTENERS};
 
 /// A start by the image's own command.
 #[derive(Debug, Clone, Copy)]

@@ -2,10 +2,10 @@
 
 use super::layer::{Layer, Problems, Setting, excerpt, is_known, misspelled, nearest, unknown};
 use super::listener_security::per_listener;
-use crate::settings::broker::names::{
+use crate::broker::names::{
     ADVERTISED_LISTENERS as ADVERTISED, LISTENERS, UNCLEAN_LEADER_ELECTION_ENABLE as UNCLEAN,
 };
-use crate::settings::entries as items;
+use crate::entries as items;
 use purlin_base::ordered::SortDyn as _;
 
 /// Kafka's keys with ours. Of two keys for the same setting, the first wins.

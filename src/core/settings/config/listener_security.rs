@@ -2,14 +2,14 @@
 
 use super::listeners::Invalid;
 use super::{BrokerConfig, NodeConfig};
-use crate::security::login::{Location, Mechanism, Protocol, TokenSettings};
-use crate::security::tls::{ClientAuth, MappingRules, ServerFiles};
-use crate::security::trust::store::{CA_FILE, NODE_FILE};
-use crate::settings::broker::{
+use crate::broker::{
     self, SASL_ENABLED_MECHANISMS as MECHANISMS, SASL_OAUTHBEARER_JWKS_ENDPOINT_URL as JWKS_URL,
     SASL_PLAIN_WITHOUT_TLS_ENABLE as PLAIN_WITHOUT_TLS, SSL_CLIENT_AUTH as CLIENT_AUTH,
 };
-use crate::settings::{BROKER, ReadOnly, Setting, Source};
+use crate::{BROKER, ReadOnly, Setting, Source};
+use purlin_security::login::{Location, Mechanism, Protocol, TokenSettings};
+use purlin_security::tls::{ClientAuth, MappingRules, ServerFiles};
+use purlin_security::trust::store::{CA_FILE, NODE_FILE};
 use std::borrow::Cow;
 
 const PREFIX: &str = "listener.name.";

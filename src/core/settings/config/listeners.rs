@@ -6,12 +6,12 @@
 use super::layer::{Layer, Origin, Setting, excerpt};
 use super::listener_security::{ListenerSecurity, split_listener_key};
 use super::{Error, HostPort, NodeConfig};
-use crate::security::login::Protocol;
-use crate::settings::broker::names::{
+use crate::broker::names::{
     ADVERTISED_LISTENERS as ADVERTISED, LISTENER_SECURITY_PROTOCOL_MAP as PROTOCOL_MAP, LISTENERS,
     SECURITY_PROTOCOL as PROTOCOL,
 };
-use crate::settings::entries as items;
+use crate::entries as items;
+use purlin_security::login::Protocol;
 use std::net::IpAddr;
 
 /// Client listeners of one node.

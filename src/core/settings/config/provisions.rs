@@ -2,8 +2,8 @@
 
 use super::layer::{Layer, Problems};
 use super::units;
-use crate::settings::{self, Owner};
-use crate::types::NodeId;
+use crate::Owner;
+use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Provisions {
     pub(super) fn take_cluster_defaults(&mut self, layer: &mut Layer, problems: &mut Problems) {
         let defaults = self.cluster_defaults.get_or_insert_default();
         layer.retain(|key, setting| {
-            let row = settings::broker(key)
+            let row = crate::broker(key)
                 .filter(|row| matches!(row.owner, Owner::Cluster | Owner::TopicOrCluster));
             let Some(row) = row else { return true };
             let plain = units::plain_value(key, setting.value.trim());

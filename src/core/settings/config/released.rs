@@ -2,7 +2,7 @@
 //! on any other.
 
 use super::split_listener_key;
-use crate::settings::broker::names;
+use crate::broker::names;
 
 /// The settings that the previous release lacks. A release empties this list.
 const ADDED: &[&str] = &[
@@ -22,7 +22,7 @@ pub(super) fn accepts(key: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::BROKER;
+    use crate::BROKER;
 
     /// The number of broker settings in the previous release.
     const RELEASED: usize = 246;

@@ -5,13 +5,13 @@ use super::kafka_variables::{KafkaFiles, KafkaVariables, PROPERTIES_VARIABLE, se
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, unknown};
 use super::{
     BrokerConfig, Error, HostPort, Image, KEPT_SETTINGS_FILE, NodeConfig, Provisions, StartMode,
+    environment, expansion, kafka_names, saved, split_listener_key, units,
 };
-use super::{environment, expansion, kafka_names, saved, split_listener_key, units};
-use crate::settings::broker::{
+use crate::broker::{
     ADVERTISED_LISTENERS, BROKER_RACK, HTTP_LISTENER, KAFKA_PROPERTIES_FILE,
     KAFKA_VARIABLES_ENABLE, LISTENERS, SCHEMA_REGISTRY_LISTENER,
 };
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -425,7 +425,7 @@ fn replace_saved_variables(saved: &mut Layer, variables: &Layer, problems: &mut 
     variables.retain(|key, _| !UNSAVED_KEYS.contains(&key.as_str()));
     for (key, setting) in &mut variables {
         let name = split_listener_key(key).map_or(key.as_str(), |(_, plain)| plain);
-        if let Some(row) = crate::settings::broker(name) {
+        if let Some(row) = crate::broker(name) {
             setting.value = row.usual_spelling(&setting.value);
         }
     }
@@ -572,7 +572,7 @@ fn build(
 /// A value without units, and in its usual spelling.
 fn usual_value(key: &str, value: &str) -> Result<String, String> {
     let plain = units::plain_value(key, value)?;
-    Ok(crate::settings::broker(key).map(|row| row.usual_spelling(&plain)).unwrap_or(plain))
+    Ok(crate::broker(key).map(|row| row.usual_spelling(&plain)).unwrap_or(plain))
 }
 
 /// Checks one setting, and puts it into `config`.
@@ -643,7 +643,7 @@ impl BrokerConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::broker;
+    use crate::broker;
 
     const NAMES: [&str; 3] = ["num.partitions", "auto.create.topics.enable", "broker.rack"];
 

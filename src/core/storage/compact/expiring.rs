@@ -1,12 +1,12 @@
 //! When the tombstones and markers that compaction has kept become removable.
 
 use crate::limits::storage::EXPIRY_TIMES_MAX;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 #[derive(Debug, Default)]
-pub(in crate::log) struct Expiring {
+pub(crate) struct Expiring {
     /// For each delete horizon (KIP-534), the offset after the last batch that carries it.
     times: BTreeMap<TimestampMs, Offset>,
     /// Ascending ranges that cover the kept tombstones: one for each run with the same delete horizon.

@@ -7,16 +7,16 @@
 use super::Expiry;
 use super::expiring::Expiring;
 use super::keys::KeyMap;
+use crate::config::AbortedTransaction;
 use crate::limits::COMPACT_BATCH_BYTES_MAX;
-use crate::log::config::AbortedTransaction;
-use crate::log::producers::Producers;
-use crate::log::records;
-use crate::protocol::records::{
+use crate::producers::Producers;
+use crate::records;
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::records::{
     BatchError, BatchHeader, ControlKind, RawRecords, TimestampKind, pack_records, unpack_records,
 };
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -112,7 +112,7 @@ impl Filter {
         (producers, settled): (&Producers, Offset),
         aborted: Aborted,
     ) -> Self {
-        let active = |producer: &crate::log::producers::Producer| Active {
+        let active = |producer: &crate::producers::Producer| Active {
             epoch: producer.epoch,
             has_batches: !producer.batches.is_empty(),
             last_settled: (producer.batches.iter().map(|seen| seen.last_offset))

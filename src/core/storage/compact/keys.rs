@@ -3,7 +3,7 @@
 //! Keys are told apart by 128 bits of a hash whose key is drawn anew for each map: nobody who does
 //! not know it can make two keys meet, and by chance they do not (decision 030).
 
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use std::collections::HashMap;
 use std::collections::hash_map::{Entry, RandomState};
 use std::hash::{BuildHasher as _, BuildHasherDefault, Hash, Hasher};

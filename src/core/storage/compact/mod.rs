@@ -33,7 +33,7 @@ pub(super) use replace::{Replaced, end_replacements};
 pub use round::compact;
 
 use super::core::Log;
-use crate::types::Offset;
+use purlin_base::types::Offset;
 
 /// A log that can be compacted, with its lock inside.
 pub trait CompactTarget {

@@ -3,9 +3,9 @@
 //! Only replicas and copies need them. kafka-go crashes on several in a row, and kafkajs and Sarama before
 //! 1.46 never get past a response that ends with one.
 
-use crate::protocol::records::{BatchHeader, BatchIter};
-use crate::types::Offset;
 use bytes::Bytes;
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::types::Offset;
 use std::ops::Range;
 
 /// Who reads through the Kafka port.

@@ -2,16 +2,16 @@
 
 use super::filter::{Fate, Judged, placeholder};
 use super::plan::{Plan, Source};
-use crate::env::disk::{DiskFile, OpenMode};
+use crate::config::AbortedTransaction;
+use crate::error::Error;
+use crate::files::{FileKind, path_of, unless_missing};
+use crate::index::Entry;
 use crate::limits::{COMPACT_SEGMENTS_MERGED_MAX, COMPACT_SYNC_BYTES, COMPACT_WRITE_BYTES};
-use crate::log::config::AbortedTransaction;
-use crate::log::error::Error;
-use crate::log::files::{FileKind, path_of, unless_missing};
-use crate::log::index::Entry;
-use crate::log::segment::Indexed;
-use crate::log::{gap_index, txn_index};
-use crate::protocol::records::BatchHeader;
-use crate::types::{Offset, TimestampMs};
+use crate::segment::Indexed;
+use crate::{gap_index, txn_index};
+use purlin_base::env::disk::{DiskFile, OpenMode};
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,13 +45,13 @@ pub(super) struct Output<'a> {
 
 /// A segment that is written and synced, under temporary names.
 #[derive(Debug)]
-pub(in crate::log) struct Finished {
-    pub(in crate::log) base: Offset,
-    pub(in crate::log) size: u64,
-    pub(in crate::log) indexed: Indexed,
-    pub(in crate::log) has_txn_index: bool,
-    pub(in crate::log) txn_crc: u32,
-    pub(in crate::log) has_gap_index: bool,
+pub(crate) struct Finished {
+    pub(crate) base: Offset,
+    pub(crate) size: u64,
+    pub(crate) indexed: Indexed,
+    pub(crate) has_txn_index: bool,
+    pub(crate) txn_crc: u32,
+    pub(crate) has_gap_index: bool,
     pub(super) sources: Vec<Source>,
 }
 

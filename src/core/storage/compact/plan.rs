@@ -2,16 +2,16 @@
 
 use super::filter::Aborted;
 use super::{Allowance, Dirtiness};
-use crate::env::disk::Disk;
-use crate::log::core::Log;
-use crate::log::epochs::Epochs;
-use crate::log::error::Error;
-use crate::log::moves::MoveWatch;
-use crate::log::producers::Producers;
-use crate::log::segment::Segment;
-use crate::log::segment_files::SegmentFiles;
-use crate::log::shared::Shared;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use crate::core::Log;
+use crate::epochs::Epochs;
+use crate::error::Error;
+use crate::moves::MoveWatch;
+use crate::producers::Producers;
+use crate::segment::Segment;
+use crate::segment_files::SegmentFiles;
+use crate::shared::Shared;
+use purlin_base::env::disk::Disk;
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use std::path::PathBuf;
 use std::sync::Arc;
 

@@ -3,10 +3,10 @@
 //! Invariant: the offset is at most the log's end, and only a finished round makes it more than a hint.
 
 use super::expiring::Expiring;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 
 #[derive(Debug, Default)]
-pub(in crate::log) struct Progress {
+pub(crate) struct Progress {
     upto: Offset,
     /// Whether it comes from a checkpoint, which may be newer than restored segments.
     is_hint: bool,
@@ -19,7 +19,7 @@ pub(in crate::log) struct Progress {
 }
 
 impl Progress {
-    pub(in crate::log) fn upto(&self) -> Offset {
+    pub(crate) fn upto(&self) -> Offset {
         self.upto
     }
 
@@ -56,13 +56,13 @@ impl Progress {
         self.expiring.tombstones_below(horizon)
     }
 
-    pub(in crate::log) fn truncate(&mut self, end: Offset) {
+    pub(crate) fn truncate(&mut self, end: Offset) {
         self.upto = self.upto.min(end);
         self.tombstones_removed_below = self.tombstones_removed_below.min(end);
     }
 
     /// The log is empty, and starts there.
-    pub(in crate::log) fn restart(&mut self, offset: Offset) {
+    pub(crate) fn restart(&mut self, offset: Offset) {
         (self.upto, self.tombstones_removed_below) = (offset, Offset::ZERO);
     }
 }

@@ -10,14 +10,14 @@
 //! indexes anew. Whoever cuts the log in between has to end the replacement first.
 
 use super::output::{Finished, cleaned_path};
-use crate::env::disk::{Disk, OpenMode};
-use crate::log::editor::Editor;
-use crate::log::error::Error;
-use crate::log::files::{FileKind, parse_name, path_of, remove};
-use crate::log::moves::MoveWatch;
-use crate::log::segment::Segment;
-use crate::log::walk::{End, Extent, Walker};
-use crate::types::Offset;
+use crate::editor::Editor;
+use crate::error::Error;
+use crate::files::{FileKind, parse_name, path_of, remove};
+use crate::moves::MoveWatch;
+use crate::segment::Segment;
+use crate::walk::{End, Extent, Walker};
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::types::Offset;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) fn mark_path(dir: &Path, base: Offset) -> PathBuf {
 
 /// Old segments whose files may still be there.
 #[derive(Debug)]
-pub(in crate::log) struct Replaced {
+pub(crate) struct Replaced {
     /// The segment in whose place they were.
     by: Offset,
     covered: Vec<Offset>,
@@ -134,7 +134,7 @@ impl Editor<'_> {
 
     /// Ends a replacement here and now, waiting for the disk. To be done before anything is cut,
     /// removed or closed: files of old segments would otherwise come back, or take a new one's name.
-    pub(in crate::log) fn settle_replaced(&mut self) -> Result<(), Error> {
+    pub(crate) fn settle_replaced(&mut self) -> Result<(), Error> {
         let Some(replaced) = &self.replaced else { return Ok(()) };
         let settle = || {
             self.dir.sync()?;
@@ -153,7 +153,7 @@ impl Editor<'_> {
 
 /// At a start: ends the replacements that a crash interrupted. Gives the marks, which may go once
 /// all that follows from this is durable.
-pub(in crate::log) fn end_replacements(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
+pub(crate) fn end_replacements(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let names = disk.list(dir).map_err(Error::io(dir))?;
     let is_log = |name: &str| match parse_name(name) {
         Some((base, FileKind::Log)) => Some(base),

@@ -6,15 +6,15 @@ use super::output::{Finished, Output, discard};
 use super::plan::{Plan, Source};
 use super::replace::mark_path;
 use super::{Allowance, CompactTarget, Compacted, Expiry};
+use crate::append::is_full;
+use crate::error::Error;
+use crate::files::FileKind;
+use crate::gap_index::GapIndex;
+use crate::job_memory::Queueing;
 use crate::limits::{COMPACT_BATCH_BYTES_MAX, COMPACT_PACE_BYTES};
-use crate::log::append::is_full;
-use crate::log::error::Error;
-use crate::log::files::FileKind;
-use crate::log::gap_index::GapIndex;
-use crate::log::job_memory::Queueing;
-use crate::log::walk::{End, Extent, Item, Walker};
-use crate::protocol::records::{BatchHeader, RawRecords, unpack_records};
-use crate::types::Offset;
+use crate::walk::{End, Extent, Item, Walker};
+use purlin_base::protocol::records::{BatchHeader, RawRecords, unpack_records};
+use purlin_base::types::Offset;
 use std::io;
 
 /// Asked again and again during the work, with the bytes that were read or written since: may take

@@ -1,14 +1,13 @@
 //! Files of entries of a fixed size: the indexes and the producer snapshot.
 
 use super::{Entry, ProducerEntry, problem};
-use crate::env::disk::DiskFile;
-use crate::limits;
-use crate::log::error::Error;
-use crate::log::files::read_start;
-use crate::log::index::{Entry as _, PositionEntry, TimeEntry};
-use crate::log::{AbortedTransaction, txn_index};
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use crate::error::Error;
+use crate::files::read_start;
+use crate::index::{Entry as _, PositionEntry, TimeEntry};
+use crate::{AbortedTransaction, limits, txn_index};
 use bytes::Buf as _;
+use purlin_base::env::disk::DiskFile;
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::path::Path;
 use std::sync::Arc;
 

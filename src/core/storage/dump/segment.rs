@@ -1,16 +1,16 @@
 //! Batches and records of a `.log` file.
 
 use super::{BatchEntry, Entry, RecordEntry, problem};
-use crate::env::disk::DiskFile;
+use crate::error::Error;
 use crate::limits;
-use crate::log::error::Error;
-use crate::log::room::is_room;
-use crate::protocol::records::{
+use crate::room::is_room;
+use bytes::Bytes;
+use purlin_base::env::disk::DiskFile;
+use purlin_base::protocol::records::{
     BatchHeader, Compression, ControlKind, ControlRecord, Record, Records, TimestampKind,
     decode_records,
 };
-use crate::types::{Offset, Sequence};
-use bytes::Bytes;
+use purlin_base::types::{Offset, Sequence};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -82,7 +82,7 @@ impl Batches {
         if !is_valid {
             self.waiting = Some(problem(position, "the checksum does not fit the bytes"));
         } else if self.deep {
-            match decode_records(&batch, limits::DECOMPRESSED_BYTES_MAX) {
+            match decode_records(&batch, purlin_base::limits::DECOMPRESSED_BYTES_MAX) {
                 Ok(records) => self.records = Some((header.clone(), position, records)),
                 Err(error) => self.waiting = Some(problem(position, error.to_string())),
             }

@@ -1,9 +1,9 @@
 //! Tests of the dump: every file kind, whole and damaged.
 
 use super::*;
-use crate::env::disk::DiskFile;
-use crate::env::disk_memory::MemoryDisk;
-use crate::protocol::records::{BatchBuilder, Compression, Header};
+use purlin_base::env::disk::DiskFile;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::protocol::records::{BatchBuilder, Compression, Header};
 
 fn file(disk: &MemoryDisk, name: &str, bytes: &[u8]) -> Arc<dyn DiskFile> {
     let file = disk.open(Path::new(name), OpenMode::CreateOrTruncate).expect("opens");

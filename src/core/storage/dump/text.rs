@@ -1,11 +1,11 @@
 //! Checkpoints and properties.
 
 use super::{Entry, problem};
-use crate::env::disk::DiskFile;
+use crate::error::Error;
+use crate::files::read_start;
 use crate::limits;
-use crate::log::error::Error;
-use crate::log::files::read_start;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::env::disk::DiskFile;
+use purlin_base::types::{LeaderEpoch, Offset};
 use std::path::Path;
 
 /// The file's lines with their numbers, or what is wrong with it.

@@ -7,7 +7,7 @@ pub(crate) const QUARANTINE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 pub(crate) const QUARANTINE_FILES_MAX: usize = 4096;
 
 /// A batch header that claims more bytes than this is corrupt: no request could have carried it.
-pub const STORED_BATCH_BYTES_MAX: usize = 2 * super::REQUEST_BYTES_MAX;
+pub const STORED_BATCH_BYTES_MAX: usize = 2 * purlin_base::limits::REQUEST_BYTES_MAX;
 
 /// Offsets that are skipped at most for a corrupt last batch, whose record count is unverified.
 pub(crate) const CORRUPT_BATCH_OFFSETS_MAX: i64 = 1 << 20;

@@ -2,8 +2,8 @@
 //! is followed by a marker.
 
 use super::Producers;
-use crate::log::error::AppendError;
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use crate::error::AppendError;
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 /// Producers per partition whose first batch is remembered while it awaits verification.
 const AWAITED_PRODUCERS_MAX: usize = 1024;

@@ -3,8 +3,8 @@
 //! It gives hints: a follower's batch may never be committed, and only a part of each id is kept.
 
 use super::Keys;
-use crate::env::sync::Mutex;
-use crate::types::{PartitionIndex, ProducerId};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{PartitionIndex, ProducerId};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;

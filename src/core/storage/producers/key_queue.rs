@@ -5,7 +5,7 @@
 //! ends where it leaves the queue, so removing the oldest entry needs no change to the chains.
 
 use super::packed::{put_near, take_near};
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -216,7 +216,7 @@ impl KeyQueue {
 mod tests {
     use super::super::Keys;
     use super::*;
-    use crate::env::rng::Seeded;
+    use purlin_base::env::rng::Seeded;
 
     fn entry(random: &mut Seeded, id: i64, number: i64) -> Entry {
         let now = 1_800_000_000_000 + 50 * number;

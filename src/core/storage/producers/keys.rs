@@ -9,10 +9,10 @@
 use super::key_index::{KeyIndex, Listing};
 use super::key_queue::{Entry, KeyQueue};
 use super::{Producer, Seen};
-use crate::log::error::AppendError;
-use crate::protocol::records::BatchHeader;
-use crate::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
-use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs};
+use crate::error::AppendError;
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
+use purlin_base::types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs};
 use std::sync::Arc;
 
 /// Bounds the time and size of a snapshot.
@@ -79,7 +79,7 @@ impl Keys {
     }
 
     /// The age of the key whose expiry makes room in a full table.
-    pub(in crate::log) fn blocking_age_ms(&self, now: TimestampMs, count_max: usize) -> u32 {
+    pub(crate) fn blocking_age_ms(&self, now: TimestampMs, count_max: usize) -> u32 {
         let index = self.count().saturating_sub(count_max.min(KEYS_PER_LOG_MAX));
         let Some(entry) = self.entries.iter_from(index).next() else { return 0 };
         let since = now.0.saturating_sub(self.birth(index, &entry, count_max).0);
@@ -99,12 +99,12 @@ impl Keys {
         }
     }
 
-    pub(in crate::log) fn knows(&self, id: ProducerId) -> bool {
+    pub(crate) fn knows(&self, id: ProducerId) -> bool {
         self.entries.find(id).is_some()
     }
 
     /// Shows these keys in the node's index, for as long as they are known. Repeating it is free.
-    pub(in crate::log) fn list_in(&mut self, index: &Arc<KeyIndex>, partition: PartitionIndex) {
+    pub(crate) fn list_in(&mut self, index: &Arc<KeyIndex>, partition: PartitionIndex) {
         if !self.listing.is_linked() {
             self.listing = Listing::new(index, partition);
             self.entries.ids().for_each(|id| self.listing.add(id));
@@ -113,7 +113,7 @@ impl Keys {
 
     /// The earlier batch with this key. Fails if that was another request's. Its length may differ,
     /// since a retry divides its records by the limits and the schema of its own time.
-    pub(in crate::log) fn check(&self, header: &BatchHeader) -> Result<Option<Seen>, AppendError> {
+    pub(crate) fn check(&self, header: &BatchHeader) -> Result<Option<Seen>, AppendError> {
         let index = self.entries.find(header.producer_id);
         let Some(entry) = index.and_then(|index| self.entries.iter_from(index).next()) else {
             return Ok(None);
@@ -156,7 +156,7 @@ impl Keys {
     }
 
     /// Notes that this replica appended the newest key as leader.
-    pub(in crate::log) fn claim_newest(&mut self) {
+    pub(crate) fn claim_newest(&mut self) {
         self.entries.claim_newest();
     }
 
@@ -179,7 +179,7 @@ impl Keys {
     }
 
     /// Forgets the keys that have lived for `lifetime_ms`.
-    pub(in crate::log) fn expire(&mut self, now: TimestampMs, lifetime_ms: i64, count_max: usize) {
+    pub(crate) fn expire(&mut self, now: TimestampMs, lifetime_ms: i64, count_max: usize) {
         let is_old = |(index, entry): &(usize, Entry)| {
             now.0.saturating_sub(self.birth(*index, entry, count_max).0) >= lifetime_ms
         };

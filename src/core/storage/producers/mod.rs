@@ -26,9 +26,9 @@ pub(super) use stored::Stored;
 use super::config::{ActiveProducer, Origin};
 use super::error::AppendError;
 use crate::limits;
-use crate::protocol::records::{BatchHeader, ControlKind, ControlRecord};
-use crate::types::mutant::Mutant;
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::protocol::records::{BatchHeader, ControlKind, ControlRecord};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 

@@ -2,7 +2,7 @@
 //! value that is usually near.
 
 use super::{Producer, Seen};
-use crate::types::{Offset, ProducerEpoch, Sequence, TimestampMs};
+use purlin_base::types::{Offset, ProducerEpoch, Sequence, TimestampMs};
 
 /// Appends one field.
 pub(super) fn put_near(out: &mut Vec<u8>, value: i64, near: i64) {

@@ -9,9 +9,9 @@
 //! Only the last batch of each producer is kept; -1 stands for none.
 
 use super::{Producers, Seen};
-use crate::limits::remote::SEED_BATCHES_MAX;
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::Buf as _;
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_remote::limits::SEED_BATCHES_MAX;
 
 const VERSION: i16 = 1;
 const HEAD_BYTES: usize = 6;
@@ -19,17 +19,17 @@ const ROW_BYTES: usize = 46;
 
 /// One producer of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::log) struct Row {
-    pub(in crate::log) id: ProducerId,
-    pub(in crate::log) epoch: ProducerEpoch,
-    pub(in crate::log) coordinator_epoch: i32,
-    pub(in crate::log) timestamp: TimestampMs,
-    pub(in crate::log) transaction_start: Option<Offset>,
-    pub(in crate::log) last: Option<Seen>,
+pub(crate) struct Row {
+    pub(crate) id: ProducerId,
+    pub(crate) epoch: ProducerEpoch,
+    pub(crate) coordinator_epoch: i32,
+    pub(crate) timestamp: TimestampMs,
+    pub(crate) transaction_start: Option<Offset>,
+    pub(crate) last: Option<Seen>,
 }
 
 /// The file's bytes.
-pub(in crate::log) fn encode(producers: &Producers) -> Vec<u8> {
+pub(crate) fn encode(producers: &Producers) -> Vec<u8> {
     encode_rows(producers.rows().map(|(id, producer)| Row {
         id,
         epoch: producer.epoch,
@@ -42,7 +42,7 @@ pub(in crate::log) fn encode(producers: &Producers) -> Vec<u8> {
 
 impl Producers {
     /// The producers that a snapshot remembers.
-    pub(in crate::log) fn restored(rows: Vec<Row>, now: TimestampMs) -> Self {
+    pub(crate) fn restored(rows: Vec<Row>, now: TimestampMs) -> Self {
         let mut producers = Self::default();
         rows.into_iter().for_each(|row| producers.restore(row, now));
         producers
@@ -102,7 +102,7 @@ fn encode_rows(producers: impl Iterator<Item = Row>) -> Vec<u8> {
 }
 
 /// Reads the file's bytes. `None` when they are damaged or of another version.
-pub(in crate::log) fn decode(bytes: &[u8]) -> Option<Vec<Row>> {
+pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<Row>> {
     let mut rest = bytes;
     if rest.try_get_i16().ok()? != VERSION {
         return None;

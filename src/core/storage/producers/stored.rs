@@ -1,13 +1,13 @@
 //! Producers in a recovery checkpoint. Unlike Kafka's snapshot, this keeps all that a replay yields.
 
 use super::{Producer, Producers, Seen};
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 /// Part of a file format: the order of the fields is fixed.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::log) struct Stored {
+pub(crate) struct Stored {
     producers: Vec<Row>,
     /// Marker and first offset of the transactions whose marker may not be committed.
     ended: Vec<(Offset, Offset)>,
@@ -26,7 +26,7 @@ struct Row {
 }
 
 impl Producers {
-    pub(in crate::log) fn to_stored(&self) -> Stored {
+    pub(crate) fn to_stored(&self) -> Stored {
         let batch = |seen: &Seen| {
             let Seen { first_sequence, last_sequence, first_offset, last_offset, timestamp } =
                 *seen;
@@ -44,7 +44,7 @@ impl Producers {
         Stored { producers: rows.collect(), ended: self.ended.clone().into_iter().collect() }
     }
 
-    pub(in crate::log) fn from_stored(stored: Stored, now: TimestampMs) -> Self {
+    pub(crate) fn from_stored(stored: Stored, now: TimestampMs) -> Self {
         let mut all = Self { ended: stored.ended.into_iter().collect_tree(), ..Self::default() };
         let batch = |(first_sequence, last_sequence, first_offset, last_offset, timestamp)| Seen {
             first_sequence,

@@ -4,7 +4,7 @@
 //! Invariant: a producer is either active or packed, and callers cannot tell which.
 
 use super::{Producer, packed};
-use crate::types::ProducerId;
+use purlin_base::types::ProducerId;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Tests of the producers' state: sequences, epochs, snapshots.
 
 use super::*;
-use crate::types::LeaderEpoch;
+use purlin_base::types::LeaderEpoch;
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
 
@@ -286,7 +286,7 @@ fn the_table_behaves_as_a_map_whatever_is_packed() {
     assert_eq!(table.bytes(), 0);
 }
 
-const KEY: i64 = crate::types::idempotency::KEY_PRODUCER_MIN.0;
+const KEY: i64 = purlin_base::types::idempotency::KEY_PRODUCER_MIN.0;
 
 /// The sequences of a batch of three wrap from here.
 const DIGEST: i32 = i32::MAX - 1;
@@ -294,7 +294,7 @@ const DIGEST: i32 = i32::MAX - 1;
 #[test]
 fn a_key_has_one_digest_and_is_no_producer_in_any_copy_of_the_state() {
     let mut written = Producers::default();
-    let restored_transaction = crate::types::restore::RESTORED_PRODUCER_MIN.0 + 7;
+    let restored_transaction = purlin_base::types::restore::RESTORED_PRODUCER_MIN.0 + 7;
     apply(&mut written, &transactional(header(restored_transaction, 0, 0, 1, 9)));
     apply(&mut written, &header(KEY, 5, DIGEST, 3, 10));
     let read = |bytes: &[u8]| Producers::restored(decode(bytes).expect("a snapshot"), NOW);
@@ -403,7 +403,7 @@ fn partitions_share_the_rows_of_the_index() {
     let index = std::sync::Arc::<KeyIndex>::default();
     let mut tables = Vec::from_iter([0, 31, 32, 100_000].map(|partition| {
         let mut producers = Producers::default();
-        producers.keys.list_in(&index, crate::types::PartitionIndex(partition));
+        producers.keys.list_in(&index, purlin_base::types::PartitionIndex(partition));
         apply(&mut producers, &header(KEY, 0, DIGEST, 1, 0));
         producers
     }));
@@ -418,7 +418,7 @@ fn the_index_has_the_keys_of_the_tables_in_use() {
     let (index, mut producers) = (std::sync::Arc::<KeyIndex>::default(), Producers::default());
     let listed = || [KEY, KEY + 1].map(|id| index.partitions(ProducerId(id)));
     apply(&mut producers, &header(KEY, 0, DIGEST, 1, 0));
-    producers.keys.list_in(&index, crate::types::PartitionIndex(7));
+    producers.keys.list_in(&index, purlin_base::types::PartitionIndex(7));
     let later = TimestampMs(NOW.0 + 100);
     producers.apply(&header(KEY + 1, 0, DIGEST, 1, 1), None, later);
     drop(producers.clone());

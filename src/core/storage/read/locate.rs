@@ -6,14 +6,14 @@
 //! Invariant: the result is a hint. The stream verifies every batch in it.
 
 use super::{ReadPlan, Source, View, Window};
-use crate::env::disk::DiskFile;
-use crate::env::sync::Mutex;
-use crate::log::files::FileKind;
-use crate::log::index::{PositionEntry, last_within};
-use crate::log::read_only::{self, ReadOnly};
-use crate::log::segment_files::SegmentFiles;
-use crate::protocol::records::BatchHeader;
-use crate::types::Offset;
+use crate::files::FileKind;
+use crate::index::{PositionEntry, last_within};
+use crate::read_only::{self, ReadOnly};
+use crate::segment_files::SegmentFiles;
+use purlin_base::env::disk::DiskFile;
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::Offset;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;

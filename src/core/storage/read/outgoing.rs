@@ -2,9 +2,9 @@
 
 use super::stream::RecordStream;
 use super::{ReadPlan, Source, join};
-use crate::protocol::records::{BatchHeader, BatchIter};
-use crate::types::Offset;
 use bytes::Bytes;
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::types::Offset;
 
 /// Copying a smaller batch costs less than a slice of its own in a vectored write.
 const SHARED_BATCH_BYTES_MIN: usize = 4 * 1024;

@@ -17,18 +17,18 @@
 use super::locate::{Cursors, Located};
 use super::outgoing::{Outgoing, Part};
 use super::{ReadPlan, Source};
-use crate::env::buffers::Buffers;
-use crate::env::spawn;
-use crate::log::epochs::epoch_of;
-use crate::log::files::FileKind;
-use crate::log::moves::MoveWatch;
-use crate::log::page_window::{Access, Readers};
-use crate::log::segment_files::SegmentFiles;
-use crate::protocol::records::{BatchBuilder, BatchHeader, Compression};
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use crate::epochs::epoch_of;
+use crate::files::FileKind;
+use crate::moves::MoveWatch;
+use crate::page_window::{Access, Readers};
+use crate::segment_files::SegmentFiles;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use purlin_base::env::buffers::Buffers;
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::{BatchBuilder, BatchHeader, Compression};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -104,7 +104,7 @@ impl ReadPlan {
     }
 
     /// Whether [`Self::stream`] is likely to succeed.
-    pub(in crate::log) fn can_stream(&self) -> bool {
+    pub(crate) fn can_stream(&self) -> bool {
         let located = self.locate(&Cursors::default());
         located.is_some_and(|located| located.first.total_bytes() <= WORKER_BATCH_BYTES_MAX)
     }
@@ -314,7 +314,7 @@ fn padding(offset: Offset, bytes: usize) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::records::{BatchError, BatchIter};
+    use purlin_base::protocol::records::{BatchError, BatchIter};
 
     #[test]
     fn padding_of_any_length_is_one_incomplete_batch() {

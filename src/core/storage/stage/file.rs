@@ -1,27 +1,26 @@
 //! A segment file whose last bytes may still be in memory.
 
 use super::Stage;
-use crate::env::disk::{DiskFile, FileIdentity};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
+use crate::append::is_full;
+use crate::error::{Unwritten, is_descriptor_shortage};
+use crate::flush::Group;
 use crate::limits::wal::{
     CACHED_WRITE_BYTES_MAX, DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, GATHERED_WRITE_BYTES,
     RESERVED_BYTES_MIN, STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
 };
-use crate::log::append::is_full;
-use crate::log::error::Unwritten;
-use crate::log::error::is_descriptor_shortage;
-use crate::log::flush::Group;
-use crate::log::wal::misalignment;
-use crate::types::mutant::Mutant;
+use crate::wal::misalignment;
 use bytes::Bytes;
+use purlin_base::env::disk::{DiskFile, FileIdentity};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::mutant::Mutant;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// Behaves like a file that holds the queued bytes already.
 #[derive(Debug)]
-pub(in crate::log) struct StagedFile {
+pub(crate) struct StagedFile {
     file: Arc<dyn DiskFile>,
     /// `None` for a log that never queues.
     stage: Option<Arc<Stage>>,
@@ -58,37 +57,37 @@ impl Queue {
 
 /// How a batch is queued.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::log) struct Push {
+pub(crate) struct Push {
     /// It should end up in the page cache.
-    pub(in crate::log) is_cached: bool,
+    pub(crate) is_cached: bool,
     /// It needs no reservation.
-    pub(in crate::log) is_deferred: bool,
+    pub(crate) is_deferred: bool,
 }
 
 impl StagedFile {
-    pub(in crate::log) fn new(file: Arc<dyn DiskFile>, stage: Option<Arc<Stage>>) -> Arc<Self> {
+    pub(crate) fn new(file: Arc<dyn DiskFile>, stage: Option<Arc<Stage>>) -> Arc<Self> {
         Arc::new(Self { file, stage, writing: Default::default(), queue: Mutex::default() })
     }
 
     /// Whether a reservation is needed, and possible, before bytes up to `end` can be queued.
-    pub(in crate::log) fn lacks_space_for(&self, end: u64) -> bool {
+    pub(crate) fn lacks_space_for(&self, end: u64) -> bool {
         let queue = self.queue.lock();
         end > queue.reserved_end && !queue.cannot_reserve
     }
 
-    pub(in crate::log) fn queued_bytes(&self) -> u64 {
+    pub(crate) fn queued_bytes(&self) -> u64 {
         let queue = self.queue.lock();
         queue.bytes.end - queue.bytes.start
     }
 
     /// Whether the queue, with `more` bytes, is too small to reopen the file for.
-    pub(in crate::log) fn can_defer(&self, more: u64) -> bool {
+    pub(crate) fn can_defer(&self, more: u64) -> bool {
         !self.file.has_descriptor() && self.queued_bytes() + more <= RESERVED_BYTES_MIN
     }
 
     /// Queues `bytes` for `position`, the end of the batches so far, without a system call. After
     /// `false` the caller has to write them.
-    pub(in crate::log) fn push(
+    pub(crate) fn push(
         self: &Arc<Self>,
         bytes: &Bytes,
         position: u64,
@@ -119,7 +118,7 @@ impl StagedFile {
     }
 
     /// Hands the queued bytes to the kernel. After an error they stay queued.
-    pub(in crate::log) fn write_queued(&self) -> io::Result<()> {
+    pub(crate) fn write_queued(&self) -> io::Result<()> {
         self.write_queue(false)
     }
 
@@ -135,8 +134,8 @@ impl StagedFile {
     }
 
     /// Forgets the queued batches that end after `position`.
-    pub(in crate::log) fn discard_from(&self, position: u64) {
-        let _alone = crate::env::spawn::lock_in_place(&self.writing);
+    pub(crate) fn discard_from(&self, position: u64) {
+        let _alone = purlin_base::env::spawn::lock_in_place(&self.writing);
         let mut queue = self.queue.lock();
         while queue.bytes.end > position
             && let Some(batch) = queue.batches.pop()
@@ -370,8 +369,8 @@ impl DiskFile for StagedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk::{OpenMode, RealDisk};
-    use crate::env::file_cache::FileCache;
+    use purlin_base::env::disk::{OpenMode, RealDisk};
+    use purlin_base::env::file_cache::FileCache;
 
     #[test]
     fn a_batch_whose_file_was_closed_meanwhile_releases_its_request() {

@@ -17,11 +17,11 @@ mod file;
 
 pub(super) use file::{Push, StagedFile};
 
-use crate::env::buffers::Buffers;
-use crate::env::spawn;
-use crate::env::sync::{Condvar, Mutex};
 use crate::limits::wal::{STAGE_BUFFERS_BYTES_MAX, STAGE_FILES_PER_WAIT, STAGE_MS_MAX};
-use crate::types::direct_writes::DirectWrites;
+use purlin_base::env::buffers::Buffers;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::{Condvar, Mutex};
+use purlin_base::types::direct_writes::DirectWrites;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A barrier whose wait is bounded, so that a hung file holds up no other.
 
-use crate::env::sync::{Condvar, Mutex};
 use crate::limits::wal::STREAM_STRAGGLER_WAIT;
+use purlin_base::env::sync::{Condvar, Mutex};
 use std::sync::Arc;
 
 struct Barrier {
@@ -11,21 +11,21 @@ struct Barrier {
 }
 
 /// One thread's place at a barrier. Nobody waits for a seat that was dropped.
-pub(in crate::log) struct Seat(Arc<Barrier>);
+pub(crate) struct Seat(Arc<Barrier>);
 
 impl Seat {
-    pub(in crate::log) fn row(count: usize) -> impl Iterator<Item = Self> {
+    pub(crate) fn row(count: usize) -> impl Iterator<Item = Self> {
         let barrier =
             Arc::new(Barrier { seats: count, absent: Mutex::new(count), complete: Condvar::new() });
         std::iter::repeat_n(barrier, count).map(Self)
     }
 
     /// Whether the row has no other seat.
-    pub(in crate::log) fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.0.seats == 1
     }
 
-    pub(in crate::log) fn wait(self) {
+    pub(crate) fn wait(self) {
         let barrier = Arc::clone(&self.0);
         drop(self);
         let mut absent = barrier.absent.lock();

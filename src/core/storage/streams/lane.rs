@@ -10,14 +10,14 @@ use std::task::Waker;
 use std::time::Duration;
 
 /// One log's part in a commit group.
-pub(in crate::log) struct Turn<T> {
-    pub(in crate::log) log: T,
-    pub(in crate::log) group: u64,
-    pub(in crate::log) seat: Seat,
+pub(crate) struct Turn<T> {
+    pub(crate) log: T,
+    pub(crate) group: u64,
+    pub(crate) seat: Seat,
 }
 
 /// What a thread does next.
-pub(in crate::log) enum Next<T> {
+pub(crate) enum Next<T> {
     Flush(Turn<T>),
     /// Wake these, whose flushes have ended.
     Announce(Vec<Waker>),
@@ -27,7 +27,7 @@ pub(in crate::log) enum Next<T> {
 }
 
 /// Times count from the flusher's start.
-pub(in crate::log) struct Lane<T> {
+pub(crate) struct Lane<T> {
     policy: StreamPolicy,
     gathering: Gathering<T>,
     turns: VecDeque<Turn<T>>,
@@ -50,25 +50,25 @@ impl<T> Default for Lane<T> {
 
 impl<T> Lane<T> {
     /// See [`StreamPolicy::alternating`].
-    pub(in crate::log) fn alternate(&mut self) {
+    pub(crate) fn alternate(&mut self) {
         self.policy = StreamPolicy::alternating();
     }
 
-    pub(in crate::log) fn note_logged(&mut self, sync: Logged<'_>, now: Duration) {
+    pub(crate) fn note_logged(&mut self, sync: Logged<'_>, now: Duration) {
         self.policy.note_logged(sync, now);
     }
 
-    pub(in crate::log) fn note_lone(&mut self, bytes: u64) {
+    pub(crate) fn note_lone(&mut self, bytes: u64) {
         self.policy.note_lone(bytes);
     }
 
     /// Oldest first.
-    pub(in crate::log) fn waiting(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = &T> {
         self.turns.iter().map(|turn| &turn.log).chain(self.gathering.logs())
     }
 
     /// Takes a log with `bytes` to flush, or gives it back. `add_thread` returns whether it could.
-    pub(in crate::log) fn offer(
+    pub(crate) fn offer(
         &mut self,
         (id, log): (usize, T),
         bytes: u64,
@@ -90,7 +90,7 @@ impl<T> Lane<T> {
     }
 
     /// Starts a group of these logs, whatever the policy says, for a caller that takes all its turns.
-    pub(in crate::log) fn impose(&mut self, logs: impl Iterator<Item = (usize, T)>, now: Duration) {
+    pub(crate) fn impose(&mut self, logs: impl Iterator<Item = (usize, T)>, now: Duration) {
         for (id, log) in logs {
             self.logs += 1;
             self.gathering.push(id, 0, log);
@@ -100,11 +100,11 @@ impl<T> Lane<T> {
         }
     }
 
-    pub(in crate::log) fn grow(&mut self, id: usize, bytes: u64) {
+    pub(crate) fn grow(&mut self, id: usize, bytes: u64) {
         self.gathering.grow(id, bytes);
     }
 
-    pub(in crate::log) fn next(&mut self, now: Duration) -> Next<T> {
+    pub(crate) fn next(&mut self, now: Duration) -> Next<T> {
         self.alarm = None;
         if self.waiters.due().is_some_and(|due| due <= now) {
             return Next::Announce(self.waiters.take());
@@ -141,25 +141,20 @@ impl<T> Lane<T> {
     }
 
     /// See [`Gathering::finish`].
-    pub(in crate::log) fn note_synced(&mut self, group: u64, bytes: u64, now: Duration) {
+    pub(crate) fn note_synced(&mut self, group: u64, bytes: u64, now: Duration) {
         self.policy.note_synced(now);
         self.gathering.finish(group, bytes, now);
     }
 
     /// Ends a turn, which has left `wakers`. The caller asks for its next step at once.
-    pub(in crate::log) fn leave(
-        &mut self,
-        group: u64,
-        wakers: impl Iterator<Item = Waker>,
-        now: Duration,
-    ) {
+    pub(crate) fn leave(&mut self, group: u64, wakers: impl Iterator<Item = Waker>, now: Duration) {
         self.logs -= 1;
         self.waiters.hold(group, wakers, now);
         self.alarm = self.alarm.into_iter().chain(self.waiters.due()).min();
     }
 
     /// How many sleeping threads the caller has to wake.
-    pub(in crate::log) fn take_wake_ups(&mut self) -> usize {
+    pub(crate) fn take_wake_ups(&mut self) -> usize {
         let sooner = self.due().filter(|due| self.alarm.is_none_or(|it| *due < it));
         self.alarm = sooner.or(self.alarm);
         std::mem::take(&mut self.unannounced) + usize::from(sooner.is_some())

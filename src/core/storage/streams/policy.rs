@@ -59,12 +59,12 @@ const ALTERNATION_MS: u128 = 250;
 
 /// One sync of the write-ahead log.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::log) struct Logged<'a> {
+pub(crate) struct Logged<'a> {
     /// Of the flushes that shared it.
-    pub(in crate::log) sizes: &'a [u64],
-    pub(in crate::log) took: Duration,
+    pub(crate) sizes: &'a [u64],
+    pub(crate) took: Duration,
     /// Whether segments were being synced in the background.
-    pub(in crate::log) is_reclaiming: bool,
+    pub(crate) is_reclaiming: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy)]

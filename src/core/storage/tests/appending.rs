@@ -1,7 +1,7 @@
 //! Appends: what is stamped, what is refused.
 
 use super::*;
-use crate::protocol::records::TimestampKind;
+use purlin_base::protocol::records::TimestampKind;
 
 fn refusal(log: &mut Log, batch: Bytes) -> AppendError {
     let end = log.log_end_offset();
@@ -292,7 +292,7 @@ fn followers_take_what_a_leader_stamped() {
 
 #[test]
 fn transactions_reach_the_index_and_the_last_stable_offset() {
-    use crate::protocol::records::{ControlKind, ControlRecord};
+    use purlin_base::protocol::records::{ControlKind, ControlRecord};
     let room = Room::new();
     let mut log = room.open();
     let data = |id, sequence| {
@@ -335,7 +335,7 @@ fn transactions_reach_the_index_and_the_last_stable_offset() {
     drop(log);
     check(&room.open());
     room.disk
-        .open(&dir().join("00000000000000000000.txnindex"), crate::env::disk::OpenMode::Write)
+        .open(&dir().join("00000000000000000000.txnindex"), purlin_base::env::disk::OpenMode::Write)
         .expect("open")
         .write_all_at(b"damage", 0)
         .expect("write");

@@ -1,8 +1,8 @@
 //! Compaction, rule by rule; `tests/property/log_compaction` has everything at once.
 
 use super::*;
-use crate::log::compact::{Allowance, CompactTarget, Compacted, Expiry, compact};
-use crate::protocol::records::{ControlKind, ControlRecord, decode_records};
+use crate::compact::{Allowance, CompactTarget, Compacted, Expiry, compact};
+use purlin_base::protocol::records::{ControlKind, ControlRecord, decode_records};
 use std::cell::RefCell;
 
 struct Held(RefCell<Log>);

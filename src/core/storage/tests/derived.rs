@@ -2,8 +2,8 @@
 
 use super::compacting::{end_transaction, in_transaction};
 use super::*;
-use crate::protocol::records::ControlKind;
-use crate::types::TopicPartition;
+use purlin_base::protocol::records::ControlKind;
+use purlin_base::types::TopicPartition;
 
 const DIR: &str = "/data/logs/t-0";
 

@@ -1,8 +1,8 @@
 //! Logs that outnumber their descriptors.
 
 use super::*;
-use crate::env::disk_memory::OpKind;
-use crate::env::file_cache::FileCache;
+use purlin_base::env::disk_memory::OpKind;
+use purlin_base::env::file_cache::FileCache;
 use std::io;
 
 struct Node {

@@ -1,7 +1,7 @@
 //! Disks that fail or fill up.
 
 use super::*;
-use crate::env::disk_memory::OpKind;
+use purlin_base::env::disk_memory::OpKind;
 use std::io::ErrorKind;
 
 /// Case 31: never retried into an acknowledgement.

@@ -1,8 +1,8 @@
 //! The files, byte by byte.
 
 use super::*;
-use crate::env::disk::OpenMode;
 use crate::limits;
+use purlin_base::env::disk::OpenMode;
 
 fn bytes(room: &Room, name: &str) -> Vec<u8> {
     let file = room.disk.open(&dir().join(name), OpenMode::Read).expect(name);

@@ -3,7 +3,7 @@
 use super::compacting::{contents, keyed, round};
 use super::derived::{checkpoint, file, open, room, try_open};
 use super::*;
-use crate::env::disk_memory::OpKind;
+use purlin_base::env::disk_memory::OpKind;
 use std::io::ErrorKind;
 
 const EPOCHS: [i32; 9] = [1, 2, 2, 2, 3, 3, 6, 6, 7];

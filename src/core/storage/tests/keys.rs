@@ -1,7 +1,7 @@
 //! When a leader accepts idempotency keys.
 
 use super::*;
-use crate::types::idempotency::KEY_PRODUCER_MIN;
+use purlin_base::types::idempotency::KEY_PRODUCER_MIN;
 
 #[test]
 fn a_probe_for_an_unknown_key_appends_nothing() {

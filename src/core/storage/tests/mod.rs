@@ -1,15 +1,15 @@
 //! The log as a whole, on the disk in memory.
 
 use super::*;
-use crate::env::clock::{Clock, ManualClock};
-use crate::env::disk::{Disk, OpenMode};
-use crate::env::disk_memory::MemoryDisk;
-use crate::protocol::records::{BatchBuilder, BatchHeader, BatchIter, Compression};
-use crate::types::version::{MetadataVersion, VersionGate};
-use crate::types::{
+use bytes::Bytes;
+use purlin_base::env::clock::{Clock, ManualClock};
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::protocol::records::{BatchBuilder, BatchHeader, BatchIter, Compression};
+use purlin_base::types::version::{MetadataVersion, VersionGate};
+use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
-use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 use super::compacting::{end_transaction, in_transaction};
 use super::derived::{checkpoint, file, room, try_open};
 use super::*;
-use crate::log::checkpoint::MetaProperties;
-use crate::protocol::records::ControlKind;
-use crate::types::{ClusterId, DirectoryId, NodeId, TopicPartition};
+use crate::checkpoint::MetaProperties;
+use purlin_base::protocol::records::ControlKind;
+use purlin_base::types::{ClusterId, DirectoryId, NodeId, TopicPartition};
 
 const DATA: &str = "/data";
 const DIR: &str = "/data/logs/t-0";

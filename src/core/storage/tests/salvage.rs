@@ -1,10 +1,10 @@
 //! Storage faults in a log without peers: nothing intact is destroyed, and every loss is reported.
 
 use super::*;
-use crate::env::disk_memory::OpKind;
-use crate::env::rng::Seeded;
-use crate::types::TopicPartition;
-use crate::types::mutant::Mutant;
+use purlin_base::env::disk_memory::OpKind;
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::TopicPartition;
+use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeMap;
 
 const DIR: &str = "/data/logs/t-0";
@@ -242,7 +242,7 @@ fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
 #[test]
 fn no_fault_in_any_file_at_any_moment_costs_an_intact_batch() {
     use {Fault::*, Moment::*};
-    for seed in crate::seed::range(0..2) {
+    for seed in purlin_base::testing::seed::range(0..2) {
         for fault in [BitFlip, ZeroedBlock, Truncation, Deletion, OlderVersion] {
             for moment in [Running, CleanStop, Kill, KillDuringBoot] {
                 let files = (0..).take_while(|file| sweep_case(seed, *file, fault, moment)).count();
@@ -291,8 +291,8 @@ fn batches_after_a_zeroed_block_survive_a_kill() {
 
 #[test]
 fn a_power_loss_alone_needs_no_operator_and_reports_no_loss() {
-    for (seed, version) in
-        crate::seed::range(0..150).flat_map(|seed| VERSIONS.map(|version| (seed, version)))
+    for (seed, version) in purlin_base::testing::seed::range(0..150)
+        .flat_map(|seed| VERSIONS.map(|version| (seed, version)))
     {
         println!("PURLIN_TEST_SEED={seed}, version {version}");
         let mut node = Node::new(version);
@@ -448,7 +448,7 @@ fn a_full_quarantine_keeps_the_gravest_bytes_and_every_record_of_a_loss() {
 #[test]
 fn a_corrupt_abort_marker_never_makes_its_transaction_stable() {
     use super::compacting::{end_transaction, in_transaction};
-    use crate::protocol::records::ControlKind;
+    use purlin_base::protocol::records::ControlKind;
     let mut node = Node::new(MetadataVersion::LATEST);
     let mut log = node.open();
     let marker_at = append(&mut log, in_transaction(1, 0, "aborted")).bytes.len();
@@ -486,7 +486,7 @@ fn committed_offsets(log: &Log) -> Vec<i64> {
 #[test]
 fn transactions_keep_their_outcomes_once_a_corrupt_range_is_deleted() {
     use super::compacting::{in_transaction, marker};
-    use crate::protocol::records::ControlKind;
+    use purlin_base::protocol::records::ControlKind;
     for seed in 0..300 {
         let mut dice = Seeded::new(seed);
         let mut node = Node::new(MetadataVersion::LATEST);
@@ -550,7 +550,7 @@ fn transactions_keep_their_outcomes_once_a_corrupt_range_is_deleted() {
 /// transaction at 5.
 fn with_hidden_marker(node: &Node, start: Offset) -> (Log, Vec<Bytes>) {
     use super::compacting::{in_transaction, marker};
-    use crate::protocol::records::ControlKind;
+    use purlin_base::protocol::records::ControlKind;
     let mut log = node.open();
     let commit = marker(1, ControlKind::Commit);
     let batches = vec![
@@ -615,7 +615,7 @@ fn an_accepted_loss_forgets_producers_only_if_part_of_its_hole_is_deleted() {
 #[test]
 fn a_log_whose_transaction_index_found_no_space_can_be_reopened() {
     use super::compacting::{in_transaction, marker};
-    use crate::protocol::records::ControlKind;
+    use purlin_base::protocol::records::ControlKind;
     let node = Node::new(MetadataVersion::LATEST);
     let mut log = node.open();
     append(&mut log, in_transaction(1, 0, "aborted"));

@@ -1,10 +1,10 @@
 //! Responses that are streamed from a segment, or shared with the tail cache.
 
 use super::*;
-use crate::env::rng::Seeded;
-use crate::env::spawn;
-use crate::protocol::records::BatchError;
-use crate::types::mutant::Mutant;
+use purlin_base::env::rng::Seeded;
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::BatchError;
+use purlin_base::types::mutant::Mutant;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ fn right_batches(sent: &[u8], stored: &[u8]) -> Option<usize> {
 
 #[test]
 fn a_stream_gives_what_a_whole_read_gives_without_waiting() {
-    let mut rng = Seeded::new(crate::seed::get(1));
+    let mut rng = Seeded::new(purlin_base::testing::seed::get(1));
     let mut below = |bound: usize| rng.below(bound as u64) as usize;
     let sizes = [100, 5 * KIB, 20 * KIB, 300 * KIB];
     let sizes: Vec<_> =

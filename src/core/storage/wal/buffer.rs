@@ -10,7 +10,7 @@ pub(super) struct Buffer {
 }
 
 /// How many bytes of `memory` come before an aligned address.
-pub(in crate::log) fn misalignment(memory: &[u8]) -> usize {
+pub(crate) fn misalignment(memory: &[u8]) -> usize {
     memory.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT_BYTES
 }
 

@@ -10,10 +10,10 @@
 //! reused file can therefore pass for an entry.
 
 use super::member::Member;
-use crate::env::rng;
-use crate::log::tail::Batches;
-use crate::types::{LeaderEpoch, Offset, TopicId};
+use crate::tail::Batches;
 use bytes::{Buf as _, BufMut as _};
+use purlin_base::env::rng;
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::sync::Arc;
 
 /// Bytes of a header without the name.
@@ -48,15 +48,15 @@ impl FileId {
 
 /// Where an entry's batches belong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::log) struct Place {
+pub(crate) struct Place {
     /// The offsets that the entry makes durable.
-    pub(in crate::log) from: Offset,
-    pub(in crate::log) upto: Offset,
+    pub(crate) from: Offset,
+    pub(crate) upto: Offset,
     /// The base offset of the segment, and the position in it.
-    pub(in crate::log) segment: Offset,
-    pub(in crate::log) position: u64,
+    pub(crate) segment: Offset,
+    pub(crate) position: u64,
     /// The leader epoch of the last batch.
-    pub(in crate::log) epoch: LeaderEpoch,
+    pub(crate) epoch: LeaderEpoch,
 }
 
 impl Place {
@@ -72,8 +72,8 @@ impl Place {
 
 /// One flush of one log, to be written.
 #[derive(Debug)]
-pub(in crate::log) struct Entry {
-    pub(in crate::log) member: Arc<Member>,
+pub(crate) struct Entry {
+    pub(crate) member: Arc<Member>,
     pub(super) generation: u64,
     pub(super) place: Place,
     pub(super) batches: Batches,

@@ -4,16 +4,16 @@
 //! describe batches that were truncated or compacted, and others may lie in their place.
 
 use super::scan::Stored;
-use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::durable::Durable;
+use crate::files::{FileKind, path_of};
+use crate::index::{Entry as _, PositionEntry, last_where};
 use crate::limits::storage::STORED_BATCH_BYTES_MAX;
-use crate::log::durable::Durable;
-use crate::log::files::{FileKind, path_of};
-use crate::log::index::{Entry as _, PositionEntry, last_where};
-use crate::log::scan::{Scanner, Step};
-use crate::log::walk::{End, Extent, Jumps, Walker};
-use crate::protocol::records::BatchHeader;
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use crate::scan::{Scanner, Step};
+use crate::walk::{End, Extent, Jumps, Walker};
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 use std::io;
 use std::ops::Range;
 use std::path::Path;

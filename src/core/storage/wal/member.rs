@@ -2,20 +2,20 @@
 
 use super::Wal;
 use super::entry::{Entry, Place};
-use crate::env::disk::DiskFile;
-use crate::env::sync::Mutex;
-use crate::log::error::{Error, is_postponed};
-use crate::log::streams::Seat;
-use crate::log::tail::Batches;
-use crate::types::mutant::Mutant;
-use crate::types::{Offset, TopicId};
+use crate::error::{Error, is_postponed};
+use crate::streams::Seat;
+use crate::tail::Batches;
+use purlin_base::env::disk::DiskFile;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{Offset, TopicId};
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Shared by a log, its flush jobs and the background sync, which never takes the log's lock.
 #[derive(Debug)]
-pub(in crate::log) struct Member {
+pub(crate) struct Member {
     wal: Weak<Wal>,
     /// The log's directory.
     pub(super) name: String,
@@ -47,7 +47,7 @@ struct Unsynced {
 }
 
 impl Member {
-    pub(in crate::log) fn new(wal: &Arc<Wal>, name: &str, topic_id: TopicId) -> Arc<Self> {
+    pub(crate) fn new(wal: &Arc<Wal>, name: &str, topic_id: TopicId) -> Arc<Self> {
         let generation = Some(wal.new_generation());
         Arc::new(Self {
             wal: Arc::downgrade(wal),
@@ -59,31 +59,31 @@ impl Member {
         })
     }
 
-    pub(in crate::log) fn wal(&self) -> Option<Arc<Wal>> {
+    pub(crate) fn wal(&self) -> Option<Arc<Wal>> {
         self.wal.upgrade()
     }
 
-    pub(in crate::log) fn is_of(&self, wal: &Arc<Wal>) -> bool {
+    pub(crate) fn is_of(&self, wal: &Arc<Wal>) -> bool {
         std::ptr::eq(self.wal.as_ptr(), Arc::as_ptr(wal))
     }
 
     /// Why a sync of the log's files failed. That is final.
-    pub(in crate::log) fn failure(&self) -> Option<&str> {
+    pub(crate) fn failure(&self) -> Option<&str> {
         self.failure.get().map(|(_, why)| why.as_str())
     }
 
     /// The first offset that is not durable in a segment, although it may count as flushed.
-    pub(in crate::log) fn unsynced_from(&self) -> Option<Offset> {
+    pub(crate) fn unsynced_from(&self) -> Option<Offset> {
         self.state.lock().unsynced.as_ref().map(|unsynced| unsynced.from)
     }
 
     /// The position in that segment at which the entries end.
-    pub(in crate::log) fn logged_end(&self) -> u64 {
+    pub(crate) fn logged_end(&self) -> u64 {
         self.state.lock().unsynced.as_ref().map_or(0, |unsynced| unsynced.bytes.end)
     }
 
     /// Makes an entry of `batches`, which were appended to `file` at `place`.
-    pub(in crate::log) fn entry(
+    pub(crate) fn entry(
         self: &Arc<Self>,
         file: Arc<dyn DiskFile>,
         place: Place,
@@ -112,12 +112,12 @@ impl Member {
     }
 
     /// The log is gone. Its entries stay, and its segment is still synced in the background.
-    pub(in crate::log) fn leave(&self) {
+    pub(crate) fn leave(&self) {
         self.state.lock().generation = None;
     }
 
     /// Syncs the segment and cancels the entries, including that of a flush in flight.
-    pub(in crate::log) fn withdraw(&self) -> Result<(), Error> {
+    pub(crate) fn withdraw(&self) -> Result<(), Error> {
         let Some(wal) = self.wal().filter(|_| self.state.lock().has_entries) else { return Ok(()) };
         self.sync_segment().map_err(Error::io(&wal.logs_dir.join(&self.name)))?;
         if !Mutant::WalOutlivesTruncation.is_active() {
@@ -134,7 +134,7 @@ impl Member {
 
     /// Syncs `files` of the log, and the segment that has entries. With a `seat`, that begins once the
     /// whole row has written its bytes, so that one commit of the file system's journal serves all.
-    pub(in crate::log) fn sync_with(
+    pub(crate) fn sync_with(
         &self,
         files: &[Arc<dyn DiskFile>],
         seat: Option<Seat>,

@@ -1,18 +1,18 @@
 //! A segment as it will be after replay, for tools that must not change a file.
 
 use super::scan::{Stored, Stream};
-use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::log::durable::Durable;
-use crate::log::error::Error;
-use crate::log::read_only::View;
+use crate::durable::Durable;
+use crate::error::Error;
+use crate::read_only::View;
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A read-only segment file with entries laid over it.
 #[derive(Debug)]
-pub(in crate::log) struct Overlay {
-    pub(in crate::log) path: PathBuf,
+pub(crate) struct Overlay {
+    pub(crate) path: PathBuf,
     /// `None` if replay creates it again.
     segment: Option<Arc<dyn DiskFile>>,
     /// In the order of their positions.
@@ -20,7 +20,7 @@ pub(in crate::log) struct Overlay {
 }
 
 /// The segment of the log in `dir` that replay would change. Updates `durable` as replay would.
-pub(in crate::log) fn overlaid(
+pub(crate) fn overlaid(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     stream: &Stream,

@@ -4,13 +4,13 @@ use super::Wal;
 use super::buffer::Buffer;
 use super::member::Member;
 use super::writer::File;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
+use crate::error::{Error, is_descriptor_shortage};
+use crate::files::unless_missing;
 use crate::limits::wal::{WAL_BUSY_INTERVAL_MS, WAL_THREADS};
-use crate::log::error::{Error, is_descriptor_shortage};
-use crate::log::files::unless_missing;
-use crate::types::mutant::Mutant;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::mutant::Mutant;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -52,13 +52,13 @@ impl Wal {
     }
 
     /// Releases all entries. The files are kept for reuse, unless the log was idle since the last call.
-    pub(in crate::log) fn checkpoint(&self) -> Result<(), Error> {
+    pub(crate) fn checkpoint(&self) -> Result<(), Error> {
         let was_used = std::mem::take(&mut self.writer.lock().was_used);
         self.release_all(was_used)
     }
 
     /// Releases all entries, and removes all files.
-    pub(in crate::log) fn clear(&self) -> Result<(), Error> {
+    pub(crate) fn clear(&self) -> Result<(), Error> {
         self.release_all(false)
     }
 

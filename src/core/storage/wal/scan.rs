@@ -1,15 +1,15 @@
 //! Reads the files of a write-ahead log, and tells a torn last write from corruption. Changes nothing.
 
 use super::entry::{FileId, HEADER_BYTES_MAX, Header, Place};
-use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::dump;
+use crate::error::Error;
 use crate::limits::SCAN_BUFFER_BYTES;
 use crate::limits::wal::{WAL_BLOCK_BYTES, WAL_ENTRY_BYTES_MAX, WAL_RESYNC_BYTES_MAX};
-use crate::log::dump;
-use crate::log::error::Error;
-use crate::log::scan::Scanner;
-use crate::log::unreadable::BadBlocks;
-use crate::protocol::records::BatchHeader;
-use crate::types::{LeaderEpoch, TopicId, TopicPartition};
+use crate::scan::Scanner;
+use crate::unreadable::BadBlocks;
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{LeaderEpoch, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -39,28 +39,28 @@ impl Stored {
 
 /// The entries of one log that replay considers: those of its newest generation and segment.
 #[derive(Debug, Clone)]
-pub(in crate::log) struct Stream {
+pub(crate) struct Stream {
     pub(super) generation: u64,
-    pub(in crate::log) topic_id: TopicId,
+    pub(crate) topic_id: TopicId,
     pub(super) entries: Vec<Stored>,
 }
 
 /// Bytes that were durable, and are no intact entries.
 #[derive(Debug, Clone)]
-pub(in crate::log) struct Corruption {
-    pub(in crate::log) path: PathBuf,
-    pub(in crate::log) bytes: Range<u64>,
+pub(crate) struct Corruption {
+    pub(crate) path: PathBuf,
+    pub(crate) bytes: Range<u64>,
     pub(super) file: Arc<dyn DiskFile>,
 }
 
 /// What a write-ahead log holds.
 #[derive(Debug, Default)]
-pub(in crate::log) struct Contents {
+pub(crate) struct Contents {
     /// Each with its length, oldest first.
     pub(super) files: Vec<(FileId, u64)>,
     /// By the name of the log's directory.
-    pub(in crate::log) streams: BTreeMap<String, Stream>,
-    pub(in crate::log) corruptions: Vec<Corruption>,
+    pub(crate) streams: BTreeMap<String, Stream>,
+    pub(crate) corruptions: Vec<Corruption>,
     /// Whether an entry is torn or corrupt.
     pub(super) has_damage: bool,
 }
@@ -78,7 +78,7 @@ struct Found {
 
 impl Contents {
     /// Reads all files in `dir`, which may be missing.
-    pub(in crate::log) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
+    pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
         let mut contents = Self::default();
         if !disk.exists(dir).map_err(Error::io(dir))? {
             return Ok(contents);
@@ -144,15 +144,12 @@ impl Contents {
 }
 
 /// Whether this is the name of a write-ahead log file.
-pub(in crate::log) fn is_file(name: &str) -> bool {
+pub(crate) fn is_file(name: &str) -> bool {
     FileId::parse(name).is_some()
 }
 
 /// A file's entries by position, and then its corrupt ranges.
-pub(in crate::log) fn describe(
-    file: &Arc<dyn DiskFile>,
-    path: &Path,
-) -> io::Result<Vec<dump::Entry>> {
+pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<dump::Entry>> {
     let id = path.file_name().and_then(|name| FileId::parse(name.to_str()?));
     let id = id.ok_or(io::ErrorKind::InvalidFilename)?;
     let length = file.len()?;

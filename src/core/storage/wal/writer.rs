@@ -4,18 +4,18 @@ use super::Wal;
 use super::buffer::{Buffer, misalignment};
 use super::entry::{Entry, FileId, Header, Place};
 use super::member::Member;
-use crate::env::disk::{DiskFile, OpenMode};
+use crate::append::is_full;
+use crate::error::is_descriptor_shortage;
+use crate::flush::Group;
 use crate::limits::wal::{
     DIRECT_ALIGNMENT_BYTES, WAL_BUFFER_BYTES, WAL_FREE_SPACE_FACTOR, WAL_PREALLOCATED_BYTES_MAX,
     WAL_RECLAIM_LOG_BYTES,
 };
-use crate::log::append::is_full;
-use crate::log::error::is_descriptor_shortage;
-use crate::log::flush::Group;
-use crate::protocol::records::checksum;
-use crate::types::TopicId;
-use crate::types::mutant::Mutant;
 use bytes::Bytes;
+use purlin_base::env::disk::{DiskFile, OpenMode};
+use purlin_base::protocol::records::checksum;
+use purlin_base::types::TopicId;
+use purlin_base::types::mutant::Mutant;
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 use std::io;
@@ -115,7 +115,7 @@ impl Writer {
 
 impl Wal {
     /// Makes the entries durable with one sync. After `false`, their logs have to sync their segments.
-    pub(in crate::log) fn append(self: &Arc<Self>, entries: &[&Entry]) -> bool {
+    pub(crate) fn append(self: &Arc<Self>, entries: &[&Entry]) -> bool {
         let mut writer = self.writer.lock();
         let result = self.append_entries(&mut writer, entries);
         let is_full = result.as_ref().is_err_and(is_full);

@@ -2,9 +2,9 @@
 
 use super::catalog::{Catalog, CatalogReceipt};
 use super::undo::{Missing, Undo};
-use crate::backup::TopicFilter;
-use crate::types::tier::TopicFacts;
-use crate::types::{Offset, TopicId};
+use crate::TopicFilter;
+use purlin_base::types::tier::TopicFacts;
+use purlin_base::types::{Offset, TopicId};
 
 const SKIPPED: &str = "it was no longer saved when it was deleted, or its grace period is over, so its last records may be gone, as may a later topic of its name";
 const ABSENT: &str = "nothing of it is in the bucket";

@@ -4,26 +4,26 @@
 
 use super::contents::{Contents, Key};
 use super::extent::Extent;
-use crate::backup::Error;
-use crate::backup::format::Topic;
-use crate::backup::load::{Loaded, Loader};
-use crate::backup::source::{Fetched, Source};
-use crate::client::bulk::{Resource, described};
-use crate::client::requests::none_if;
-use crate::copying::{Rewriter, overlapping};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::protocol::records::{BatchHeader, BatchIter, ControlKind};
-use crate::remote::{self, Home, Objects, Unfinished};
-use crate::settings::broker::HTTP_IDEMPOTENCY_MS;
-use crate::types::idempotency::CLOCK_SLACK_MS;
-use crate::types::tier::Attachment;
-use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::Error;
+use crate::format::Topic;
+use crate::load::{Loaded, Loader};
+use crate::source::{Fetched, Source};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{BatchHeader, BatchIter, ControlKind};
+use purlin_base::types::idempotency::CLOCK_SLACK_MS;
+use purlin_base::types::tier::Attachment;
+use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_client_core::bulk::{Resource, described};
+use purlin_client_core::requests::none_if;
+use purlin_records::copying::{Rewriter, overlapping};
+use purlin_remote::{Home, Objects, Unfinished};
+use purlin_settings::broker::HTTP_IDEMPOTENCY_MS;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The partitions to attach.
-pub(in crate::backup) struct Attachments<'a> {
+pub(crate) struct Attachments<'a> {
     pub(super) contents: &'a Contents<'a>,
     /// By an earlier run.
     pub(super) attached: BTreeSet<Key>,
@@ -31,7 +31,7 @@ pub(in crate::backup) struct Attachments<'a> {
 
 impl Attachments<'_> {
     /// The first offset and the latest timestamp of each block or page of a partition.
-    pub(in crate::backup) fn pieces(
+    pub(crate) fn pieces(
         &self,
         topic: TopicId,
         index: PartitionIndex,
@@ -44,7 +44,7 @@ impl Attachments<'_> {
     }
 
     /// `restored` is the end of the target's log.
-    pub(in crate::backup) async fn load(
+    pub(crate) async fn load(
         &self,
         loader: &Loader<'_>,
         restored: Offset,
@@ -131,11 +131,11 @@ impl Attachments<'_> {
     }
 
     /// The retry of a lost record has to be stored, so its key is not needed.
-    fn unless_lost<T: Default>(&self, result: Result<T, remote::Error>) -> Result<T, Error> {
+    fn unless_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
         result.or_else(|it| if it.is_loss() { Ok(T::default()) } else { Err(self.failed(it)) })
     }
 
-    fn failed(&self, error: remote::Error) -> Error {
+    fn failed(&self, error: purlin_remote::Error) -> Error {
         Error::io(self.contents.url.as_ref())(std::io::Error::other(error))
     }
 

@@ -6,20 +6,20 @@
 use super::history::History;
 use super::parts;
 use super::point::{Point, PointTopic, positions};
-use crate::backup::Error;
-use crate::backup::access::{Access, MEMBERSHIPS};
-use crate::backup::key_bytes::KeyBytes;
-use crate::bucket::Bucket;
-use crate::client::bulk::{
+use crate::Error;
+use crate::access::{Access, MEMBERSHIPS};
+use crate::key_bytes::KeyBytes;
+use crate::limits::LIVE_READ_ATTEMPTS;
+use futures::TryStreamExt as _;
+use purlin_admin_api::positions::Positions;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
+use purlin_base::types::tier::TopicFacts;
+use purlin_base::types::{ClusterId, NodeId, PartitionIndex, TimestampMs, TopicId};
+use purlin_bucket::Bucket;
+use purlin_client_core::bulk::{
     Configs, Group, GroupOffset, Resource, ResourceConfigs, ShareGroup, SharePartition,
 };
-use crate::limits::backup::LIVE_READ_ATTEMPTS;
-use crate::security::access::Rules;
-use crate::types::positions::Positions;
-use crate::types::tier::TopicFacts;
-use crate::types::{ClusterId, NodeId, PartitionIndex, TimestampMs, TopicId};
-use futures::TryStreamExt as _;
-use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
+use purlin_security::access::Rules;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -8,24 +8,22 @@ use super::live::Live;
 use super::past::Past;
 use super::point::{Point, Replaying};
 use super::undo::{Missing, Undo};
-use crate::backup::cut::THROTTLE_KEYS;
-use crate::backup::format::{Partition, Snapshot, Topic};
-use crate::backup::key_bytes::KeyBytes;
-use crate::backup::plan::has_flag;
-use crate::backup::{Error, Meter, RestoreOptions};
-use crate::client::bulk::concurrently;
-use crate::limits::backup::LIVE_READ_ATTEMPTS;
-use crate::remote::heads;
-use crate::remote::{self, Entry, Home, Manifest, Objects, Store, Unfinished};
-use crate::settings::Only;
-use crate::settings::topic;
-use crate::types::former_ends::ENDS_CONFIG;
-use crate::types::idempotency::GROWTH_CONFIG;
-use crate::types::point::PIPELINES_TOPIC;
-use crate::types::restore::RESTORE_CONFIG;
-use crate::types::tier::{Head, TopicFacts};
-use crate::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
+use crate::cut::THROTTLE_KEYS;
+use crate::format::{Partition, Snapshot, Topic};
+use crate::key_bytes::KeyBytes;
+use crate::limits::LIVE_READ_ATTEMPTS;
+use crate::plan::has_flag;
+use crate::{Error, Meter, RestoreOptions};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::types::former_ends::ENDS_CONFIG;
+use purlin_base::types::idempotency::GROWTH_CONFIG;
+use purlin_base::types::point::PIPELINES_TOPIC;
+use purlin_base::types::restore::RESTORE_CONFIG;
+use purlin_base::types::tier::{Head, TopicFacts};
+use purlin_base::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
+use purlin_client_core::bulk::concurrently;
+use purlin_remote::{Entry, Home, Manifest, Objects, Store, Unfinished, heads};
+use purlin_settings::{Only, topic};
 use std::collections::{BTreeMap, BTreeSet};
 
 const AFTER_LOSS: &str = "if the source still runs, try again; otherwise bring the object back, \
@@ -126,7 +124,7 @@ pub(super) async fn uploaded(
     objects: Objects<'_>,
     mut head: Head,
     is_fixed: bool,
-) -> Result<Option<Uploaded>, remote::Error> {
+) -> Result<Option<Uploaded>, purlin_remote::Error> {
     for _ in 0..LIVE_READ_ATTEMPTS {
         let lost = match objects.page(&Entry::root(&head.pointer)).await {
             Err(error) if error.is_loss() => error,
@@ -138,7 +136,7 @@ pub(super) async fn uploaded(
             None if !is_fixed => return Ok(None),
             Some(newest) if !is_fixed && newest.pointer != head.pointer => head = newest,
             _ => {
-                let rebuilt = remote::rebuild(
+                let rebuilt = purlin_remote::rebuild(
                     objects,
                     &head.pointer,
                     head.start..head.pointer.end,
@@ -150,7 +148,10 @@ pub(super) async fn uploaded(
             }
         }
     }
-    Err(remote::Error::Unavailable(format!("{}-{} keeps changing", head.topic.name, objects.index)))
+    Err(purlin_remote::Error::Unavailable(format!(
+        "{}-{} keeps changing",
+        head.topic.name, objects.index
+    )))
 }
 
 impl Uploaded {
@@ -159,7 +160,7 @@ impl Uploaded {
         self.manifest.unfinished().iter().map(|it| (*it, self.head.pointer.max_timestamp)).collect()
     }
 
-    async fn blocks(&self, objects: Objects<'_>) -> Result<Vec<Entry>, remote::Error> {
+    async fn blocks(&self, objects: Objects<'_>) -> Result<Vec<Entry>, purlin_remote::Error> {
         Ok(objects
             .within(self.manifest.entries(), self.head.start..self.head.pointer.end)
             .await?
@@ -188,16 +189,19 @@ async fn replace_lost_heads(
     catalog: Option<&Catalog>,
     topics: &BTreeMap<TopicId, TopicFacts>,
     heads: &mut BTreeMap<Key, Head>,
-) -> Result<BTreeSet<Key>, remote::Error> {
+) -> Result<BTreeSet<Key>, purlin_remote::Error> {
     let mut lost = BTreeSet::new();
     let Some(catalog) = catalog else { return Ok(lost) };
     for (id, facts) in topics {
         let uploaded = catalog.topics.get(&id.to_string()).into_iter().flat_map(|it| &it.uploaded);
         for index in uploaded.copied().map(PartitionIndex) {
             if !heads.contains_key(&(*id, index))
-                && let Some(pointer) =
-                    remote::newest_pointer(Objects { store, home: &Home::new(cluster, *id), index })
-                        .await?
+                && let Some(pointer) = purlin_remote::newest_pointer(Objects {
+                    store,
+                    home: &Home::new(cluster, *id),
+                    index,
+                })
+                .await?
             {
                 heads.insert(
                     (*id, index),

@@ -1,8 +1,8 @@
 //! Finds where a partition ended at a time between two restore points, from the timestamps of the
 //! batches that it got between them. Pure.
 
-use crate::protocol::records::BatchHeader;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{Offset, TimestampMs};
 use std::ops::{Range, RangeInclusive};
 
 /// How far a timestamp may lie outside the two points, through a producer's clock or retries.

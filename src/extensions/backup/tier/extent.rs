@@ -4,13 +4,13 @@
 //! contradict no point: groups go back to it, and at worst process them again.
 
 use super::contents::{Key, Uploaded, uploaded};
-use crate::backup::Later;
-use crate::remote::heads::Retired;
-use crate::remote::{self, Entry, Home, Objects, Store, Unfinished};
-use crate::types::point::{Saved, Snapshot};
-use crate::types::tier::{Head, Pointer};
-use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs};
+use crate::Later;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::point::{Saved, Snapshot};
+use purlin_base::types::tier::{Head, Pointer};
+use purlin_base::types::{ClusterId, Offset, PartitionIndex, TimestampMs};
+use purlin_remote::heads::Retired;
+use purlin_remote::{Entry, Home, Objects, Store, Unfinished};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -88,7 +88,7 @@ impl Source<'_> {
         cluster: ClusterId,
         entries: &[Entry],
         offsets: Range<Offset>,
-    ) -> Result<Blocks, remote::Error> {
+    ) -> Result<Blocks, purlin_remote::Error> {
         let empty = Blocks {
             store,
             home: Home::new(cluster, self.key.0),
@@ -108,7 +108,7 @@ impl Source<'_> {
         &self,
         tier: &Uploaded,
         offsets: Range<Offset>,
-    ) -> Result<Blocks, remote::Error> {
+    ) -> Result<Blocks, purlin_remote::Error> {
         self.blocks(self.store.clone(), tier.head.pointer.cluster, tier.manifest.entries(), offsets)
             .await
     }
@@ -118,7 +118,7 @@ impl Source<'_> {
         &self,
         snapshot: &Snapshot,
         offsets: Range<Offset>,
-    ) -> Result<Blocks, remote::Error> {
+    ) -> Result<Blocks, purlin_remote::Error> {
         let (store, pointer) = (self.store.snapshots(self.cluster)?, &snapshot.pointer);
         let objects = Objects {
             store: &store,
@@ -126,14 +126,22 @@ impl Source<'_> {
             index: self.key.1,
         };
         let missing = |entry| {
-            remote::Error::Missing(format!("{}/points/{}", self.cluster, objects.name(entry)))
+            purlin_remote::Error::Missing(format!(
+                "{}/points/{}",
+                self.cluster,
+                objects.name(entry)
+            ))
         };
         let root = Entry::root(pointer);
         let all = match objects.inventory(pointer).await {
             Err(error) if error.is_loss() => {
-                let rebuilt =
-                    remote::rebuild(objects, pointer, pointer.first.0..pointer.end, snapshot.begun)
-                        .await;
+                let rebuilt = purlin_remote::rebuild(
+                    objects,
+                    pointer,
+                    pointer.first.0..pointer.end,
+                    snapshot.begun,
+                )
+                .await;
                 rebuilt
                     .map_err(|it| if it.is_loss() { missing(&root) } else { it })?
                     .entries()
@@ -165,7 +173,7 @@ impl Source<'_> {
     pub(super) async fn snapshot(
         &self,
         Saved { cut, snapshot, .. }: Saved,
-    ) -> Result<Extent, remote::Error> {
+    ) -> Result<Extent, purlin_remote::Error> {
         let mut extent = Extent { start: cut.start, end: cut.end, ..Extent::default() };
         if let Some(snapshot) = snapshot {
             extent.copied.push(self.of_snapshot(&snapshot, cut.start..cut.end).await?);
@@ -179,7 +187,7 @@ impl Source<'_> {
         saved: Option<Saved>,
         unprocessed: Option<Offset>,
         later: Later,
-    ) -> Result<Extent, remote::Error> {
+    ) -> Result<Extent, purlin_remote::Error> {
         let mut extent = self.whole();
         let uploaded_end = extent.end;
         let reaches = |it: &Saved| {
@@ -239,7 +247,7 @@ impl Source<'_> {
     async fn before_deletions(
         &self,
         mut offsets: Range<Offset>,
-    ) -> Result<Vec<Uploaded>, remote::Error> {
+    ) -> Result<Vec<Uploaded>, purlin_remote::Error> {
         let (store, home, index) = (self.store, &Home::new(self.cluster, self.key.0), self.key.1);
         let (mut heads, mut chosen) = (Vec::<Head>::new(), Vec::new());
         let mut retired = if offsets.is_empty() {

@@ -4,7 +4,7 @@
 //! the next one continues.
 
 use super::point::Point;
-use crate::types::{ClusterId, TimestampMs};
+use purlin_base::types::{ClusterId, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

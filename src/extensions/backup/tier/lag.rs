@@ -6,9 +6,9 @@
 
 use super::catalog::Catalog;
 use super::point::{Point, positions};
-use crate::backup::plan::listed;
-use crate::types::{PartitionIndex, TopicId};
+use crate::plan::listed;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -161,10 +161,10 @@ impl Point {
 mod tests {
     use super::super::catalog::CatalogTopic;
     use super::*;
-    use crate::client::bulk::{Group, GroupOffset};
-    use crate::types::point::Cut;
-    use crate::types::tier::TopicFacts;
-    use crate::types::{Offset, TimestampMs};
+    use purlin_base::types::point::Cut;
+    use purlin_base::types::tier::TopicFacts;
+    use purlin_base::types::{Offset, TimestampMs};
+    use purlin_client_core::bulk::{Group, GroupOffset};
 
     const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
 

@@ -3,12 +3,12 @@
 use super::Tier;
 use super::catalog::Catalog;
 use super::past::Past;
-use crate::backup::{Error, Meter, TopicFilter};
-use crate::remote::heads;
-use crate::types::tier::TopicFacts;
-use crate::types::{TimestampMs, TopicId};
+use crate::{Error, Meter, TopicFilter};
 use futures::future::LocalBoxFuture;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::tier::TopicFacts;
+use purlin_base::types::{TimestampMs, TopicId};
+use purlin_remote::heads;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

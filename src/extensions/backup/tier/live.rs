@@ -1,12 +1,12 @@
 //! An undo in the cluster that writes the bucket. That cluster knows what the bucket lacks.
 
 use super::contents::Key;
-use crate::backup::{Error, Session, TopicFilter};
-use crate::client::bulk::{Bound, offset_of};
-use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
-use crate::types::tags::RESTORE_POINT_TAG;
-use crate::types::{Offset, PartitionIndex, TopicId};
+use crate::{Error, Session, TopicFilter};
 use bytes::Bytes;
+use purlin_admin_api::tags::RESTORE_POINT_TAG;
+use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_client_core::bulk::{Bound, offset_of};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -2,14 +2,14 @@
 
 use super::catalog::Catalog;
 use super::report::age;
-use crate::backup::Error;
-use crate::backup::plan::listed;
-use crate::bucket::{Bucket, ConnectOptions, Location};
-use crate::remote::{self, Store, heads};
-use crate::types::text::shell_word;
-use crate::types::tier::Head;
-use crate::types::{ClusterId, PartitionIndex, TopicId};
+use crate::Error;
+use crate::plan::listed;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::text::shell_word;
+use purlin_base::types::tier::Head;
+use purlin_base::types::{ClusterId, PartitionIndex, TopicId};
+use purlin_bucket::{Bucket, ConnectOptions, Location};
+use purlin_remote::{Store, heads};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, PathBuf};
@@ -177,7 +177,7 @@ impl Tier {
         Ok(format!("last write {} ago, topics: {names}", age(last)))
     }
 
-    pub(super) fn failed(&self, error: remote::Error) -> Error {
+    pub(super) fn failed(&self, error: purlin_remote::Error) -> Error {
         if error.is_loss() {
             let next = "bring the object back from the store's versions, or delete its partition's \
                         heads to restore the rest";

@@ -35,13 +35,12 @@ use super::plan::{COPY_MARKER, Job, NEEDS_BUCKET, is_true};
 use super::restore::{Origin, RestoreReport, apply_options};
 use super::retention::source_defaults;
 use super::{Error, RestoreOptions, Session};
-use crate::client;
-use crate::protocol::ErrorCode;
-use crate::settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
-use crate::types::PartitionIndex;
-use crate::types::tier::ATTACH_MARKER;
 use contents::Contents;
 use futures::future::LocalBoxFuture;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::PartitionIndex;
+use purlin_base::types::tier::ATTACH_MARKER;
+use purlin_settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
 use undo::Missing;
 
 /// Missing ranges that a refusal names.
@@ -128,10 +127,14 @@ async fn restore_unboxed(
 }
 
 /// The target's name in a bucket: its cluster id, unless it has left its original.
-async fn own_prefix(session: &Session<'_>) -> Result<String, client::Error> {
+async fn own_prefix(session: &Session<'_>) -> Result<String, purlin_client_core::Error> {
     let cluster = session.admin.describe_cluster().await?;
     let Some(report) = session.admin.reports(&cluster.brokers).await.into_values().next() else {
-        return Err(client::Error::refused("the nodes' reports", ErrorCode::RequestTimedOut, None));
+        return Err(purlin_client_core::Error::refused(
+            "the nodes' reports",
+            ErrorCode::RequestTimedOut,
+            None,
+        ));
     };
     Ok(report.and_then(|it| it.bucket_prefix).unwrap_or(cluster.id))
 }

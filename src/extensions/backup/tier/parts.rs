@@ -3,14 +3,14 @@
 
 use super::catalog::Catalog;
 use super::point::Point;
-use crate::backup::Error;
-use crate::backup::format::{self, PARTS};
-use crate::bucket::Bucket;
-use crate::env::rng;
-use crate::limits::backup::MANIFEST_BYTES_MAX;
-use crate::types::ClusterId;
+use crate::Error;
+use crate::format::{self, PARTS};
+use crate::limits::MANIFEST_BYTES_MAX;
 use bytes::Bytes;
+use purlin_base::env::rng;
 use purlin_base::ordered::Tree as _;
+use purlin_base::types::ClusterId;
+use purlin_bucket::Bucket;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};

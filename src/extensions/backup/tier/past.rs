@@ -6,14 +6,14 @@ use super::contents::Key;
 use super::history::Ending;
 use super::parts::read_point;
 use super::point::{Moment, Point, PointTopic};
-use crate::backup::{Error, Meter, TopicFilter};
-use crate::client::bulk::{CONCURRENCY, concurrently};
-use crate::remote::heads::Retired;
-use crate::remote::{self, Store};
-use crate::types::tier::Head;
-use crate::types::{ClusterId, TimestampMs, TopicId};
+use crate::{Error, Meter, TopicFilter};
 use futures::{StreamExt as _, stream};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::tier::Head;
+use purlin_base::types::{ClusterId, TimestampMs, TopicId};
+use purlin_client_core::bulk::{CONCURRENCY, concurrently};
+use purlin_remote::Store;
+use purlin_remote::heads::Retired;
 use std::collections::BTreeMap;
 
 /// Release 497593f dates a former snapshot by the end of the next point's uploads. This allows for them.
@@ -147,17 +147,21 @@ impl Past {
         &self,
         store: &Store,
         heads: &BTreeMap<Key, Head>,
-    ) -> Result<BTreeMap<Key, Head>, remote::Error> {
+    ) -> Result<BTreeMap<Key, Head>, purlin_remote::Error> {
         let last = self.retired.values().filter_map(|it| it.last());
         let reads = last.filter(|it| !heads.contains_key(&it.place)).map(|it| async move {
-            Ok::<_, remote::Error>(unless_lost(it.read(store).await)?.map(|head| (it.place, head)))
+            Ok::<_, purlin_remote::Error>(
+                unless_lost(it.read(store).await)?.map(|head| (it.place, head)),
+            )
         });
         Ok(concurrently(reads).await?.into_iter().flatten().collect_tree())
     }
 }
 
 /// For a retired head, which a live cluster deletes when its grace period ends.
-pub(super) fn unless_lost<T>(read: Result<T, remote::Error>) -> Result<Option<T>, remote::Error> {
+pub(super) fn unless_lost<T>(
+    read: Result<T, purlin_remote::Error>,
+) -> Result<Option<T>, purlin_remote::Error> {
     match read {
         Err(error) if error.is_loss() => Ok(None),
         read => read.map(Some),
@@ -167,8 +171,8 @@ pub(super) fn unless_lost<T>(read: Result<T, remote::Error>) -> Result<Option<T>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::point::Saved;
-    use crate::types::{Offset, PartitionIndex};
+    use purlin_base::types::point::Saved;
+    use purlin_base::types::{Offset, PartitionIndex};
 
     #[test]
     fn a_deletion_during_a_points_uploads_is_not_dated_to_its_cut() {

@@ -2,11 +2,11 @@
 
 use super::contents::uploaded;
 use super::extent::{Blocks, Extent, Source};
-use crate::backup::Meter;
-use crate::remote::{self, Home, Objects};
-use crate::types::Offset;
-use crate::types::point::Saved;
-use crate::types::tier::Head;
+use crate::Meter;
+use purlin_base::types::Offset;
+use purlin_base::types::point::Saved;
+use purlin_base::types::tier::Head;
+use purlin_remote::{Home, Objects};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -48,7 +48,10 @@ impl<'a> Patchwork<'a> {
     }
 
     /// A lost object leaves a gap, which another head or snapshot may fill.
-    fn pass_loss(&self, result: Result<(), remote::Error>) -> Result<(), remote::Error> {
+    fn pass_loss(
+        &self,
+        result: Result<(), purlin_remote::Error>,
+    ) -> Result<(), purlin_remote::Error> {
         match result {
             Err(error) if error.is_loss() => self.meter.warn(error.to_string()),
             result => result?,
@@ -61,7 +64,7 @@ impl<'a> Patchwork<'a> {
         &mut self,
         saved: &Saved,
         from: Offset,
-    ) -> Result<(), remote::Error> {
+    ) -> Result<(), purlin_remote::Error> {
         let Some(snapshot) = &saved.snapshot else { return Ok(()) };
         for gap in self.gaps_in(&(snapshot.pointer.first.0.max(from)..saved.cut.end)) {
             let read = self.source.of_snapshot(snapshot, gap.clone()).await;
@@ -71,7 +74,7 @@ impl<'a> Patchwork<'a> {
         Ok(())
     }
 
-    pub(super) async fn add_head(&mut self, head: &Head) -> Result<(), remote::Error> {
+    pub(super) async fn add_head(&mut self, head: &Head) -> Result<(), purlin_remote::Error> {
         for gap in self.gaps_in(&(head.pointer.first.0..head.pointer.end)) {
             let filled = self.fill_from_head(gap, head).await;
             self.pass_loss(filled)?;
@@ -83,7 +86,7 @@ impl<'a> Patchwork<'a> {
         &mut self,
         gap: Range<Offset>,
         head: &Head,
-    ) -> Result<(), remote::Error> {
+    ) -> Result<(), purlin_remote::Error> {
         let (Source { store, key: (topic, index), .. }, pointer) = (self.source, head.pointer);
         let objects = Objects { store, home: &Home::new(pointer.cluster, topic), index };
         // DeleteRecords moves the log start before the head is retired.
@@ -101,7 +104,7 @@ impl<'a> Patchwork<'a> {
             }
             self.fill(&offsets, piece);
         }
-        lost.first().map_or(Ok(()), |it| Err(remote::Error::Missing(objects.name(it))))
+        lost.first().map_or(Ok(()), |it| Err(purlin_remote::Error::Missing(objects.name(it))))
     }
 
     /// The pieces below `end`, without a gap before the first or after the last.

@@ -3,13 +3,13 @@
 
 use super::catalog::Catalog;
 use super::lag::Lag;
-use crate::backup::format::Snapshot;
-use crate::client::bulk::{Group, ShareGroup};
-use crate::types::point::{Cut, Saved};
-use crate::types::restore::LINEAGE_CONFIG;
-use crate::types::tier::TopicFacts;
-use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::format::Snapshot;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::point::{Cut, Saved};
+use purlin_base::types::restore::LINEAGE_CONFIG;
+use purlin_base::types::tier::TopicFacts;
+use purlin_base::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_client_core::bulk::{Group, ShareGroup};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;

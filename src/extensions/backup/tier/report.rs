@@ -4,13 +4,13 @@ use super::contents::Contents;
 use super::extent::Departure;
 use super::point::Replaying;
 use super::undo::Missing;
-use crate::backup::format::Topic;
-use crate::backup::plan::{Job, listed};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::limits::backup::SOURCE_SILENCE_MS;
-use crate::types::text::shell_word;
-use crate::types::tier::Head;
-use crate::types::{PartitionIndex, TimestampMs};
+use crate::format::Topic;
+use crate::limits::SOURCE_SILENCE_MS;
+use crate::plan::{Job, listed};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::types::text::shell_word;
+use purlin_base::types::tier::Head;
+use purlin_base::types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
 use std::mem::discriminant;
 
@@ -49,7 +49,7 @@ pub struct TierReport {
 
 /// The time since `time`, such as `3 min`.
 pub(super) fn age(time: TimestampMs) -> String {
-    crate::types::span::rounded(SystemClock.now().since(time).0)
+    purlin_admin_api::span::rounded(SystemClock.now().since(time).0)
 }
 
 fn names<'a>(job: &Job<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {

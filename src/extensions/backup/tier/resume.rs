@@ -1,14 +1,14 @@
 //! Continuing an interrupted restore, although a live source may have moved on since.
 
 use super::contents::{Contents, Key};
-use crate::backup::format::{Snapshot, Topic};
-use crate::backup::plan::{listed, topic_marker};
-use crate::backup::{Error, Session};
-use crate::client::bulk::{Bound, Configs, Resource, offset_of};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
-use crate::types::{Offset, PartitionIndex, TopicId};
+use crate::format::{Snapshot, Topic};
+use crate::plan::{listed, topic_marker};
+use crate::{Error, Session};
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_client_core::bulk::{Bound, Configs, Resource, offset_of};
 use std::collections::BTreeSet;
 
 /// Cuts the snapshot back to what an earlier run has fixed. Returns the attached partitions.

@@ -5,9 +5,9 @@
 
 use super::contents::Contents;
 use super::undo::Missing;
-use crate::backup::format::{Snapshot, Topic};
-use crate::types::restore::RESTORE_CONFIG;
-use crate::types::{PartitionIndex, TopicId};
+use crate::format::{Snapshot, Topic};
+use purlin_base::types::restore::RESTORE_CONFIG;
+use purlin_base::types::{PartitionIndex, TopicId};
 
 const UNSAVED: &str = "it has no tier and no snapshots";
 const HEADLESS: &str = "partitions with uploads have no head in the bucket; if the source had just \

@@ -13,16 +13,15 @@ use super::extent::{Extent, Source};
 use super::live::Live;
 use super::past::{Past, Stage, unless_lost};
 use super::patchwork::Patchwork;
-use crate::backup::plan::has_flag;
-use crate::backup::{Later, Meter, TopicFilter};
-use crate::client::bulk::concurrently;
-use crate::protocol::records::BatchIter;
-use crate::remote;
-use crate::settings::{Only, topic};
-use crate::types::point::Saved;
-use crate::types::tier::{Head, TopicFacts};
-use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::plan::has_flag;
+use crate::{Later, Meter, TopicFilter};
 use purlin_base::ordered::{SortDyn as _, Tree as _};
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::point::Saved;
+use purlin_base::types::tier::{Head, TopicFacts};
+use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_client_core::bulk::concurrently;
+use purlin_settings::{Only, topic};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -80,7 +79,7 @@ impl Undo<'_> {
     pub(super) async fn extents(
         &self,
         filter: &TopicFilter,
-    ) -> Result<(BTreeMap<Key, Extent>, Vec<Missing>), remote::Error> {
+    ) -> Result<(BTreeMap<Key, Extent>, Vec<Missing>), purlin_remote::Error> {
         let (mut jobs, mut missing) = (Vec::new(), absence::topics(self, filter));
         for (id, facts) in &self.contents.topics {
             if self.past.stages_from(*id, self.at).is_empty() && !uses_bucket(facts) {
@@ -93,7 +92,7 @@ impl Undo<'_> {
         // All partitions of a topic have to end at the same time.
         let checks =
             jobs.iter().filter(|_| self.later != Later::All).map(|&(key, facts)| async move {
-                Ok::<_, remote::Error>(
+                Ok::<_, purlin_remote::Error>(
                     Timeline::new(self, key, facts).is_table().await?.then_some(key.0),
                 )
             });
@@ -102,7 +101,7 @@ impl Undo<'_> {
             let mut one = Timeline::new(self, key, facts);
             let extent =
                 if tables.contains(&key.0) { one.table().await? } else { one.log().await? };
-            Ok::<_, remote::Error>((key, extent, one))
+            Ok::<_, purlin_remote::Error>((key, extent, one))
         });
         let (mut extents, mut warnings) = (BTreeMap::new(), BTreeSet::new());
         for (key, extent, one) in concurrently(jobs).await? {
@@ -198,7 +197,7 @@ impl<'a> Timeline<'a> {
 
     /// The policy can change and change back between two points, so any kept point counts, and so do
     /// the gaps that compaction has left.
-    async fn is_table(&self) -> Result<bool, remote::Error> {
+    async fn is_table(&self) -> Result<bool, purlin_remote::Error> {
         let mut facts =
             self.undo.past.stages(self.source.key.0).iter().flat_map(|it| &it.topic.facts);
         Ok(self.facts_then().is_some()
@@ -207,7 +206,7 @@ impl<'a> Timeline<'a> {
 
     /// The offsets after the point before the time, among which records were compacted before their
     /// upload. It downloads them only if a point has seen gaps since.
-    async fn later_gaps(&self) -> Result<Option<Range<Offset>>, remote::Error> {
+    async fn later_gaps(&self) -> Result<Option<Range<Offset>>, purlin_remote::Error> {
         let known = self.before.and_then(|it| it.topic.gaps_ms);
         if self.later.iter().all(|it| !it.is_legacy && it.topic.gaps_ms == known) {
             return Ok(None);
@@ -292,7 +291,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The partition as it was at the time.
-    async fn table(&mut self) -> Result<Extent, remote::Error> {
+    async fn table(&mut self) -> Result<Extent, purlin_remote::Error> {
         let (base, meter) = (self.saved(self.before), self.undo.meter);
         let is_exact = self.before.is_some_and(|it| it.moment.cut_ms == self.undo.at);
         let count = self.first_after().map_or(self.later.len(), |place| place + 1);
@@ -347,7 +346,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The last head that was retired up to the time, and all later ones of that history.
-    async fn heads(&mut self) -> Result<Vec<Head>, remote::Error> {
+    async fn heads(&mut self) -> Result<Vec<Head>, purlin_remote::Error> {
         let (Source { store, key, tier, .. }, at) = (self.source, self.undo.at);
         let mut heads = Vec::new();
         for retired in self.undo.past.retired_from(key, at) {
@@ -365,7 +364,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The records of that time, and all later ones.
-    async fn log(&mut self) -> Result<Extent, remote::Error> {
+    async fn log(&mut self) -> Result<Extent, purlin_remote::Error> {
         let (heads, at) = (self.heads().await?, self.undo.at);
         let stages = self.before.into_iter().chain(self.later);
         let all = Vec::from_iter(stages.map(|it| self.saved(Some(it))));
@@ -428,7 +427,7 @@ async fn find_stop(
     patchwork: &Patchwork<'_>,
     from: Offset,
     dating: &mut Dating,
-) -> Result<Option<Stop>, remote::Error> {
+) -> Result<Option<Stop>, purlin_remote::Error> {
     for piece in patchwork.pieces() {
         for block in piece.entries.iter().filter(|it| it.end > from) {
             dating.skip_to(block.start);

@@ -1,10 +1,10 @@
 //! Users, ACLs and quotas, and the caller's own rights.
 
 use super::{Call, Error, to_json};
-use crate::client::requests::none_if;
-use crate::protocol::ErrorCode;
-use crate::security::access::{Acl, AclFilter, Operation, Principal, Resource};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::requests::none_if;
+use purlin_security::access::{Acl, AclFilter, Operation, Principal, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

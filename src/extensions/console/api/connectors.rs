@@ -1,16 +1,15 @@
 //! Connector pipelines, from the topic in which they keep their state.
 
 use super::{Call, Error, to_json};
-use crate::connect;
-use crate::security::access::{Operation, Resource};
+use purlin_security::access::{Operation, Resource};
 use serde_json::json;
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "skip", "limit"])?;
-    let state = Resource::topic(connect::STATE_TOPIC);
+    let state = Resource::topic(purlin_pipelines::STATE_TOPIC);
     call.may.require(Operation::Read, state, "read the pipelines' state topic")?;
     let session = call.session().await?;
-    let listed = connect::list(&session.cluster).await;
+    let listed = purlin_pipelines::list(&session.cluster).await;
     let mut all = listed.map_err(|error| Error::Unavailable(error.to_string()))?;
     let matches = params.search();
     all.retain(|one| matches(&one.name));

@@ -1,11 +1,10 @@
 //! A share group's dead letters that were not redriven. The records' resource has their contents.
 
 use super::{Call, Error, to_json};
-use crate::client;
-use crate::client::redrive::{DeadLetters, Letter, Stopped};
-use crate::protocol::ErrorCode;
-use crate::security::access::{Operation, Resource};
-use crate::types::queues::REDRIVE_PREFIX;
+use purlin_admin_api::queues::REDRIVE_PREFIX;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::redrive::{DeadLetters, Letter, Stopped};
+use purlin_security::access::{Operation, Resource};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -34,15 +33,15 @@ pub(super) async fn open(call: &Call<'_>, group: &str) -> Result<Option<DeadLett
     Ok(letters)
 }
 
-pub(super) fn cause(error: Stopped) -> client::Error {
+pub(super) fn cause(error: Stopped) -> purlin_client_core::Error {
     match error {
         Stopped::Client(error) => error,
         Stopped::Transaction(error) => {
             let code = error
                 .cause()
-                .and_then(client::Error::code)
+                .and_then(purlin_client_core::Error::code)
                 .unwrap_or(ErrorCode::CoordinatorNotAvailable);
-            client::Error::refused("the redrive", code, Some(&error.to_string()))
+            purlin_client_core::Error::refused("the redrive", code, Some(&error.to_string()))
         }
     }
 }

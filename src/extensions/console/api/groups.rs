@@ -1,19 +1,19 @@
 //! Consumer groups and their lag.
 
 use super::{Call, Error, to_json, topics};
-use crate::client::admin::{GroupListing, GroupMember, TopicPartition};
-use crate::client::cluster::Snapshot;
-use crate::client::requests::{OFFSET_FETCH_BY_NAME, positions};
-use crate::console::session::Session;
-use crate::console::survey::{self, Bounds, ByPartition};
 use crate::limits::console::{GROUPS_PER_REQUEST, LAG_SORT_GROUPS_MAX};
-use crate::security::access::{Operation, Resource};
-use crate::types::lag::{Detail, GroupPosition};
-use crate::types::tags::POSITION_TAG;
-use crate::types::{NodeId, Offset};
+use crate::session::Session;
+use crate::survey::{self, Bounds, ByPartition};
 use futures::StreamExt as _;
 use futures::future::join_all;
+use purlin_admin_api::lag::{Detail, GroupPosition};
+use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{NodeId, Offset};
+use purlin_client_core::admin::{GroupListing, GroupMember, TopicPartition};
+use purlin_client_core::cluster::Snapshot;
+use purlin_client_core::requests::{OFFSET_FETCH_BY_NAME, positions};
+use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -275,7 +275,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
             "member": owners.get(place).map(|member| &member.id),
         })
     });
-    let tasks = crate::client::admin::streams::tasks(&session.admin, &info).await?;
+    let tasks = purlin_client_core::admin::streams::tasks(&session.admin, &info).await?;
     let members = info.members.iter().map(|member| {
         let mut row = member_row(member, member.partitions.len());
         if let Some(tasks) = tasks.get(&member.id) {

@@ -1,10 +1,10 @@
 //! The cluster's health, with a next step for each reason.
 
 use super::{Call, Error, to_json};
-use crate::client::admin::health::{self, Advice, Cause, Health};
-use crate::security::access::{Operation, Resource};
-use crate::types::NodeId;
-use crate::types::health::{Finding, Impact};
+use purlin_admin_api::health::{Finding, Impact};
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::health::{self, Advice, Cause, Health};
+use purlin_security::access::{Operation, Resource};
 use serde::Serialize;
 use serde_json::json;
 

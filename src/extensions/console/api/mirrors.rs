@@ -1,7 +1,7 @@
 //! Mirrors, with the lag of their topics.
 
 use super::{Call, Error, to_json};
-use crate::security::access::{Operation, Resource};
+use purlin_security::access::{Operation, Resource};
 use serde_json::json;
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {

@@ -20,16 +20,16 @@ use super::params::Form;
 use super::session::Session;
 use super::worker::Console;
 use super::{Local, exposure, origin};
-use crate::http::check_transfer_coding;
-use crate::security::access::{Operation, Resource, ResourceType};
-use crate::security::trust::AdminCaller;
-use crate::settings::broker::CONSOLE_REMOTE_RECORDS_ENABLE;
-use crate::types::risks;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use purlin_admin_api::risks;
 use purlin_base::ordered::Tree as _;
+use purlin_http_server::check_transfer_coding;
+use purlin_security::access::{Operation, Resource, ResourceType};
+use purlin_security::trust::AdminCaller;
+use purlin_settings::broker::CONSOLE_REMOTE_RECORDS_ENABLE;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -144,7 +144,7 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
     call.params(&[])?;
     let listener = login::listener(&call.local, call.caller.login.is_some());
     let sees = |kind| call.may.allows_any(Operation::Describe, kind);
-    let connectors = Resource::topic(crate::connect::STATE_TOPIC);
+    let connectors = Resource::topic(purlin_pipelines::STATE_TOPIC);
     to_json(&json!({
         "node": call.local.node,
         "cluster": call.local.image.cluster_id().to_string(),

@@ -1,17 +1,17 @@
 //! Nodes, the metadata quorum, and where the replicas are.
 
 use super::{Call, Error, to_json, topics};
-use crate::client::admin::health::Facts;
-use crate::client::admin::{self, ClusterBroker, ConfigEntry, QuorumMember};
-use crate::client::cluster::{PartitionInfo, TopicInfo};
-use crate::console::session::Session;
-use crate::console::survey::{self, Disks};
-use crate::metadata::state::configs::{DRAIN, VERSION};
-use crate::security::access::{Operation, Resource};
-use crate::types::NodeId;
-use crate::types::findings::READ_ONLY;
-use crate::types::health::is_ready;
+use crate::session::Session;
+use crate::survey::{self, Disks};
 use futures::future::join_all;
+use purlin_admin_api::findings::READ_ONLY;
+use purlin_admin_api::health::is_ready;
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::health::Facts;
+use purlin_client_core::admin::{self, ClusterBroker, ConfigEntry, QuorumMember};
+use purlin_client_core::cluster::{PartitionInfo, TopicInfo};
+use purlin_metadata::state::configs::{DRAIN, VERSION};
+use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {

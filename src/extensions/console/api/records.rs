@@ -10,17 +10,17 @@ pub(super) mod search;
 mod shown;
 
 use super::{Call, Error, to_json, topics};
-use crate::client::consumer::Isolation;
-use crate::console::params::Form;
 use crate::limits::console::{
     FIELD_BYTES_DEFAULT, FIELD_BYTES_MAX, RECORD_BYTES_MAX, RECORD_PARTITIONS_MAX,
     RECORD_READ_MS_MAX,
 };
-use crate::security::access::{Operation, Resource};
-use crate::types::NodeId;
+use crate::params::Form;
 use decode::Decoding;
 use futures::future::join_all;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::NodeId;
+use purlin_client_core::consumer::Isolation;
+use purlin_security::access::{Operation, Resource};
 use read::{Plan, Run};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -1,13 +1,12 @@
 //! Subjects, their versions, and the differences between those.
 
 use super::{Call, Error, to_json};
-use crate::console::survey::NODE_WAIT;
-use crate::env::spawn;
 use crate::limits::console::PAGE_ROWS_MAX;
-use crate::schema;
-use crate::schema_client::{self as schemas, Registry, Selector};
-use crate::security::access::{Operation, Resource};
+use crate::survey::NODE_WAIT;
 use futures::future::join_all;
+use purlin_base::env::spawn;
+use purlin_records::schema_client::{self as schemas, Registry, Selector};
+use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 
 /// A detail of a page, unless the registry is slow or refuses it.
@@ -84,7 +83,10 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     };
     let source = shown.source.clone();
     let render = move || {
-        (schema::pretty(source.format, &source.text), old.map(|old| schema::diff(&old, &source)))
+        (
+            purlin_schema::pretty(source.format, &source.text),
+            old.map(|old| purlin_schema::diff(&old, &source)),
+        )
     };
     let (text, diff) = spawn::blocking("schema text", render).await.ok_or(Error::Internal)?;
     let listed = numbers.iter().rev().enumerate().filter(|(index, (number, _))| {

@@ -3,13 +3,13 @@
 //! No Kafka API has these figures, so they come from the leaders over the rpc port.
 
 use super::{Call, Error, groups, to_json};
-use crate::client::admin::GroupListing;
-use crate::console::survey;
-use crate::security::access::{Operation, Resource};
-use crate::types::NodeId;
-use crate::types::queues::{ClusterQueues, QueueFigures};
+use crate::survey;
 use futures::future::join_all;
+use purlin_admin_api::queues::{ClusterQueues, QueueFigures};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::GroupListing;
+use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

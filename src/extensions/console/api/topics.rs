@@ -1,15 +1,15 @@
 //! Topics, their partitions and their configs.
 
 use super::{Call, Error, to_json};
-use crate::client::admin::assessment::Assessor;
-use crate::client::admin::{self, ConfigChange, Moves, Replication};
-use crate::client::cluster::{PartitionInfo, Snapshot, TopicInfo};
-use crate::config::units;
-use crate::console::session::Session;
-use crate::console::survey::{self, Bounds, ByPartition, Disks};
-use crate::security::access::{Operation, Resource};
-use crate::types::tier_usage::TierUsage;
+use crate::session::Session;
+use crate::survey::{self, Bounds, ByPartition, Disks};
+use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::ordered::SortDyn as _;
+use purlin_client_core::admin::assessment::Assessor;
+use purlin_client_core::admin::{self, ConfigChange, Moves, Replication};
+use purlin_client_core::cluster::{PartitionInfo, Snapshot, TopicInfo};
+use purlin_security::access::{Operation, Resource};
+use purlin_settings::config::units;
 use serde::Serialize;
 use serde_json::json;
 use std::cmp::Reverse;
@@ -137,7 +137,7 @@ pub(super) async fn find(
     call: &Call<'_>,
     name: &str,
 ) -> Result<(Arc<Session>, Snapshot, Arc<TopicInfo>), Error> {
-    crate::types::TopicName::new(name).map_err(|error| Error::NotFound(error.to_string()))?;
+    purlin_base::types::TopicName::new(name).map_err(|error| Error::NotFound(error.to_string()))?;
     call.may.require(Operation::Describe, Resource::topic(name), "describe this topic")?;
     let session = call.session().await?;
     let topic = session.cluster.require_topic(name).await?;

@@ -1,17 +1,17 @@
 //! Transactional ids, and transactions that no coordinator tracks.
 
 use super::{Call, Error, to_json};
-use crate::client::admin::TransactionListing;
-use crate::console::survey;
-use crate::protocol::Str;
-use crate::protocol::messages::describe_transactions::{
-    DescribeTransactionsRequest, TransactionState,
-};
-use crate::protocol::messages::list_transactions::ListTransactionsRequest;
-use crate::security::access::{Operation, Resource};
-use crate::types::NodeId;
+use crate::survey;
 use futures::future::join_all;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::describe_transactions::{
+    DescribeTransactionsRequest, TransactionState,
+};
+use purlin_base::protocol::messages::list_transactions::ListTransactionsRequest;
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::TransactionListing;
+use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

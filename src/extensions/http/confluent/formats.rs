@@ -10,7 +10,7 @@ use bytes::Bytes;
 use purlin_client::consumer::ConsumerRecord;
 use purlin_records::schema_client::{self, Registry};
 use purlin_records::typed::{Decoder, Part};
-use purlin_schema::schema::{self, Allowance, Dialect, Schema, SchemaId, Source};
+use purlin_schema::{Allowance, Dialect, Schema, SchemaId, Source};
 use serde_json::value::RawValue;
 
 pub(super) fn dialect(host: &dyn Host) -> Dialect {
@@ -54,12 +54,12 @@ impl Format {
         Self::ALL.into_iter().find(|format| format.media_type().eq_ignore_ascii_case(bare))
     }
 
-    pub(crate) fn schema_format(self) -> Option<schema::Format> {
+    pub(crate) fn schema_format(self) -> Option<purlin_schema::Format> {
         match self {
             Self::Binary | Self::Json => None,
-            Self::Avro => Some(schema::Format::Avro),
-            Self::Protobuf => Some(schema::Format::Protobuf),
-            Self::JsonSchema => Some(schema::Format::Json),
+            Self::Avro => Some(purlin_schema::Format::Avro),
+            Self::Protobuf => Some(purlin_schema::Format::Protobuf),
+            Self::JsonSchema => Some(purlin_schema::Format::Json),
         }
     }
 
@@ -141,7 +141,7 @@ impl Encoder {
     /// The schema with this id, which must have the `format`, if one is given.
     pub(crate) async fn by_id(
         registry: &Registry,
-        format: Option<schema::Format>,
+        format: Option<purlin_schema::Format>,
         id: i32,
     ) -> Result<Self, Error> {
         let schema = registry.schema(SchemaId::Id(id)).await.map_err(of_schema)?;
@@ -155,7 +155,7 @@ impl Encoder {
     /// Registers the schema, unless the subject has it: a look-up needs fewer rights.
     pub(crate) async fn by_text(
         registry: &Registry,
-        format: schema::Format,
+        format: purlin_schema::Format,
         subject: &str,
         text: &str,
     ) -> Result<Self, Error> {

@@ -4,6 +4,7 @@ use super::TopicRules;
 use crate::{Error, Port, Session};
 use axum::http::StatusCode;
 use bytes::Bytes;
+use purlin_admin_api::tags::{KEY_AGE_TAG, KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::produce::{
@@ -12,8 +13,7 @@ use purlin_base::protocol::messages::produce::{
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{NodeId, Offset, PartitionIndex, TimestampMs};
 use purlin_client::Error as ClientError;
-use purlin_client::internal::cluster::{Backoff, Purpose};
-use purlin_messages::types::tags::{KEY_AGE_TAG, KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
+use purlin_client_core::cluster::{Backoff, Purpose};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};

@@ -12,7 +12,7 @@ use purlin_base::types::retention::RetentionTime;
 use purlin_client::ProducerRecord;
 use purlin_records::typed::Encoders;
 use purlin_records::{json_record, time};
-use purlin_schema::schema::Allowance;
+use purlin_schema::Allowance;
 use serde::de::IgnoredAny;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,11 +6,11 @@ use super::{group_of, refusal};
 use crate::{Call, Error, Host, Response, json};
 use axum::http::StatusCode;
 use futures::future::join_all;
+use purlin_admin_api::receipts::{RECEIPTS_MAX, Verb};
 use purlin_base::encoding::without_bom;
 use purlin_base::ordered::CollectTree as _;
-use purlin_client::internal::receipts::{Ack, Source};
-use purlin_messages::types::receipts::{RECEIPTS_MAX, Verb};
-use purlin_security::security::access::{Operation, Resource};
+use purlin_client_core::receipts::{Ack, Source};
+use purlin_security::access::{Operation, Resource};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 

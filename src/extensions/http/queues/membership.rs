@@ -3,14 +3,14 @@
 //! Each caller sends heartbeats for the same member, with its own rights and its own topic. Nobody
 //! leaves: the member's session ends once all are silent.
 
+use purlin_admin_api::receipts::MEMBER_SESSION_MS;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
-use purlin_client::internal::group::coordinator::Coordinator;
-use purlin_client::internal::receipts::Source;
 use purlin_client::{Cluster, Error};
-use purlin_messages::types::receipts::MEMBER_SESSION_MS;
+use purlin_client_core::group::coordinator::Coordinator;
+use purlin_client_core::receipts::Source;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -5,7 +5,7 @@
 
 use crate::{Call, Error};
 use purlin_base::env::sync::Mutex;
-use purlin_security::security::access::Principal;
+use purlin_security::access::Principal;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -3,9 +3,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf as _, BufMut as _};
+use purlin_admin_api::receipts::Holder;
 use purlin_base::types::{Offset, TopicId};
-use purlin_client::internal::receipts::Source;
-use purlin_messages::types::receipts::Holder;
+use purlin_client_core::receipts::Source;
 
 const VERSION: u8 = 1;
 

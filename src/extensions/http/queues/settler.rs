@@ -8,7 +8,7 @@ use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client::Error;
 use purlin_client::cluster::TopicInfo;
-use purlin_client::internal::receipts::{Ack, Source};
+use purlin_client_core::receipts::{Ack, Source};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,8 +10,8 @@ use purlin_base::protocol::messages::offset_for_leader_epoch::{
 };
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use purlin_client::Error;
-use purlin_client::internal::consumer::{Isolation, Slice};
-use purlin_client::internal::requests;
+use purlin_client_core::consumer::{Isolation, Slice};
+use purlin_client_core::requests;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

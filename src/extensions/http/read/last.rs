@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use purlin_base::types::{Offset, TopicId};
 use purlin_client::StartAt;
-use purlin_client::internal::consumer::{Count, Search};
+use purlin_client_core::consumer::{Count, Search};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

@@ -14,7 +14,7 @@ use purlin_base::types::{Offset, TopicId};
 use purlin_client::StartAt;
 use purlin_client::consumer::ConsumerRecord;
 use purlin_records::time::start_at;
-use purlin_security::security::access::{Operation, Resource};
+use purlin_security::access::{Operation, Resource};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -11,7 +11,7 @@ use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
-use purlin_client::internal::consumer::Slice;
+use purlin_client_core::consumer::Slice;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use bytes::Bytes;
-use purlin_security::security::access::Principal;
+use purlin_security::access::Principal;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

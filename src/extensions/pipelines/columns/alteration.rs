@@ -3,10 +3,10 @@
 use super::{
     ALTERATION_HEADER, ColumnType, Description, GONE_HEADER, SUPERSEDED_HEADER, SourceColumn,
 };
-use crate::connect::events::{Action, Event, Object};
-use crate::connect::record::Record;
+use crate::events::{Action, Event, Object};
 use crate::limits::postgres::FORMER_COLUMNS_MAX;
-use crate::protocol::records::Header;
+use crate::record::Record;
+use purlin_base::protocol::records::Header;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -63,27 +63,24 @@ impl Alteration {
     }
 
     /// Whether a record has one.
-    pub(in crate::connect) fn is_in(record: &Record) -> bool {
+    pub(crate) fn is_in(record: &Record) -> bool {
         header(record).is_some()
     }
 
     /// The JSON of the alteration that a record tells of, also if it is no part of a copy.
-    pub(in crate::connect) fn told_by(record: &Record) -> Option<&[u8]> {
+    pub(crate) fn told_by(record: &Record) -> Option<&[u8]> {
         let is_telling =
             |header: &&Header| header.key == SUPERSEDED_HEADER || header.key == GONE_HEADER;
         header(record).or_else(|| record.headers.iter().find(is_telling)?.value.as_deref())
     }
 
     /// The header `key` of an event that lacks the columns in `gone`.
-    pub(in crate::connect) fn gone_header(
-        key: &'static str,
-        gone: BTreeMap<String, Option<String>>,
-    ) -> Header {
+    pub(crate) fn gone_header(key: &'static str, gone: BTreeMap<String, Option<String>>) -> Header {
         Header { key: key.into(), ..Self { gone, ..Self::default() }.to_header(None) }
     }
 
     /// The header that tells sinks of this, and of the `table` as it is now.
-    pub(in crate::connect) fn to_header(&self, table: Option<Description>) -> Header {
+    pub(crate) fn to_header(&self, table: Option<Description>) -> Header {
         let told = Self { table, former_types: BTreeMap::new(), ..self.clone() };
         let json = serde_json::to_vec(&told).expect("invariant: it has only text keys");
         Header { key: ALTERATION_HEADER.into(), value: Some(json.into()) }
@@ -104,12 +101,7 @@ impl Alteration {
     }
 
     /// Adds the changes from `old` to `new`. Numbers identify columns only if `is_same_table`.
-    pub(in crate::connect) fn extend(
-        &mut self,
-        old: &Description,
-        new: &Description,
-        is_same_table: bool,
-    ) {
+    pub(crate) fn extend(&mut self, old: &Description, new: &Description, is_same_table: bool) {
         let successor = |name: &str| {
             let number = old.column(name).filter(|_| is_same_table)?.number;
             new.columns.iter().find(|column| column.number == number)

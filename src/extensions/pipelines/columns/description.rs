@@ -45,7 +45,7 @@ impl Description {
     }
 
     /// The JSON Schema of the events of the table `label`.
-    pub(in crate::connect) fn event_schema(&self, label: &str) -> String {
+    pub(crate) fn event_schema(&self, label: &str) -> String {
         let columns: Map<String, Value> = (self.columns.iter())
             .map(|column| (column.name.clone(), value_schema(&column.kind.iceberg)))
             .collect();

@@ -3,38 +3,34 @@
 //! Each table names the next one by name, and the last names the first. So any truncation leads to all
 //! tables, while its size does not depend on their number.
 
-use crate::connect::record::Record;
-use crate::protocol::records::Header;
+use crate::record::Record;
+use purlin_base::protocol::records::Header;
 use serde::{Deserialize, Serialize};
 
 const HEADER: &str = "purlin.neighbour";
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::connect) struct Neighbour {
+pub(crate) struct Neighbour {
     /// `schema.table`.
-    pub(in crate::connect) table: String,
+    pub(crate) table: String,
     /// Whether the truncation belongs to a copy of all the source's tables.
-    pub(in crate::connect) all_copied: bool,
+    pub(crate) all_copied: bool,
 }
 
 impl Neighbour {
     /// Returns `None` unless `table` has a neighbour among the `tables` of its topic.
-    pub(in crate::connect) fn among(
-        tables: &[String],
-        table: &str,
-        all_copied: bool,
-    ) -> Option<Self> {
+    pub(crate) fn among(tables: &[String], table: &str, all_copied: bool) -> Option<Self> {
         let others = tables.iter().filter(|other| *other != table);
         let next = others.min_by_key(|other| (other.as_str() < table, *other))?;
         Some(Self { table: next.clone(), all_copied })
     }
 
-    pub(in crate::connect) fn of(truncation: &Record) -> Option<Self> {
+    pub(crate) fn of(truncation: &Record) -> Option<Self> {
         let header = truncation.headers.iter().find(|header| header.key == HEADER)?;
         serde_json::from_slice(header.value.as_deref()?).ok()
     }
 
-    pub(in crate::connect) fn to_header(&self) -> Header {
+    pub(crate) fn to_header(&self) -> Header {
         let json = serde_json::to_vec(self).expect("invariant: it is plain data");
         Header { key: HEADER.into(), value: Some(json.into()) }
     }

@@ -1,39 +1,39 @@
 //! The mark of a new copy's events whose change the topic's other events have too.
 
-use crate::connect::record::Record;
-use crate::protocol::records::Header;
+use crate::record::Record;
+use purlin_base::protocol::records::Header;
 
 const HEADER: &str = "purlin.repeated";
 const DOUBTFUL: &str = "maybe";
 
 /// The header that names the later copy of a table to which an event belongs.
-pub(in crate::connect) const COPY_HEADER: &str = "purlin.copy";
+pub(crate) const COPY_HEADER: &str = "purlin.copy";
 
 /// Returns the value of [`COPY_HEADER`].
-pub(in crate::connect) fn copy_of(record: &Record) -> Option<&str> {
+pub(crate) fn copy_of(record: &Record) -> Option<&str> {
     let header = record.headers.iter().find(|header| header.key == COPY_HEADER)?;
     str::from_utf8(header.value.as_deref()?).ok()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::connect) enum Repetition {
+pub(crate) enum Repetition {
     Certain,
     /// The topic may have missed the row, as while the server did not publish it.
     Doubtful,
 }
 
 impl Repetition {
-    pub(in crate::connect) fn of(headers: &[Header]) -> Option<Self> {
+    pub(crate) fn of(headers: &[Header]) -> Option<Self> {
         let header = headers.iter().find(|header| header.key == HEADER)?;
         let is_doubtful = header.value.as_deref() == Some(DOUBTFUL.as_bytes());
         Some(if is_doubtful { Self::Doubtful } else { Self::Certain })
     }
 
-    pub(in crate::connect) fn remove_from(headers: &mut Vec<Header>) {
+    pub(crate) fn remove_from(headers: &mut Vec<Header>) {
         headers.retain(|header| header.key != HEADER);
     }
 
-    pub(in crate::connect) fn to_header(self) -> Header {
+    pub(crate) fn to_header(self) -> Header {
         let value = if self == Self::Doubtful { DOUBTFUL } else { "true" };
         Header { key: HEADER.into(), value: Some(value.into()) }
     }

@@ -6,9 +6,9 @@
 use super::Object;
 use super::stand_in::{REMEDY, StandInSearch};
 use super::wrapper::{self, Unwrapper};
-use crate::connect::error::Error;
-use crate::connect::record::Record;
-use crate::connect::settings::Settings;
+use crate::error::Error;
+use crate::record::Record;
+use crate::settings::Settings;
 use memchr::memmem::Finder;
 
 /// The member that Debezium's `ExtractNewRecordState` adds when it rewrites deletes.
@@ -18,7 +18,7 @@ const CHOOSE_WRAPPER: &str = "the value is in Kafka Connect's {\"schema\",\"payl
     read its payload, add to [sink]: connect_json = true; to take the wrapper as the row, set that to false";
 
 /// What to do about [`DELETED`].
-pub(in crate::connect) const PROPOSE_DELETES: &str = "rows have Debezium's member __deleted; to delete \
+pub(crate) const PROPOSE_DELETES: &str = "rows have Debezium's member __deleted; to delete \
     the rows for which it is true, add to [sink]: flattened_deletes = true";
 
 /// What a table that only adds rows does with the stand-in for an unchanged large value.
@@ -90,7 +90,7 @@ impl Dialect {
 }
 
 /// The last step before a sink: removes wrappers, and stops at forms whose setting is missing.
-pub(in crate::connect) struct DialectStep {
+pub(crate) struct DialectStep {
     dialect: Dialect,
     unwrapper: Unwrapper,
     deleted: Finder<'static>,
@@ -98,7 +98,7 @@ pub(in crate::connect) struct DialectStep {
 }
 
 impl DialectStep {
-    pub(in crate::connect) fn new(dialect: Dialect) -> Self {
+    pub(crate) fn new(dialect: Dialect) -> Self {
         Self {
             dialect,
             unwrapper: Unwrapper::default(),
@@ -108,7 +108,7 @@ impl DialectStep {
     }
 
     /// A missing setting is no fault of one record, so it makes no dead letter.
-    pub(in crate::connect) fn apply(&mut self, records: &mut [Record]) -> Result<(), Error> {
+    pub(crate) fn apply(&mut self, records: &mut [Record]) -> Result<(), Error> {
         let Dialect { connect_json, flattened_deletes, unchanged_values, .. } = self.dialect;
         for record in records.iter_mut().filter(|record| record.fault.is_none()) {
             if connect_json == Some(true) {

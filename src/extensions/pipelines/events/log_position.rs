@@ -4,8 +4,8 @@
 //! tells a repeated truncation from a new one, and the repeated rows before it from those after it.
 
 use super::Event;
-use crate::connect::record::Record;
-use crate::protocol::records::Header;
+use crate::record::Record;
+use purlin_base::protocol::records::Header;
 
 /// Keeps [`LogPosition::number`] through a transform.
 const HEADER: &str = "purlin.position";

@@ -5,7 +5,7 @@
 //! keys that it writes. No key has two spellings while all have one scale, or none ends with a zero.
 
 use super::{Key, Truncations};
-use crate::connect::record::Record;
+use crate::record::Record;
 
 /// Larger scales count as this one, so that each has a bit in a mark.
 const SCALE_MAX: usize = 62;
@@ -56,12 +56,12 @@ impl Scales {
         Self(numbers.collect())
     }
 
-    pub(in crate::connect) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether a number ends with a zero after its point. Of two spellings, at least one does.
-    pub(in crate::connect) fn is_padded(&self) -> bool {
+    pub(crate) fn is_padded(&self) -> bool {
         self.0.iter().any(|number| number.least_scale < number.scale)
     }
 
@@ -115,7 +115,7 @@ fn prefix(record: &Record) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::record::Origin;
+    use crate::record::Origin;
 
     fn record(partition: i32, id: &str) -> Record {
         let origin = Origin::Topic { topic: "t".into(), partition, offset: 0 };

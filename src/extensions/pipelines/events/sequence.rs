@@ -2,11 +2,11 @@
 
 use super::truncations::unframed;
 use super::{Action, Arrival, Event, Object};
-use crate::connect::record::Record;
+use crate::record::Record;
 use std::cmp::Ordering;
 
 /// What a record does to its row, and its place if it is an event, or the result of a transformed one.
-pub(in crate::connect) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
+pub(crate) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
     let value = record.value.as_deref().and_then(|value| Object::parse(unframed(value)).ok());
     let event = value.as_ref().and_then(|value| Event::of(value).ok().flatten());
     let plain = if record.value.is_some() { Action::Upsert } else { Action::Delete };
@@ -16,7 +16,7 @@ pub(in crate::connect) fn sequence_of(record: &Record) -> (Action, Option<Sequen
 
 /// An event's place, in a form that outlasts its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::connect) enum Sequence {
+pub(crate) enum Sequence {
     /// Of Purlin's source: a checksum of the generation, the commit's LSN, and the count within it.
     Own(u32, u64, i64),
     /// Debezium's LSN, and the database's time.
@@ -27,7 +27,7 @@ pub(in crate::connect) enum Sequence {
 
 impl Sequence {
     /// `None` if the sequences do not tell which event is the earlier one.
-    pub(in crate::connect) fn order(self, other: Self) -> Option<Ordering> {
+    pub(crate) fn order(self, other: Self) -> Option<Ordering> {
         let order = match (self, other) {
             (Self::Own(stream, lsn, count), Self::Own(other_stream, other_lsn, other_count)) => {
                 (stream == other_stream).then(|| (lsn, count).cmp(&(other_lsn, other_count)))

@@ -1,7 +1,7 @@
 //! Tells the stand-in for an unchanged large value from a real value, also after a transform.
 
 use super::{Text, UNCHANGED, UNCHANGED_HEADER};
-use crate::connect::record::Record;
+use crate::record::Record;
 use memchr::memmem::Finder;
 use serde_json::value::RawValue;
 

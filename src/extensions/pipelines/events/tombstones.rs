@@ -5,7 +5,7 @@
 //! that it has seen one.
 
 use super::Truncations;
-use crate::connect::record::{KeyHistory, Origin, Record};
+use crate::record::{KeyHistory, Origin, Record};
 
 /// The rules for one table. The evidence is stored among its [`Truncations`].
 #[derive(Debug, Clone, Copy)]

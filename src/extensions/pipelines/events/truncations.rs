@@ -14,8 +14,8 @@
 
 use super::log_position::{LogPosition, Side};
 use super::{Action, Event, Name, Object, Place, Sequence, table_of};
-use crate::connect::record::{Origin, Record};
-use crate::protocol::records::Header;
+use crate::record::{Origin, Record};
+use purlin_base::protocol::records::Header;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -170,7 +170,7 @@ fn would_delete(rows: &str) -> String {
 }
 
 /// Whether it is a copy of a truncate event of Purlin's source.
-pub(in crate::connect) fn is_truncation_copy(record: &Record) -> bool {
+pub(crate) fn is_truncation_copy(record: &Record) -> bool {
     let value = record.value.as_deref().filter(|_| Name::in_header(record).is_some());
     let value = value.filter(|value| memchr::memmem::find(value, br#""op":"t""#).is_some());
     let event = value.and_then(|value| Event::of(&Object::parse(unframed(value)).ok()?).ok()?);
@@ -178,7 +178,7 @@ pub(in crate::connect) fn is_truncation_copy(record: &Record) -> bool {
 }
 
 /// Like [`is_truncation_copy`], for a record that the source may have encoded. Its key tells then.
-pub(in crate::connect) fn is_raw_truncation_copy(record: &Record) -> bool {
+pub(crate) fn is_raw_truncation_copy(record: &Record) -> bool {
     let is_encoded =
         record.value.as_deref().is_some_and(|value| !unframed(value).starts_with(b"{\""));
     if !is_encoded {
@@ -193,7 +193,7 @@ pub(in crate::connect) fn is_raw_truncation_copy(record: &Record) -> bool {
 }
 
 /// A truncate event has a key, because a compacted topic accepts no record without one.
-pub(in crate::connect) fn truncation_key(table: &str) -> String {
+pub(crate) fn truncation_key(table: &str) -> String {
     serde_json::json!({ "truncate": table }).to_string()
 }
 
@@ -203,7 +203,7 @@ pub(super) fn unframed(value: &[u8]) -> &[u8] {
 }
 
 /// Copies the place of an event to a header, before a transform replaces the value.
-pub(in crate::connect) fn keep_place(record: &mut Record) {
+pub(crate) fn keep_place(record: &mut Record) {
     let headers = |value: &[u8]| {
         memchr::memmem::find(value, br#""source""#)?;
         let event = Event::of(&Object::parse(value).ok()?).ok()??;
@@ -218,7 +218,7 @@ pub(in crate::connect) fn keep_place(record: &mut Record) {
 }
 
 /// Whether a transform has replaced the value of an event.
-pub(in crate::connect) fn is_transformed(record: &Record) -> bool {
+pub(crate) fn is_transformed(record: &Record) -> bool {
     Order::in_header(record).is_some()
 }
 
@@ -436,7 +436,7 @@ impl Truncations {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::events::TABLE_HEADER;
+    use crate::events::TABLE_HEADER;
 
     /// From `PARTITION OP GENERATION LSN TIME`. Generation `-` is Debezium, `@` has the connector's time
     /// in place of an LSN, `+` has both as Protobuf does, and `?` neither. The op `f` is a flattened insert, `x` a tombstone, and `r` an insert

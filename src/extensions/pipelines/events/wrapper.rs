@@ -3,7 +3,7 @@
 //! Only the schema has a decimal's scale and a time's unit, so those values become text first.
 
 use super::{Object, string};
-use crate::connect::record::{KeyHistory, Record};
+use crate::record::{KeyHistory, Record};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bigdecimal::BigDecimal;
@@ -203,7 +203,7 @@ fn after_epoch(nanos: i128) -> Option<DateTime> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::mutations;
+    use crate::mutations;
 
     fn unwrapped(json: impl Into<Bytes>) -> Option<Bytes> {
         let mut part = Some(json.into());

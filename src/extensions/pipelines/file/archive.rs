@@ -64,7 +64,8 @@ impl Archive {
     /// Writes the content to a temporary file without a name.
     pub(super) fn unpack(&self) -> io::Result<Found> {
         let directory = std::env::temp_dir();
-        let name = format!("purlin-{}", crate::types::TopicId(crate::env::rng::id_bytes()));
+        let name =
+            format!("purlin-{}", purlin_base::types::TopicId(purlin_base::env::rng::id_bytes()));
         let path = directory.join(name);
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let created = rustix::fs::open(&path, flags, Mode::RUSR | Mode::WUSR).map_err(|error| {

@@ -19,7 +19,7 @@ pub(super) use sink::parse as sink;
 pub(super) use source::parse as source;
 
 use super::error::Error;
-use crate::env::spawn;
+use purlin_base::env::spawn;
 use std::io;
 use std::path::Path;
 

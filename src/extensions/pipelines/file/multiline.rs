@@ -5,9 +5,9 @@
 
 use super::position::FileId;
 use super::tail::Tail;
-use crate::connect::error::Error;
-use crate::connect::settings::Settings;
+use crate::error::Error;
 use crate::limits::connect as limits;
+use crate::settings::Settings;
 use bytes::Bytes;
 use regex_lite::Regex;
 use std::io;

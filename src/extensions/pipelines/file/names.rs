@@ -4,7 +4,7 @@
 //! `*.log` does not match them: a file may be created and rotated between two scans. The
 //! predecessors of a symbolic link lie beside its target.
 
-use crate::connect::error::Error;
+use crate::error::Error;
 use crate::limits::connect as limits;
 use glob::{MatchOptions, Pattern};
 use purlin_base::ordered::SortDyn as _;

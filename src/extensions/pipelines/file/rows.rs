@@ -4,13 +4,13 @@
 //! stayed unchanged for a while, without a writer. If it goes on after all, it is sent again, whole.
 
 use super::position::{self, Position};
-use crate::connect::error::Error;
-use crate::connect::record::{Origin, Record};
-use crate::connect::settings::Settings;
+use crate::error::Error;
 use crate::limits::connect as limits;
-use crate::schema::{CellFormat, DecimalMark, Syntax, parse_time_format, parse_time_zone};
-use crate::typed::csv::{self, Options, Reader};
+use crate::record::{Origin, Record};
+use crate::settings::Settings;
 use bytes::Bytes;
+use purlin_records::typed::csv::{self, Options, Reader};
+use purlin_schema::{CellFormat, DecimalMark, Syntax, parse_time_format, parse_time_zone};
 use std::fs::File;
 use std::io;
 use std::sync::Arc;

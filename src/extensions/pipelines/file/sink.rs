@@ -5,16 +5,16 @@
 
 use super::position::{FileId, Mark};
 use super::{blocking, directory_of, failure};
-use crate::connect::connector::{
+use crate::connector::{
     Advance, Basis, Bookmark, Context, Partition, Reply, Sink, SinkConnector, StoredTopics,
     WriteError,
 };
-use crate::connect::error::Error;
-use crate::connect::record::Record;
-use crate::connect::settings::Settings;
-use crate::env::sync::Mutex;
-use crate::types::{Offset, TopicId};
+use crate::error::Error;
+use crate::record::Record;
+use crate::settings::Settings;
 use futures::future::BoxFuture;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{Offset, TopicId};
 use rustix::fs::{Access, FlockOperation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -48,9 +48,7 @@ struct FileSink {
 }
 
 /// Parses `[sink]` with `type = "file"`.
-pub(in crate::connect) fn parse(
-    settings: &mut Settings<'_>,
-) -> Result<Box<dyn SinkConnector>, Error> {
+pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector>, Error> {
     let path = settings.path("path")?;
     let path = path.ok_or_else(|| settings.missing("path", "path = \"out.jsonl\""))?;
     let text = path.to_string_lossy();

@@ -8,13 +8,13 @@ use super::names::{self, Glob};
 use super::survey::Survey;
 use super::tail::Framing;
 use super::{blocking, failure};
-use crate::connect::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
-use crate::connect::error::Error;
-use crate::connect::settings::Settings;
-use crate::env::sync::Mutex;
+use crate::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
+use crate::error::Error;
 use crate::limits::connect as limits;
-use crate::typed::csv;
+use crate::settings::Settings;
 use futures::future::BoxFuture;
+use purlin_base::env::sync::Mutex;
+use purlin_records::typed::csv;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,9 +29,7 @@ struct FileSource {
 }
 
 /// Parses `[source]` with `type = "file"`.
-pub(in crate::connect) fn parse(
-    settings: &mut Settings<'_>,
-) -> Result<Box<dyn SourceConnector>, Error> {
+pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SourceConnector>, Error> {
     let paths = settings.strings("paths")?;
     let rotate_wait = settings.duration("rotate_wait")?;
     let multiline = Multiline::parse(settings)?;
@@ -113,7 +111,7 @@ impl SourceConnector for FileSource {
     }
 
     fn watch(&self) -> Option<BoxFuture<'static, ()>> {
-        crate::env::descriptors::raise_limit();
+        purlin_base::env::descriptors::raise_limit();
         Some(Box::pin(keeper::keep(self.globs.clone(), self.open_files.clone())))
     }
 }

@@ -1,11 +1,11 @@
 //! Reads the CSV files of a source for `connect check`, and says what a run would not send.
 
 use super::rows::HELD;
-use crate::connect::connector::Context;
-use crate::connect::error::Error;
-use crate::connect::record::{Origin, Record};
-use crate::env::descriptors::has_writer;
-use crate::typed::csv::{Options, Place, Reader, Row};
+use crate::connector::Context;
+use crate::error::Error;
+use crate::record::{Origin, Record};
+use purlin_base::env::descriptors::has_writer;
+use purlin_records::typed::csv::{Options, Place, Reader, Row};
 use std::cell::RefCell;
 use std::fs::File;
 use std::path::Path;

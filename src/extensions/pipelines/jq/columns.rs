@@ -3,10 +3,10 @@
 //! jq reads a missing member as null, and no sink can tell that from a real null. Events from before and
 //! after a rename may alternate across partitions, so a filter that names both columns is accepted.
 
-use crate::connect::columns::Alteration;
-use crate::connect::error::Error;
-use crate::connect::events::table_of;
-use crate::connect::record::Record;
+use crate::columns::Alteration;
+use crate::error::Error;
+use crate::events::table_of;
+use crate::record::Record;
 use std::collections::BTreeSet;
 
 /// The names in a transform's filters.
@@ -60,9 +60,9 @@ fn stop(record: &Record, old: &str, new: Option<&str>) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::columns::GONE_HEADER;
-    use crate::connect::record::Origin;
-    use crate::jq::program::member_names;
+    use crate::columns::GONE_HEADER;
+    use crate::record::Origin;
+    use purlin_records::jq::program::member_names;
 
     fn passes(code: &str, may_be_absent: &[&str]) -> bool {
         let gone = [("price", Some("cost")), ("name", None), ("t", None)];

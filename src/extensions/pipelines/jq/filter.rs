@@ -1,12 +1,12 @@
 //! Runs a transform's jq programs on one record.
 
 use super::Program;
-use crate::jq::numbers::{self, Reading, Subject};
-use crate::jq::program::{self, Compiled, evaluate};
 use crate::limits::connect as limits;
 use bytes::Bytes;
 use jaq_json::{Num, Val};
 use purlin_base::encoding::without_bom;
+use purlin_records::jq::numbers::{self, Reading, Subject};
+use purlin_records::jq::program::{self, Compiled, evaluate};
 use std::io::Write as _;
 
 /// The record's key as a string or null, the name of its file, topic or table, and its value.

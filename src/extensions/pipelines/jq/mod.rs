@@ -12,11 +12,11 @@ use super::error::Error;
 use super::events;
 use super::record::{FaultStage, KeyHistory, Record};
 use super::settings::Settings;
-use crate::jq::frame;
-use crate::jq::process::{Ended, Process};
-use crate::jq::program::member_names;
 use crate::limits::connect as limits;
 use columns::NamedColumns;
+use purlin_records::jq::frame;
+use purlin_records::jq::process::{Ended, Process};
+use purlin_records::jq::program::member_names;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 

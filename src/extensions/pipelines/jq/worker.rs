@@ -5,10 +5,10 @@
 
 use super::Program;
 use super::filter::{Filters, Input};
-use crate::connect::report::shorten;
-use crate::jq::frame;
-use crate::jq::sandbox::Sandbox;
 use crate::limits::connect as limits;
+use crate::report::shorten;
+use purlin_records::jq::frame;
+use purlin_records::jq::sandbox::Sandbox;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::{Duration, Instant};

@@ -141,6 +141,6 @@ pub(crate) const FANOUT_COMMITS_MAX: usize = 4;
 /// Bytes of records for all tables of a pipeline that force a commit.
 pub(crate) const FANOUT_PENDING_BYTES_MAX: usize = 128 << 20;
 
-const _: () = assert!(2 * RECORD_BYTES_MAX <= super::CLIENT_RECORD_BYTES_MAX);
+const _: () = assert!(2 * RECORD_BYTES_MAX <= purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX);
 const _: () = assert!(COMMIT_INTERVAL_MS_MAX + CLIENT_RETRY_MS < TRANSACTION_MS);
 const _: () = assert!(STATUS_MS + 2 * BEST_EFFORT_MS < STATUS_STALE_MS as u64);

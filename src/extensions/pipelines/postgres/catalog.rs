@@ -2,9 +2,9 @@
 
 use super::database::OrCannot;
 use super::values::{Format, Kind, numeric_size};
-use crate::connect::error::Error;
-use crate::connect::settings::Settings;
+use crate::error::Error;
 use crate::limits::postgres as limits;
+use crate::settings::Settings;
 use tokio_postgres::Client;
 
 /// An ordinary or partitioned table.

@@ -2,11 +2,11 @@
 
 use super::tls::Mode;
 use super::transport::{Endpoint, Established, Transport};
-use crate::connect::error::Error;
-use crate::connect::settings::Settings;
-use crate::env;
+use crate::error::Error;
 use crate::limits::postgres as limits;
+use crate::settings::Settings;
 use percent_encoding::percent_decode_str;
+use purlin_base::env;
 use std::fmt;
 use std::ops::Deref;
 use tokio::task::AbortHandle;

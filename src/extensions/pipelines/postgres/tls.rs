@@ -1,8 +1,8 @@
 //! TLS to the database, with the meanings that libpq gives to `sslmode`.
 
-use crate::connect::error::Error;
-use crate::security::tls::{self, Anchor, TrustStore};
+use crate::error::Error;
 use aws_lc_rs::digest;
+use purlin_security::tls::{self, Anchor, TrustStore};
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

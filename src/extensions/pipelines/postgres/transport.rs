@@ -4,10 +4,10 @@
 //! `replication` to its startup message, and the caller then takes that stream back.
 
 use super::tls::{self, Mode};
-use crate::connect::error::Error;
-use crate::env::sync::Mutex;
+use crate::error::Error;
 use crate::limits::postgres as limits;
 use bytes::{Buf as _, Bytes};
+use purlin_base::env::sync::Mutex;
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use std::convert::Infallible;
@@ -129,7 +129,7 @@ async fn dial(endpoint: &Endpoint, config: &Config) -> io::Result<TcpStream> {
     let keepalive =
         TcpKeepalive::new().with_time(limits::TCP_KEEPALIVE).with_interval(limits::TCP_KEEPALIVE);
     SockRef::from(&socket).set_tcp_keepalive(&keepalive)?;
-    crate::env::platform::limit_unacknowledged(&socket, limits::TCP_TIMEOUT)?;
+    purlin_base::env::platform::limit_unacknowledged(&socket, limits::TCP_TIMEOUT)?;
     Ok(socket)
 }
 

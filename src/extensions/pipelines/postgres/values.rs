@@ -1,6 +1,6 @@
 //! Conversions between PostgreSQL's text form of a value and JSON. No number passes through a float.
 
-use crate::connect::events::string;
+use crate::events::string;
 use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -284,7 +284,7 @@ pub(super) fn write_string(text: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::rng::Seeded;
+    use purlin_base::env::rng::Seeded;
 
     fn json(format: Format, text: &[u8]) -> String {
         let mut out = Vec::new();

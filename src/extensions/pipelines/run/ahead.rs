@@ -2,11 +2,11 @@
 
 use super::Attempt;
 use super::reader::{self, Reader};
-use crate::client::{Cluster, Consumer, ConsumerOptions, StartAt};
-use crate::connect::error::Error;
-use crate::connect::record::Record;
+use crate::error::Error;
 use crate::limits::connect as limits;
-use crate::types::Offset;
+use crate::record::Record;
+use purlin_base::types::Offset;
+use purlin_client_core::{Cluster, Consumer, ConsumerOptions, StartAt};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! What every route does about bad records: it warns of a run of them, and lets none grow too long.
 
 use super::{Runner, stop_at};
-use crate::connect::bad_runs::source_of;
-use crate::connect::error::Error;
-use crate::connect::record::Record;
-use crate::connect::report::shorten;
+use crate::bad_runs::source_of;
+use crate::error::Error;
 use crate::limits::connect as limits;
+use crate::record::Record;
+use crate::report::shorten;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -4,9 +4,9 @@ use super::offset_copy::OffsetCopy;
 use super::reader::{Mode, Reader};
 use super::writer::{Targets, Writer};
 use super::{Attempt, start};
-use crate::connect::error::Error;
-use crate::connect::pipeline::{TopicSink, TopicSource};
+use crate::error::Error;
 use crate::limits::connect as limits;
+use crate::pipeline::{TopicSink, TopicSource};
 use std::collections::VecDeque;
 use tokio::time::Instant;
 

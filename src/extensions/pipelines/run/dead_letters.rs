@@ -6,10 +6,10 @@
 use super::Attempt;
 use super::reader::{Offsets, Reader};
 use super::writer::{Writer, open_dead_letters};
-use crate::connect::connector::{Advance, Sink, WriteError};
-use crate::connect::error::Error;
-use crate::connect::record::{Origin, Record};
-use crate::types::TopicId;
+use crate::connector::{Advance, Sink, WriteError};
+use crate::error::Error;
+use crate::record::{Origin, Record};
+use purlin_base::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The offset and result number of each dead letter that the sink's commits have not passed.

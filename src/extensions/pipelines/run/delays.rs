@@ -2,16 +2,16 @@
 //!
 //! A leader refuses the whole transaction, and so no record could be named or set aside.
 
-use crate::client::{Admin, Cluster};
-use crate::connect::error::Error;
-use crate::connect::record::Record;
-use crate::connect::retention::Retention;
-use crate::connect::topics;
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::types::TimestampMs;
-use crate::types::version::Feature;
+use crate::error::Error;
+use crate::record::Record;
+use crate::retention::Retention;
+use crate::topics;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::types::TimestampMs;
 use purlin_base::types::delays::{DELIVER_AT, Due};
 use purlin_base::types::retention::RetentionTime;
+use purlin_base::types::version::Feature;
+use purlin_client_core::{Admin, Cluster};
 use std::sync::Arc;
 
 /// Sets the fault of the records that `topic` would refuse.
@@ -65,8 +65,8 @@ fn fault(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::record::Origin;
-    use crate::protocol::records::Header;
+    use crate::record::Origin;
+    use purlin_base::protocol::records::Header;
 
     #[test]
     fn the_last_header_must_be_a_time_within_the_retention() {

@@ -5,17 +5,17 @@
 
 use super::ahead::ReadAhead;
 use super::reader::{self, LogStarts};
-use crate::client::Cluster;
-use crate::connect::captures::{self, Capture};
-use crate::connect::columns::{Neighbour, Repetition, copy_of};
-use crate::connect::error::Error;
-use crate::connect::events::{is_raw_truncation_copy, is_transformed, sequence_of, table_of};
-use crate::connect::pipeline::{Pipeline, Route, is_name_char};
-use crate::connect::record::{Origin, Record};
-use crate::connect::reload::{self, Beginning, Reload};
-use crate::connect::store::{self, View};
+use crate::captures::{self, Capture};
+use crate::columns::{Neighbour, Repetition, copy_of};
+use crate::error::Error;
+use crate::events::{is_raw_truncation_copy, is_transformed, sequence_of, table_of};
 use crate::limits::postgres::KNOWN_TABLES_MAX;
-use crate::types::Offset;
+use crate::pipeline::{Pipeline, Route, is_name_char};
+use crate::record::{Origin, Record};
+use crate::reload::{self, Beginning, Reload};
+use crate::store::{self, View};
+use purlin_base::types::Offset;
+use purlin_client_core::Cluster;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -139,7 +139,7 @@ fn is_keyed(pipeline: &Pipeline) -> bool {
 }
 
 /// Fails if the first run of a pipeline would stop at `topic`.
-pub(in crate::connect) async fn check(
+pub(crate) async fn check(
     cluster: &Arc<Cluster>,
     pipeline: &Pipeline,
     topic: &str,

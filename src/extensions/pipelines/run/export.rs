@@ -13,17 +13,15 @@ use super::reader::{self, Mode, Offsets, Reader};
 use super::status::Rivals;
 use super::superseded::Superseded;
 use super::{Attempt, start, stop_at};
-use crate::client::Cluster;
-use crate::connect::connector::{
-    Advance, Basis, Context, Partition, Sink, SinkConnector, WriteError,
-};
-use crate::connect::error::Error;
-use crate::connect::pipeline::TopicSource;
-use crate::connect::record::Record;
-use crate::connect::report::{Report, Work};
-use crate::env::clock::{Clock as _, SystemClock};
+use crate::connector::{Advance, Basis, Context, Partition, Sink, SinkConnector, WriteError};
+use crate::error::Error;
 use crate::limits::connect as limits;
-use crate::types::{LeaderEpoch, Offset};
+use crate::pipeline::TopicSource;
+use crate::record::Record;
+use crate::report::{Report, Work};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_client_core::Cluster;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;

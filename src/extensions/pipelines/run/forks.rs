@@ -6,20 +6,20 @@
 
 use super::reader::explain;
 use super::{Attempt, best_effort};
-use crate::client::consumer::{Isolation, Lookup, OffsetQuery, may_pass};
-use crate::client::{self, Admin, Cluster, requests};
-use crate::connect::connector::Partition;
-use crate::connect::error::Error;
-use crate::connect::pipeline::TopicSource;
-use crate::connect::store;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use crate::types::bounds::EPOCH_GAP;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use crate::connector::Partition;
+use crate::error::Error;
+use crate::pipeline::TopicSource;
+use crate::store;
 use futures::future::join_all;
 use purlin_base::ordered::Tree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use purlin_base::types::bounds::EPOCH_GAP;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use purlin_client_core::consumer::{Isolation, Lookup, OffsetQuery, may_pass};
+use purlin_client_core::{Admin, Cluster, requests};
 use std::collections::BTreeMap;
 
 /// Epochs that are further apart have a cut-over or a forced recovery between them.
@@ -175,7 +175,7 @@ pub(super) async fn locate(
                 return Err(Error::Outage(cause));
             }
             Verdict::OutOfRange => {
-                let error = client::Error::OffsetOutOfRange {
+                let error = purlin_client_core::Error::OffsetOutOfRange {
                     topic: topic.to_owned(),
                     partition: index,
                     asked: offset,
@@ -224,7 +224,7 @@ async fn ask(
     node: NodeId,
     led: &[(i32, LeaderEpoch)],
     spots: &BTreeMap<i32, Spot>,
-) -> Result<Vec<(i32, Log)>, client::Error> {
+) -> Result<Vec<(i32, Log)>, purlin_client_core::Error> {
     let questions = led.iter().filter_map(|&(index, epoch)| {
         Some(OffsetForLeaderPartition {
             partition: PartitionIndex(index),
@@ -260,7 +260,7 @@ async fn epoch_ends(
     node: NodeId,
     topic: &str,
     partitions: Vec<OffsetForLeaderPartition>,
-) -> Result<BTreeMap<i32, Offset>, client::Error> {
+) -> Result<BTreeMap<i32, Offset>, purlin_client_core::Error> {
     let mut ends = BTreeMap::new();
     if partitions.is_empty() {
         return Ok(ends);
@@ -279,8 +279,8 @@ async fn epoch_ends(
 }
 
 pub(super) fn unless_transient<T>(
-    result: Result<T, client::Error>,
-) -> Result<Option<T>, client::Error> {
+    result: Result<T, purlin_client_core::Error>,
+) -> Result<Option<T>, purlin_client_core::Error> {
     match result {
         Err(error) if error.is_retriable() || error.code().is_some_and(may_pass) => Ok(None),
         result => result.map(Some),

@@ -1,11 +1,11 @@
 //! What the cluster has recorded about the additions of partitions to a topic.
 
-use crate::client::Cluster;
-use crate::connect::error::Error;
-use crate::connect::topics;
-use crate::types::former_ends::{ENDS_CONFIG, FormerEnds};
-use crate::types::idempotency::{GROWTH_CONFIG, Growth};
-use crate::types::{Offset, TimestampMs};
+use crate::error::Error;
+use crate::topics;
+use purlin_base::types::former_ends::{ENDS_CONFIG, FormerEnds};
+use purlin_base::types::idempotency::{GROWTH_CONFIG, Growth};
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_client_core::Cluster;
 
 /// Empty on Kafka, and without the right to read the topic's configs.
 #[derive(Debug, Default)]

@@ -2,18 +2,16 @@
 
 use super::writer::{Identity, Targets, Writer};
 use super::{Attempt, Runner, Task};
-use crate::connect::captures::Captures;
-use crate::connect::connector::{
-    Batch, Context, PositionChanges, Positions, Rest, Source, SourceConnector,
-};
-use crate::connect::error::Error;
-use crate::connect::jq::Program;
-use crate::connect::pipeline::TopicSink;
-use crate::connect::store::{self, Entry, View};
-use crate::connect::topics;
-use crate::env::rng;
+use crate::captures::Captures;
+use crate::connector::{Batch, Context, PositionChanges, Positions, Rest, Source, SourceConnector};
+use crate::error::Error;
+use crate::jq::Program;
 use crate::limits::connect as limits;
-use crate::types::TopicId;
+use crate::pipeline::TopicSink;
+use crate::store::{self, Entry, View};
+use crate::topics;
+use purlin_base::env::rng;
+use purlin_base::types::TopicId;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};

@@ -3,10 +3,10 @@
 //! A restarted instance then aborts its predecessor's transaction and takes over its partitions at
 //! once, without waiting for their timeouts.
 
-use crate::connect::error::Error;
-use crate::connect::pipeline::is_name_char;
-use crate::env::{lock, platform};
+use crate::error::Error;
 use crate::limits::connect as limits;
+use crate::pipeline::is_name_char;
+use purlin_base::env::{lock, platform};
 use std::io;
 use std::os::fd::OwnedFd;
 

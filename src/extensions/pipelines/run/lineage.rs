@@ -4,13 +4,13 @@
 //! Beyond that end, equal offsets mean different records.
 
 use super::forks::{READ_AGAIN, accept_unproven};
-use crate::client::Cluster;
-use crate::connect::connector::{Advance, Partition, Sink};
-use crate::connect::error::Error;
-use crate::connect::pipeline::TopicSource;
-use crate::connect::topics;
-use crate::types::restore::Ancestor;
-use crate::types::{Offset, TopicId};
+use crate::connector::{Advance, Partition, Sink};
+use crate::error::Error;
+use crate::pipeline::TopicSource;
+use crate::topics;
+use purlin_base::types::restore::Ancestor;
+use purlin_base::types::{Offset, TopicId};
+use purlin_client_core::Cluster;
 use std::collections::BTreeMap;
 
 /// The ancestors of the source topics, nearest first.

@@ -37,16 +37,16 @@ use super::record::Record;
 use super::report::{Report, State};
 use super::steps::Steps;
 use super::store;
-use crate::client::cluster::TopicInfo;
-use crate::client::{self, Cluster};
-use crate::env::backoff::Backoff;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
 use crate::limits::connect as limits;
-use crate::types::Offset;
 use futures::future::BoxFuture;
 use futures::future::LocalBoxFuture;
 use instance::Instance;
+use purlin_base::env::backoff::Backoff;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::types::Offset;
+use purlin_client_core::Cluster;
+use purlin_client_core::cluster::TopicInfo;
 use status::{Reporter, Rivals};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -56,7 +56,8 @@ use tokio::sync::OnceCell;
 use tokio::task::AbortHandle;
 
 /// Reaches the cluster.
-pub(crate) type Connect = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<Cluster>, client::Error>>>;
+pub(crate) type Connect =
+    Box<dyn Fn() -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client_core::Error>>>;
 
 /// How an instance runs.
 pub struct Options {
@@ -266,7 +267,9 @@ impl Attempt<'_> {
     async fn require_topic(&self, name: &str) -> Result<Arc<TopicInfo>, Error> {
         match self.cluster.require_topic(name).await {
             // The pipeline that writes the topic may be about to create it.
-            Err(error @ client::Error::UnknownTopic { .. }) if !self.runner.options.exit_at_end => {
+            Err(error @ purlin_client_core::Error::UnknownTopic { .. })
+                if !self.runner.options.exit_at_end =>
+            {
                 Err(Error::Outage(error.to_string()))
             }
             result => Ok(result?),

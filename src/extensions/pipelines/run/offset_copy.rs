@@ -5,12 +5,12 @@
 
 use super::Attempt;
 use super::reader::{Offsets, Reader};
-use crate::client::{Admin, ProducerRecord};
-use crate::connect::error::Error;
-use crate::connect::pipeline::TopicSource;
-use crate::connect::store::{self, Entry, OFFSET_PREFIX, View};
-use crate::types::Offset;
-use crate::types::version::Feature;
+use crate::error::Error;
+use crate::pipeline::TopicSource;
+use crate::store::{self, Entry, OFFSET_PREFIX, View};
+use purlin_base::types::Offset;
+use purlin_base::types::version::Feature;
+use purlin_client_core::{Admin, ProducerRecord};
 use serde::{Deserialize, Serialize};
 
 /// The position `offset/TOPIC/PARTITION`.

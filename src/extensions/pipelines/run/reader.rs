@@ -1,18 +1,18 @@
 //! Reads committed records from topics: a share of the partitions in a group, or all of them alone.
 
 use super::{Attempt, best_effort, expired};
-use crate::client::consumer::{Batch, Isolation, Lookup, OffsetQuery, list_offsets};
-use crate::client::group::Next;
-use crate::client::{
-    self, Admin, Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt,
-};
-use crate::connect::connector::Partition;
-use crate::connect::error::Error;
-use crate::connect::pipeline::TopicSource;
-use crate::connect::record::{Origin, Record};
-use crate::connect::store;
+use crate::connector::Partition;
+use crate::error::Error;
 use crate::limits::connect as limits;
-use crate::types::{Offset, TopicId};
+use crate::pipeline::TopicSource;
+use crate::record::{Origin, Record};
+use crate::store;
+use purlin_base::types::{Offset, TopicId};
+use purlin_client_core::consumer::{Batch, Isolation, Lookup, OffsetQuery, list_offsets};
+use purlin_client_core::group::Next;
+use purlin_client_core::{
+    Admin, Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt,
+};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,7 +160,7 @@ impl Reader {
         Ok(is_revoking)
     }
 
-    async fn next(&mut self) -> Result<Next, client::Error> {
+    async fn next(&mut self) -> Result<Next, purlin_client_core::Error> {
         match &mut self.input {
             Input::Group(consumer) => consumer.next().await,
             Input::Alone(consumer) => Ok(consumer.next().await?.map_or(Next::End, Next::Records)),
@@ -280,10 +280,10 @@ impl Reader {
     }
 
     /// The offsets to commit with a transaction.
-    pub(super) fn group_offsets(&self) -> Result<client::GroupOffsets, Error> {
+    pub(super) fn group_offsets(&self) -> Result<purlin_client_core::GroupOffsets, Error> {
         match &self.input {
             Input::Group(consumer) => Ok(consumer.offsets()?),
-            Input::Alone(_) => Ok(client::GroupOffsets::new(&self.group)),
+            Input::Alone(_) => Ok(purlin_client_core::GroupOffsets::new(&self.group)),
         }
     }
 
@@ -494,7 +494,7 @@ pub(super) fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize,
 
 async fn explained<T>(
     cluster: &Arc<Cluster>,
-    result: Result<T, client::Error>,
+    result: Result<T, purlin_client_core::Error>,
 ) -> Result<T, Error> {
     match result {
         Ok(value) => Ok(value),
@@ -503,8 +503,8 @@ async fn explained<T>(
 }
 
 /// Adds the remedy to an error of reading.
-pub(super) async fn explain(cluster: &Arc<Cluster>, error: client::Error) -> Error {
-    if let client::Error::OffsetOutOfRange { topic, asked, earliest, .. } = &error
+pub(super) async fn explain(cluster: &Arc<Cluster>, error: purlin_client_core::Error) -> Error {
+    if let purlin_client_core::Error::OffsetOutOfRange { topic, asked, earliest, .. } = &error
         && asked < earliest
         && let Ok(Some(remedy)) = Box::pin(expired::remedy(cluster, topic)).await
     {
@@ -514,7 +514,7 @@ pub(super) async fn explain(cluster: &Arc<Cluster>, error: client::Error) -> Err
         ));
     }
     match error {
-        client::Error::OffsetOutOfRange { asked, latest, .. }
+        purlin_client_core::Error::OffsetOutOfRange { asked, latest, .. }
             if (Offset::ZERO..asked).contains(&latest) =>
         {
             Error::Fatal(format!(
@@ -522,7 +522,7 @@ pub(super) async fn explain(cluster: &Arc<Cluster>, error: client::Error) -> Err
                  has read from, or run `purlin connect delete FILE` to read the topic again"
             ))
         }
-        client::Error::OffsetOutOfRange { .. } => Error::Fatal(format!(
+        purlin_client_core::Error::OffsetOutOfRange { .. } => Error::Fatal(format!(
             "{error}; records were deleted before they were read; to continue at the earliest \
              offset, set deleted_records = \"skip\" in [source]"
         )),

@@ -1,30 +1,30 @@
 //! The first records of the source topics, from which `check` learns what a sink would get.
 
 use super::{best_effort, reader};
-use crate::client::consumer::{Isolation, Lookup};
-use crate::client::{self, Admin, Cluster, Consumer, ConsumerOptions, StartAt};
-use crate::connect::error::Error;
-use crate::connect::pipeline::TopicSource;
-use crate::connect::record::{Origin, Record};
-use crate::connect::report::shorten;
-use crate::connect::steps::Steps;
-use crate::connect::store;
+use crate::error::Error;
 use crate::limits::connect as limits;
-use crate::types::Offset;
+use crate::pipeline::TopicSource;
+use crate::record::{Origin, Record};
+use crate::report::shorten;
+use crate::steps::Steps;
+use crate::store;
+use purlin_base::types::Offset;
+use purlin_client_core::consumer::{Isolation, Lookup};
+use purlin_client_core::{Admin, Cluster, Consumer, ConsumerOptions, StartAt};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 const RECORDS_MAX: usize = 1_000;
 
 /// The results of the steps.
-pub(in crate::connect) struct Sample {
+pub(crate) struct Sample {
     records: Vec<Record>,
     /// The records with a value that went into the steps, which may have filtered some out.
     rows_read: usize,
 }
 
 /// Reads an equal share of each topic that exists, and passes it through `steps`.
-pub(in crate::connect) async fn take(
+pub(crate) async fn take(
     cluster: &Arc<Cluster>,
     pipeline: &str,
     source: &TopicSource,
@@ -52,7 +52,7 @@ async fn read(
     let shares = source.topics.len();
     let (mut records, mut bytes) = (VecDeque::new(), 0);
     let ends = match cluster.require_topic(topic).await {
-        Err(client::Error::UnknownTopic { .. }) => return Ok(records),
+        Err(purlin_client_core::Error::UnknownTopic { .. }) => return Ok(records),
         info => reader::find_ends(cluster, topic, info?.partitions.len()).await?,
     };
     let options =
@@ -114,10 +114,7 @@ async fn starts_near(
 
 impl Sample {
     /// Moves the good records to `good`, and describes the others.
-    pub(in crate::connect) fn sort_out(
-        &mut self,
-        good: &mut Vec<Record>,
-    ) -> Result<Vec<String>, Error> {
+    pub(crate) fn sort_out(&mut self, good: &mut Vec<Record>) -> Result<Vec<String>, Error> {
         let all = self.records.len();
         good.extend(self.records.extract_if(.., |record| record.fault.is_none()));
         let Some(first) = self.records.first() else { return Ok(Vec::new()) };
@@ -128,7 +125,7 @@ impl Sample {
     }
 
     /// The records that the pipeline has not passed yet.
-    pub(in crate::connect) async fn into_unread(
+    pub(crate) async fn into_unread(
         mut self,
         cluster: &Arc<Cluster>,
         pipeline: &str,

@@ -5,15 +5,15 @@
 
 use super::offset_copy::OffsetCopy;
 use super::{Attempt, expired};
-use crate::client::consumer::{Isolation, Lookup};
-use crate::client::{self, Admin};
-use crate::connect::error::Error;
-use crate::connect::pipeline::TopicSource;
-use crate::connect::reload::Reload;
-use crate::connect::repeats::Backlog;
-use crate::connect::store::{self, Entry, View};
-use crate::protocol::ErrorCode;
-use crate::types::Offset;
+use crate::error::Error;
+use crate::pipeline::TopicSource;
+use crate::reload::Reload;
+use crate::repeats::Backlog;
+use crate::store::{self, Entry, View};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::Offset;
+use purlin_client_core::Admin;
+use purlin_client_core::consumer::{Isolation, Lookup};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -135,7 +135,7 @@ pub(super) async fn seed_group(
 }
 
 /// Decides whether a pipeline may run although its starts were not committed.
-fn judge_refusal(error: client::Error, is_required: bool) -> Result<(), Error> {
+fn judge_refusal(error: purlin_client_core::Error, is_required: bool) -> Result<(), Error> {
     // A group with members takes no offsets from outside.
     let has_members = error.code() == Some(ErrorCode::UnknownMemberId);
     match (has_members, is_required) {
@@ -154,8 +154,9 @@ mod tests {
 
     #[test]
     fn only_other_members_excuse_starts_that_were_not_committed() {
-        let judge =
-            |code, is_required| judge_refusal(client::Error::refused("x", code, None), is_required);
+        let judge = |code, is_required| {
+            judge_refusal(purlin_client_core::Error::refused("x", code, None), is_required)
+        };
         assert_eq!(judge(ErrorCode::UnknownMemberId, false), Ok(()));
         assert!(matches!(judge(ErrorCode::UnknownMemberId, true), Err(Error::Outage(_))));
         for code in [ErrorCode::CoordinatorNotAvailable, ErrorCode::UnknownServerError] {

@@ -1,13 +1,13 @@
 //! Stores an instance's status in the state topic. A failure here never stops the pipeline.
 
 use super::{Task, best_effort};
-use crate::client::{Cluster, Producer, ProducerOptions, ProducerRecord};
-use crate::connect::connector::Context;
-use crate::connect::error::{self, Error};
-use crate::connect::inspect::{partition_lags, total_lag};
-use crate::connect::report::State;
-use crate::connect::store::{self, Entry, View};
+use crate::connector::Context;
+use crate::error::{self, Error};
+use crate::inspect::{partition_lags, total_lag};
 use crate::limits::connect as limits;
+use crate::report::State;
+use crate::store::{self, Entry, View};
+use purlin_client_core::{Cluster, Producer, ProducerOptions, ProducerRecord};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;

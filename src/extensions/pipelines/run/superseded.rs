@@ -7,16 +7,16 @@
 use super::ahead::ReadAhead;
 use super::reader::{self, Reader};
 use super::{Attempt, best_effort};
-use crate::client::Cluster;
-use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::connect::columns::{Alteration, SUPERSEDED_HEADER};
-use crate::connect::connector::WriteError;
-use crate::connect::error::Error;
-use crate::connect::events::{is_raw_truncation_copy, is_truncation_copy, table_of};
-use crate::connect::pipeline::Pipeline;
-use crate::connect::record::{Origin, Record};
-use crate::connect::steps::Steps;
-use crate::types::Offset;
+use crate::columns::{Alteration, SUPERSEDED_HEADER};
+use crate::connector::WriteError;
+use crate::error::Error;
+use crate::events::{is_raw_truncation_copy, is_truncation_copy, table_of};
+use crate::pipeline::Pipeline;
+use crate::record::{Origin, Record};
+use crate::steps::Steps;
+use purlin_base::types::Offset;
+use purlin_client_core::Cluster;
+use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -103,7 +103,7 @@ impl Superseded {
 }
 
 /// Removes the records that a run would skip if its sink refused them. Returns whether there were any.
-pub(in crate::connect) async fn remove_from_sample(
+pub(crate) async fn remove_from_sample(
     cluster: &Arc<Cluster>,
     pipeline: &Pipeline,
     sample: &mut Vec<Record>,

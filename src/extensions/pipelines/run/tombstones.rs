@@ -6,16 +6,16 @@
 
 use super::growths::Growths;
 use super::reader::Offsets;
-use crate::client::cluster::Retry;
-use crate::client::requests::{self, Led};
-use crate::client::{self, Cluster};
-use crate::connect::error::Error;
-use crate::connect::record::Record;
+use crate::error::Error;
 use crate::limits::connect as limits;
-use crate::protocol::ErrorCode;
-use crate::types::bounds::Tombstones;
-use crate::types::tags::{HORIZON_TAG, TOMBSTONES_TAG};
-use crate::types::{NodeId, Offset};
+use crate::record::Record;
+use purlin_admin_api::tags::{HORIZON_TAG, TOMBSTONES_TAG};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::bounds::Tombstones;
+use purlin_base::types::{NodeId, Offset};
+use purlin_client_core::Cluster;
+use purlin_client_core::cluster::Retry;
+use purlin_client_core::requests::{self, Led};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -64,11 +64,12 @@ pub(super) async fn ask(
 async fn ask_once(
     cluster: &Cluster,
     places: &[(String, i32)],
-) -> Result<BTreeMap<(String, i32), Tombstones>, client::Error> {
+) -> Result<BTreeMap<(String, i32), Tombstones>, purlin_client_core::Error> {
     let what = "asking for removed tombstones";
     let mut by_leader = BTreeMap::<NodeId, Vec<Led<'_>>>::new();
     for (topic, index) in places {
-        let leaderless = || client::Error::refused(what, ErrorCode::LeaderNotAvailable, None);
+        let leaderless =
+            || purlin_client_core::Error::refused(what, ErrorCode::LeaderNotAvailable, None);
         let (node, epoch) = cluster.leader(topic, *index).ok_or_else(leaderless)?;
         by_leader.entry(node).or_default().push((topic, *index, epoch));
     }

@@ -1,26 +1,26 @@
 //! Writes records and dead letters to topics, in transactions.
 
 use super::{Attempt, best_effort, delays, stop_at};
-use crate::client::partitioner::Partitioner;
-use crate::client::{
+use crate::error::Error;
+use crate::events::{is_raw_truncation_copy, is_truncation_copy};
+use crate::jq::Program;
+use crate::limits::connect as limits;
+use crate::pipeline::{TABLE_PLACEHOLDER, TopicSink, topic_part};
+use crate::record::{Origin, Record};
+use crate::report::{Counts, shorten};
+use crate::retention::{Keeper, Sources};
+use crate::topics::{self, Topic};
+use bytes::Bytes;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{self, BatchHeader, Header};
+use purlin_base::types::delays::DELIVER_AT;
+use purlin_base::types::{ProducerEpoch, ProducerId};
+use purlin_client_core::partitioner::Partitioner;
+use purlin_client_core::{
     Cluster, GroupOffsets, ProducerOptions, ProducerRecord, TransactionOptions,
     TransactionalProducer,
 };
-use crate::connect::error::Error;
-use crate::connect::events::{is_raw_truncation_copy, is_truncation_copy};
-use crate::connect::jq::Program;
-use crate::connect::pipeline::{TABLE_PLACEHOLDER, TopicSink, topic_part};
-use crate::connect::record::{Origin, Record};
-use crate::connect::report::{Counts, shorten};
-use crate::connect::retention::{Keeper, Sources};
-use crate::connect::topics::{self, Topic};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::limits::connect as limits;
-use crate::protocol::ErrorCode;
-use crate::protocol::records::{self, BatchHeader, Header};
-use crate::types::{ProducerEpoch, ProducerId};
-use bytes::Bytes;
-use purlin_base::types::delays::DELIVER_AT;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,11 +31,11 @@ use tokio::time::Instant;
 const RECOUNT_GAP: Duration = Duration::from_secs(30);
 
 /// A producer as its coordinator knows it.
-pub(in crate::connect) type Identity = (ProducerId, ProducerEpoch);
+pub(crate) type Identity = (ProducerId, ProducerEpoch);
 
 /// Starts a producer, which fences earlier ones with the same id. With `previous`, it fails with
 /// [`Error::Fenced`] rather than fence any other.
-pub(in crate::connect) async fn producer(
+pub(crate) async fn producer(
     cluster: &Arc<Cluster>,
     transactional_id: String,
     record_bytes_max: usize,
@@ -58,7 +58,7 @@ pub(in crate::connect) async fn producer(
 }
 
 /// Rejects a topic that would not keep every dead letter.
-pub(in crate::connect) fn verify_dead_letters(topic: &Topic) -> Result<(), Error> {
+pub(crate) fn verify_dead_letters(topic: &Topic) -> Result<(), Error> {
     if topic.is_compacted {
         let name = &topic.name;
         let cause = format!("the dead-letter topic {name} is compacted; choose one that is not");

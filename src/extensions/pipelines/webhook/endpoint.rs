@@ -2,10 +2,10 @@
 
 use super::Webhook;
 use super::statuses::Meaning;
-use crate::connect::error::Error;
-use crate::connect::http_client;
-use crate::env::clock::{Clock as _, SystemClock};
+use crate::error::Error;
+use crate::http_client;
 use bytes::Bytes;
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Client, Method};
 use serde_json::value::RawValue;
@@ -21,7 +21,7 @@ const QUOTED_CHARS_MAX: usize = 300;
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 /// The outcome of one request.
-pub(in crate::connect) enum Verdict {
+pub(crate) enum Verdict {
     Done,
     /// The record is bad. Only `quote`, which continues the cause, may show parts of it.
     Bad {
@@ -37,19 +37,19 @@ pub(in crate::connect) enum Verdict {
 }
 
 /// A webhook, with its connections.
-pub(in crate::connect) struct Endpoint {
+pub(crate) struct Endpoint {
     webhook: Webhook,
     client: Client,
 }
 
 impl Endpoint {
-    pub(in crate::connect) fn new(webhook: &Webhook) -> Result<Self, Error> {
+    pub(crate) fn new(webhook: &Webhook) -> Result<Self, Error> {
         let client = http_client::build(webhook.ca_file.as_deref(), webhook.timeout)?;
         Ok(Self { webhook: webhook.clone(), client })
     }
 
     /// Tests the connection with a request that has no effect. Any status will do.
-    pub(in crate::connect) async fn check(webhook: &Webhook) -> Result<Vec<String>, Error> {
+    pub(crate) async fn check(webhook: &Webhook) -> Result<Vec<String>, Error> {
         let endpoint = Self::new(webhook)?;
         let request = endpoint.client.request(Method::OPTIONS, webhook.url.clone());
         match request.headers(webhook.headers.clone()).send().await {
@@ -58,7 +58,7 @@ impl Endpoint {
         }
     }
 
-    pub(in crate::connect) async fn post(&self, id: &str, value: Bytes) -> Verdict {
+    pub(crate) async fn post(&self, id: &str, value: Bytes) -> Verdict {
         let Webhook { url, signer, headers, .. } = &self.webhook;
         let timestamp = SystemClock.now().0 / 1000;
         let is_json = serde_json::from_slice::<&RawValue>(&value).is_ok();

@@ -12,8 +12,8 @@
 //!   `attempts` costs a slot the sum of those waits, however large the backlog is.
 
 use super::Window;
-use crate::env::backoff::Backoff;
 use crate::limits::connect as limits;
+use purlin_base::env::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -27,18 +27,18 @@ enum Kind {
 }
 
 /// A record whose requests have all failed.
-pub(in crate::connect) struct Failing {
-    pub(in crate::connect) failures: u64,
+pub(crate) struct Failing {
+    pub(crate) failures: u64,
     /// Those that count against `attempts`.
     counted: u64,
     /// The cause of the last failure.
-    pub(in crate::connect) cause: String,
+    pub(crate) cause: String,
     due: Duration,
 }
 
 /// Records go by their numbers in the window.
 #[derive(Default)]
-pub(in crate::connect) struct Schedule {
+pub(crate) struct Schedule {
     concurrency: usize,
     /// When each request began.
     in_flight: BTreeMap<u64, Duration>,
@@ -63,12 +63,12 @@ pub(in crate::connect) struct Schedule {
 }
 
 impl Schedule {
-    pub(in crate::connect) fn new(concurrency: usize) -> Self {
+    pub(crate) fn new(concurrency: usize) -> Self {
         Self { concurrency, ..Self::default() }
     }
 
     /// Gives a slot to a record, if one may be sent.
-    pub(in crate::connect) fn start(&mut self, window: &mut Window, now: Duration) -> Option<u64> {
+    pub(crate) fn start(&mut self, window: &mut Window, now: Duration) -> Option<u64> {
         self.advance(now);
         if self.in_flight.len() + self.pauses.len() >= self.concurrency {
             return None;
@@ -126,7 +126,7 @@ impl Schedule {
     }
 
     /// The receiver has accepted a record.
-    pub(in crate::connect) fn succeeded(&mut self, number: u64, now: Duration) {
+    pub(crate) fn succeeded(&mut self, number: u64, now: Duration) {
         self.remove(number);
         self.last_success = Some(now);
         (self.streak, self.first_streak) = (0, 0);
@@ -137,7 +137,7 @@ impl Schedule {
     }
 
     /// Plans the retry of a failed request. Returns how many `attempts` its record has used.
-    pub(in crate::connect) fn failed(
+    pub(crate) fn failed(
         &mut self,
         number: u64,
         cause: String,
@@ -173,7 +173,7 @@ impl Schedule {
     }
 
     /// Forgets a record that is in flight, or has just failed.
-    pub(in crate::connect) fn remove(&mut self, number: u64) {
+    pub(crate) fn remove(&mut self, number: u64) {
         let was_in_flight = self.in_flight.remove(&number).is_some();
         if let Some(failing) = self.failing.remove(&number) {
             self.retries_in_flight -= usize::from(was_in_flight);
@@ -182,18 +182,18 @@ impl Schedule {
     }
 
     /// When the next pause or back-off ends.
-    pub(in crate::connect) fn next_wake(&self) -> Option<Duration> {
+    pub(crate) fn next_wake(&self) -> Option<Duration> {
         let ends = self.pauses.iter().map(|(_, end)| *end);
         ends.chain(self.waiting.first().map(|(due, _)| *due)).min()
     }
 
     /// Whether some record's first request is in flight.
-    pub(in crate::connect) fn has_first_requests(&self) -> bool {
+    pub(crate) fn has_first_requests(&self) -> bool {
         self.in_flight.len() > self.retries_in_flight
     }
 
     /// The records that are being retried, oldest first.
-    pub(in crate::connect) fn failing(&self) -> &BTreeMap<u64, Failing> {
+    pub(crate) fn failing(&self) -> &BTreeMap<u64, Failing> {
         &self.failing
     }
 }
@@ -206,8 +206,8 @@ fn backoff(failures: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::record::{Origin, Record};
-    use crate::env::rng::Seeded;
+    use crate::record::{Origin, Record};
+    use purlin_base::env::rng::Seeded;
 
     /// A request's milliseconds, and the `Retry-After` of a failure in milliseconds.
     type Response = (u64, Option<u64>);

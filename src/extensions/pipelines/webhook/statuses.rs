@@ -1,7 +1,7 @@
 //! What each status of a response means for its record.
 
-use crate::connect::error::Error;
-use crate::connect::settings::Settings;
+use crate::error::Error;
+use crate::settings::Settings;
 use std::collections::BTreeMap;
 
 const KEY: &str = "statuses";

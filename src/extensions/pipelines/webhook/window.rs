@@ -7,9 +7,9 @@
 //! - Partitions that cannot move on do not take the memory of the others. Each can have its part of
 //!   [`RESERVED_BYTES`], so only records that are larger than those parts can fill the window.
 
-use crate::connect::record::{Origin, Record};
-use crate::types::Offset;
+use crate::record::{Origin, Record};
 use bytes::Bytes;
+use purlin_base::types::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ const RESERVED_BYTES: usize = OPEN_BYTES;
 const BYTES_MAX: usize = 4 * OPEN_BYTES;
 
 /// A topic and a partition.
-pub(in crate::connect) type Place = (Arc<str>, i32);
+pub(crate) type Place = (Arc<str>, i32);
 
 /// The records of a partition.
 #[derive(Default)]
@@ -38,7 +38,7 @@ struct Pending {
 
 /// Records are numbered in the order in which they come.
 #[derive(Default)]
-pub(in crate::connect) struct Window {
+pub(crate) struct Window {
     records: BTreeMap<u64, Record>,
     partitions: BTreeMap<Place, Pending>,
     /// Each partition's part of [`RESERVED_BYTES`].
@@ -62,7 +62,7 @@ pub(in crate::connect) struct Window {
 }
 
 impl Window {
-    pub(in crate::connect) fn new(orders_keyless: bool, partitions: usize) -> Self {
+    pub(crate) fn new(orders_keyless: bool, partitions: usize) -> Self {
         Self {
             orders_keyless,
             reserved_bytes: RESERVED_BYTES / partitions.max(1),
@@ -71,22 +71,22 @@ impl Window {
     }
 
     /// Whether no partition may add records.
-    pub(in crate::connect) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
     }
 
     /// Whether it has a backlog that keeps `slots` requests busy, so that reading can wait.
-    pub(in crate::connect) fn has_backlog(&self, slots: usize) -> bool {
+    pub(crate) fn has_backlog(&self, slots: usize) -> bool {
         self.bytes >= OPEN_BYTES && self.ready.len() >= slots
     }
 
     /// Whether the partition may add a record.
-    pub(in crate::connect) fn takes(&self, place: &Place) -> bool {
+    pub(crate) fn takes(&self, place: &Place) -> bool {
         !self.is_full() && (self.bytes < OPEN_BYTES || self.bytes_of(place) < self.allowance())
     }
 
     /// Whether a partition that was refused has so much room again that a fetch is worth it.
-    pub(in crate::connect) fn wants(&self, place: &Place) -> bool {
+    pub(crate) fn wants(&self, place: &Place) -> bool {
         self.bytes <= OPEN_BYTES / 2 || self.bytes_of(place) <= self.allowance() / 2
     }
 
@@ -98,17 +98,17 @@ impl Window {
         self.reserved_bytes.max(SHARED_BYTES.saturating_sub(self.bytes) / 4)
     }
 
-    pub(in crate::connect) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
     /// Whether it has records, which all wait only for a commit.
-    pub(in crate::connect) fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         !self.is_empty() && self.finished.len() == self.records.len()
     }
 
     /// Whether a finished record lies behind an unfinished one, so that a stop would repeat it.
-    pub(in crate::connect) fn has_overtaken(&self) -> bool {
+    pub(crate) fn has_overtaken(&self) -> bool {
         self.partitions.values().any(|Pending { queue, .. }| {
             let finished = queue.iter().map(|(number, _)| self.finished.contains(number));
             finished.skip_while(|it| *it).any(|it| it)
@@ -116,7 +116,7 @@ impl Window {
     }
 
     /// Adds a record of a topic.
-    pub(in crate::connect) fn push(&mut self, mut record: Record) {
+    pub(crate) fn push(&mut self, mut record: Record) {
         detach(&mut record);
         let Origin::Topic { topic, partition, offset } = &record.origin else {
             unreachable!("a webhook's source is a topic")
@@ -136,7 +136,7 @@ impl Window {
     }
 
     /// Counts records that are not sent: tombstones, and those for which jq had no result.
-    pub(in crate::connect) fn skip(&mut self, place: &Place, count: usize) {
+    pub(crate) fn skip(&mut self, place: &Place, count: usize) {
         match self.partitions.get(place).and_then(|pending| pending.queue.back()) {
             _ if count == 0 => {}
             Some((last, _)) => *self.skipped_after.entry(*last).or_default() += count as u64,
@@ -145,17 +145,17 @@ impl Window {
     }
 
     /// The skipped records that a commit may pass since the last call.
-    pub(in crate::connect) fn take_skipped(&mut self) -> u64 {
+    pub(crate) fn take_skipped(&mut self) -> u64 {
         std::mem::take(&mut self.skipped)
     }
 
     /// Starts the oldest record that may be sent.
-    pub(in crate::connect) fn start(&mut self) -> Option<u64> {
+    pub(crate) fn start(&mut self) -> Option<u64> {
         self.start_at(0)
     }
 
     /// Starts one of the records that may be sent, from the oldest at 0 to the newest at 100.
-    pub(in crate::connect) fn start_at(&mut self, percent: u64) -> Option<u64> {
+    pub(crate) fn start_at(&mut self, percent: u64) -> Option<u64> {
         let (oldest, newest) = self.ready.first().zip(self.ready.last())?;
         let number = *self.ready.range(oldest + (newest - oldest) * percent / 100..).next()?;
         self.ready.remove(&number);
@@ -164,12 +164,12 @@ impl Window {
     }
 
     /// A record that has started, and has not finished.
-    pub(in crate::connect) fn record(&mut self, number: u64) -> &mut Record {
+    pub(crate) fn record(&mut self, number: u64) -> &mut Record {
         self.records.get_mut(&number).expect("invariant: an unfinished record stays")
     }
 
     /// The record was delivered, or is a dead letter.
-    pub(in crate::connect) fn finish(&mut self, number: u64) {
+    pub(crate) fn finish(&mut self, number: u64) {
         self.finished.insert(number);
         let key = &self.records[&number].key;
         if key.is_none() && !self.orders_keyless {
@@ -184,7 +184,7 @@ impl Window {
     }
 
     /// Starts only the records that others have overtaken, so that a commit can pass all that was sent.
-    pub(in crate::connect) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         for Pending { queue, .. } in self.partitions.values() {
             let last = queue.iter().rposition(|(number, _)| self.started.contains(number));
             let rest = queue.range(last.map_or(0, |last| last + 1)..).map(|(number, _)| *number);
@@ -196,10 +196,7 @@ impl Window {
 
     /// Removes the records that a commit may pass, and shows each to `leave`. Returns the offset of
     /// the first that remains in each partition.
-    pub(in crate::connect) fn retire(
-        &mut self,
-        mut leave: impl FnMut(&Record),
-    ) -> BTreeMap<Place, Offset> {
+    pub(crate) fn retire(&mut self, mut leave: impl FnMut(&Record)) -> BTreeMap<Place, Offset> {
         let mut unfinished = BTreeMap::new();
         for (place, Pending { queue, bytes }) in &mut self.partitions {
             while let Some(number) =
@@ -231,7 +228,7 @@ fn detach(record: &mut Record) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::rng::Seeded;
+    use purlin_base::env::rng::Seeded;
 
     fn record(key: u8, offset: u64, bytes: usize) -> Record {
         let origin =

@@ -11,11 +11,11 @@
 //!
 //! Invariant: the output depends only on the input, so a restore can resume at any batch.
 
-use crate::protocol::records::{
+use purlin_base::protocol::records::{
     BatchBuilder, BatchHeader, Compression, ControlKind, ControlRecord,
 };
-use crate::types::restore::RESTORED_PRODUCER_MIN;
-use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::types::restore::RESTORED_PRODUCER_MIN;
+use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::BTreeMap;
 
 /// Offsets that one empty batch spans at most: a segment's relative offsets have 31 bits.

@@ -1,7 +1,7 @@
 //! Checks batches, and chooses those that a copy lacks.
 
-use crate::protocol::records::{BatchError, BatchHeader, BatchIter};
-use crate::types::{Offset, TimestampMs};
+use purlin_base::protocol::records::{BatchError, BatchHeader, BatchIter};
+use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
 /// The batches of one response that belong in the backup.

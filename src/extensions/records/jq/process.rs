@@ -2,9 +2,9 @@
 
 use super::frame;
 use super::sandbox::EXIT_TIMEOUT;
-use crate::env::{process, spawn};
 use crate::limits::jq::STDERR_BYTES_MAX;
 use bytes::Bytes;
+use purlin_base::env::{process, spawn};
 use std::io::{self, Read as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};

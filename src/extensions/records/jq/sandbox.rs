@@ -1,8 +1,8 @@
 //! The inside of a jq process: its pipes, and its limits of time and memory.
 
 use super::frame;
-use crate::env::{process, spawn, usage};
 use bytes::Bytes;
+use purlin_base::env::{process, spawn, usage};
 use std::alloc::{Layout, handle_alloc_error};
 use std::fs::File;
 use std::io;

@@ -1,11 +1,11 @@
 //! Parsed schemas by id, and recent failures to get one.
 
 use super::Error;
-use crate::env::sync::Mutex;
 use crate::limits::schema_client::{
     CACHED_BYTES_MAX, CACHED_MISSES_MAX, CACHED_SCHEMAS_MAX, MISS_AGE_MS,
 };
-use crate::schema::{Schema, SchemaId};
+use purlin_base::env::sync::Mutex;
+use purlin_schema::{Schema, SchemaId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -59,7 +59,7 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::{Format, Source};
+    use purlin_schema::{Format, Source};
 
     #[test]
     fn the_oldest_schemas_make_way_and_misses_evict_none() {

@@ -3,8 +3,8 @@
 
 use super::import::{Place, reservation, unless_refused};
 use super::{Error, Registry, Version, context};
-use crate::schema::Guid;
 use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_schema::Guid;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The GUID of a reserved id whose schema is unknown.

@@ -2,13 +2,13 @@
 
 use super::transport::Failed;
 use super::{Error, Outside};
-use crate::env::spawn;
 use crate::limits::schema_client::{ATTEMPT_MS_MAX, CONNECT_MS_MAX, READS_MAX, RESPONSE_BYTES_MAX};
-use crate::security::tls::{self, Secret};
-use crate::types::registry::{Reply, Request};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
+use purlin_admin_api::registry::{Reply, Request};
+use purlin_base::env::spawn;
+use purlin_security::tls::{self, Secret};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;

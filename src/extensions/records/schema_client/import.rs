@@ -8,11 +8,11 @@ use super::error::optional;
 use super::follow::{self, Ids, UNKNOWN, id_of};
 use super::{Config, Error, Mode, Registry, Version, beside, context};
 use crate::limits::schema_client::{IMPORT_BYTES_MAX, READS_MAX};
-use crate::schema::{Guid, Level, Policy};
 use futures::StreamExt as _;
 use futures::future::{join, try_join};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
-use purlin_schema::limits::schema::{REFERENCES_MAX, TEXT_BYTES_MAX};
+use purlin_schema::limits::{REFERENCES_MAX, TEXT_BYTES_MAX};
+use purlin_schema::{Guid, Level, Policy};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

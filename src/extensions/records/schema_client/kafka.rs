@@ -2,11 +2,11 @@
 
 use super::Error;
 use super::transport::Failed;
-use crate::client::connection::Connection;
-use crate::client::{self, Address, Cluster, requests};
 use crate::limits::schema_client::ATTEMPT_MS_MAX;
-use crate::types::registry::{Reply, Request};
-use crate::types::tags::REGISTRY_TAG;
+use purlin_admin_api::registry::{Reply, Request};
+use purlin_admin_api::tags::REGISTRY_TAG;
+use purlin_client_core::connection::Connection;
+use purlin_client_core::{Address, Cluster, requests};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -41,7 +41,9 @@ impl Kafka {
         let limit = Duration::from_millis(ATTEMPT_MS_MAX);
         let response = match connection.call_within(&carrier, limit, i16::MAX).await {
             Ok(response) => response,
-            Err(client::Error::Unsupported { .. }) => return Err(Failed::Final(Error::Absent)),
+            Err(purlin_client_core::Error::Unsupported { .. }) => {
+                return Err(Failed::Final(Error::Absent));
+            }
             Err(error) => return Err(Failed::Interrupted(error.to_string())),
         };
         // Kafka and earlier releases ignore the field.
@@ -65,7 +67,7 @@ impl Kafka {
             _ => match self.cluster.open(&address).await {
                 Ok(opened) => Ok(slot.insert(opened).clone()),
                 // Repeating a rejected login would get this address throttled.
-                Err(error @ client::Error::Refused { .. }) => {
+                Err(error @ purlin_client_core::Error::Refused { .. }) => {
                     Err(Failed::Final(Error::Refused { code: 40101, message: error.to_string() }))
                 }
                 Err(error) => Err(Failed::Unreachable(error.to_string())),

@@ -23,10 +23,10 @@ pub use error::Error;
 pub use error::optional;
 pub use outside::Outside;
 
-use crate::client::Cluster;
-use crate::env::spawn;
-use crate::schema::{self, Reference, Schema, SchemaId, Source};
 use cache::Cache;
+use purlin_base::env::spawn;
+use purlin_client_core::Cluster;
+use purlin_schema::{Reference, Schema, SchemaId, Source};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl Registry {
                 let found = self.version(&beside(owner, &reference.subject), version, true).await;
                 let mut found = found.map_err(|error| match error.is_not_found() {
                     true => Error::Invalid(
-                        schema::Error::MissingReference(reference.clone()).to_string(),
+                        purlin_schema::Error::MissingReference(reference.clone()).to_string(),
                     ),
                     false => error,
                 })?;
@@ -141,7 +141,9 @@ impl Registry {
             };
             match spawn::blocking("parse schema", parse).await {
                 Some(Ok(schema)) => return Ok((schema, bytes)),
-                Some(Err(schema::Error::MissingReference(one))) if !known.contains_key(&one) => {
+                Some(Err(purlin_schema::Error::MissingReference(one)))
+                    if !known.contains_key(&one) =>
+                {
                     wanted.push(one);
                 }
                 Some(Err(error)) => return Err(Error::Invalid(error.to_string())),

@@ -1,8 +1,8 @@
 //! The settings of a registry outside the cluster, under the keys of Confluent's clients.
 
 use super::Error;
-use crate::client::security::expanded;
-use crate::security::tls::Secret;
+use purlin_client_core::security::expanded;
+use purlin_security::tls::Secret;
 use std::fmt;
 use std::path::PathBuf;
 

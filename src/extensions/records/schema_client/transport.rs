@@ -3,9 +3,9 @@
 use super::Error;
 use super::http::Http;
 use super::kafka::Kafka;
-use crate::client::cluster::Backoff;
 use crate::limits::schema_client::{BACKOFF_MS, REACH_MS_MAX, RETRY_MS_MAX};
-use crate::types::registry::{NOT_ENABLED, Reply, Request};
+use purlin_admin_api::registry::{NOT_ENABLED, Reply, Request};
+use purlin_client_core::cluster::Backoff;
 use serde::Deserialize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};

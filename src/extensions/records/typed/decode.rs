@@ -1,11 +1,11 @@
 //! Keys and values as JSON.
 
 use super::{NumberFormat, NumberFormats};
-use crate::client::consumer::ConsumerRecord;
-use crate::protocol::records::Header;
-use crate::schema::{Dialect, Format, Framed, Json, KEY_HEADER, SchemaId, VALUE_HEADER};
 use crate::schema_client::{Error, Registry};
 use bytes::Bytes;
+use purlin_base::protocol::records::Header;
+use purlin_client_core::consumer::ConsumerRecord;
+use purlin_schema::{Dialect, Format, Framed, Json, KEY_HEADER, SchemaId, VALUE_HEADER};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
@@ -166,7 +166,7 @@ impl Decoder {
             None => schema.decode_within(&body, self.bytes_max),
         });
         let json = json.map_err(|error| {
-            if let crate::schema::Error::TooLarge(cause) = error {
+            if let purlin_schema::Error::TooLarge(cause) = error {
                 return Error::Invalid(cause);
             }
             Error::Invalid(format!("it does not fit the schema with {id}: {error}"))

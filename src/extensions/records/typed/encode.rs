@@ -1,8 +1,8 @@
 //! Text as keys and values.
 
 use super::{NumberFormat, Part};
-use crate::schema::{Allowance, Encoded, Input, Schema};
 use crate::schema_client::{Error, Registry, Selector, Version};
+use purlin_schema::{Allowance, Encoded, Input, Schema};
 
 /// Encodes keys or values, as numbers or with one version of a subject.
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ impl Encoder {
     ) -> Result<Self, Error> {
         let schema = registry.parse(subject, &version.source).await?;
         let path = message.map(|name| schema.message_path(name)).transpose();
-        let invalid = |error: crate::schema::Error| Error::Invalid(error.to_string());
+        let invalid = |error: purlin_schema::Error| Error::Invalid(error.to_string());
         let path = path.map_err(invalid)?.unwrap_or_default();
         schema.check_path(&path).map_err(invalid)?;
         Ok(Self(Target::Schema { schema, id: version.id, path }))
@@ -59,7 +59,7 @@ impl Encoder {
     /// The schema's warnings that concern these records.
     pub fn warnings(&self) -> Vec<String> {
         match &self.0 {
-            Target::Schema { schema, .. } if schema.format() != crate::schema::Format::Protobuf => {
+            Target::Schema { schema, .. } if schema.format() != purlin_schema::Format::Protobuf => {
                 schema.warnings()
             }
             _ => Vec::new(),

@@ -1,8 +1,8 @@
 //! The encoders of a record's key and value, applied together.
 
 use super::{Encoder, Part};
-use crate::client::ProducerRecord;
-use crate::schema::{Allowance, Encoded, Input};
+use purlin_client_core::ProducerRecord;
+use purlin_schema::{Allowance, Encoded, Input};
 use serde::de::IgnoredAny;
 
 /// Which parts are read as JSON text, to be encoded by a schema.

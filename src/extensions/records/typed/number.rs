@@ -1,7 +1,7 @@
 //! Keys and values from Kafka's serializers for numbers, which are big-endian and name no schema.
 
 use super::Part;
-use crate::schema::{Json, parse_float};
+use purlin_schema::{Json, parse_float};
 use std::str::FromStr;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

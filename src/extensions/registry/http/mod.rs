@@ -2,17 +2,10 @@
 
 use super::route::{Op, Route};
 use super::{Registry, body_too_large, reply};
-use crate::coordinator::schemas::{Error, code};
-use crate::env::descriptors::Shares;
-use crate::env::turns::Turns;
-use crate::host_names;
-use crate::http::{self, Guard, Limits, LoginError, NoRoom, Peer, hosts};
-use crate::limits::registry::{
+use crate::limits::{
     BODIES_MAX, BODY_BYTES_MAX, COMPUTATIONS_MAX, CONNECTIONS_MAX, HEAD_BYTES_MAX, IDLE_MS_MAX,
     TRANSFER_MS_MAX,
 };
-use crate::security::access::Session;
-use crate::types::registry::{Reply, Request};
 use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{Extension, State};
@@ -20,6 +13,13 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use purlin_admin_api::registry::{Reply, Request};
+use purlin_base::env::descriptors::Shares;
+use purlin_base::env::turns::Turns;
+use purlin_broker::host_names;
+use purlin_coordinator::schemas::{Error, code};
+use purlin_http_server::{Guard, Limits, LoginError, NoRoom, Peer, hosts};
+use purlin_security::access::Session;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -52,7 +52,7 @@ pub fn serve(registry: Arc<Registry>, socket: TcpListener, guard: Guard) -> BoxF
     let tls = guard.to_tls(USE_HTTPS);
     let listings = Turns::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX);
     let port = Arc::new(Port { registry, guard, bodies: Semaphore::new(BODIES_MAX), listings });
-    http::serve(socket, Router::new().fallback(handle).with_state(port), tls, LIMITS)
+    purlin_http_server::serve(socket, Router::new().fallback(handle).with_state(port), tls, LIMITS)
 }
 
 async fn handle(
@@ -95,7 +95,7 @@ impl Port {
         media_type: &'static str,
     ) -> Result<Response, Error> {
         let (session, request, slot) = self.receive(peer, request).await?;
-        let owner = http::owner(session.principal.name(), session.address);
+        let owner = purlin_http_server::owner(session.principal.name(), session.address);
         let responses = &self.registry.responses;
         if request.method != "GET" {
             let response = render(self.registry.serve(&session, request).await, media_type);
@@ -144,7 +144,7 @@ impl Port {
         let is_read = head.method == Method::GET || head.method == Method::HEAD;
         if !is_read {
             check_sender(&head.headers)?;
-            http::check_transfer_coding(&head.headers)
+            purlin_http_server::check_transfer_coding(&head.headers)
                 .map_err(|cause| Error::new(code::BAD_REQUEST, format!("Bad request: {cause}.")))?;
         }
         let login = head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);

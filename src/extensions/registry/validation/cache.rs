@@ -1,12 +1,12 @@
 //! What validation asks the leader about an id, and the answers that a node keeps.
 
-use crate::coordinator::schemas::subject::Name;
-use crate::coordinator::schemas::{Error, SchemaEntry, Store, code};
-use crate::env::sync::Mutex;
-use crate::limits::registry::{KNOWN_BYTES_MAX, KNOWN_IDS_MAX, REVALIDATE_MS, SUBJECTS_PER_ID_MAX};
-use crate::registry::leader::Bundle;
-use crate::schema::{Guid, Schema, SchemaId};
+use crate::leader::Bundle;
+use crate::limits::{KNOWN_BYTES_MAX, KNOWN_IDS_MAX, REVALIDATE_MS, SUBJECTS_PER_ID_MAX};
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree};
+use purlin_coordinator::schemas::subject::Name;
+use purlin_coordinator::schemas::{Error, SchemaEntry, Store, code};
+use purlin_schema::{Guid, Schema, SchemaId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// Asks under which subjects an id of the default context is registered.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::registry) struct Lookup {
+pub(crate) struct Lookup {
     pub(super) id: Id,
     pub(super) subjects: Subjects,
     pub(super) wants_schema: bool,
@@ -47,20 +47,20 @@ pub(super) enum Subjects {
 
 /// The leader's answer for an id that exists. Soft-deleted versions count.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::registry) struct Found {
+pub(crate) struct Found {
     pub(super) subjects: BTreeSet<Name>,
     pub(super) bundle: Option<Bundle>,
 }
 
 impl Lookup {
     /// Whether no later registration could turn a rejection by this answer into an acceptance.
-    pub(in crate::registry) fn is_settled_by(&self, found: &Found) -> bool {
+    pub(crate) fn is_settled_by(&self, found: &Found) -> bool {
         matches!(self.subjects, Subjects::Exactly(_)) && !found.subjects.is_empty()
     }
 }
 
 /// Answers a lookup, on the leader.
-pub(in crate::registry) fn find(store: &Store, lookup: &Lookup) -> Result<Found, Error> {
+pub(crate) fn find(store: &Store, lookup: &Lookup) -> Result<Found, Error> {
     let schemas: Vec<&SchemaEntry> = match lookup.id {
         Id::Number(id) => store.schema("", id).into_iter().collect(),
         Id::Guid(guid) => store.with_guid(Guid(guid)).filter(|it| it.context.is_empty()).collect(),

@@ -11,21 +11,20 @@ pub(super) use cache::{Found, Lookup, find};
 use super::Registry;
 use super::forward::{Call, timed_out};
 use super::route::Needs;
-use crate::coordinator::schemas::Error;
-use crate::env::sync::Mutex;
-use crate::env::usage;
-use crate::kafka::Decoder;
-use crate::kafka::Rejection;
-use crate::limits::registry::{
+use crate::limits::{
     BATCH_CPU_MS_MAX, DECOMPRESSED_BYTES_MAX, POSTPONED_MAX, REVALIDATE_WAIT_MS, VALIDATION_MS_MAX,
     VALIDATION_PAUSE_MS,
 };
-use crate::log::Incoming;
-use crate::metadata::state::configs::validation::Validation;
-use crate::protocol::records::{BatchError, BatchHeader, unpack_records};
-use crate::schema::{Allowance, Exceeded};
-use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition};
 use cache::{Cache, Known};
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::usage;
+use purlin_base::protocol::records::{BatchError, BatchHeader, unpack_records};
+use purlin_base::types::{LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition};
+use purlin_broker::kafka::{Decoder, Rejection};
+use purlin_coordinator::schemas::Error;
+use purlin_metadata::state::configs::validation::Validation;
+use purlin_schema::{Allowance, Exceeded};
+use purlin_storage::Incoming;
 use scan::{Missing, Scan};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,11 +1,10 @@
 //! One pass over a batch's records, without waiting for anything.
 
 use super::cache::{Cache, Known, Lookup, Subjects};
-use crate::limits::registry::{LOOKUPS_PER_PASS_MAX, REJECTED_RECORDS_MAX};
-use crate::metadata::state::configs::validation::{SubjectStrategy, Validation};
-use crate::protocol::records::{BatchError, RecordView};
-use crate::schema::Allowance;
-use crate::schema::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
+use crate::limits::{LOOKUPS_PER_PASS_MAX, REJECTED_RECORDS_MAX};
+use purlin_base::protocol::records::{BatchError, RecordView};
+use purlin_metadata::state::configs::validation::{SubjectStrategy, Validation};
+use purlin_schema::{Allowance, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

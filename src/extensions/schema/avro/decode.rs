@@ -4,15 +4,15 @@
 use super::encode::{Encoder, Notation};
 use super::logical::{DURATION_PARTS, Decimal};
 use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
-use crate::limits::schema::{
+use crate::document::{self, write_string};
+use crate::error::Mismatch;
+use crate::limits::{
     DECIMAL_DIGITS_MAX, DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_FREE, VALUES_PER_BYTE,
 };
-use crate::schema::document::{self, write_string};
-use crate::schema::error::Mismatch;
-use crate::schema::source::Guid;
-use crate::schema::value::Json;
-use crate::schema::wire::read_zigzag;
-use crate::schema::{Allowance, Dialect};
+use crate::source::Guid;
+use crate::value::Json;
+use crate::wire::read_zigzag;
+use crate::{Allowance, Dialect};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt::Write;

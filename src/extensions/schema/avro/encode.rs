@@ -2,12 +2,12 @@
 
 use super::logical::{DURATION_PARTS, Decimal};
 use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
-use crate::limits::schema::{DEPTH_MAX, ENCODE_STEPS_FREE, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};
-use crate::schema::document::{Node, Value};
-use crate::schema::error::{Error, Mismatch, quoted};
-use crate::schema::source::Guid;
-use crate::schema::value::{Encoded, parse_float, parse_integer, survives_as};
-use crate::schema::wire::{read_zigzag, write_zigzag};
+use crate::document::{Node, Value};
+use crate::error::{Error, Mismatch, quoted};
+use crate::limits::{DEPTH_MAX, ENCODE_STEPS_FREE, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};
+use crate::source::Guid;
+use crate::value::{Encoded, parse_float, parse_integer, survives_as};
+use crate::wire::{read_zigzag, write_zigzag};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use num_bigint::BigInt;
@@ -292,7 +292,7 @@ impl<'a> Encoder<'a> {
                     node.as_str().and_then(|symbol| index.get(symbol)).ok_or_else(|| {
                         let listed = &symbols[..symbols.len().min(10)];
                         let more = if listed.len() < symbols.len() { ", ..." } else { "" };
-                        format!("one of {}{more}", crate::schema::error::cause(&listed.join(", ")))
+                        format!("one of {}{more}", crate::error::cause(&listed.join(", ")))
                     })?;
                 write_zigzag(out, *position as i64);
             }

@@ -1,9 +1,9 @@
 //! Avro's logical types, and the text that stands for their values in JSON.
 
 use super::model::{Binary, Temporal, Type};
-use crate::limits::schema::DECIMAL_DIGITS_MAX;
-use crate::schema::document::Node;
-use crate::schema::error::quoted;
+use crate::document::Node;
+use crate::error::quoted;
+use crate::limits::DECIMAL_DIGITS_MAX;
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::Pieces;
@@ -238,7 +238,7 @@ impl Temporal {
 }
 
 /// A decimal number: `unscaled` divided by ten to the power of `scale`.
-pub(in crate::schema) struct Decimal {
+pub(crate) struct Decimal {
     pub(super) unscaled: BigInt,
     pub(super) scale: i64,
 }
@@ -253,7 +253,7 @@ impl Decimal {
     }
 
     /// From digits with an optional sign, point and exponent.
-    pub(in crate::schema) fn parse(text: &str) -> Option<Decimal> {
+    pub(crate) fn parse(text: &str) -> Option<Decimal> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let unsigned = whole.strip_prefix(['+', '-']).unwrap_or(whole);
@@ -266,7 +266,7 @@ impl Decimal {
     }
 
     /// The unscaled value at another scale. `None` if that would lose digits.
-    pub(in crate::schema) fn rescaled(self, scale: i64) -> Option<BigInt> {
+    pub(crate) fn rescaled(self, scale: i64) -> Option<BigInt> {
         let factor = BigInt::from(10).pow(u32::try_from(scale.abs_diff(self.scale)).ok()?);
         if scale >= self.scale {
             return Some(self.unscaled * factor);
@@ -274,7 +274,7 @@ impl Decimal {
         (&self.unscaled % &factor == BigInt::ZERO).then(|| self.unscaled / factor)
     }
 
-    pub(in crate::schema) fn has_value_of(self, other: Decimal) -> bool {
+    pub(crate) fn has_value_of(self, other: Decimal) -> bool {
         let scale = self.scale.max(other.scale);
         self.rescaled(scale) == other.rescaled(scale)
     }

@@ -1,6 +1,6 @@
 //! A parsed Avro schema: a table of types that refer to one another by index.
 
-use crate::schema::document::Node;
+use crate::document::Node;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An index into [`Avro::types`].
@@ -8,7 +8,7 @@ pub(super) type TypeId = usize;
 
 /// An Avro schema, with the types of its references.
 #[derive(Default)]
-pub(in crate::schema) struct Avro {
+pub(crate) struct Avro {
     pub(super) types: Vec<Type>,
     pub(super) root: TypeId,
     /// Of the logical types that have no effect.

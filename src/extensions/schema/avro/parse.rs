@@ -5,11 +5,10 @@ use super::logical;
 use super::model::{
     Avro, Field, Name, PRIMITIVES, Type, TypeId, defined_name, full_name, split_name,
 };
-use crate::limits::schema::MESSAGES_MAX;
-use crate::limits::schema::NAME_BYTES_MAX;
-use crate::schema::document::{self, Node, Value};
-use crate::schema::error::{Error, quoted};
-use crate::schema::text::position;
+use crate::document::{self, Node, Value};
+use crate::error::{Error, quoted};
+use crate::limits::{MESSAGES_MAX, NAME_BYTES_MAX};
+use crate::text::position;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Collects the types of a schema's references, and then its own.

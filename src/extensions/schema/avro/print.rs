@@ -1,7 +1,7 @@
 //! Prints a valid Avro schema as Avro for Java does, which is the text that Confluent stores.
 
 use super::model::{PRIMITIVES, defined_name, full_name, split_name};
-use crate::schema::document::{Node, Value};
+use crate::document::{Node, Value};
 use std::collections::BTreeSet;
 
 type Members = Vec<(String, Node)>;

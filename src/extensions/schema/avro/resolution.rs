@@ -3,8 +3,8 @@
 
 use super::logical::meaning;
 use super::model::{Avro, Field, Type, TypeId};
-use crate::schema::compatibility::Findings;
-use crate::schema::error::quoted;
+use crate::compatibility::Findings;
+use crate::error::quoted;
 use std::collections::BTreeMap;
 
 /// The verdict. Its reasons go to `findings`.

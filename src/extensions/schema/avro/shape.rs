@@ -2,10 +2,10 @@
 
 use super::logical::DURATION_PARTS;
 use super::model::{Avro, Binary, Temporal, Type, TypeId};
-use crate::schema::shape::{Descent, Shape};
+use crate::shape::{Descent, Shape};
 
 impl Avro {
-    pub(in crate::schema) fn shape(&self, descent: &mut Descent) -> Shape {
+    pub(crate) fn shape(&self, descent: &mut Descent) -> Shape {
         self.shape_of(self.root, descent)
     }
 

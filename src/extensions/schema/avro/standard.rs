@@ -4,26 +4,18 @@
 use super::decode::decode_as;
 use super::encode::{Encoder, Notation};
 use super::model::Avro;
-use crate::schema::document::Node;
-use crate::schema::{Allowance, Dialect, Error, Json};
+use crate::document::Node;
+use crate::{Allowance, Dialect, Error, Json};
 
 impl Avro {
     /// `size` is that of the node's JSON.
-    pub(in crate::schema) fn encode_standard(
-        &self,
-        node: &Node,
-        size: usize,
-    ) -> Result<Vec<u8>, Error> {
+    pub(crate) fn encode_standard(&self, node: &Node, size: usize) -> Result<Vec<u8>, Error> {
         let mut encoder = Encoder::new(self, size);
         encoder.value(self.root, node, Notation::Standard)?;
         Ok(encoder.finish().bytes)
     }
 
-    pub(in crate::schema) fn decode_standard(
-        &self,
-        payload: &[u8],
-        dialect: Dialect,
-    ) -> Result<Json, Error> {
+    pub(crate) fn decode_standard(&self, payload: &[u8], dialect: Dialect) -> Result<Json, Error> {
         let mut json = Json::default();
         decode_as(self, payload, Some(&mut json), Some(dialect), &Allowance::unlimited())?;
         Ok(json)

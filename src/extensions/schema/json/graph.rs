@@ -1,9 +1,9 @@
 //! A JSON Schema as a table of subschemas, with every `$ref` resolved to an index.
 
 use super::{BASE, unresolved};
-use crate::limits::schema::{PATTERNS_MAX, SUBSCHEMA_CHAIN_MAX, SUBSCHEMAS_PER_VALUE_MAX};
-use crate::schema::error::Error;
-use crate::schema::shape::Shape;
+use crate::error::Error;
+use crate::limits::{PATTERNS_MAX, SUBSCHEMA_CHAIN_MAX, SUBSCHEMAS_PER_VALUE_MAX};
+use crate::shape::Shape;
 use jsonschema::{Draft, Registry};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};

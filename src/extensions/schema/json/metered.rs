@@ -2,7 +2,7 @@
 //!
 //! Once the allowance is spent, every container and string reads as empty, so validation ends soon.
 
-use crate::schema::Allowance;
+use crate::Allowance;
 use jsonschema::JsonType;
 use jsonschema::json::{Array, Json, Node, NodeIdentity, Object, SerdeJson, cmp, unique};
 use serde_json::{Map, Number, Value, map};

@@ -15,7 +15,7 @@ use super::document::{self, Node};
 use super::error::{Error, Mismatch, cause, quoted};
 use super::source::{Dependency, Printed};
 use super::text::position;
-use crate::limits::schema::{
+use crate::limits::{
     DEPTH_MAX, EXPLAIN_STEPS_MAX, PATTERN_BACKTRACKS_MAX, PATTERN_BYTES_MAX, SUBSCHEMA_STACK_MAX,
 };
 use graph::Graph;

@@ -3,7 +3,7 @@
 
 use super::JsonSchema;
 use super::graph::{FALSE, Graph, Node, NodeId, TRUE};
-use crate::schema::shape::{Descent, Shape};
+use crate::shape::{Descent, Shape};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ const OBJECT: Types = 32;
 const ANY: Types = BOOLEAN | NUMBER | STRING | ARRAY | OBJECT;
 
 impl JsonSchema {
-    pub(in crate::schema) fn shape(&self, descent: &mut Descent) -> Shape {
+    pub(crate) fn shape(&self, descent: &mut Descent) -> Shape {
         self.graph.shape(vec![self.graph.root], descent)
     }
 }

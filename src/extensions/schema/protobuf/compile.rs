@@ -2,10 +2,10 @@
 
 use super::layout::Layout;
 use super::{built_in, checks};
-use crate::limits::schema::{NAME_BYTES_MAX, OPTION_DEPTH_MAX, REFERENCE_DEPTH_MAX};
-use crate::schema::error::{Error, cause, quoted};
-use crate::schema::source::Dependency;
-use crate::schema::text::{lookalike, offset_of, position};
+use crate::error::{Error, cause, quoted};
+use crate::limits::{NAME_BYTES_MAX, OPTION_DEPTH_MAX, REFERENCE_DEPTH_MAX};
+use crate::source::Dependency;
+use crate::text::{lookalike, offset_of, position};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost::Message;

@@ -4,13 +4,13 @@
 //! order, which would give one key many encodings. It serves only for times and field masks.
 
 use super::payload::{Required, Special, special};
-use crate::limits::schema::DEPTH_MAX;
-use crate::schema::Dialect;
-use crate::schema::cells::{self, Column, Empty};
-use crate::schema::document::{self, Node, Value};
-use crate::schema::error::{Mismatch, cause};
-use crate::schema::value::{parse_float, parse_integer};
-use crate::schema::wire::write_zigzag;
+use crate::Dialect;
+use crate::cells::{self, Column, Empty};
+use crate::document::{self, Node, Value};
+use crate::error::{Mismatch, cause};
+use crate::limits::DEPTH_MAX;
+use crate::value::{parse_float, parse_integer};
+use crate::wire::write_zigzag;
 use base64::Engine;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use prost_reflect::prost::Message;

@@ -2,12 +2,12 @@
 
 use super::walk::{TREE_BYTES_PER_BYTE_MAX, Walked, walk};
 use super::{Protobuf, guarded};
-use crate::limits::schema::{DEPTH_MAX, OUTPUT_BYTES_MAX};
-use crate::schema::document::write_string;
-use crate::schema::error::{Error, Mismatch, cause};
-use crate::schema::value::Json;
-use crate::schema::wire::Body;
-use crate::schema::{Allowance, Dialect};
+use crate::document::write_string;
+use crate::error::{Error, Mismatch, cause};
+use crate::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX};
+use crate::value::Json;
+use crate::wire::Body;
+use crate::{Allowance, Dialect};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -35,11 +35,7 @@ impl Protobuf {
     }
 
     /// Checks that the payload is a message with all its required fields.
-    pub(in crate::schema) fn validate(
-        &self,
-        body: &Body<'_>,
-        allowance: &Allowance<'_>,
-    ) -> Result<(), Error> {
+    pub(crate) fn validate(&self, body: &Body<'_>, allowance: &Allowance<'_>) -> Result<(), Error> {
         let descriptor = self.message_of(body, allowance)?;
         let walked = self.walk(&descriptor, body, allowance)?;
         if !walked.may_be_incomplete {
@@ -67,7 +63,7 @@ impl Protobuf {
     }
 
     /// The message as JSON. Fields without presence appear also when they have their default.
-    pub(in crate::schema) fn decode(
+    pub(crate) fn decode(
         &self,
         body: &Body<'_>,
         dialect: Dialect,

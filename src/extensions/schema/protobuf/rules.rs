@@ -3,8 +3,8 @@
 
 use super::encode::integer_range;
 use super::messages;
-use crate::schema::compatibility::Findings;
-use crate::schema::error::quoted;
+use crate::compatibility::Findings;
+use crate::error::quoted;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor};
 use std::collections::{BTreeSet, VecDeque};
 

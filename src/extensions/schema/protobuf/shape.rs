@@ -2,16 +2,12 @@
 
 use super::payload::{Special, special};
 use super::{Protobuf, guarded};
-use crate::schema::error::Error;
-use crate::schema::shape::{Descent, Shape};
+use crate::error::Error;
+use crate::shape::{Descent, Shape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 impl Protobuf {
-    pub(in crate::schema) fn shape(
-        &self,
-        path: &[u32],
-        descent: &mut Descent,
-    ) -> Result<Shape, Error> {
+    pub(crate) fn shape(&self, path: &[u32], descent: &mut Descent) -> Result<Shape, Error> {
         let root = Kind::Message(self.message(path)?);
         guarded(Error::Invalid, || Ok(of_kind(&root, descent)))
     }

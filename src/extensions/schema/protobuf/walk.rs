@@ -1,9 +1,9 @@
 //! Checks a message in place. Decoding it would take up to 200 times its size.
 
 use super::payload::Required;
-use crate::limits::schema::DEPTH_MAX;
-use crate::schema::Allowance;
-use crate::schema::error::{Mismatch, cause};
+use crate::Allowance;
+use crate::error::{Mismatch, cause};
+use crate::limits::DEPTH_MAX;
 use prost_reflect::prost::DecodeError;
 use prost_reflect::prost::encoding::{
     DecodeContext, WireType, decode_key, decode_varint, skip_field,

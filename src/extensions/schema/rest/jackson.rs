@@ -6,9 +6,9 @@
 //!
 //! No tree is built here, because it would take many times the memory of its text.
 
-use crate::schema::error::quoted;
-use crate::schema::value::parse_float;
-use crate::schema::{Allowance, Error};
+use crate::error::quoted;
+use crate::value::parse_float;
+use crate::{Allowance, Error};
 use std::io::Write as _;
 
 /// Jackson refuses more.

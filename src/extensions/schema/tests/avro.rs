@@ -1,8 +1,8 @@
 //! Avro: stored text, compatibility and payloads.
 
 use super::{body, check_change, fails, parse, parse_with, round_trip, source, stored};
-use crate::schema::Format::Avro;
-use crate::schema::{Schema, imports};
+use crate::Format::Avro;
+use crate::{Schema, imports};
 
 fn record(fields: &str) -> String {
     format!(r#"{{"type":"record","name":"R","fields":[{fields}]}}"#)

@@ -2,9 +2,9 @@
 //! same 2 MiB of stack as a node's threads.
 
 use super::{body, fails, parse, parse_with, reasons, reference, round_trip, source};
-use crate::limits::schema::{DEPTH_MAX, SUBSCHEMA_CHAIN_MAX, TEXT_BYTES_MAX};
-use crate::schema::Format::{Avro, Json, Protobuf};
-use crate::schema::{Error, Format, Level, Policy, Schema, Source};
+use crate::Format::{Avro, Json, Protobuf};
+use crate::limits::{DEPTH_MAX, SUBSCHEMA_CHAIN_MAX, TEXT_BYTES_MAX};
+use crate::{Error, Format, Level, Policy, Schema, Source};
 
 fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
     format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))

@@ -1,9 +1,9 @@
 //! Schema files as people save them, and diffs.
 
 use super::{fails, parse_with, protobuf::ORDER, reference, source, stored};
-use crate::limits::schema::DIFF_LINES_MAX;
-use crate::schema::Format::{Avro, Json, Protobuf};
-use crate::schema::{Change, Format, Source, diff, text_of_file, unified};
+use crate::Format::{Avro, Json, Protobuf};
+use crate::limits::DIFF_LINES_MAX;
+use crate::{Change, Format, Source, diff, text_of_file, unified};
 
 const AVRO: &str = "// Licence\n{\"type\": \"enum\", /* \" */\n\"name\": \"E\",\n\"doc\": \"é😀 // a\",\n\"symbols\": [\"A\"]}\n";
 const JSON: &str = "{\n\t\"type\": \"object\",\n\t\"title\": \"é😀\"\n}\n";

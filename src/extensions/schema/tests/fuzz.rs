@@ -1,7 +1,7 @@
 //! Seeded mutations of schemas, payloads and JSON. Nothing panics, and what is accepted is stable.
 
 use super::{body, parse, parse_with, protobuf::ORDER, reasons, round_trip, stored};
-use crate::schema::{Format, Framed, Level, Policy, imports, pretty, text_of_file};
+use crate::{Format, Framed, Level, Policy, imports, pretty, text_of_file};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -38,7 +38,7 @@ fn samples() -> [(Format, String, &'static str); 3] {
 /// Copies of `sample` with a few bytes changed, inserted, removed or repeated.
 fn mutations(sample: &[u8], count: usize) -> impl Iterator<Item = Vec<u8>> {
     // A pure module cannot use the generator in `env`.
-    let mut state = crate::seed::get(44);
+    let mut state = purlin_base::testing::seed::get(44);
     let mut below = move |bound: usize| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 33) as usize % bound
@@ -111,9 +111,9 @@ fn a_mutated_payload_is_refused_or_survives_a_round_trip() {
                 continue;
             };
             let (valid, decoded) = (schema.validate(&body), schema.decode(&body));
-            if schema.format() == crate::schema::Format::Protobuf {
+            if schema.format() == crate::Format::Protobuf {
                 // The walk and the library agree on what is well-formed.
-                let is_malformed = |error: Option<&crate::schema::Error>| {
+                let is_malformed = |error: Option<&crate::Error>| {
                     error.is_some_and(|it| it.to_string().starts_with("it is not a"))
                 };
                 assert_eq!(

@@ -1,8 +1,8 @@
 //! JSON Schema: stored text, references, compatibility and payloads.
 
 use super::{body, check_change, fails, parse, parse_with, reasons, round_trip, stored};
-use crate::schema::Format::Json;
-use crate::schema::{Level, Policy, imports};
+use crate::Format::Json;
+use crate::{Level, Policy, imports};
 
 /// The tables use single quotes.
 fn json(text: &str) -> String {
@@ -265,8 +265,7 @@ fn a_stored_schema_keeps_the_mistakes_that_had_no_effect() {
         let text =
             format!(r##"{{{draft},"allOf":[{{"$ref":"#/parts/a"}}],"parts":{{"a":{part}}}}}"##);
         assert!(parse_with(Json, &text, &[]).is_err(), "{mistake}");
-        let stored =
-            crate::schema::Schema::parse_registered(&super::source(Json, &text), &|_| None);
+        let stored = crate::Schema::parse_registered(&super::source(Json, &text), &|_| None);
         let stored = stored.expect(mistake);
         assert!(stored.stored(false).text.contains(mistake), "{mistake}");
         // A new schema may refer to a stored one.

@@ -1,8 +1,8 @@
 //! Protobuf: stored text, descriptors, compatibility and payloads.
 
 use super::{body, check_change, fails, parse, parse_with, reasons, round_trip, stored};
-use crate::schema::Format::Protobuf;
-use crate::schema::{Level, Policy, imports};
+use crate::Format::Protobuf;
+use crate::{Level, Policy, imports};
 
 fn proto3(body: &str) -> String {
     format!("syntax = 'proto3'; package p; {body}")

@@ -1,7 +1,7 @@
 //! Repeats a commit until the stored position settles it.
 
 use super::rules::{Position, Proposal, Step, Stop};
-use purlin_connect::connect::{Error, Reply};
+use purlin_pipelines::{Error, Reply};
 use std::time::Duration;
 
 /// Races that one commit may lose to other writers. There is no pause, which would favour those.

@@ -11,7 +11,7 @@
 use super::Instance;
 use crate::store::{Store, is_bucket};
 use bytes::Bytes;
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 
 /// The places of one pipeline's journal.
 pub(super) struct Homes {

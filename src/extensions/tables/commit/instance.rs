@@ -6,7 +6,7 @@ use super::{Position, Proposal};
 use purlin_base::env::clock::{Clock, SystemClock};
 use purlin_base::env::rng::{self, Seeded};
 use purlin_base::env::sync::Mutex;
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 use std::sync::Arc;
 
 /// Clocks that differ by less count as equal.

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::store::Store;
 use bytes::Bytes;
-use purlin_connect::connect::{Advance, Error, Reply};
+use purlin_pipelines::{Advance, Error, Reply};
 use serde_json::{Value, json};
 
 pub(crate) struct Journal {

@@ -3,7 +3,7 @@
 use super::Bug;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TopicId};
-use purlin_connect::connect::{Advance, Basis, Bookmark, Partition, StoredTopics};
+use purlin_pipelines::{Advance, Basis, Bookmark, Partition, StoredTopics};
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use super::Position;
 use crate::store::Store;
 use bytes::Bytes;
 use purlin_base::ordered::SortDyn as _;
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 
 pub(crate) struct Stamps {
     store: Store,

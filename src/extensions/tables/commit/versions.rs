@@ -9,8 +9,8 @@ use super::{Bug, Instance};
 use crate::store::Store;
 use bytes::Bytes;
 use purlin_base::ordered::SortDyn as _;
-use purlin_connect::connect::Error;
-use purlin_storage::bucket::Version;
+use purlin_bucket::Version;
+use purlin_pipelines::Error;
 
 /// Versions that stay, unless a table's properties give another number.
 pub(crate) const VERSIONS_KEPT: u64 = 100;

@@ -2,7 +2,7 @@
 
 use super::metadata::{Metadata, Update};
 use crate::types::{PartitionSpec, Schema};
-use purlin_connect::connect::Reply;
+use purlin_pipelines::Reply;
 use serde_json::{Value, json};
 
 /// Whether the metadata files that have left the table's log are deleted.

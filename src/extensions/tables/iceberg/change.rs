@@ -5,7 +5,7 @@ use crate::commit::Bug;
 use crate::files::{Content, DataFile};
 use crate::types::Schema;
 use purlin_base::ordered::CollectTree as _;
-use purlin_connect::connect::Advance;
+use purlin_pipelines::Advance;
 use serde_json::Value;
 use std::collections::BTreeSet;
 

@@ -5,7 +5,7 @@ use super::metadata::Metadata;
 use crate::store::Store;
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use super::metadata::{Metadata, Update};
 use super::view::POSITION_PREFIX;
 use crate::commit::{Instance, VERSIONS_KEPT, Versions};
 use crate::store::{Store, is_below};
-use purlin_connect::connect::{Error, Reply};
+use purlin_pipelines::{Error, Reply};
 
 const SUFFIX: &str = ".metadata.json";
 const HINT: &str = "version-hint.text";

@@ -11,7 +11,7 @@ use super::view::{POSITION_PREFIX, View};
 use crate::commit::Names;
 use crate::store::is_below;
 use purlin_base::ordered::SortDyn as _;
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 
 /// Quiet weekends and daily runs stay below it.
 const USUAL_PAUSE_MS_MAX: i64 = 7 * DAY_MS;

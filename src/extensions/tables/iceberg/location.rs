@@ -9,7 +9,7 @@ use super::view::Access;
 use crate::commit::{CLOCK_TOLERANCE_MS, Instance, span};
 use crate::store::{Store, is_below, parse_url};
 use crate::types::{PartitionSpec, Schema};
-use purlin_connect::connect::{Error, Reply, Settings};
+use purlin_pipelines::{Error, Reply, Settings};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use super::manifest::{self, Listed};
 use super::metadata::Metadata;
 use crate::store::{Store, file_name};
 use ahash::{AHashMap, AHashSet};
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -9,13 +9,12 @@ use super::retention::{AGE_PROPERTY, COUNT_PROPERTY};
 use super::transaction::{SchemaVersion, Transaction};
 use super::upkeep::Upkeep;
 use super::view::{Access, View};
-use super::{Change, LiveFile};
-use super::{properties, schemas};
+use super::{Change, LiveFile, properties, schemas};
 use crate::commit::{Names, Outcome, Position, Proposal, drive, stopped};
 use crate::files::{Codec, NameMapping};
 use crate::store::Store;
 use crate::types::{PartitionSpec, Schema};
-use purlin_connect::connect::{Error, Reply};
+use purlin_pipelines::{Error, Reply};
 use std::sync::Arc;
 
 pub(crate) struct Table {

@@ -1,16 +1,15 @@
 //! The attempts to commit one change: each writes a snapshot on the newest base.
 
-use super::Change;
 use super::contents::{Contents, Formats, READS_MAX, bins, corrupt, fetch};
 use super::manifest::{self, Group, Manifest, Writer};
 use super::metadata::{CLOCK_KEY, Metadata, Snapshot, Update};
-use super::schemas;
 use super::summary::{Totals, summary};
 use super::view::View;
+use super::{Change, schemas};
 use crate::commit::{Attempt, CLOCK_TOLERANCE_MS, Ledger, Names, Outcome, Position};
 use crate::files::{Content, DataFile};
 use crate::types::Schema;
-use purlin_connect::connect::{Error, Reply};
+use purlin_pipelines::{Error, Reply};
 use serde_json::json;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,7 +10,7 @@ use super::references::References;
 use super::retention::{self, EXPIRED_MAX};
 use super::view::View;
 use crate::commit::{Names, Position, stopped};
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;

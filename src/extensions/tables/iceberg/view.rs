@@ -5,7 +5,7 @@ use super::contents::Contents;
 use super::metadata::{Metadata, Update};
 use crate::commit::{Attempt, Instance, Names, Position};
 use crate::store::Store;
-use purlin_connect::connect::{Error, Reply};
+use purlin_pipelines::{Error, Reply};
 
 /// With a pipeline's name, this is the property that holds its position.
 pub(super) const POSITION_PREFIX: &str = "purlin.pipeline.";

@@ -5,7 +5,7 @@
 use super::primitive::Reading;
 use crate::types::{Field, Incompatible, Reserved, Schema, Type, VALUE_COLUMN, path_of};
 use ahash::HashMap;
-use purlin_schema::schema::Shape;
+use purlin_schema::Shape;
 use std::ops::Range;
 
 pub(super) struct Plan {

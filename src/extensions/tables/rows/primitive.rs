@@ -5,7 +5,7 @@ use crate::files::{Leaf, Storage};
 use crate::types::Type;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use purlin_schema::schema::{Guid, Shape, Temporal, parse_boolean, parse_float, parse_unscaled};
+use purlin_schema::{Guid, Shape, Temporal, parse_boolean, parse_float, parse_unscaled};
 
 const DAY_MICROS: i128 = 86_400_000_000;
 

@@ -3,7 +3,7 @@
 use super::spelling::Spelling;
 use super::tokens::{Kind, Tokens, Value};
 use crate::types::{Field, Reserved, Type, quoted};
-use purlin_schema::schema::{Temporal, parse_float};
+use purlin_schema::{Temporal, parse_float};
 
 const MEMBERS_MAX: usize = 1000;
 const DEPTH_MAX: usize = 8;

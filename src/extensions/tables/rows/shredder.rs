@@ -6,7 +6,7 @@ use super::primitive::{Reading, convert, is_empty_cell, store};
 use super::tokens::{Kind, Value};
 use crate::files::{Cells, Leaf, Levels};
 use crate::types::{Reserved, Type, VALUE_COLUMN, path_of};
-use purlin_schema::schema::shortened;
+use purlin_schema::shortened;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

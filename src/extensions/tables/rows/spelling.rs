@@ -3,7 +3,7 @@
 //! Codes such as `007` and `+4930123` stay strings, because a number would lose their form.
 
 use crate::types::Type;
-use purlin_schema::schema::parse_float;
+use purlin_schema::parse_float;
 
 /// Fractions of varying length are amounts up to this scale, and measurements beyond it.
 const AMOUNT_SCALE_MAX: usize = 4;

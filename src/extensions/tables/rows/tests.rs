@@ -5,7 +5,7 @@ use crate::files::{FileWriter, Footer};
 use crate::types::{Field, Schema, Type};
 use bytes::Bytes;
 use purlin_base::env::rng::Seeded;
-use purlin_schema::schema::{Format, Shape, Source};
+use purlin_schema::{Format, Shape, Source};
 use std::ops::Range;
 
 fn fields(columns: &str) -> Vec<Field> {
@@ -18,7 +18,7 @@ pub(crate) fn declared(columns: &str) -> Wanted {
 
 fn shape(format: Format, text: &str) -> Shape {
     let source = Source { format, text: text.into(), references: Vec::new() };
-    let schema = purlin_schema::schema::Schema::parse(&source, &|_| None).expect(text);
+    let schema = purlin_schema::Schema::parse(&source, &|_| None).expect(text);
     schema.shape(&[]).expect(text)
 }
 

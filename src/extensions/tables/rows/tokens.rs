@@ -4,7 +4,7 @@
 //! `jiter` took 1.2 to 1.3 times as long on records of short fields, and refuses very long integers.
 
 use purlin_base::encoding::text_without_bom;
-use purlin_schema::schema::shortened;
+use purlin_schema::shortened;
 
 const DEPTH_MAX: usize = 256;
 const QUOTED_CHARS_MAX: usize = 60;

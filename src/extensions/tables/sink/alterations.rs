@@ -5,9 +5,9 @@
 
 use super::options::Options;
 use crate::types::{Field, Reserved, Schema, Type};
-use purlin_connect::connect::Record;
-use purlin_connect::connect::columns::Alteration;
-use purlin_connect::connect::events::{Event, Object, Place};
+use purlin_pipelines::Record;
+use purlin_pipelines::columns::Alteration;
+use purlin_pipelines::events::{Event, Object, Place};
 
 /// What the table tells about the truncations in a write.
 #[derive(Clone, Copy)]

@@ -4,8 +4,8 @@ use super::mapper::{Format, Mapper, Vet, failure_of, has_own_schemas};
 use super::{fatal, upsert};
 use crate::rows::propose_columns;
 use crate::types::{PartitionSpec, Reserved, Transform};
-use purlin_connect::connect::events::Object;
-use purlin_connect::connect::{Context, Error, Record, WriteError, judge_sample};
+use purlin_pipelines::events::Object;
+use purlin_pipelines::{Context, Error, Record, WriteError, judge_sample};
 
 pub(super) fn query(sql: &str) -> String {
     format!("query in DuckDB: {sql}")

@@ -4,7 +4,7 @@ use super::fatal;
 use super::mapper::{Format, Source, Vet};
 use crate::rows::{Batch, Converter, Envelope};
 use purlin_base::env::spawn::in_parallel;
-use purlin_connect::connect::{Origin, Record, WriteError};
+use purlin_pipelines::{Origin, Record, WriteError};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 

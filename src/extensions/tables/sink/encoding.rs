@@ -3,7 +3,7 @@
 use super::fatal;
 use crate::files::{self, EncodedGroup, RowGroup};
 use purlin_base::env::spawn::spawn;
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 use std::sync::LazyLock;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;

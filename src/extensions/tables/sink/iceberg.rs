@@ -11,8 +11,8 @@ use crate::files::{Codec, Content};
 use crate::iceberg::{Change, Location, Outcome, Policy, Table};
 use crate::store::Store;
 use futures::future::BoxFuture;
-use purlin_connect::connect::events::Dialect;
-use purlin_connect::connect::{
+use purlin_pipelines::events::Dialect;
+use purlin_pipelines::{
     Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Report, Rewrite,
     Rewritten, Settings, Sink, SinkConnector, StoredTopics, WriteError,
 };

@@ -11,11 +11,11 @@ use crate::files::{Key, Layout};
 use crate::rows::{Batch, Converter, Row};
 use crate::types::{Field, Incompatible, PartitionSpec, Schema, Wanted};
 use aws_lc_rs::digest::{SHA256, digest};
-use purlin_connect::connect::columns::{Alteration, Description};
-use purlin_connect::connect::events::{Event, Object};
-use purlin_connect::connect::{Context, Error, Record, WriteError, WriterSchema};
+use purlin_pipelines::columns::{Alteration, Description};
+use purlin_pipelines::events::{Event, Object};
+use purlin_pipelines::{Context, Error, Record, WriteError, WriterSchema};
 use purlin_records::schema_client::{Registry, Selector};
-use purlin_schema::schema::{self, SchemaId, Shape};
+use purlin_schema::{SchemaId, Shape};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -344,7 +344,7 @@ impl Mapper {
         };
         let parsed = self.registry()?.schema(source.id).await?;
         if self.options.is_upsert()
-            && parsed.format() == schema::Format::Json
+            && parsed.format() == purlin_schema::Format::Json
             && let Some(table) = Description::in_schema(&parsed.stored(false).text)
         {
             return Ok(Wanted::described(&self.options.columns, &table));

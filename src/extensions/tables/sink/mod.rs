@@ -18,7 +18,7 @@ mod rewrite;
 mod stored_file;
 mod upsert;
 
-use purlin_connect::connect::{Error, Sinks};
+use purlin_pipelines::{Error, Sinks};
 
 /// The sinks, by the `type` that selects them in a pipeline file.
 pub const SINKS: Sinks = &[("iceberg", iceberg::parse), ("parquet", parquet::parse)];

@@ -9,7 +9,7 @@ use crate::store::{Store, Upload};
 use crate::types::Partition;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 
 use crate::iceberg::{COUNT_AUTO, COUNT_PROPERTY};
 use crate::types::{Field, PartitionBy, Reserved, Schema, Transform, Wanted};
-use purlin_connect::connect::events::Dialect;
-use purlin_connect::connect::{Error, Settings};
+use purlin_pipelines::events::Dialect;
+use purlin_pipelines::{Error, Settings};
 use std::collections::BTreeMap;
 
 /// The settings that both sinks have.

@@ -12,8 +12,8 @@ use crate::rows::Row;
 use crate::store::{self, Store, file_name};
 use crate::types::{PartitionSpec, Scalar, Schema};
 use futures::future::{BoxFuture, try_join_all};
-use purlin_connect::connect::events::Dialect;
-use purlin_connect::connect::{
+use purlin_pipelines::events::Dialect;
+use purlin_pipelines::{
     Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Rewrite,
     Rewritten, Settings, Sink, SinkConnector, StoredTopics, WriteError,
 };

@@ -11,7 +11,7 @@ use crate::files::{Content, FileWriter, Layout};
 use crate::iceberg::{LiveFile, Location, Outcome, Policy, Table};
 use crate::store::{Store, file_name};
 use futures::future::try_join_all;
-use purlin_connect::connect::{Error, Rewrite, Rewritten};
+use purlin_pipelines::{Error, Rewrite, Rewritten};
 use std::collections::BTreeSet;
 
 /// Files that one commit replaces.

@@ -6,7 +6,7 @@ use crate::files::{Footer, NameMapping, read_position_deletes};
 use crate::iceberg::LiveFile;
 use crate::store::Store;
 use bytes::Bytes;
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 use std::fmt::Display;
 use std::ops::Range;
 

@@ -3,8 +3,8 @@
 use super::{Store, failed};
 use bytes::Bytes;
 use purlin_base::env::spawn::spawn;
-use purlin_connect::connect::Error;
-use purlin_storage::bucket::Multipart;
+use purlin_bucket::Multipart;
+use purlin_pipelines::Error;
 
 /// The smallest part that S3 takes. Some stores also need parts of equal size.
 const PART_BYTES: usize = 5 << 20;

@@ -18,7 +18,7 @@ pub(crate) use scalar::{Scalar, decimal_bytes, decimal_from_bytes};
 pub(crate) use transform::Transform;
 pub(crate) use wanted::{Reserved, VALUE_COLUMN, Wanted};
 
-use purlin_schema::schema::Temporal;
+use purlin_schema::Temporal;
 
 /// The most digits of a decimal.
 const PRECISION_MAX: u8 = 38;

@@ -3,7 +3,7 @@
 use super::Type;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use purlin_schema::schema::Guid;
+use purlin_schema::Guid;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 

@@ -1,8 +1,8 @@
 //! The columns that the records of one schema need.
 
 use super::{Field, Incompatible, PRECISION_MAX, Type, path_of};
-use purlin_connect::connect::columns::Description;
-use purlin_schema::schema::Shape;
+use purlin_pipelines::columns::Description;
+use purlin_schema::Shape;
 use std::collections::BTreeMap;
 
 /// The column of a value that is no record.

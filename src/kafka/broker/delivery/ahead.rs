@@ -5,7 +5,7 @@
 
 use super::state::Scan;
 use crate::limits::delivery::AHEAD_RECORDS_MAX;
-use crate::types::TimestampMs;
+use purlin_base::types::TimestampMs;
 
 const BYTES_MAX: usize = 4 << 20;
 
@@ -43,7 +43,7 @@ impl Ahead {
 mod tests {
     use super::super::state::Seen;
     use super::*;
-    use crate::types::Offset;
+    use purlin_base::types::Offset;
 
     #[test]
     fn only_jobs_that_are_due_use_up_the_allowance() {

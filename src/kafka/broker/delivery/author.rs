@@ -2,15 +2,15 @@
 //!
 //! Those follow the ACLs and the stored memberships. A token's groups stay as they were at that login.
 
-use crate::metadata::Image;
-use crate::metadata::state::State;
-use crate::metadata::state::configs::share::{DEAD_LETTER_AUTHOR, DeadLetters};
-use crate::metadata::state::configs::validation::Validation;
-use crate::security::access::{
+use purlin_base::types::version::{Feature, MetadataVersion};
+use purlin_metadata::Image;
+use purlin_metadata::state::State;
+use purlin_metadata::state::configs::share::{DEAD_LETTER_AUTHOR, DeadLetters};
+use purlin_metadata::state::configs::validation::Validation;
+use purlin_security::access::{
     Enforced, Operation, Policy, Principal, Resource, Session, TokenGroups,
 };
-use crate::settings::group::DEAD_LETTER_TOPIC;
-use crate::types::version::{Feature, MetadataVersion};
+use purlin_settings::group::DEAD_LETTER_TOPIC;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// What was stored for a super user before `Feature::NamedAuthors`. They may have lost that status since.

@@ -1,14 +1,14 @@
 //! What the batches of one read hold: which are deliverable, and their records' keys and times.
 
 use super::state::{Batch, KeyHash, Scan, Seen};
-use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::limits::delivery::SCAN_RECORDS_MAX;
-use crate::protocol::records::{
+use bytes::Bytes;
+use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use purlin_base::protocol::records::{
     BatchError, BatchHeader, BatchIter, Compression, RawRecords, RecordView, unpack_records,
 };
-use crate::types::delays::{DELIVER_AT, parse_time};
-use crate::types::{Offset, ProducerId};
-use bytes::Bytes;
+use purlin_base::types::delays::{DELIVER_AT, parse_time};
+use purlin_base::types::{Offset, ProducerId};
 use std::collections::BTreeSet;
 use std::hash::Hasher as _;
 use std::ops::Range;

@@ -11,19 +11,19 @@ use super::packer::Packer;
 use super::queue::Queue;
 use super::state::{Mark, Route};
 use super::{Delivery, Error, decode};
-use crate::env::rng;
 use crate::limits::delivery::{
     DEAD_LETTER_BYTES_MAX, DEAD_LETTER_GRACE_MS, DEAD_LETTER_RETRY_MS_MAX,
     DEAD_LETTERS_PER_CALL_MAX, READ_BYTES_MAX, READS_PER_TURN_MAX, RETRY_MS,
 };
-use crate::metadata::state::configs::share::{DeadLetters, accepts_dead_letters};
-use crate::metadata::state::{Command, CreateTopics, NewTopic, Response};
-use crate::partition::{Isolation, next_offset};
-use crate::settings::broker::NUM_PARTITIONS;
-use crate::settings::group::DEAD_LETTER_TOPIC;
-use crate::settings::topic::DEAD_LETTER_TOPIC_FLAG;
-use crate::types::{Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
+use purlin_base::env::rng;
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_metadata::state::configs::share::{DeadLetters, accepts_dead_letters};
+use purlin_metadata::state::{Command, CreateTopics, NewTopic, Response};
+use purlin_replication::partition::{Isolation, next_offset};
+use purlin_settings::broker::NUM_PARTITIONS;
+use purlin_settings::group::DEAD_LETTER_TOPIC;
+use purlin_settings::topic::DEAD_LETTER_TOPIC_FLAG;
 use std::time::Duration;
 use tokio::time::sleep;
 

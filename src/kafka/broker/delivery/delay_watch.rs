@@ -6,8 +6,8 @@
 //!
 //! Invariant: until then, no batch is offered to a member before it was searched for the header.
 
-use crate::metadata::state::configs::share::ShareSettings;
-use crate::types::Offset;
+use purlin_base::types::Offset;
+use purlin_metadata::state::configs::share::ShareSettings;
 use std::ops::Range;
 
 #[derive(Debug)]

@@ -9,14 +9,16 @@
 use super::letter::Source;
 use super::state::is_missing;
 use super::{Delivery, Error, decode};
-use crate::coordinator::share::{Key, Range, Token};
 use crate::limits::delivery::{DEAD_LETTER_COMMIT_MS, DEAD_LETTER_SCAN_BYTES_MAX, READ_BYTES_MAX};
-use crate::log::AppendError;
-use crate::partition::{self, Isolation, Offsets, Partition, ReadRequest, next_offset};
-use crate::protocol::records::{BatchBuilder, BatchError, BatchHeader};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use purlin_base::ordered::Tree as _;
+use purlin_base::protocol::records::{BatchBuilder, BatchError, BatchHeader};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_coordinator::share::{Key, Range, Token};
+use purlin_replication::partition::{
+    self, Isolation, Offsets, Partition, ReadRequest, next_offset,
+};
+use purlin_storage::AppendError;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -141,7 +143,7 @@ impl Delivery {
         let bytes = missing.len() as u64;
         let appended = partition.append_in(missing, offsets.leader_epoch)?;
         let name = partition.topic_partition().topic.as_str();
-        crate::metrics::produced(name, letters.len() as u64, bytes);
+        purlin_base::metrics::produced(name, letters.len() as u64, bytes);
         partition.committed(&appended, deadline()).await?;
         result.written.extend(letters);
         // The lock has kept other letters of this source out of the offsets in between.

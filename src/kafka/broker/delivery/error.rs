@@ -1,10 +1,10 @@
 //! Why a share-partition did not serve a request.
 
 use super::state::AckError;
-use crate::coordinator::share::StateError;
 use crate::limits::delivery::SHARE_PARTITIONS_MAX;
-use crate::partition;
-use crate::protocol::records::BatchError;
+use purlin_base::protocol::records::BatchError;
+use purlin_coordinator::share::StateError;
+use purlin_replication::partition;
 
 /// By what the caller does next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

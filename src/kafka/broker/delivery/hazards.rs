@@ -1,11 +1,11 @@
 //! What threatens a share-partition's records: retention, the bucket, and mistaken delivery times. Pure.
 
 use super::batches::Remarks;
-use crate::coordinator::share::Expired;
 use crate::limits::delivery::INCIDENT_REPORT_MS;
-use crate::metadata::state::configs::TopicConfig;
-use crate::types::queues::Waits;
-use crate::types::{Offset, TimestampMs};
+use purlin_admin_api::queues::Waits;
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_coordinator::share::Expired;
+use purlin_metadata::state::configs::TopicConfig;
 
 /// The log from the oldest unfinished record on.
 pub(super) struct Backlog {

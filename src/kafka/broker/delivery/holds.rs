@@ -5,15 +5,15 @@
 //! covers it. It then stays settled, which makes a late answer as safe as a fresh one.
 
 use super::{Delivery, Error};
-use crate::coordinator::SHARE_STATE_TOPIC;
 use crate::limits::delivery::{HOLDS_CALL_MS, HOLDS_MS, RETRY_MS};
-use crate::metadata::Image;
-use crate::metadata::state::bounds::AdvanceBounds;
-use crate::metadata::state::configs::StaticConfigs;
-use crate::metadata::state::configs::share::dead_letter_flag;
-use crate::partition::Partition;
-use crate::settings::broker::DEAD_LETTER_PREFIX;
-use crate::types::{NodeId, Offset};
+use purlin_base::types::{NodeId, Offset};
+use purlin_coordinator::SHARE_STATE_TOPIC;
+use purlin_metadata::Image;
+use purlin_metadata::state::bounds::AdvanceBounds;
+use purlin_metadata::state::configs::StaticConfigs;
+use purlin_metadata::state::configs::share::dead_letter_flag;
+use purlin_replication::partition::Partition;
+use purlin_settings::broker::DEAD_LETTER_PREFIX;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

@@ -4,7 +4,7 @@
 use super::queue::Queue;
 use super::{Delivery, Error};
 use crate::limits::delivery::{BUDGET_BYTES_PER_IDLE_QUEUE, SHARE_PARTITIONS_MAX};
-use crate::types::receipts::MEMBER_SESSION_MS;
+use purlin_admin_api::receipts::MEMBER_SESSION_MS;
 use purlin_base::ordered::SortDyn as _;
 
 impl Delivery {

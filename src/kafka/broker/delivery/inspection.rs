@@ -7,8 +7,8 @@ use super::queue::{Inner, Queue};
 use super::read::Reader;
 use super::state::{Round, Scan, Take};
 use crate::limits::delivery::{FIRST_READ_BYTES, REFRESH_MS};
-use crate::partition::Isolation;
-use crate::types::Offset;
+use purlin_base::types::Offset;
+use purlin_replication::partition::Isolation;
 use std::ops::Range;
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
 //! The format of a dead letter (KIP-1191).
 
 use super::state::{Cause, DeadLetter};
-use crate::limits::DECOMPRESSED_BYTES_MAX;
-use crate::protocol::records::{
+use bytes::Bytes;
+use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use purlin_base::protocol::records::{
     BatchError, BatchHeader, BatchIter, Header, Record, decode_records,
 };
-use crate::types::{Offset, TopicId, TopicPartition};
-use bytes::Bytes;
+use purlin_base::types::{Offset, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 const PREFIX: &str = "__dlq.errors.";

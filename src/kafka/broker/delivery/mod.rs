@@ -49,20 +49,20 @@ pub(crate) use read::{Limits, Taken};
 pub(crate) use sessions::{Connection, Member, PartitionId, SessionError, SessionRequest};
 pub(crate) use waiters::Waiting;
 
-use crate::coordinator::roles::{Role, Roles};
-use crate::coordinator::share::Key;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::env::turns::Turns;
 use crate::handles::Handles;
 use crate::limits::delivery::{
     DEAD_LETTER_LOCKS, DECODERS_MAX, PEER_CALLS_MAX, SHARE_PARTITIONS_MAX,
 };
-use crate::partition::Partition;
-use crate::types::memory::Pool;
-use crate::types::{PartitionIndex, TopicId};
 use futures::FutureExt as _;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::turns::Turns;
+use purlin_base::types::memory::Pool;
+use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_coordinator::roles::{Role, Roles};
+use purlin_coordinator::share::Key;
+use purlin_replication::partition::Partition;
 use state::{Owner, Totals};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -114,7 +114,7 @@ impl Delivery {
     pub fn new(host: Arc<Handles>) -> Arc<Self> {
         let budget = host.config.memory_budget();
         let bytes = budget.share(Pool::DECODING);
-        let decoders = (bytes / crate::limits::DECOMPRESSED_BYTES_MAX).clamp(1, DECODERS_MAX);
+        let decoders = (bytes / purlin_base::limits::DECOMPRESSED_BYTES_MAX).clamp(1, DECODERS_MAX);
         let has_tenants = host.config.access_policy().is_enabled();
         Arc::new(Self {
             host,
@@ -251,7 +251,7 @@ impl Delivery {
 /// Runs work that decompresses batches, off the async workers and a few at a time.
 async fn decode<T: Send + 'static>(
     decoders: &Arc<Semaphore>,
-    work: impl FnOnce() -> Result<T, crate::protocol::records::BatchError> + Send + 'static,
+    work: impl FnOnce() -> Result<T, purlin_base::protocol::records::BatchError> + Send + 'static,
 ) -> Result<T, Error> {
     let permit = Arc::clone(decoders).acquire_owned().await;
     let work = move || {

@@ -6,19 +6,18 @@ use super::inspection::Inspection;
 use super::queue::{Queue, is_being_copied};
 use super::state::Totals;
 use super::{Delivery, Error, is_over};
-use crate::env::pulse;
 use crate::limits::delivery::{
     AGE_DOWNLOAD_MS, DISCOVERY_LOADS_MAX, DISCOVERY_MS, DISCOVERY_ROUNDS_PER_TURN, REFRESH_MS,
     SHARE_PARTITIONS_MAX, STORE_FULL_REPORT_MS,
 };
-use crate::partition::Isolation;
-use crate::protocol::records::BatchHeader;
-use crate::types::queues::QueueFigures;
-use crate::types::queues::Waits;
-use crate::types::{NodeId, TimestampMs};
 use futures::future::BoxFuture;
 use futures::future::join_all;
+use purlin_admin_api::queues::{QueueFigures, Waits};
+use purlin_base::env::pulse;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{NodeId, TimestampMs};
+use purlin_replication::partition::Isolation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,14 +5,14 @@
 use super::batches::Read;
 use super::letter::{ABORTED, COPY_OMITTED, Remark, Source, UNDECIDED};
 use super::state::DeadLetter;
-use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::limits::delivery::DEAD_LETTER_CALL_BYTES;
-use crate::partition::Isolation;
-use crate::protocol::records::{
+use bytes::Bytes;
+use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use purlin_base::protocol::records::{
     BatchBuilder, BatchError, BatchHeader, Compression, Record, decode_records, record_bytes,
 };
-use crate::types::{Offset, TimestampMs, TopicId};
-use bytes::Bytes;
+use purlin_base::types::{Offset, TimestampMs, TopicId};
+use purlin_replication::partition::Isolation;
 use std::collections::VecDeque;
 
 /// The leader of the dead-letter partition sets the time.

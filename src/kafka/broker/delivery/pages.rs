@@ -2,8 +2,8 @@
 
 use super::batches::KeySeed;
 use super::state::{Contents, KeyHash, PAGE_JOBS_MAX, Page, Seen};
-use crate::coordinator::share::IndexPage;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_coordinator::share::IndexPage;
 
 /// Flags of a page, and of each of its jobs.
 const HAS_KEY: u8 = 1;

@@ -3,12 +3,11 @@
 use super::Delivery;
 use super::deposit::{Deposit, Deposited, Failure};
 use crate::limits::delivery::{DEAD_LETTER_CALL_MS, FIGURES_CALL_MS};
-use crate::rpc::{self, Declined, Message, Payload, Reply, Request, Service};
-use crate::types::NodeId;
-use crate::types::queues::Waits;
-use crate::types::queues::{ClusterQueues, QueueFigures};
 use futures::future::BoxFuture;
 use futures::future::join_all;
+use purlin_admin_api::queues::{ClusterQueues, QueueFigures, Waits};
+use purlin_base::types::NodeId;
+use purlin_rpc::{Declined, Message, Payload, Reply, Request, Service};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +83,7 @@ impl Delivery {
         response.map_err(|error| failed(&error.to_string()))?
     }
 
-    async fn figures_of(&self, node: NodeId) -> Result<Vec<QueueFigures>, rpc::Error> {
+    async fn figures_of(&self, node: NodeId) -> Result<Vec<QueueFigures>, purlin_rpc::Error> {
         let all = self.host.peers.call(node, Request::new(Call::FiguresWithWaits)).await?;
         Ok(all.into_iter().map(|(waits, figures)| QueueFigures { waits, ..figures }).collect())
     }

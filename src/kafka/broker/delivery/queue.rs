@@ -9,15 +9,14 @@ use super::state::{Ack, Owner, Policy, ReceiptAck, Redemption, SharePartition, S
 use super::unpacked::Recent;
 use super::waiters::{Waiters, Waiting};
 use super::{Delivery, Error, Retired, pages, read, stored};
-use crate::coordinator::share::{Key, Shares, Token};
-use crate::env::clock::Clock;
-use crate::env::sync::Mutex;
-use crate::env::{rng, spawn};
 use crate::limits::delivery::SEARCH_RETRY_MS;
-use crate::metadata;
-use crate::metadata::state::configs::share::{OffsetReset, ShareSettings};
-use crate::partition::{Isolation, OffsetSpec, Offsets, Partition};
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::{rng, spawn};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_coordinator::share::{Key, Shares, Token};
+use purlin_metadata::state::configs::share::{OffsetReset, ShareSettings};
+use purlin_replication::partition::{Isolation, OffsetSpec, Offsets, Partition};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -37,7 +36,7 @@ pub(crate) struct Queue {
     pub(super) shares: Arc<Shares>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) decoders: Arc<Semaphore>,
-    metadata: metadata::Handle,
+    metadata: purlin_metadata::Handle,
     retired: Arc<Mutex<Retired>>,
     /// Its poison fences the queue, because a change may be half done.
     inner: std::sync::Mutex<Inner>,
@@ -133,7 +132,7 @@ fn policy(settings: &ShareSettings, has_delays: bool, memory: &Account) -> Polic
 }
 
 /// Whether a mirror or a restore writes the topic. Its jobs are not yet this cluster's to give up.
-pub(super) fn is_being_copied(image: &metadata::Image, partition: &Partition) -> bool {
+pub(super) fn is_being_copied(image: &purlin_metadata::Image, partition: &Partition) -> bool {
     let topic = &partition.topic_partition().topic;
     image.state().mirror_refusal(topic.as_str()).is_some() || image.running_restore(topic).is_some()
 }

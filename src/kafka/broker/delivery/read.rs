@@ -9,11 +9,11 @@ use super::{Error, decode};
 use crate::limits::delivery::{
     CHECK_MS, FIRST_READ_BYTES, READ_BYTES_MAX, READS_PER_TURN_MAX, STORE_WAIT_MS,
 };
-use crate::log::BatchLimit;
-use crate::partition::{Isolation, OffsetSpec, ReadRequest, Records, next_offset};
-use crate::protocol::records::{BatchError, BatchHeader};
-use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use purlin_base::protocol::records::{BatchError, BatchHeader};
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_replication::partition::{Isolation, OffsetSpec, ReadRequest, Records, next_offset};
+use purlin_storage::BatchLimit;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

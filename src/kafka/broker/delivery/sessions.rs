@@ -3,10 +3,10 @@
 use super::Delivery;
 use super::state::Owner;
 use crate::limits::delivery::SESSION_PARTITIONS_MAX;
-use crate::types::hash::fnv1a;
-use crate::types::receipts::{FetchMode, Holder};
-use crate::types::{PartitionIndex, TopicId};
+use purlin_admin_api::receipts::{FetchMode, Holder};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::hash::fnv1a;
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 

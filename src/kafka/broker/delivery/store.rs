@@ -7,8 +7,8 @@ use super::pages::{self, Stamp};
 use super::queue::{Queue, Ticket};
 use super::state::{Page, Stored};
 use super::{Delivery, Error, stored};
-use crate::coordinator::share::Expired;
 use crate::limits::delivery::{CHECK_MS, RETRY_MS};
+use purlin_coordinator::share::Expired;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 

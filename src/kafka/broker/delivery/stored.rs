@@ -1,9 +1,9 @@
 //! Translates between the state machine's view of the stored state and the coordinator's.
 
 use super::state::{Mark, Stored, StoredRange, StoredState};
-use crate::coordinator::share::{Claimed, DeadLetterMark, Key, Range, RecordState, Token, Write};
-use crate::types::Offset;
-use crate::types::receipts::Holder;
+use purlin_admin_api::receipts::Holder;
+use purlin_base::types::Offset;
+use purlin_coordinator::share::{Claimed, DeadLetterMark, Key, Range, RecordState, Token, Write};
 
 pub(super) fn of_claim(
     claimed: &Claimed,

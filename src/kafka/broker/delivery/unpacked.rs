@@ -2,12 +2,14 @@
 //! whole batch. The result looks like a batch after compaction.
 
 use super::state::Acquired;
-use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::limits::delivery::{TRIMMED_BYTES_MIN, UNPACKED_BATCHES_MAX, UNPACKED_MS_MAX};
-use crate::partition::Isolation;
-use crate::protocol::records::{BatchError, BatchHeader, RawRecords, pack_records, unpack_records};
-use crate::types::Offset;
 use bytes::Bytes;
+use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use purlin_base::protocol::records::{
+    BatchError, BatchHeader, RawRecords, pack_records, unpack_records,
+};
+use purlin_base::types::Offset;
+use purlin_replication::partition::Isolation;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;

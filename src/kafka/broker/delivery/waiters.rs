@@ -4,8 +4,8 @@
 //! wakes the next one when it leaves, so members take turns, and none sleeps beside deliverable
 //! records.
 
-use crate::env::sync::Mutex;
-use crate::partition::{ChangeCount, ChangeGuard, Partition, Watcher};
+use purlin_base::env::sync::Mutex;
+use purlin_replication::partition::{ChangeCount, ChangeGuard, Partition, Watcher};
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use tokio::sync::Notify;

@@ -2,16 +2,16 @@
 //!
 //! Every check reads the current ACLs, so a revocation also reaches requests that are waiting.
 
-use crate::env::sync::Mutex;
+use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 
 use super::context::Context;
-use crate::config::BrokerConfig;
-use crate::coordinator::group::Viewer;
-use crate::metadata::{self, Image};
-use crate::protocol::{ApiKey, ErrorCode};
-use crate::security::access::{Enforced, Operation, Policy, Resource, ResourceType, Session};
-use crate::types::{NodeId, TopicId, TopicName};
+use purlin_base::protocol::{ApiKey, ErrorCode};
+use purlin_base::types::{NodeId, TopicId, TopicName};
+use purlin_coordinator::group::Viewer;
+use purlin_metadata::Image;
+use purlin_security::access::{Enforced, Operation, Policy, Resource, ResourceType, Session};
+use purlin_settings::config::BrokerConfig;
 
 /// Checks for one request. The default allows everything.
 #[derive(Debug, Clone, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Access(Option<(Arc<Restrictions>, ApiKey)>);
 pub(super) struct Restrictions {
     policy: Arc<Policy>,
     session: Arc<Session>,
-    metadata: metadata::Handle,
+    metadata: purlin_metadata::Handle,
     node: NodeId,
     config: Arc<BrokerConfig>,
     readable: LastAllowed,

@@ -13,16 +13,15 @@ use futures::future::BoxFuture;
 use super::audit::{self, Audited};
 use super::commands::{self, Command};
 use super::connection::Outcome;
-use super::cost;
 use super::dispatch::{Broker, Call};
-use super::handlers;
 use super::rules::{
     self, Rule, Verdict, cluster, configs, groups, member, offsets, on_cluster, share, streams,
     topics, transactions,
 };
-use crate::protocol::header::decode_request;
-use crate::protocol::{ApiKey, Reader, Request, messages};
-use crate::types::tags;
+use super::{cost, handlers};
+use purlin_admin_api::tags;
+use purlin_base::protocol::header::decode_request;
+use purlin_base::protocol::{ApiKey, Reader, Request, messages};
 
 macro_rules! commands {
     ($($carrier:ident, $tag:path, $rule:ident, $reply:ident => $serve:path;)*) => {

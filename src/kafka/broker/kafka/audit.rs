@@ -5,25 +5,25 @@
 
 use super::dispatch::Call;
 use super::handlers::resources;
-use crate::limits::access::CHANGES_PER_REQUEST_MAX;
-use crate::protocol::messages::alter_configs::AlterConfigsRequest;
-use crate::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
-use crate::protocol::messages::create_partitions::CreatePartitionsRequest;
-use crate::protocol::messages::create_topics::CreateTopicsRequest;
-use crate::protocol::messages::delete_groups::DeleteGroupsRequest;
-use crate::protocol::messages::delete_records::DeleteRecordsRequest;
-use crate::protocol::messages::delete_topics::DeleteTopicsRequest;
-use crate::protocol::messages::elect_leaders::ElectLeadersRequest;
-use crate::protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
-use crate::protocol::messages::offset_delete::OffsetDeleteRequest;
-use crate::protocol::messages::unregister_broker::UnregisterBrokerRequest;
-use crate::protocol::messages::update_features::UpdateFeaturesRequest;
-use crate::protocol::messages::write_txn_markers::WriteTxnMarkersRequest;
-use crate::protocol::{ApiKey, ErrorCode, Message, Str, Writer};
-use crate::security::access::audit;
-use crate::types::quorum::{ControllerMove, VoteMove};
-use crate::types::tags::{CONTROLLER_TAG, REBALANCE_TAG, RESOLUTION_TAG, VOTE_TAG};
-use crate::types::tier::Resolution;
+use purlin_admin_api::quorum::{ControllerMove, VoteMove};
+use purlin_admin_api::tags::{CONTROLLER_TAG, REBALANCE_TAG, RESOLUTION_TAG, VOTE_TAG};
+use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
+use purlin_base::protocol::messages::alter_configs::AlterConfigsRequest;
+use purlin_base::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use purlin_base::protocol::messages::create_partitions::CreatePartitionsRequest;
+use purlin_base::protocol::messages::create_topics::CreateTopicsRequest;
+use purlin_base::protocol::messages::delete_groups::DeleteGroupsRequest;
+use purlin_base::protocol::messages::delete_records::DeleteRecordsRequest;
+use purlin_base::protocol::messages::delete_topics::DeleteTopicsRequest;
+use purlin_base::protocol::messages::elect_leaders::ElectLeadersRequest;
+use purlin_base::protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use purlin_base::protocol::messages::offset_delete::OffsetDeleteRequest;
+use purlin_base::protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
+use purlin_base::protocol::messages::write_txn_markers::WriteTxnMarkersRequest;
+use purlin_base::protocol::{ApiKey, ErrorCode, Message, Str, Writer};
+use purlin_base::types::tier::Resolution;
+use purlin_security::access::audit;
 
 /// The lines of one request. They are written on drop, so that a client cannot avoid them by
 /// disconnecting while its change is being committed.

@@ -4,13 +4,12 @@
 //! job. With replication, one more is on its way to a follower, and one comes from a leader. The
 //! limits let those copies fit the container, which is a third larger than the budget.
 
-use super::Decoder;
 use super::errors::ProduceFailure;
-use super::skim;
-use crate::protocol::ErrorCode;
-use crate::protocol::records::{BatchError, BatchHeader, scan_records};
-use crate::settings::broker::MEMORY_BYTES;
-use crate::types::memory::MemoryBudget;
+use super::{Decoder, skim};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{BatchError, BatchHeader, scan_records};
+use purlin_base::types::memory::MemoryBudget;
+use purlin_settings::broker::MEMORY_BYTES;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BatchSizes {

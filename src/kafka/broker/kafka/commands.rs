@@ -3,14 +3,14 @@
 
 use super::dispatch::{Broker, Call};
 use super::errors;
-use crate::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
-use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
-use crate::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
-use crate::protocol::messages::update_features::UpdateFeaturesRequest;
-use crate::protocol::{ApiKey, ErrorCode, Request, Str, TaggedFields};
-use crate::security::access::{Operation, Resource};
-use crate::types::{audit, rebalance};
 use futures::future::BoxFuture;
+use purlin_admin_api::{audit, rebalance};
+use purlin_base::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
+use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
+use purlin_base::protocol::{ApiKey, ErrorCode, Request, Str, TaggedFields};
+use purlin_security::access::{Operation, Resource};
 use serde::Serialize;
 
 /// A row of the table in `apis`.

@@ -20,7 +20,7 @@
 //! Must never: know what a request means.
 
 use super::Pools;
-use super::frame::Leases;
+use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader, Leases};
 use super::output::{Deferred, Output, WRITE_SLICES_MAX};
 use super::responses::Watch;
 use crate::limits::quorum::FRAME_STEP_MS_MAX;
@@ -44,12 +44,11 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::budget::{Budget, Lease};
-use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader};
 
-use crate::env::shutdown::Shutdown;
 use crate::limits;
-use crate::log::Part;
-use crate::security::tls::Stream;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_security::tls::Stream;
+use purlin_storage::Part;
 
 /// The bytes of one answer, its length in front.
 #[derive(Debug, Default)]
@@ -448,5 +447,4 @@ async fn eviction(
 }
 
 #[cfg(test)]
-#[path = "connection_tests.rs"]
 mod tests;

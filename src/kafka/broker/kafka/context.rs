@@ -5,15 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::metrics::Metrics;
-use crate::config::BrokerConfig;
-use crate::coordinator::Coordinators;
-use crate::coordinator::roles::Roles;
-use crate::env::clock::Clock;
-use crate::env::disk::Disk;
-use crate::metadata::state::configs::StaticConfigs;
-use crate::metadata::{self};
-use crate::partition;
-use crate::types::NodeId;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::disk::Disk;
+use purlin_base::types::NodeId;
+use purlin_coordinator::Coordinators;
+use purlin_coordinator::roles::Roles;
+use purlin_metadata::state::configs::StaticConfigs;
+use purlin_replication::partition;
+use purlin_settings::config::BrokerConfig;
 
 /// The rooms below, as the client port reaches them. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -21,7 +20,7 @@ pub struct Context {
     /// This node.
     pub node_id: NodeId,
     /// The metadata group.
-    pub metadata: metadata::Handle,
+    pub metadata: purlin_metadata::Handle,
     /// The partitions that this node holds.
     pub partitions: Arc<partition::Table>,
     /// The coordinators of the groups whose partitions this node leads.

@@ -16,12 +16,12 @@ use super::decoders::cores;
 use super::dispatch::{Broker, Call};
 use super::lane::size_class;
 use super::responses::{Exhausted, Reservation};
-use crate::env::spawn;
-use crate::env::turns::Turns;
 use crate::limits::CONTROL_REQUEST_WEIGHT;
 use crate::limits::quorum::RESPONSE_BYTES_FREE;
-use crate::protocol::{ApiKey, Request};
 use futures::future::BoxFuture;
+use purlin_base::env::spawn;
+use purlin_base::env::turns::Turns;
+use purlin_base::protocol::{ApiKey, Request};
 use std::future::poll_fn;
 use std::task::Poll;
 

@@ -3,8 +3,8 @@
 //! Work begins with a small allowance of memory. What exceeds it starts again in a second lane, so
 //! that a few huge batches delay only each other.
 
-use crate::env::spawn;
-use crate::env::turns::{Turn, Turns};
+use purlin_base::env::spawn;
+use purlin_base::env::turns::{Turn, Turns};
 
 const SMALL_BYTES_MIN: usize = 8 * 1024 * 1024;
 const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -5,13 +5,13 @@
 
 use super::connection::{self, ConnectionOptions};
 use super::dispatch::{Broker, Requests};
-use crate::env::repoll::repolled;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::security::access::Session;
-use crate::security::tls::{Pipe, Stream};
-use crate::types::NodeId;
+use purlin_base::env::repoll::repolled;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::NodeId;
+use purlin_security::access::Session;
+use purlin_security::tls::{Pipe, Stream};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;

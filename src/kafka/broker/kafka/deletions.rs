@@ -1,6 +1,5 @@
 //! Wakes the connections that have logged in with a password when a user may have been deleted.
 
-use crate::metadata;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -15,7 +14,7 @@ impl UserDeletions {
     }
 
     /// Never ends. It looks at every applied entry, because a subscription omits changes of users.
-    pub(super) async fn follow(&self, metadata: &metadata::Handle) {
+    pub(super) async fn follow(&self, metadata: &purlin_metadata::Handle) {
         let mut earlier = Arc::clone(metadata.image().state().access());
         loop {
             let applied_count = {

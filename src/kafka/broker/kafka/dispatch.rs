@@ -13,30 +13,30 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::access::{Access, Restrictions};
-use super::apis;
 use super::budget::Lease;
 use super::connection::{Answer, Outcome, Service};
 use super::context::Context;
 use super::fetch_session::SessionCache;
-use super::handlers;
 use super::metrics::Metrics;
 use super::output::Deferred;
 use super::producer_ids::ProducerIds;
 use super::read_only::{self, Referrals};
 use super::tap::TappedConnection;
 use super::throttle::{self, Mute, Quotas};
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn::Handover;
-use crate::env::sync::Mutex;
-use crate::log::{Cursors, Part};
-use crate::partition::late;
-use crate::protocol::messages::served;
-use crate::protocol::{
+use super::{apis, handlers};
+use crate::delivery;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn::Handover;
+use purlin_base::env::sync::Mutex;
+use purlin_base::metrics;
+use purlin_base::protocol::messages::served;
+use purlin_base::protocol::{
     ApiKey, DecodeError, ErrorCode, Message as _, Reader, Request, RequestHeader, ResponseHeader,
     Str, Writer,
 };
-use crate::security::access::{Meters, Policy, Principal, Session, TokenGroups};
-use crate::{delivery, metrics};
+use purlin_replication::partition::late;
+use purlin_security::access::{Meters, Policy, Principal, Session, TokenGroups};
+use purlin_storage::{Cursors, Part};
 
 /// What all connections share.
 #[derive(Debug)]
@@ -384,8 +384,8 @@ fn begin(frame: Bytes) -> Result<(RequestHeader, Reader), DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::header::{decode_request, encode_request};
-    use crate::protocol::messages::produce::{
+    use purlin_base::protocol::header::{decode_request, encode_request};
+    use purlin_base::protocol::messages::produce::{
         PartitionProduceData, ProduceRequest, TopicProduceData,
     };
 

@@ -6,13 +6,11 @@
 //! which clients look again.
 
 use super::fetch_session::SessionError;
-use crate::coordinator;
-use crate::log::{AppendError, KeyError, RecordError};
-use crate::metadata;
-use crate::metadata::state::RefusalKind;
-use crate::partition;
-use crate::protocol::ErrorCode;
-use crate::types::idempotency::TOO_MANY_KEYS;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::idempotency::TOO_MANY_KEYS;
+use purlin_metadata::state::RefusalKind;
+use purlin_replication::partition;
+use purlin_storage::{AppendError, KeyError, RecordError};
 
 /// Why a batch was not taken, as Produce reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,13 +129,13 @@ pub(super) fn list_offsets_code(error: &partition::Error, version: i16) -> Error
 }
 
 /// The code for a coordinator that did not answer.
-pub(super) fn coordinator_code(error: &coordinator::Error) -> ErrorCode {
+pub(super) fn coordinator_code(error: &purlin_coordinator::Error) -> ErrorCode {
     error.code()
 }
 
 /// The code for a proposal that got no answer.
-pub(super) fn metadata_code(error: &metadata::Error) -> ErrorCode {
-    use metadata::Error as E;
+pub(super) fn metadata_code(error: &purlin_metadata::Error) -> ErrorCode {
+    use purlin_metadata::Error as E;
     match error {
         E::NotController { .. } => ErrorCode::NotController,
         E::TooLarge { .. } => ErrorCode::InvalidRequest,

@@ -11,7 +11,7 @@
 //!
 //! Must never: read a partition or build a response; see `handlers::fetch`.
 
-use crate::env::sync::Mutex;
+use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::fetch_watch::{Due, Watch};
-use crate::env::rng;
 use crate::limits;
-use crate::security::access::Principal;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::env::rng;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_security::access::Principal;
 
 /// The id that means "no session".
 const NO_SESSION: i32 = 0;
@@ -471,5 +471,4 @@ fn last_of_each(wanted: Vec<(PartitionKey, Wanted)>) -> Vec<(PartitionKey, Wante
 }
 
 #[cfg(test)]
-#[path = "fetch_session_tests.rs"]
 mod tests;

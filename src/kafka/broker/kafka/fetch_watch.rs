@@ -3,7 +3,7 @@
 //! Invariant: between reads, each partition of a session is either watched or marked as changed.
 //! Whatever else can alter a response is part of the [`Basis`], and a new basis reads everything.
 
-use crate::env::sync::Mutex;
+use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::fetch_session::PartitionKey;
-use crate::env::wakeups;
 use crate::limits;
-use crate::partition::{ChangeCount, ChangeGuard, Isolation, Partition, Watcher};
-use crate::types::TopicName;
+use purlin_base::env::wakeups;
+use purlin_base::types::TopicName;
+use purlin_replication::partition::{ChangeCount, ChangeGuard, Isolation, Partition, Watcher};
 
 /// The inputs of a fetch that apply to all its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,7 +144,7 @@ impl Watch {
 mod tests {
     use super::*;
     use crate::kafka::fetch_session::TopicRef;
-    use crate::types::PartitionIndex;
+    use purlin_base::types::PartitionIndex;
 
     fn basis(applied_count: u64) -> Option<Basis> {
         let isolation = Isolation::ReadUncommitted;

@@ -21,11 +21,11 @@ use super::batch_size::BatchSizes;
 use super::budget::{Budget, Lease};
 use super::intake::{Arrival, Intake};
 use super::{apis, skim};
-use crate::env::alarm::Alarm;
 use crate::limits;
 use crate::limits::quorum::{FRAME_CAPACITY_BYTES_MIN, FRAME_STEP_BYTES};
-use crate::protocol::ApiKey;
-use crate::types::mutant::Mutant;
+use purlin_base::env::alarm::Alarm;
+use purlin_base::protocol::ApiKey;
+use purlin_base::types::mutant::Mutant;
 
 /// Bytes that a read makes room for at least, behind those that the buffer has.
 const READ_BYTES_MIN: usize = 4096;
@@ -169,7 +169,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.fill(LENGTH_BYTES, stalled_at).await?;
         // A length that no API may have is refused before the API is known: the peer may wait for
         // us to hang up and never send a byte more.
-        self.check_length(limits::REQUEST_BYTES_MAX)?;
+        self.check_length(purlin_base::limits::REQUEST_BYTES_MAX)?;
         self.fill(LENGTH_BYTES + 2, stalled_at).await?;
         let api = ApiKey::from_i16((&self.buffer[LENGTH_BYTES..]).get_i16());
         let (length, weight) = self.check_length_for_api(api)?;
@@ -296,7 +296,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// counted as.
     fn check_length_for_api(&self, api: Option<ApiKey>) -> Result<(usize, usize), FrameError> {
         let (max, weight) = if api == Some(ApiKey::Produce) {
-            (limits::REQUEST_BYTES_MAX, 1)
+            (purlin_base::limits::REQUEST_BYTES_MAX, 1)
         } else {
             (limits::CONTROL_REQUEST_BYTES_MAX, limits::CONTROL_REQUEST_WEIGHT)
         };
@@ -332,7 +332,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
 fn bad_length(length: i32, max: usize) -> FrameError {
     if length >> 16 == 0x1603 {
-        crate::metrics::tls_failed("kafka", "no_tls_listener");
+        purlin_base::metrics::tls_failed("kafka", "no_tls_listener");
         return FrameError::Tls;
     }
     FrameError::Length { length, max }

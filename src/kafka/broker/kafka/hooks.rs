@@ -1,11 +1,11 @@
 //! What the client port shares with the node's health checks.
 
-use crate::env::sync::Mutex;
-use crate::security::access::Session;
-use crate::types::audit;
-use crate::types::health::Report;
-use crate::types::{Offset, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
+use purlin_admin_api::audit;
+use purlin_admin_api::health::Report;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_security::access::Session;
 use std::fmt;
 use std::net::Shutdown;
 use std::sync::{Arc, Weak};
@@ -22,7 +22,7 @@ pub struct Hooks {
     pub read_only: Arc<super::ReadOnly>,
     pub reporter: Option<Arc<dyn Reporter>>,
     /// Issues join tokens and rotates the CA, on a secure node.
-    pub trust: Option<Arc<dyn crate::security::trust::control::Handler>>,
+    pub trust: Option<Arc<dyn purlin_security::trust::control::Handler>>,
     /// Serves share groups.
     pub delivery: Option<Arc<crate::delivery::Delivery>>,
     /// Attaches the tiers of restored topics.

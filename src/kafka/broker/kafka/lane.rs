@@ -3,7 +3,7 @@
 //! Each size class has one waiter in the budget's queue, and within a class the owners take turns.
 
 use super::budget::{Budget, Lease};
-use crate::env::turns::Turns;
+use purlin_base::env::turns::Turns;
 use std::sync::Arc;
 
 const SIZE_CLASSES: usize = 16;

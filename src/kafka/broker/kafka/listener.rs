@@ -4,7 +4,7 @@
 //! clients' share of the descriptors; one that would is closed at once and counted. Beyond the
 //! rate of new connections, they wait in the listeners' backlogs.
 
-use crate::env::sync::Mutex;
+use purlin_base::env::sync::Mutex;
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
@@ -19,11 +19,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 use super::metrics::Metrics;
-use crate::env::file_cache::FileCache;
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
 use crate::limits::quorum::{KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S};
-use crate::partition::fetcher::Throttle;
+use purlin_base::env::file_cache::FileCache;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_replication::partition::fetcher::Throttle;
 
 /// Pause after an accept that failed, usually for want of descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -224,7 +224,7 @@ mod tests {
     async fn accepted_sockets_have_keepalive() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let _client = TcpStream::connect(listener.local_addr().expect("bound")).await;
-        let (trigger, shutdown) = crate::env::shutdown::channel();
+        let (trigger, shutdown) = purlin_base::env::shutdown::channel();
         let caps = ConnectionCaps { total: 1, per_address: 1, per_second: 1 };
         let serve = |_, socket: TcpStream, _| {
             assert!(SockRef::from(&socket).keepalive().expect("readable"));

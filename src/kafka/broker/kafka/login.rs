@@ -7,16 +7,16 @@ use super::connection::{self, ConnectionOptions};
 use super::deletions::UserDeletions;
 use super::dispatch::{Broker, Requests};
 use super::sasl::Gate;
-use crate::config::SaslSettings;
-use crate::env::repoll::repolled;
-use crate::env::shutdown::Shutdown;
 use crate::limits::login::{
     LOGIN_CHECKS_MAX, LOGIN_MS_MAX, LOGIN_REFUSALS_DELAYED_MAX, LOGINS_PENDING_MAX,
 };
-use crate::metrics;
-use crate::security::access::{Principal, TokenGroups, audit};
-use crate::security::login::{Guesses, PendingLogins, TokenValidator};
-use crate::security::tls::{self, Acceptor, Failure, MappingRules, Stream};
+use purlin_base::env::repoll::repolled;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::metrics;
+use purlin_security::access::{Principal, TokenGroups, audit};
+use purlin_security::login::{Guesses, PendingLogins, TokenValidator};
+use purlin_security::tls::{self, Acceptor, Failure, MappingRules, Stream};
+use purlin_settings::config::SaslSettings;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;

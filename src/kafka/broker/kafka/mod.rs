@@ -71,17 +71,17 @@ pub use read_only::ReadOnly;
 pub use registry::{Registry, Rejection};
 pub use tap::{Interest, Tap, TappedConnection};
 
-use crate::env::budget;
-use crate::settings::broker::{CONNECTIONS_MAX_IDLE_MS, MAX_CONNECTION_CREATION_RATE};
 use futures::future::BoxFuture;
+use purlin_base::env::budget;
+use purlin_settings::broker::{CONNECTIONS_MAX_IDLE_MS, MAX_CONNECTION_CREATION_RATE};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
 
-use crate::env::descriptors::Shares;
-use crate::env::shutdown::Shutdown;
 use crate::limits;
+use purlin_base::env::descriptors::Shares;
+use purlin_base::env::shutdown::Shutdown;
 
 /// Serves clients on `listeners`, which share the node's budgets, until the shutdown begins. It returns
 /// once every connection has ended. Answers that are owed by then are still written, within

@@ -18,7 +18,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{error::Elapsed, timeout};
 
 use crate::limits;
-use crate::log::Part;
+use purlin_storage::Part;
 
 /// Slices that one write takes at most (the kernel's own bound is 1,024).
 pub(super) const WRITE_SLICES_MAX: usize = 64;

@@ -6,9 +6,9 @@ use super::cost::{Builders, builder_threads};
 use super::decoders::Decoders;
 use super::intake::Intake;
 use super::responses::Responses;
-use crate::env::turns::Turns;
 use crate::limits::remote::LOOKUPS_MAX;
-use crate::types::memory::{MemoryBudget, Pool};
+use purlin_base::env::turns::Turns;
+use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -3,7 +3,7 @@
 //! Invariant: an id is handed out once, by one node. A block that was taken and not used up when
 //! the process ends is lost, which costs nothing but numbers.
 
-use crate::env::sync::Mutex;
+use purlin_base::env::sync::Mutex;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -11,10 +11,10 @@ use tokio::sync::Semaphore;
 
 use super::context::Context;
 use super::errors;
-use crate::metadata::Response;
-use crate::metadata::state::{AllocateProducerIds, Command};
-use crate::protocol::ErrorCode;
-use crate::types::ProducerId;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::ProducerId;
+use purlin_metadata::Response;
+use purlin_metadata::state::{AllocateProducerIds, Command};
 
 /// The ids that this node may still hand out.
 #[derive(Debug)]

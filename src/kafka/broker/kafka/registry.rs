@@ -1,10 +1,10 @@
 //! What the client port needs of the schema registry.
 
-use crate::metadata::state::configs::validation::Validation;
-use crate::security::access::Session;
-use crate::types::TopicPartition;
-use crate::types::registry::{Reply, Request};
 use futures::future::BoxFuture;
+use purlin_admin_api::registry::{Reply, Request};
+use purlin_base::types::TopicPartition;
+use purlin_metadata::state::configs::validation::Validation;
+use purlin_security::access::Session;
 use std::fmt::Debug;
 
 /// This node's part of the registry.

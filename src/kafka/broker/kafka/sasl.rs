@@ -9,24 +9,28 @@ use super::context::Context;
 use super::dispatch::Requests;
 use super::login::{Listener, Port, Sasl};
 use super::metrics::Metrics;
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
 use crate::limits::DRAIN_MS_MAX;
-use crate::limits::login::{LOGIN_FAILURE_INTERVAL_MS, LOGIN_REQUESTS_MAX, LOGIN_THROTTLE_MS_MAX};
-use crate::metrics;
-use crate::protocol::header::{decode_request, encode_response};
-use crate::protocol::messages::sasl_authenticate::{
+use crate::limits::login::LOGIN_THROTTLE_MS_MAX;
+use bytes::Bytes;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::limits::login::LOGIN_REQUESTS_MAX;
+use purlin_base::metrics;
+use purlin_base::protocol::header::{decode_request, encode_response};
+use purlin_base::protocol::messages::sasl_authenticate::{
     SaslAuthenticateRequest, SaslAuthenticateResponse,
 };
-use crate::protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
-use crate::protocol::{ApiKey, DecodeError, ErrorCode, Reader, Request, RequestHeader, Str};
-use crate::security::access::{Principal, Rules, audit};
-use crate::security::login::{
+use purlin_base::protocol::messages::sasl_handshake::{
+    SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use purlin_base::protocol::{ApiKey, DecodeError, ErrorCode, Reader, Request, RequestHeader, Str};
+use purlin_security::access::{Principal, Rules, audit};
+use purlin_security::limits::login::LOGIN_FAILURE_INTERVAL_MS;
+use purlin_security::login::{
     Exchange, Login, Mechanism, PendingLogin, Rejection, Step, verify_password,
 };
-use crate::settings::broker::SASL_SERVER_MAX_RECEIVE_SIZE;
-use bytes::Bytes;
+use purlin_settings::broker::SASL_SERVER_MAX_RECEIVE_SIZE;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;

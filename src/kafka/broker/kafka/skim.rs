@@ -5,9 +5,9 @@
 
 use super::batch_size::BatchSizes;
 use crate::limits::quorum::FRAME_STEP_BYTES;
-use crate::protocol::ApiKey;
-use crate::protocol::records::BatchHeader;
 use bytes::{Buf as _, BufMut as _, BytesMut};
+use purlin_base::protocol::ApiKey;
+use purlin_base::protocol::records::BatchHeader;
 
 /// A smaller batch may be complete before it is seen.
 const DROPPED_BYTES_MIN: usize = 2 * FRAME_STEP_BYTES;

@@ -3,9 +3,9 @@
 //! Other nodes have no tap.
 
 use super::connection::{Answer, Outcome};
-use crate::env::shutdown::Shutdown;
 use bytes::Bytes;
 use futures::FutureExt as _;
+use purlin_base::env::shutdown::Shutdown;
 use std::fmt;
 use std::sync::Arc;
 

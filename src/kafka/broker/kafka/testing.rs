@@ -1,14 +1,14 @@
 //! A cluster's metadata to ask handlers about, without a cluster.
 
 use super::view::View;
-use crate::metadata::Image;
-use crate::metadata::state::{
-    AdmitNode, ChangeFencing, Command, CreateTopics, Delta, Endpoint, FencingChange, NewTopic,
-    RegisterBroker, Response, State, apply,
-};
-use crate::types::{
+use purlin_base::types::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs,
     TopicId, TopicPartition,
+};
+use purlin_metadata::Image;
+use purlin_metadata::state::{
+    AdmitNode, ChangeFencing, Command, CreateTopics, Delta, Endpoint, FencingChange, NewTopic,
+    RegisterBroker, Response, State, apply,
 };
 
 /// The listener of the made-up brokers.
@@ -129,6 +129,6 @@ impl Cluster {
 
 /// A partition by name and number.
 pub(super) fn partition(name: &str, index: i32) -> TopicPartition {
-    let topic = crate::types::TopicName::new(name).expect("a valid name");
+    let topic = purlin_base::types::TopicName::new(name).expect("a valid name");
     TopicPartition::new(topic, PartitionIndex(index))
 }

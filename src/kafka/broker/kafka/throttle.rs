@@ -3,16 +3,16 @@
 //! The response goes out at once and names the delay. No request is read until that has passed, so
 //! a client that ignores `throttle_time_ms` is slowed down too (KIP-219).
 
-use crate::env::sync::Mutex;
+use purlin_base::env::sync::Mutex;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::limits::access::{CONNECTION_DELAY_MS_MAX, FETCH_DEBT_MS_MAX, FETCH_SHARE_MS};
-use crate::metrics;
-use crate::protocol::Str;
-use crate::security::access::{Limit, Meters, QuotaKind, Rules, Session};
+use purlin_base::metrics;
+use purlin_base::protocol::Str;
+use purlin_security::access::{Limit, Meters, QuotaKind, Rules, Session};
 
 /// The request quota's unit: 100 is one thread for one second.
 const PERCENT_PER_SECOND: f64 = 100.0;

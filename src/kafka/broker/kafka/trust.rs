@@ -1,9 +1,9 @@
 //! Passes the requests of `node token` and `node ca` to the node.
 
 use super::commands::{Input, Outcome, reply};
-use crate::protocol::ErrorCode;
-use crate::security::access::{Principal, audit};
-use crate::security::trust::control::{Request, Response};
+use purlin_base::protocol::ErrorCode;
+use purlin_security::access::{Principal, audit};
+use purlin_security::trust::control::{Request, Response};
 
 pub(super) async fn serve(Input { broker, call, json, .. }: Input<'_>) -> Outcome {
     let refuse = |code, message: &str| Err((code, message.to_owned()));

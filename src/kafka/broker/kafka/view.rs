@@ -10,12 +10,12 @@
 use super::Delegated;
 use super::context::Context;
 use super::dispatch::Call;
-use crate::metadata::Image;
-use crate::metadata::state::configs::advertised;
-use crate::metadata::state::{Broker, Endpoint, Partition};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, NodeId, TopicPartition};
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, TopicPartition};
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::advertised;
+use purlin_metadata::state::{Broker, Endpoint, Partition};
 
 /// One image, as this node tells of it on one listener.
 #[derive(Debug, Clone, Copy)]
@@ -178,5 +178,4 @@ impl<'a> View<'a> {
 }
 
 #[cfg(test)]
-#[path = "view_tests.rs"]
 mod tests;

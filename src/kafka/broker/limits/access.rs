@@ -1,7 +1,5 @@
 //! Limits of ACLs, users, quotas and the audit log.
 
-pub(crate) use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
-
 /// ACLs of a cluster.
 pub(crate) const ACLS_MAX: usize = 100_000;
 
@@ -9,7 +7,7 @@ pub(crate) const ACLS_MAX: usize = 100_000;
 pub(crate) const CREDENTIALS_MAX: usize = 100_000;
 
 /// Stored memberships of a cluster. A mirror can remember as many as those that it has added.
-pub(crate) const MEMBERSHIPS_MAX: usize = crate::metadata::state::mirror::NOTES_MAX;
+pub(crate) const MEMBERSHIPS_MAX: usize = purlin_metadata::state::mirror::NOTES_MAX;
 
 /// Quota values of a cluster.
 pub(crate) const QUOTAS_MAX: usize = 100_000;

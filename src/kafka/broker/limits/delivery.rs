@@ -155,4 +155,4 @@ pub(crate) const HOLDS_CALL_MS: u64 = 4_000;
 pub(crate) const FIGURES_CALL_MS: u64 = 2_000;
 
 const _: () = assert!(2 * DEAD_LETTER_COMMIT_MS < DEAD_LETTER_CALL_MS);
-const _: () = assert!(DEAD_LETTER_BYTES_MAX < super::RPC_FRAME_BYTES_MAX);
+const _: () = assert!(DEAD_LETTER_BYTES_MAX < purlin_rpc::limits::RPC_FRAME_BYTES_MAX);

@@ -1,7 +1,6 @@
 //! Bounds of listeners, TLS and SASL.
 
-pub(crate) use purlin_base::limits::login::LOGIN_REQUESTS_MAX;
-pub(crate) use purlin_security::limits::login::{LOGIN_FAILURE_INTERVAL_MS, OAUTH_REQUEST_MS_MAX};
+use purlin_security::limits::login::{LOGIN_FAILURE_INTERVAL_MS, OAUTH_REQUEST_MS_MAX};
 
 /// Time from accepting a connection until it has authenticated, the TLS handshake included.
 pub(crate) const LOGIN_MS_MAX: u64 = 10_000;

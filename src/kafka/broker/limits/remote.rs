@@ -1,7 +1,5 @@
 //! Bounds of tiered storage.
 
-pub(crate) use purlin_storage::limits::remote::LOAD_WAIT_MS;
-
 const MIB: u64 = 1024 * 1024;
 
 /// Record bytes at which an object is complete.

@@ -3,11 +3,11 @@
 
 use super::change::Target;
 use super::{Error, Tiering};
-use crate::metadata::Image;
-use crate::partition::{LocalLog, Partition};
-use crate::remote::{self, Entry, Home, Manifest, Objects, Store, heads, rebuild};
-use crate::types::tier::{Attachment, Pointer};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::types::tier::{Attachment, Pointer};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_metadata::Image;
+use purlin_remote::{Entry, Home, Manifest, Objects, Store, heads, rebuild};
+use purlin_replication::partition::{LocalLog, Partition};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -81,7 +81,7 @@ pub(super) async fn check_replacement(
             .lost(&found.blocks, &Default::default())
             .await?
             .first()
-            .map_or(Ok(()), |it| Err(remote::Error::Missing(objects.name(it)))),
+            .map_or(Ok(()), |it| Err(purlin_remote::Error::Missing(objects.name(it)))),
         Err(error) if error.is_loss() => {
             rebuild(objects, &pointer, local, tiering.host.clock.now()).await.map(drop)
         }

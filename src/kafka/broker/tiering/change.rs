@@ -5,13 +5,13 @@ use super::policy::Expiry;
 use super::{Error, Tiering};
 
 use crate::limits::remote::ROUND_PAGES_MAX;
-use crate::metadata::state::bounds::Bound;
-use crate::partition::Partition;
-use crate::remote::{Entry, Home, Manifest, Objects, Store, settled};
-use crate::types::bounds::LogBounds;
-use crate::types::tier::{ObjectId, Pointer};
-use crate::types::{ClusterId, LeaderEpoch, Offset, PartitionIndex};
 use bytes::Bytes;
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::tier::{ObjectId, Pointer};
+use purlin_base::types::{ClusterId, LeaderEpoch, Offset, PartitionIndex};
+use purlin_metadata::state::bounds::Bound;
+use purlin_remote::{Entry, Home, Manifest, Objects, Store, settled};
+use purlin_replication::partition::Partition;
 use std::sync::Arc;
 
 /// A partition's tier, as its leader sees it at one moment.

@@ -4,12 +4,12 @@ use super::policy::Grace;
 use super::sweep::inventory_of;
 use super::{Error, Tiering};
 use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
-use crate::metadata::Image;
-use crate::metadata::state::bucket::Change;
-use crate::remote::heads::{self, Retired};
-use crate::remote::{self, Home, Inventory, Objects, Store, newest_pointer};
-use crate::types::{PartitionIndex, TopicId};
 use purlin_base::ordered::Tree as _;
+use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_metadata::Image;
+use purlin_metadata::state::bucket::Change;
+use purlin_remote::heads::{self, Retired};
+use purlin_remote::{Home, Inventory, Objects, Store, newest_pointer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -124,7 +124,7 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
         if let Some(pointer) = pointer {
             match objects.inventory(&pointer).await {
                 // An earlier attempt has got to the pages, which follow the blocks.
-                Err(remote::Error::Missing(_)) => {}
+                Err(purlin_remote::Error::Missing(_)) => {}
                 inventory => all.push(inventory?),
             }
         }

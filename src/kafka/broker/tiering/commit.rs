@@ -1,14 +1,14 @@
 //! Commits the decisions of all partitions of a node together.
 
 use super::{Error, Proposal, Quorum, Tiering};
-use crate::env::spawn;
-use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use crate::limits::remote::ROUNDS_MAX;
+use purlin_base::env::spawn;
+use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 
-use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
-use crate::partition::Partition;
-use crate::types::LeaderEpoch;
-use crate::types::bounds::LogBounds;
+use purlin_base::types::LeaderEpoch;
+use purlin_base::types::bounds::LogBounds;
+use purlin_metadata::state::bounds::{Advance, AdvanceBounds, Bound};
+use purlin_replication::partition::Partition;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};

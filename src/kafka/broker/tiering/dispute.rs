@@ -9,11 +9,11 @@
 
 use super::fence::Intent;
 use super::{Error, Tiering};
-use crate::env::sync::Mutex;
 use crate::limits::remote::{BACKOFF_MS_MAX, CLAIM_CHECK_MS, LOOK_MS};
-use crate::metadata::state::bucket::Change;
-use crate::remote::{Store, format};
-use crate::types::ClusterId;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::ClusterId;
+use purlin_metadata::state::bucket::Change;
+use purlin_remote::{Store, format};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

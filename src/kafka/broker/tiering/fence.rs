@@ -6,13 +6,13 @@
 use super::adopt::check_replacement;
 use super::{Error, Tiering, dispute};
 use crate::limits::remote::{ADOPTIONS_MAX, CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS, LOOKUPS_MAX};
-use crate::metadata::Image;
-use crate::metadata::state::bucket::{Change, Comparison};
-use crate::remote::{self, Store, format, heads};
-use crate::types::mutant::Mutant;
-use crate::types::tier::{Effects, Resolution};
-use crate::types::{ClusterId, TopicId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::tier::{Effects, Resolution};
+use purlin_base::types::{ClusterId, TopicId};
+use purlin_metadata::Image;
+use purlin_metadata::state::bucket::{Change, Comparison};
+use purlin_remote::{Store, format, heads};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -29,7 +29,7 @@ struct Proof {
     image: Arc<Image>,
     checked: Instant,
     /// Shared with those that waited for the failed request.
-    failure: Option<(Instant, remote::Error)>,
+    failure: Option<(Instant, purlin_remote::Error)>,
 }
 
 /// What is about to happen under a prefix.
@@ -130,11 +130,12 @@ impl Fence {
     }
 }
 
-async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<u64>, remote::Error> {
+async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<u64>, purlin_remote::Error> {
     let name = format!("{prefix}/claim");
     // No loss: nothing can rebuild a claim, and the download may be at fault.
-    let corrupt =
-        || remote::Error::Unavailable(format!("{name} is corrupt; if that lasts, delete it"));
+    let corrupt = || {
+        purlin_remote::Error::Unavailable(format!("{name} is corrupt; if that lasts, delete it"))
+    };
     store.get(&name).await?.map(|bytes| format::unseal(&bytes).ok_or_else(corrupt)).transpose()
 }
 
@@ -146,7 +147,7 @@ async fn own_claim(
     let found = read_claim(store, prefix).await?;
     if found.is_none() && store.get(&format!("{prefix}/owner")).await?.is_none() {
         let cause = format!("the bucket has lost this cluster's marker {prefix}/owner");
-        return Err(remote::Error::Unavailable(cause).into());
+        return Err(purlin_remote::Error::Unavailable(cause).into());
     }
     let is_own = || found.is_none_or(|it| tiering.metadata.image().state().bucket().made(it));
     if !is_own() {

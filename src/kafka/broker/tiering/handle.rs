@@ -1,9 +1,9 @@
 //! What a partition's task shares with the rest of the node.
 
-use crate::env::sync::Mutex;
-use crate::remote::Entry;
-use crate::types::tier::TierConfig;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::tier::TierConfig;
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_remote::Entry;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;

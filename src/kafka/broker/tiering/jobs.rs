@@ -4,10 +4,10 @@
 //! leave its topic out, for as long as the keeper asks about it.
 
 use super::point::Copied;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
 use crate::limits::remote::POINT_ABANDONED_MS;
-use crate::types::TopicId;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

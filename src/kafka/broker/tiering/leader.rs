@@ -7,26 +7,26 @@ use super::policy::{Expiry, Grace, Schedule, Upload, interval_behind_points};
 use super::sweep::{remove_old_heads, sweep};
 use super::{Error, Tiering};
 use crate::delivery::DeadLetterTopics;
-use crate::env::backoff::Backoff;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
 use crate::limits::remote::{
     BACKOFF_MS_MAX, CLAIM_RENEW_MS, LOOK_MS, REBUILD_RETRY_MS, SWEEP_SOON_MS, SWEEPS_PER_GRACE,
 };
-use crate::log::Position;
-use crate::metadata::state::bounds::Bound;
-use crate::metadata::state::configs::ConfigResource;
-use crate::partition::{LocalLog, Partition};
-use crate::remote::heads::Retired;
-use crate::remote::{self, Entry, Manifest, format};
-use crate::settings::Only;
-use crate::settings::topic::{REMOTE_DELETE_ATTACHED, RETENTION_BYTES, RETENTION_MS};
-use crate::types::bounds::LogBounds;
-use crate::types::mutant::Mutant;
-use crate::types::pauses::PartitionPauses;
-use crate::types::tier::{Head, Pointer, Retention, TierConfig, TopicFacts};
-use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::env::backoff::Backoff;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::pauses::PartitionPauses;
+use purlin_base::types::tier::{Head, Pointer, Retention, TierConfig, TopicFacts};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_metadata::state::bounds::Bound;
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_remote::heads::Retired;
+use purlin_remote::{Entry, Manifest, format};
+use purlin_replication::partition::{LocalLog, Partition};
+use purlin_settings::Only;
+use purlin_settings::topic::{REMOTE_DELETE_ATTACHED, RETENTION_BYTES, RETENTION_MS};
+use purlin_storage::Position;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -412,9 +412,10 @@ impl Leader {
         if let Some(block) =
             lost.iter().find(|it| last_evicted(it) >= it.start.max(decided.start()))
         {
-            let error = target.objects().batches(block).await.err().filter(remote::Error::is_loss);
             let error =
-                error.unwrap_or_else(|| remote::Error::Missing(target.objects().name(block)));
+                target.objects().batches(block).await.err().filter(purlin_remote::Error::is_loss);
+            let error = error
+                .unwrap_or_else(|| purlin_remote::Error::Missing(target.objects().name(block)));
             target.partition.tiered().note_fault(last_evicted(block), error);
         }
         let Some(block) = lost.iter().find(|it| it.end > local_start) else { return Ok(false) };

@@ -39,16 +39,16 @@ pub use quorum::{Proposal, Quorum};
 pub use removal::{Removal, Saver, Saving};
 pub use verify::verify;
 
-use crate::bucket::Bucket;
 use crate::handles::Core;
 use crate::limits::remote::{LOOK_MS, OBJECT_BYTES, ROUNDS_MAX};
-use crate::types::memory::Pool;
+use purlin_base::types::memory::Pool;
+use purlin_bucket::Bucket;
 
-use crate::env::sync::Mutex;
-use crate::metadata::state::bucket;
-use crate::partition::{self};
-use crate::remote::{self, Store};
-use crate::types::{ClusterId, PartitionIndex, TopicId, TopicPartition};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{ClusterId, PartitionIndex, TopicId, TopicPartition};
+use purlin_metadata::state::bucket;
+use purlin_remote::Store;
+use purlin_replication::partition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -57,7 +57,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Remote(#[from] remote::Error),
+    Remote(#[from] purlin_remote::Error),
     #[error(transparent)]
     Local(#[from] partition::Error),
     #[error("the controller did not commit the change: {0}")]
@@ -118,7 +118,7 @@ pub struct Status {
     pub uncollected: Option<String>,
     /// The tiered partitions that this node leads.
     pub partitions: Vec<PartitionStatus>,
-    pub counts: remote::Counts,
+    pub counts: purlin_remote::Counts,
 }
 
 #[derive(Debug)]
@@ -215,7 +215,7 @@ impl Tiering {
         let store = access.link.clone().filter(|_| access.is_proven);
         store.ok_or_else(|| match (&access.fenced, &access.problem) {
             (Some(cause), _) => Error::Fenced(cause.clone()),
-            (None, Some(problem)) => remote::Error::Unavailable(problem.clone()).into(),
+            (None, Some(problem)) => purlin_remote::Error::Unavailable(problem.clone()).into(),
             (None, None) => Error::Superseded,
         })
     }

@@ -5,17 +5,16 @@ use super::change::Target;
 use super::jobs::{Begun, Jobs, Outcome};
 use super::turns::Turns;
 use super::{Error, Tiering, snapshot};
-use crate::env::sync::Mutex;
 use crate::limits::remote::{
     FLUSH_MS_MAX, LOOK_MS, OPEN_TRANSACTION_WAIT_MS, POINT_ABANDONED_MS, POINT_POLL_MS,
     SNAPSHOTS_MAX,
 };
-use crate::metadata::Image;
-use crate::partition::{Hold, Partition};
-use crate::remote;
-use crate::types::point::{Cut, Saved, Snapshot};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use futures::future::try_join_all;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::point::{Cut, Saved, Snapshot};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_metadata::Image;
+use purlin_replication::partition::{Hold, Partition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -377,7 +376,7 @@ async fn copy(
 
 fn flush(tiering: &Tiering, led: Led, end: Offset) -> Result<bool, Error> {
     let flushed = tiering.leaders.lock().get(&(led.topic, led.index)).map(|it| it.flush_upto(end));
-    Ok(flushed.unwrap_or(Ok(false)).map_err(remote::Error::Unavailable)?)
+    Ok(flushed.unwrap_or(Ok(false)).map_err(purlin_remote::Error::Unavailable)?)
 }
 
 /// Waits until the tier reaches `end`. Returns the log start then: what was deleted meanwhile may

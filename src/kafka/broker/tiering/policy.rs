@@ -1,12 +1,12 @@
 //! When a leader uploads, and what expires. Pure.
 
-use crate::env::clock::Clock;
 use crate::limits::remote::{BLOCK_BYTES, OBJECT_BYTES};
-use crate::partition::LocalLog;
-use crate::remote::Entry;
-use crate::types::pauses::PartitionPauses;
-use crate::types::tier::Retention;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::env::clock::Clock;
+use purlin_base::types::pauses::PartitionPauses;
+use purlin_base::types::tier::Retention;
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_remote::Entry;
+use purlin_replication::partition::LocalLog;
 use std::ops::Range;
 
 /// One round of uploads.

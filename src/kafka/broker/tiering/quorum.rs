@@ -1,12 +1,12 @@
 //! Where tiering reads and commits metadata: the quorum, or the deterministic simulation.
 
-use crate::bucket::Bucket;
-use crate::env::rng;
-use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
-use crate::metadata::state::bounds::AdvanceBounds;
-use crate::metadata::state::bucket::Change;
-use crate::metadata::{self, Image};
 use futures::future::BoxFuture;
+use purlin_base::env::rng;
+use purlin_bucket::Bucket;
+use purlin_metadata::Image;
+use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use purlin_metadata::state::bounds::AdvanceBounds;
+use purlin_metadata::state::bucket::Change;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -37,7 +37,7 @@ pub trait Quorum: std::fmt::Debug + Send + Sync {
     }
 }
 
-impl Quorum for metadata::Handle {
+impl Quorum for purlin_metadata::Handle {
     fn image(&self) -> Arc<Image> {
         Self::image(self)
     }

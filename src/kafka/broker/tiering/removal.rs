@@ -2,11 +2,11 @@
 //! between nodes, so the order of their fields and variants is a format.
 
 use super::{Error, Tiering};
-use crate::metadata::Image;
-use crate::metadata::state::Topic;
-use crate::metadata::state::receipts::{Obstacle, Receipts};
-use crate::types::{Offset, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::receipts::{Obstacle, Receipts};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;

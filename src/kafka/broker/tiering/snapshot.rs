@@ -5,13 +5,13 @@
 use super::Error;
 use super::change::Target;
 use super::policy::Upload;
-use crate::env::spawn;
 use crate::limits::remote::{
     BLOCK_BYTES, SNAPSHOT_AGE_MS_MAX, SNAPSHOT_GENERATIONS_MAX, SNAPSHOT_SLACK_BYTES,
 };
-use crate::remote::{Entry, Manifest};
-use crate::types::point::Snapshot;
-use crate::types::{ClusterId, Offset};
+use purlin_base::env::spawn;
+use purlin_base::types::point::Snapshot;
+use purlin_base::types::{ClusterId, Offset};
+use purlin_remote::{Entry, Manifest};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -106,7 +106,7 @@ async fn extend(
     if checks {
         let blocks = objects.inventory(pointer).await?.blocks;
         if let Some(lost) = objects.lost(&blocks, &BTreeMap::new()).await?.first() {
-            return Err(crate::remote::Error::Missing(objects.name(lost)).into());
+            return Err(purlin_remote::Error::Missing(objects.name(lost)).into());
         }
     }
     if pointer.end == end {

@@ -2,20 +2,20 @@
 
 use super::handle::Orders;
 use super::{Access, Error, Tiering, leader};
-use crate::bucket::{Bucket, ConnectOptions};
-use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
 use crate::limits::remote::{
     BACKOFF_MS_MAX, FENCED_RETRY_MS, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX,
 };
-use crate::metadata::Image;
-use crate::metrics;
-use crate::remote::Store;
-use crate::settings::broker::REMOTE_CACHE_BYTES;
-use crate::types::memory::Pool;
-use crate::types::tier::{ATTACH_MARKER, TierSettings};
-use crate::types::{ClusterId, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::spawn;
+use purlin_base::metrics;
+use purlin_base::types::memory::Pool;
+use purlin_base::types::tier::{ATTACH_MARKER, TierSettings};
+use purlin_base::types::{ClusterId, PartitionIndex, TopicId};
+use purlin_bucket::{Bucket, ConnectOptions};
+use purlin_metadata::Image;
+use purlin_remote::Store;
+use purlin_settings::broker::REMOTE_CACHE_BYTES;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;

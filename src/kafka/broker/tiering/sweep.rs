@@ -7,12 +7,12 @@ use super::Error;
 use super::change::Target;
 use super::fence::Intent;
 use super::policy::Grace;
-use crate::remote::format::{head_id, object_id};
-use crate::remote::heads::{self, Retired};
-use crate::remote::{self, Entry, Inventory, Objects};
-use crate::types::mutant::Mutant;
-use crate::types::tier::{Head, ObjectId};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::tier::{Head, ObjectId};
+use purlin_remote::format::{head_id, object_id};
+use purlin_remote::heads::{self, Retired};
+use purlin_remote::{Entry, Inventory, Objects};
 use std::collections::BTreeSet;
 
 pub(super) struct Swept {
@@ -105,10 +105,13 @@ fn ids(inventory: &Inventory) -> BTreeSet<ObjectId> {
 pub(super) async fn inventory_of(
     objects: Objects<'_>,
     head: &Retired,
-) -> Result<Option<(u64, Inventory)>, remote::Error> {
+) -> Result<Option<(u64, Inventory)>, purlin_remote::Error> {
     let read = async {
         let pointer = head.read(objects.store).await?.pointer;
-        Ok::<_, remote::Error>((pointer.manifest.generation, objects.inventory(&pointer).await?))
+        Ok::<_, purlin_remote::Error>((
+            pointer.manifest.generation,
+            objects.inventory(&pointer).await?,
+        ))
     };
     match read.await {
         Err(error) if error.is_loss() => Ok(None),

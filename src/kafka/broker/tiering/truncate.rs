@@ -2,10 +2,10 @@
 
 use super::fence::Intent;
 use super::{Error, Tiering};
-use crate::remote::heads::{self, Retired};
-use crate::remote::{Entry, Home};
-use crate::types::tier::{Head, ObjectId, Pointer};
-use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::tier::{Head, ObjectId, Pointer};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_remote::heads::{self, Retired};
+use purlin_remote::{Entry, Home};
 
 impl Tiering {
     /// Writes a manifest of the next generation that ends at `end`. Unless the caller commits it

@@ -1,7 +1,7 @@
 //! Lets topics take turns at what uploads share, so that a small one never waits for a backlog.
 
-use crate::env::sync::Mutex;
-use crate::types::TopicId;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

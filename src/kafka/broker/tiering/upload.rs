@@ -3,19 +3,19 @@
 use super::Error;
 use super::change::{Change, Target};
 use super::policy::Upload;
-use crate::env::spawn;
 use crate::limits::remote::{
     OBJECT_BLOCKS_MAX, OBJECT_BYTES, OBJECT_BYTES_MIN, OBJECT_QUOTA_SECONDS, PARTITION_UPLOADS_MAX,
     READ_BYTES, ROUND_OBJECTS_MAX,
 };
-use crate::log::Queueing;
-use crate::partition::{LocalLog, Partition};
-use crate::remote::{BlockBuilder, Summary};
-use crate::types::mutant::Mutant;
-use crate::types::tier::{ObjectId, Pointer};
-use crate::types::{LeaderEpoch, TimestampMs};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use purlin_base::env::spawn;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::tier::{ObjectId, Pointer};
+use purlin_base::types::{LeaderEpoch, TimestampMs};
+use purlin_remote::{BlockBuilder, Summary};
+use purlin_replication::partition::{LocalLog, Partition};
+use purlin_storage::Queueing;
 use std::sync::Arc;
 use tokio::sync::SemaphorePermit;
 

@@ -3,11 +3,11 @@
 use super::change::Target;
 use super::{Error, Led, Tiering};
 use crate::limits::remote::VERIFIED_BLOCKS_MAX;
-use crate::remote::{self, Entry, Home, Objects};
-use crate::types::audit::{TierCheck, TierStatus};
-use crate::types::tier::Pointer;
-use crate::types::{PartitionIndex, TopicId};
+use purlin_admin_api::audit::{TierCheck, TierStatus};
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::tier::Pointer;
+use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_remote::{Entry, Home, Objects};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -39,9 +39,9 @@ pub async fn verify(
             .is_some_and(|it| it.report().uploaded >= first.end);
         if is_tiered
             && is_published
-            && remote::heads::newest(objects.store, objects.home, index).await?.is_none()
+            && purlin_remote::heads::newest(objects.store, objects.home, index).await?.is_none()
         {
-            return Err(remote::Error::Missing(directory).into());
+            return Err(purlin_remote::Error::Missing(directory).into());
         }
         lost = damaged(objects, &blocks(objects, &current).await?, check, pacer).await?;
         if !lost.is_empty() {
@@ -113,7 +113,7 @@ async fn damaged(
 }
 
 /// Tries twice, because a download can be corrupted on its way.
-async fn is_intact(objects: Objects<'_>, block: &Entry) -> Result<bool, remote::Error> {
+async fn is_intact(objects: Objects<'_>, block: &Entry) -> Result<bool, purlin_remote::Error> {
     for _ in 0..2 {
         match objects.batches(block).await {
             Err(error) if error.is_loss() => {}

@@ -1,12 +1,10 @@
 //! ACLs, users and quotas. Listings also go to the controller, which has the latest changes.
 
 use super::{Admin, check, left_out, moved};
-use crate::client::Error;
-use crate::limits::access::CHANGES_PER_REQUEST_MAX;
-use crate::security::access::{
-    Acl, AclFilter, Entity, NameMatch, Quota, QuotaKind, ScramCredential, ScramMechanism,
-};
+use crate::Error;
 use bytes::Bytes;
+use purlin_admin_api::tags::{CREDENTIAL_TAG, SUBJECT_ACLS_TAG};
+use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
@@ -25,8 +23,9 @@ use purlin_base::protocol::messages::describe_acls::DescribeAclsRequest;
 use purlin_base::protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use purlin_base::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_messages::types::tags::CREDENTIAL_TAG;
-use purlin_messages::types::tags::SUBJECT_ACLS_TAG;
+use purlin_security::access::{
+    Acl, AclFilter, Entity, NameMatch, Quota, QuotaKind, ScramCredential, ScramMechanism,
+};
 
 /// Items per request: few enough for one quick Raft entry.
 pub(super) const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;

@@ -1,10 +1,10 @@
 //! A bucket that is ahead of its cluster.
 
 use super::{Admin, check};
-use crate::client::{Error, requests};
+use crate::{Error, requests};
+use purlin_admin_api::tags::RESOLUTION_TAG;
 use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
 use purlin_base::types::tier::{Effects, Resolution};
-use purlin_messages::types::tags::RESOLUTION_TAG;
 
 impl Admin {
     /// `None` if the broker is Kafka, or an older release.

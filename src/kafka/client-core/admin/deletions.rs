@@ -1,10 +1,10 @@
 //! Deletions, with what the bucket lacks of the deleted records.
 
 use super::{Admin, check, left_out, moved};
-use crate::client::Error;
+use crate::Error;
+use purlin_admin_api::tags::UNSAVED_TAG;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use purlin_messages::types::tags::UNSAVED_TAG;
 
 impl Admin {
     /// Also returns what the bucket lacks of a tiered or saved topic. With `keeps_unsaved`, the

@@ -1,10 +1,10 @@
 //! Administration of groups: who is in them, how far they have come, and changing that.
 
 use super::{Admin, check, left_out};
-use crate::client::Error;
-use crate::client::cluster::Purpose;
-use crate::client::group::coordinator::Coordinator;
-use crate::client::group::offsets::{self, Committed, Place};
+use crate::Error;
+use crate::cluster::Purpose;
+use crate::group::coordinator::Coordinator;
+use crate::group::offsets::{self, Committed, Place};
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::consumer_group_describe::{

@@ -2,16 +2,16 @@
 //! console both show it.
 
 use super::{Admin, ClusterBroker, ClusterInfo, Moves, QuorumInfo};
-use crate::client::Error;
-use crate::client::cluster::{PartitionInfo, Snapshot};
-use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
+use crate::Error;
+use crate::cluster::{PartitionInfo, Snapshot};
+use crate::requests::{TOPIC_RESOURCE, describe_configs};
 use futures::future::BoxFuture;
+use purlin_admin_api::findings::{Code, FENCED, MIRROR_FENCED};
+use purlin_admin_api::health::{Finding, Impact, Report};
+use purlin_admin_api::rebalance::{DownState, HealingStatus};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
-use purlin_messages::types::findings::{Code, FENCED, MIRROR_FENCED};
-use purlin_messages::types::health::{Finding, Impact, Report};
-use purlin_messages::types::rebalance::{DownState, HealingStatus};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,16 +2,16 @@
 
 use super::access::BATCH;
 use super::{Admin, check};
-use crate::client::Error;
-use crate::client::bulk::is_missing;
-use crate::security::access::{Membership, MembershipList};
+use crate::Error;
+use crate::bulk::is_missing;
 use bytes::Bytes;
+use purlin_admin_api::tags::MEMBERSHIP_TAG;
 use purlin_base::protocol::messages::alter_user_scram_credentials::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use purlin_base::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use purlin_base::protocol::{ErrorCode, Str, TaggedFields};
-use purlin_messages::types::tags::MEMBERSHIP_TAG;
+use purlin_security::access::{Membership, MembershipList};
 
 /// An item with these fields has no valid mechanism, so a broker that ignores them refuses it.
 fn naming(group: &str) -> TaggedFields {

@@ -1,12 +1,12 @@
 //! Leader elections and record deletion, with an outcome for each partition.
 
 use super::{Admin, TopicPartition, check, left_out, moved};
-use crate::client::{Error, requests};
+use crate::{Error, requests};
+use purlin_admin_api::tags::{REFUSAL_TAG, UNSAVED_TAG};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, Offset, PartitionIndex};
-use purlin_messages::types::tags::{REFUSAL_TAG, UNSAVED_TAG};
 use std::collections::BTreeMap;
 
 impl Admin {

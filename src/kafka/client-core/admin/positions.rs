@@ -1,12 +1,12 @@
 //! The positions of consumer groups, for the commands and the HTTP port.
 
 use super::{Admin, TopicPartition};
-use crate::client::Error;
-use crate::client::group::coordinator::Coordinator;
-use crate::client::group::offsets;
+use crate::Error;
+use crate::group::coordinator::Coordinator;
+use crate::group::offsets;
 use futures::lock::Mutex;
+use purlin_admin_api::lag::GroupPosition;
 use purlin_base::types::Offset;
-use purlin_messages::types::lag::GroupPosition;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -6,9 +6,11 @@ mod rebalance;
 pub use moves::{Moves, Replication};
 
 use super::{Admin, ClusterBroker, check, left_out, moved};
-use crate::client::Error;
-use crate::client::cluster::TopicInfo;
+use crate::Error;
+use crate::cluster::TopicInfo;
 use crate::limits::CLIENT_PAGES_MAX;
+use purlin_admin_api::tags::{PLANNED_TAG, TIER_USAGE_TAG};
+use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -25,9 +27,6 @@ use purlin_base::protocol::messages::describe_topic_partitions::{
 use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use purlin_base::protocol::messages::unregister_broker::UnregisterBrokerRequest;
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex};
-use purlin_messages::types::tags::PLANNED_TAG;
-use purlin_messages::types::tags::TIER_USAGE_TAG;
-use purlin_messages::types::tier_usage::TierUsage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,17 +1,17 @@
 //! Purlin's own administration: node health reports and the metadata version.
 
 use super::{Admin, ClusterBroker, check, moved};
-use crate::client::cluster::Purpose;
-use crate::client::{Error, requests};
+use crate::cluster::Purpose;
+use crate::{Error, requests};
 use bytes::Bytes;
+use purlin_admin_api::health::Report;
+use purlin_admin_api::tags::REPORT_TAG;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_base::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::NodeId;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
-use purlin_messages::types::health::Report;
-use purlin_messages::types::tags::REPORT_TAG;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -2,8 +2,9 @@
 
 use super::groups::host;
 use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition, check, left_out};
-use crate::client::Error;
-use crate::client::group::coordinator::Coordinator;
+use crate::Error;
+use crate::group::coordinator::Coordinator;
+use purlin_admin_api::tags::KEEPS_FINISHED_TAG;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
@@ -13,17 +14,14 @@ use purlin_base::protocol::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareTopic,
 };
 use purlin_base::protocol::messages::describe_share_group_offsets::{
-    DescribeShareGroupOffsetsRequest, DescribeShareOffsetsGroup,
-};
-use purlin_base::protocol::messages::describe_share_group_offsets::{
-    DescribedSharePartition, FinishedRange,
+    DescribeShareGroupOffsetsRequest, DescribeShareOffsetsGroup, DescribedSharePartition,
+    FinishedRange,
 };
 use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareMember, ShareGroupDescribeRequest,
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex};
-use purlin_messages::types::tags::KEEPS_FINISHED_TAG;
 use std::collections::BTreeMap;
 
 /// The type of a share group, in listings and descriptions.

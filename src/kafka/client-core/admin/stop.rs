@@ -1,10 +1,10 @@
 //! The requests of the stop check.
 
 use super::{Admin, check, source_name};
-use crate::client::Error;
-use crate::client::requests::{TOPIC_RESOURCE, command, describe_configs};
+use crate::Error;
+use crate::requests::{TOPIC_RESOURCE, command, describe_configs};
+use purlin_admin_api::tags::STOP_TAG;
 use purlin_base::protocol::ErrorCode;
-use purlin_messages::types::tags::STOP_TAG;
 use std::collections::BTreeMap;
 
 const TOPICS_PER_REQUEST: usize = 500;

@@ -2,8 +2,8 @@
 
 use super::groups::{GroupInfo, GroupMember, host};
 use super::{Admin, check, left_out};
-use crate::client::Error;
-use crate::client::group::coordinator::Coordinator;
+use crate::Error;
+use crate::group::coordinator::Coordinator;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::streams_group_describe::{

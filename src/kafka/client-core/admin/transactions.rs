@@ -1,9 +1,9 @@
 //! Lists, describes and aborts transactions (KIP-664).
 
 use super::{Admin, check, left_out};
-use crate::client::Error;
-use crate::client::group::coordinator::Coordinator;
-use crate::client::group::offsets::{self, Place};
+use crate::Error;
+use crate::group::coordinator::Coordinator;
+use crate::group::offsets::{self, Place};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use purlin_base::protocol::messages::describe_transactions::{

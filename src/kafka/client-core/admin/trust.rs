@@ -1,10 +1,10 @@
 //! Join tokens and the built-in CA.
 
 use super::{Admin, check};
-use crate::client::{Error, requests};
-use crate::security::trust::control::{Request, Response};
+use crate::{Error, requests};
+use purlin_admin_api::tags::CONTROL_TAG;
 use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
-use purlin_messages::types::tags::CONTROL_TAG;
+use purlin_security::trust::control::{Request, Response};
 
 impl Admin {
     /// Any broker responds. `None` if it is Kafka, or an older release.

@@ -1,15 +1,15 @@
 //! Replica audits on demand: Purlin's own requests, in a tagged field of DescribeCluster.
 
 use super::{Admin, check};
-use crate::client::{Error, requests};
-use crate::env::rng;
+use crate::{Error, requests};
+use purlin_admin_api::audit::{Outcome, Reply, Request, Status, Target, TierCheck};
+use purlin_admin_api::tags::VERIFY_TAG;
+use purlin_base::env::rng;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
 };
 use purlin_base::types::NodeId;
-use purlin_messages::types::audit::{Outcome, Reply, Request, Status, Target, TierCheck};
-use purlin_messages::types::tags::VERIFY_TAG;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

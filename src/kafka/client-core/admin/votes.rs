@@ -1,10 +1,10 @@
 //! Moves a vote of the metadata quorum, or the controller's role.
 
 use super::{Admin, check};
-use crate::client::{Error, requests};
+use crate::{Error, requests};
+use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
+use purlin_admin_api::tags::{CONTROLLER_TAG, VOTE_TAG};
 use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
-use purlin_messages::types::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
-use purlin_messages::types::tags::{CONTROLLER_TAG, VOTE_TAG};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -1,7 +1,7 @@
 //! Reading and changing configs, many resources to a request.
 
 use super::{Bulk, check, omitted};
-use crate::client::{Error, requests};
+use crate::{Error, requests};
 use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse,
 };

@@ -2,12 +2,12 @@
 
 use super::shares::is_share_group;
 use super::{Bulk, PARTITIONS_PER_REQUEST, check, concurrently, omitted};
-use crate::client::admin::GroupListing;
-use crate::client::cluster::Purpose;
-use crate::client::group::coordinator::Coordinator;
-use crate::client::group::offsets::{commit_request, first_error};
-use crate::client::{Error, requests};
+use crate::admin::GroupListing;
+use crate::cluster::Purpose;
+use crate::group::coordinator::Coordinator;
+use crate::group::offsets::{commit_request, first_error};
 use crate::limits::CLIENT_IN_FLIGHT_MAX;
+use crate::{Error, requests};
 use futures::{StreamExt as _, stream};
 use purlin_base::ordered::{CollectTree as _, Tree};
 use purlin_base::protocol::messages::offset_fetch::{

@@ -2,8 +2,8 @@
 
 use super::groups::Outcomes;
 use super::{Bulk, check};
-use crate::client::admin::GroupListing;
-use crate::client::{Error, requests};
+use crate::admin::GroupListing;
+use crate::{Error, requests};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareOffsetsGroup, DescribedShareOffsets,

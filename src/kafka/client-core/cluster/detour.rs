@@ -2,8 +2,8 @@
 
 use super::reach::HEAD_START;
 use super::{Cluster, State};
-use crate::client::connection::{Connection, ConnectionOptions};
-use crate::client::{Address, Error};
+use crate::connection::{Connection, ConnectionOptions};
+use crate::{Address, Error};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::metadata::MetadataRequest;

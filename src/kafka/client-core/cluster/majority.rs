@@ -1,12 +1,12 @@
 //! Prefers metadata from a node with a quorum to that of a read-only node.
 
 use super::Cluster;
-use crate::client::connection::Connection;
-use crate::client::{Address, Error};
+use crate::connection::Connection;
+use crate::{Address, Error};
 use futures::future::select_ok;
+use purlin_admin_api::tags::NO_QUORUM_TAG;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
-use purlin_messages::types::tags::NO_QUORUM_TAG;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 

@@ -1,8 +1,7 @@
 //! What metadata responses say, kept in a form that is easy to ask.
 
 use super::majority::lacks_quorum;
-use crate::client::Address;
-use crate::limits;
+use crate::{Address, limits};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::metadata::{

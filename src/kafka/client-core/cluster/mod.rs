@@ -9,18 +9,18 @@ mod metadata;
 mod reach;
 mod retry;
 
-pub use crate::env::backoff::Backoff;
 pub use metadata::{BrokerInfo, PartitionInfo, Snapshot, TopicInfo};
+pub use purlin_base::env::backoff::Backoff;
 pub use retry::Retry;
 
 use super::connection::{Connection, ConnectionOptions};
 use super::{Address, Error, Security, requests};
-use crate::env::spawn::{self, AbortOnDrop};
 use futures::future::BoxFuture;
+use purlin_admin_api::tags::NO_QUORUM_TAG;
+use purlin_base::env::spawn::{self, AbortOnDrop};
 use purlin_base::protocol::messages::metadata::MetadataResponse;
 use purlin_base::protocol::{ErrorCode, Request};
 use purlin_base::types::{LeaderEpoch, NodeId};
-use purlin_messages::types::tags::NO_QUORUM_TAG;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -133,7 +133,7 @@ impl Cluster {
             if security.tls().is_some() || security.credentials().is_some() {
                 // A process seeds its generator on first use, which takes about 0.1 s of CPU. On a
                 // busy machine, that would use up the time that a broker has to respond.
-                let _: [u8; 1] = purlin_security::security::random();
+                let _: [u8; 1] = purlin_security::random();
             }
             let cluster = Arc::new_cyclic(|own| Self {
                 options,

@@ -1,10 +1,9 @@
 //! Finding a broker that answers.
 
 use super::{Backoff, Cluster};
-use crate::client::connection::{Connection, LOGIN};
-use crate::client::error::Attempt;
-use crate::client::{Address, Error};
-use crate::limits;
+use crate::connection::{Connection, LOGIN};
+use crate::error::Attempt;
+use crate::{Address, Error, limits};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use purlin_base::ordered::SortDyn as _;

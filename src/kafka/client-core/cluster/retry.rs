@@ -1,7 +1,7 @@
 //! Repeating an attempt after transient errors, for a limited time.
 
-use crate::client::Error;
-use crate::env::backoff::Backoff;
+use crate::Error;
+use purlin_base::env::backoff::Backoff;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -3,14 +3,14 @@
 //! The writer task does both, so that no other request comes between the messages of a login.
 
 use super::{Error, Shared, decode_answer, words};
-use crate::limits::login::LOGIN_REQUESTS_MAX;
-use crate::security::login::Credentials;
-use crate::security::tls::WriteHalf;
 use bytes::Bytes;
+use purlin_base::limits::login::LOGIN_REQUESTS_MAX;
 use purlin_base::protocol::header::encode_request;
 use purlin_base::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
 use purlin_base::protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_security::login::Credentials;
+use purlin_security::tls::WriteHalf;
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio::sync::{mpsc, oneshot};

@@ -2,10 +2,9 @@
 
 use super::partition::Position;
 use super::{Asked, Batch, ConsumerOptions, Isolation};
-use crate::client::Error;
-use crate::client::cluster::{Cluster, Purpose};
-use crate::client::requests::{self, FETCH_BY_NAME};
-use crate::limits;
+use crate::cluster::{Cluster, Purpose};
+use crate::requests::{self, FETCH_BY_NAME};
+use crate::{Error, limits};
 use bytes::Bytes;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::fetch::{
@@ -196,7 +195,7 @@ pub(super) fn fetched(
         fork: Some(data.diverging_epoch.end_offset).filter(|it| *it >= Offset::ZERO),
         end,
         bytes: rest.len(),
-        decompressed_bytes_max: limits::DECOMPRESSED_BYTES_MAX,
+        decompressed_bytes_max: purlin_base::limits::DECOMPRESSED_BYTES_MAX,
         rest,
         aborted,
         aborting: BTreeSet::new(),
@@ -280,7 +279,8 @@ impl Fetched {
 }
 
 fn is_abort(bytes: &Bytes) -> Result<bool, BatchError> {
-    let Some(record) = decode_records(bytes, limits::DECOMPRESSED_BYTES_MAX)?.next() else {
+    let Some(record) = decode_records(bytes, purlin_base::limits::DECOMPRESSED_BYTES_MAX)?.next()
+    else {
         return Ok(false);
     };
     let record = record?;

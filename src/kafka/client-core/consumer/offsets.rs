@@ -1,9 +1,9 @@
 //! Offsets by place or time (ListOffsets), asked of the leaders.
 
 use super::{Asked, ConsumerOptions, Isolation, StartAt, fetch, tail};
-use crate::client::cluster::{Cluster, Purpose};
-use crate::client::requests::{self, Led};
-use crate::client::{Error, bulk};
+use crate::cluster::{Cluster, Purpose};
+use crate::requests::{self, Led};
+use crate::{Error, bulk};
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -294,7 +294,7 @@ async fn ask(
 }
 
 /// The offset at which to begin in each partition, according to its leader.
-pub(in crate::client) async fn resolve(
+pub(crate) async fn resolve(
     cluster: &Cluster,
     topic: &str,
     partitions: &[i32],

@@ -1,6 +1,6 @@
 //! Where one partition of a consumer stands.
 
-use crate::client::Error;
+use crate::Error;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::fmt::Display;
 use std::time::Duration;

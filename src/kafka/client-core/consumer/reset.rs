@@ -4,8 +4,8 @@
 //! drops it at every heartbeat.
 
 use super::{ConsumerOptions, offsets};
-use crate::client::Error;
-use crate::client::cluster::Cluster;
+use crate::Error;
+use crate::cluster::Cluster;
 use futures::future::BoxFuture;
 use purlin_base::types::Offset;
 use std::sync::Arc;

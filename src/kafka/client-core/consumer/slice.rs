@@ -3,7 +3,7 @@
 use super::fetch::{Fetched, fetched};
 use super::partition::Position;
 use super::{Asked, Batch, Isolation};
-use crate::client::Error;
+use crate::Error;
 use purlin_base::protocol::messages::fetch::PartitionData;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! counted, in windows from the end backwards.
 
 use super::{Consumer, ConsumerOptions, Lookup};
-use crate::client::Error;
+use crate::Error;
 use futures::future::BoxFuture;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::Offset;
@@ -127,7 +127,7 @@ pub(super) fn find<'a>(
 }
 
 /// How many records these offsets of the partitions hold.
-pub(in crate::client) async fn records_in(
+pub(crate) async fn records_in(
     lookup: Lookup<'_>,
     ranges: BTreeMap<i32, Range<Offset>>,
 ) -> Result<i64, Error> {

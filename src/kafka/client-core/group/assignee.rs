@@ -1,7 +1,7 @@
 //! A group member for callers that fetch and commit by themselves.
 
 use super::{GroupConsumer, GroupOptions, Waiting, found};
-use crate::client::{Cluster, Error};
+use crate::{Cluster, Error};
 use futures::future::BoxFuture;
 use purlin_base::protocol::Str;
 use purlin_base::types::{Offset, TopicId};

@@ -5,7 +5,7 @@
 //! - What this member has given up is in no commit any more, not even in one that is being repeated: others
 //!   may have gone further, and its new epoch would be good for it.
 
-use crate::client::Error;
+use crate::Error;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! The broker that coordinates a group or a transactional id: finding it, and following it when it moves.
 
-use crate::client::Error;
-use crate::client::cluster::{Backoff, Cluster, Purpose};
-use crate::client::connection::Connection;
-use crate::client::requests::{GROUP_KEY, find_coordinator};
+use crate::Error;
+use crate::cluster::{Backoff, Cluster, Purpose};
+use crate::connection::Connection;
+use crate::requests::{GROUP_KEY, find_coordinator};
 use purlin_base::protocol::{ErrorCode, Request, Str};
 use purlin_base::types::NodeId;
 use std::ops::RangeInclusive;

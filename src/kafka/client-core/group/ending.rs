@@ -6,10 +6,9 @@
 use super::GroupOptions;
 use super::coordinator::Coordinator;
 use super::offsets::{self, Place};
-use crate::client::consumer::{Consumer, OffsetQuery, list_offsets};
-use crate::client::error::Unread;
-use crate::client::{Cluster, Error};
-use crate::limits;
+use crate::consumer::{Consumer, OffsetQuery, list_offsets};
+use crate::error::Unread;
+use crate::{Cluster, Error, limits};
 use purlin_base::types::{Offset, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;

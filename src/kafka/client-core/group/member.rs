@@ -9,8 +9,8 @@
 //!
 //! Must never: read a clock, or do I/O.
 
-use crate::client::Error;
-use crate::env::backoff::Backoff;
+use crate::Error;
+use purlin_base::env::backoff::Backoff;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,

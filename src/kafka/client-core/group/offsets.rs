@@ -1,15 +1,15 @@
 //! Committed offsets on the wire: what a group has, and what it is to have.
 
 use super::coordinator::Coordinator;
-use crate::client::{Error, requests};
+use crate::{Error, requests};
+use purlin_admin_api::lag::Detail;
+use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroupTopic, OffsetFetchResponse};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
-use purlin_messages::types::lag::Detail;
-use purlin_messages::types::tags::POSITION_TAG;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;

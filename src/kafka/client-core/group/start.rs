@@ -3,8 +3,8 @@
 use super::coordinator::Coordinator;
 use super::member::Assignment;
 use super::offsets::{self, Identity, Place};
-use crate::client::consumer::{Isolation, StartAt, fetch};
-use crate::client::{Cluster, Error};
+use crate::consumer::{Isolation, StartAt, fetch};
+use crate::{Cluster, Error};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{Offset, TopicId};
@@ -86,13 +86,8 @@ pub(super) async fn find(
     }
     for ((topic, reset), places) in by_topic {
         let numbers: Vec<i32> = places.iter().map(|place| place.partition).collect();
-        let offsets = crate::client::consumer::offsets::resolve(
-            cluster,
-            &topic,
-            &numbers,
-            reset,
-            manner.isolation,
-        );
+        let offsets =
+            crate::consumer::offsets::resolve(cluster, &topic, &numbers, reset, manner.isolation);
         let offsets = offsets.await?;
         starts.extend(places.into_iter().filter_map(|place| {
             let offset = *offsets.get(&place.partition)?;

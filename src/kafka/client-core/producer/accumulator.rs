@@ -11,10 +11,11 @@ use super::batch::{Batch, Order, Stamp};
 use super::outcome::{Acknowledged, Delivery};
 use super::transaction::{Session, Transaction};
 use super::{ProducerOptions, ProducerRecord, Totals};
-use crate::client::cluster::TopicInfo;
-use crate::client::{Error, partitioner::Partitioner};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::rng;
+use crate::Error;
+use crate::cluster::TopicInfo;
+use crate::partitioner::Partitioner;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::rng;
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TopicId};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -54,9 +55,9 @@ pub(super) struct State {
 
 /// A producer id and its epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) struct Identity {
-    pub(in crate::client) id: ProducerId,
-    pub(in crate::client) epoch: ProducerEpoch,
+pub(crate) struct Identity {
+    pub(crate) id: ProducerId,
+    pub(crate) epoch: ProducerEpoch,
 }
 
 #[derive(Debug)]

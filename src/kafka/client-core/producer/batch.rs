@@ -3,8 +3,7 @@
 use super::ProducerRecord;
 use super::accumulator::Identity;
 use super::outcome::Outcome;
-use crate::client::Error;
-use crate::limits;
+use crate::{Error, limits};
 use bytes::{Bytes, BytesMut};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::{
@@ -149,7 +148,7 @@ impl Batch {
     pub(super) fn split(mut self) -> Result<(Self, Self), Box<(Self, Error)>> {
         let bytes = self.pack();
         let records = BatchHeader::parse(&bytes).and_then(|header| {
-            let records = decode_records(&bytes, limits::DECOMPRESSED_BYTES_MAX)?;
+            let records = decode_records(&bytes, purlin_base::limits::DECOMPRESSED_BYTES_MAX)?;
             Ok((header, records.collect::<Result<Vec<Record>, _>>()?))
         });
         let (header, records) = match records {

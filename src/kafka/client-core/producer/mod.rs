@@ -21,10 +21,10 @@ pub use transaction::{
 
 use super::partitioner::Partitioner;
 use super::{Cluster, Error};
-use crate::env::spawn;
 use crate::limits;
 use accumulator::Accumulator;
 use bytes::Bytes;
+use purlin_base::env::spawn;
 use purlin_base::protocol::records::{self, Compression, Header};
 use std::sync::Arc;
 use tokio::sync::Semaphore;

@@ -1,6 +1,6 @@
 //! What becomes of the records of one batch.
 
-use crate::client::Error;
+use crate::Error;
 use purlin_base::types::{Offset, TimestampMs};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;

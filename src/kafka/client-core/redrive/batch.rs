@@ -2,16 +2,16 @@
 //! or send it again without a duplicate.
 
 use super::log::{Log, Stored};
-use crate::client::admin::TopicPartition;
-use crate::client::consumer::Isolation;
-use crate::client::{Cluster, Error, requests};
-use crate::env::clock::{Clock as _, SystemClock};
+use crate::admin::TopicPartition;
+use crate::consumer::Isolation;
+use crate::{Cluster, Error, requests};
 use bytes::Bytes;
+use purlin_admin_api::redrive::{Intent, Producer};
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::{BatchBuilder, Compression};
 use purlin_base::types::delays::{DELIVER_AT, Due};
 use purlin_base::types::{Offset, Sequence};
-use purlin_messages::types::redrive::{Intent, Producer};
 use std::sync::Arc;
 
 /// The topic does not take a batch.

@@ -4,18 +4,18 @@
 //! metadata of a committed offset, and its transaction fences earlier runs.
 
 use super::RUNNING_PREFIX;
-use crate::client::admin::TopicPartition;
-use crate::client::group::coordinator::Coordinator;
-use crate::client::group::offsets::{Committed, fetch_as};
-use crate::client::producer::TransactionVersion;
-use crate::client::requests::or_no_group;
-use crate::client::{
+use crate::admin::TopicPartition;
+use crate::group::coordinator::Coordinator;
+use crate::group::offsets::{Committed, fetch_as};
+use crate::producer::TransactionVersion;
+use crate::requests::or_no_group;
+use crate::{
     Admin, Cluster, Error, GroupOffsets, TransactionError, TransactionOptions,
     TransactionalProducer,
 };
+use purlin_admin_api::queues::REDRIVE_PREFIX;
+use purlin_admin_api::redrive::{Done, Intent, Producer};
 use purlin_base::types::Offset;
-use purlin_messages::types::queues::REDRIVE_PREFIX;
-use purlin_messages::types::redrive::{Done, Intent, Producer};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! A group's dead letters (KIP-1191).
 
 use super::log::{Log, READ_THROUGH_MAX, Stored};
-use crate::client::admin::TopicPartition;
-use crate::client::consumer::ConsumerRecord;
-use crate::client::{Consumer, Error};
+use crate::admin::TopicPartition;
+use crate::consumer::ConsumerRecord;
+use crate::{Consumer, Error};
+use purlin_admin_api::redrive::Done;
 use purlin_base::protocol::records::Compression;
 use purlin_base::types::Offset;
-use purlin_messages::types::redrive::Done;
 use std::collections::VecDeque;
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
 //! Reads parts of one partition.
 
-use crate::client::admin::TopicPartition;
-use crate::client::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
-use crate::client::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
+use crate::admin::TopicPartition;
+use crate::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
+use crate::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
 use purlin_base::protocol::records::Compression;
 use purlin_base::types::Offset;
 use std::collections::{BTreeMap, BTreeSet};

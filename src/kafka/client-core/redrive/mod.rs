@@ -13,9 +13,9 @@ mod source;
 
 pub use letters::Letter;
 
-use crate::client::admin::TopicPartition;
-use crate::client::consumer::Isolation;
-use crate::client::{Admin, Cluster, Error, TransactionError};
+use crate::admin::TopicPartition;
+use crate::consumer::Isolation;
+use crate::{Admin, Cluster, Error, TransactionError};
 use ledger::Ledger;
 use letters::Pending;
 use log::Log;

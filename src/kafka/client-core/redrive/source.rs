@@ -3,9 +3,9 @@
 use super::Skip;
 use super::letters::Letter;
 use super::log::{Log, Stored};
-use crate::client::admin::{Resource, TopicPartition};
-use crate::client::consumer::Isolation;
-use crate::client::{Admin, Cluster, Error, bulk};
+use crate::admin::{Resource, TopicPartition};
+use crate::consumer::Isolation;
+use crate::{Admin, Cluster, Error, bulk};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::Offset;

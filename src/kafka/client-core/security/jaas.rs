@@ -1,6 +1,6 @@
 //! The syntax of Java's `sasl.jaas.config`: `MODULE FLAG name="value" …;`.
 
-use crate::security::tls::Secret;
+use purlin_security::tls::Secret;
 
 /// The options of the one login module, or `None` if the text is malformed.
 pub(super) fn options(text: &str) -> Option<Vec<(String, Secret)>> {

@@ -1,7 +1,7 @@
 //! Writes security settings as a Java client's properties.
 
 use super::{Inner, checks_name, jaas, pem};
-use crate::security::login::{Credentials, Mechanism, TokenSource};
+use purlin_security::login::{Credentials, Mechanism, TokenSource};
 use std::fmt::Write as _;
 
 const PACKAGE: &str = "org.apache.kafka.common.security";

@@ -7,11 +7,11 @@ mod settings;
 pub use settings::expanded;
 
 use super::{Address, Error};
-use crate::security::login::{
+use futures::future::BoxFuture;
+use purlin_security::login::{
     ClientCredentials, Credentials, Location, Mechanism, Protocol, TokenSource,
 };
-use crate::security::tls::{self, Pipe, Secret};
-use futures::future::BoxFuture;
+use purlin_security::tls::{self, Pipe, Secret};
 use rustls::ClientConfig;
 use settings::Settings;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! Security settings under librdkafka's keys, translated from Java's where needed.
 
 use super::jaas;
-use crate::security::tls::Secret;
+use purlin_security::tls::Secret;
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Acknowledgements: those that wait to be sent, and the outcomes of those that were.
 
 use super::Partition;
-use crate::client::Error;
+use crate::Error;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::Offset;
 use std::collections::{BTreeMap, VecDeque};

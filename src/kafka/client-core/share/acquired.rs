@@ -2,9 +2,8 @@
 
 use super::acks::Pending;
 use super::{Lock, Partition, ShareRecord};
-use crate::client::Error;
-use crate::client::consumer::{Batch, ConsumerRecord};
-use crate::limits;
+use crate::consumer::{Batch, ConsumerRecord};
+use crate::{Error, limits};
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, decode_records};
 use purlin_base::types::Offset;
@@ -88,6 +87,7 @@ fn take_batch(
     if header.is_control() || header.next_offset() <= from {
         return Ok(Vec::new());
     }
-    let records = decode_records(&bytes, limits::DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
+    let records =
+        decode_records(&bytes, purlin_base::limits::DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
     Batch { topic: topic.clone(), partition: *index, header, from, upto: None, records }.collect()
 }

@@ -3,12 +3,12 @@
 //! Partitions are shared, so nothing is revoked: an assignment applies as soon as it arrives.
 
 use super::ShareOptions;
-use crate::client::cluster::Retry;
-use crate::client::group::coordinator::Coordinator;
-use crate::client::{Cluster, Error, bulk};
-use crate::env::backoff::Backoff;
-use crate::env::shutdown::{self, Shutdown, Trigger};
-use crate::env::{rng, spawn};
+use crate::cluster::Retry;
+use crate::group::coordinator::Coordinator;
+use crate::{Cluster, Error, bulk};
+use purlin_base::env::backoff::Backoff;
+use purlin_base::env::shutdown::{self, Shutdown, Trigger};
+use purlin_base::env::{rng, spawn};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use purlin_base::protocol::{ErrorCode, Str};

@@ -2,8 +2,8 @@
 
 use super::acquired::{Acquired, Span};
 use super::{Partition, ShareOptions};
-use crate::client::connection::Connection;
-use crate::client::{Cluster, Error, bulk};
+use crate::connection::Connection;
+use crate::{Cluster, Error, bulk};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,

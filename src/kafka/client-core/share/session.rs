@@ -3,7 +3,7 @@
 use super::Partition;
 use super::acks::Pending;
 use super::requests::{Purpose, Request};
-use crate::client::connection::Connection;
+use crate::connection::Connection;
 use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! A broker of one topic, `t`, whose answers a test decides. What the test leaves open is answered
 //! as a broker would.
 
-use crate::client::Address;
-use crate::env::spawn;
+use crate::Address;
 use bytes::Bytes;
+use purlin_base::env::spawn;
 use purlin_base::protocol::header::{decode_request, encode_response};
 use purlin_base::protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse,

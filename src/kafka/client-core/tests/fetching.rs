@@ -2,7 +2,7 @@
 
 use super::cluster;
 use super::fake::{Answer, Fake, USUAL, Usual};
-use crate::client::{Consumer, ConsumerOptions, Error, StartAt};
+use crate::{Consumer, ConsumerOptions, Error, StartAt};
 use bytes::Bytes;
 use purlin_base::protocol::messages::fetch::{
     AbortedTransaction, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,

@@ -2,8 +2,8 @@
 
 use super::cluster;
 use super::fake::{Answer, Asked, Fake, USUAL, Usual};
-use crate::client::group::Next;
-use crate::client::{Admin, Error, GroupConsumer, GroupOptions};
+use crate::group::Next;
+use crate::{Admin, Error, GroupConsumer, GroupOptions};
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     MemberAssignment,

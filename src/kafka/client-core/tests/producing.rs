@@ -2,8 +2,8 @@
 
 use super::cluster;
 use super::fake::{Answer, Asked, Fake, USUAL, Usual, metadata};
-use crate::client::producer::{Acks, Delivery};
-use crate::client::{Cluster, ClusterOptions, Error, Producer, ProducerOptions, ProducerRecord};
+use crate::producer::{Acks, Delivery};
+use crate::{Cluster, ClusterOptions, Error, Producer, ProducerOptions, ProducerRecord};
 use bytes::Bytes;
 use purlin_base::protocol::messages::metadata::MetadataRequest;
 use purlin_base::protocol::messages::produce::{

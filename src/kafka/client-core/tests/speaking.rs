@@ -1,8 +1,7 @@
 //! Versions and frames.
 
 use super::fake::{Answer, Fake, USUAL, versions};
-use crate::client::{Address, Cluster, ClusterOptions, Error};
-use crate::limits;
+use crate::{Address, Cluster, ClusterOptions, Error, limits};
 use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::{ApiKey, ErrorCode};
 use std::sync::{Arc, Mutex};
@@ -40,7 +39,7 @@ async fn trap_1_versions_an_older_broker_answers_in_the_oldest_form() {
         asked.answer_as::<ApiVersionsRequest>(&answer, 0)
     });
     Cluster::connect(patient(&fake)).await.expect("both find a version");
-    let newest = crate::client::connection::FIRST_API_VERSIONS;
+    let newest = crate::connection::FIRST_API_VERSIONS;
     assert_eq!(asked_for.lock().expect("fine")[..2], [newest, 2]);
 }
 
@@ -140,7 +139,7 @@ async fn a_removal_without_a_response_succeeds_once_the_node_is_unlisted() {
         _ => Answer::Usual,
     });
     let options = ClusterOptions { request_timeout_ms: 2_000, ..patient(&fake) };
-    let admin = crate::client::Admin::new(Cluster::connect(options).await.expect("connected"));
+    let admin = crate::Admin::new(Cluster::connect(options).await.expect("connected"));
     admin.unregister(purlin_base::types::NodeId(2)).await.expect("removed");
 }
 

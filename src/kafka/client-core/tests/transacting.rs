@@ -2,9 +2,7 @@
 
 use super::cluster;
 use super::fake::{Answer, Asked, Fake, USUAL, versions};
-use crate::client::{
-    Error, ProducerRecord, TransactionError, TransactionOptions, TransactionalProducer,
-};
+use crate::{Error, ProducerRecord, TransactionError, TransactionOptions, TransactionalProducer};
 use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopicResult,
 };

@@ -1,21 +1,21 @@
 //! What a shard can be asked, and what it answers. One group to a request: requests that name
 //! several are taken apart and put together again by the client port.
 
-use crate::protocol::Str;
-use crate::protocol::messages::consumer_group_describe::DescribedConsumerGroup;
-use crate::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::consumer_group_describe::DescribedConsumerGroup;
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
-use crate::protocol::messages::delete_groups::DeletedGroup;
-use crate::protocol::messages::describe_groups::DescribedGroup;
-use crate::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use crate::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
-use crate::protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
-use crate::protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
-use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
-use crate::protocol::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
-use crate::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchGroupResult};
-use crate::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use purlin_base::protocol::messages::delete_groups::DeletedGroup;
+use purlin_base::protocol::messages::describe_groups::DescribedGroup;
+use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use purlin_base::protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
+use purlin_base::protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
+use purlin_base::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use purlin_base::protocol::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchGroupResult};
+use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
 /// Names a call whose answer may come in a later step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,8 +1,8 @@
 //! The settings that the rules go by, under Kafka's names.
 
 use super::Topics;
-use crate::settings::group::{CONSUMER_HEARTBEAT_INTERVAL_MS, CONSUMER_SESSION_TIMEOUT_MS};
-use crate::settings::{Only, ReadOnly, Source, broker};
+use purlin_settings::group::{CONSUMER_HEARTBEAT_INTERVAL_MS, CONSUMER_SESSION_TIMEOUT_MS};
+use purlin_settings::{Only, ReadOnly, Source, broker};
 
 /// Settings of all groups of a node. Times in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,15 +10,15 @@ use super::offsets::Offsets;
 use super::step::Step;
 use super::subscription::{Assignment, Partitions, Subscription};
 use super::{Group, GroupConfig, Groups, Topics};
-use crate::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
 };
-use crate::protocol::messages::heartbeat::HeartbeatResponse;
-use crate::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
-use crate::protocol::messages::sync_group::SyncGroupResponse;
-use crate::protocol::{ErrorCode, Str};
-use crate::types::hash::fnv1a;
-use crate::types::{PartitionIndex, TopicId};
+use purlin_base::protocol::messages::heartbeat::HeartbeatResponse;
+use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use purlin_base::protocol::messages::sync_group::SyncGroupResponse;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::hash::fnv1a;
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A handover ends this long after the last request of an arriving member. It is the default heartbeat interval.
@@ -267,12 +267,12 @@ mod tests {
     use super::super::CopyMode;
     use super::super::testing::Script;
     use super::*;
-    use crate::protocol::messages::heartbeat::HeartbeatRequest;
-    use crate::protocol::messages::offset_commit::{
+    use purlin_admin_api::positions::CommittedOffset;
+    use purlin_base::protocol::messages::heartbeat::HeartbeatRequest;
+    use purlin_base::protocol::messages::offset_commit::{
         OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
     };
-    use crate::types::Offset;
-    use crate::types::positions::CommittedOffset;
+    use purlin_base::types::Offset;
 
     fn mirrored(is_cut_over: bool) -> Script {
         let mut script = Script::default();

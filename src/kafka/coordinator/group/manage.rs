@@ -5,9 +5,9 @@ use super::classic::ClassicGroup;
 use super::record::Record;
 use super::step::Step;
 use super::{Group, Groups};
-use crate::protocol::messages::delete_groups::DeletedGroup;
-use crate::protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::messages::delete_groups::DeletedGroup;
+use purlin_base::protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
+use purlin_base::protocol::{ErrorCode, Str};
 
 impl Groups {
     /// Answers ListGroups for this shard. States and types are compared without regard to case.

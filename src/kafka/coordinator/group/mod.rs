@@ -49,14 +49,14 @@ pub use step::{Effects, Now, Topic, Topics};
 
 use super::admission::{Addition, Shortage};
 use super::sizes::Size;
-use crate::protocol::messages::offset_commit::OffsetCommitRequest;
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{Offset, ProducerId, TopicId};
 use classic::ClassicGroup;
 use consumer::ConsumerGroup;
 pub use consumer::Pattern;
 pub use consumer::Viewer;
 use offsets::Offsets;
+use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, ProducerId, TopicId};
 use record::Record;
 use share::ShareGroup;
 pub(super) use share::{MemberLimits, ShareRequest, ShareResponse};
@@ -138,7 +138,7 @@ impl Groups {
         group: &str,
         addition: Addition<'_>,
         shortage: Shortage,
-        name_of: impl Fn(crate::types::TopicId) -> Option<Str>,
+        name_of: impl Fn(purlin_base::types::TopicId) -> Option<Str>,
     ) -> Option<usize> {
         /// Members come and go, so they count only beyond this in a shard.
         const MEMBERS_BYTES_FREE: usize = 256 * 1024;

@@ -3,8 +3,8 @@
 use super::api::{Response, Ticket};
 use super::record::Encoded;
 use crate::limits::{GROUP_COMMIT_BYTES_MAX, GROUP_STEP_BYTES};
-use crate::protocol::Str;
-use crate::types::{PartitionIndex, TimestampMs, TopicId};
+use purlin_base::protocol::Str;
+use purlin_base::types::{PartitionIndex, TimestampMs, TopicId};
 
 /// The time of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,11 +42,15 @@ pub trait Topics {
     fn by_id(&self, id: TopicId) -> Option<Topic>;
     /// Calls `each` with every topic's name, in order.
     fn each_name(&self, each: &mut dyn FnMut(&str));
-    fn leader(&self, _: TopicId, _: crate::types::PartitionIndex) -> Option<crate::types::NodeId> {
+    fn leader(
+        &self,
+        _: TopicId,
+        _: purlin_base::types::PartitionIndex,
+    ) -> Option<purlin_base::types::NodeId> {
         None
     }
     /// That of each partition, in order.
-    fn leader_epochs(&self, _: TopicId) -> Vec<crate::types::LeaderEpoch> {
+    fn leader_epochs(&self, _: TopicId) -> Vec<purlin_base::types::LeaderEpoch> {
         Vec::new()
     }
     /// Whether a mirror has ever copied a topic into this cluster.
@@ -59,8 +63,8 @@ pub trait Topics {
         &self,
         _: TopicId,
         _: PartitionIndex,
-        since: crate::types::TimestampMs,
-        now: crate::types::TimestampMs,
+        since: purlin_base::types::TimestampMs,
+        now: purlin_base::types::TimestampMs,
     ) -> i64 {
         now.since(since).0
     }
@@ -73,21 +77,21 @@ pub trait Topics {
         &self,
         _: TopicId,
         _: PartitionIndex,
-        _: crate::types::LeaderEpoch,
-    ) -> Option<crate::types::Offset> {
+        _: purlin_base::types::LeaderEpoch,
+    ) -> Option<purlin_base::types::Offset> {
         None
     }
     /// The leader epochs below this one are those of deleted topics of the same name.
-    fn first_epoch(&self, _: TopicId) -> crate::types::LeaderEpoch {
-        crate::types::LeaderEpoch::ZERO
+    fn first_epoch(&self, _: TopicId) -> purlin_base::types::LeaderEpoch {
+        purlin_base::types::LeaderEpoch::ZERO
     }
     /// Where a partition ended when it was restored. Up to there it has the offsets of its original.
-    fn restored_end(&self, _: TopicId, _: PartitionIndex) -> Option<crate::types::Offset> {
+    fn restored_end(&self, _: TopicId, _: PartitionIndex) -> Option<purlin_base::types::Offset> {
         None
     }
     /// The log start offset that the cluster has decided.
-    fn log_start(&self, _: TopicId, _: PartitionIndex) -> crate::types::Offset {
-        crate::types::Offset::ZERO
+    fn log_start(&self, _: TopicId, _: PartitionIndex) -> purlin_base::types::Offset {
+        purlin_base::types::Offset::ZERO
     }
     /// Whether the cluster has one node.
     fn is_single_node(&self) -> bool {

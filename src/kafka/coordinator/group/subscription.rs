@@ -5,10 +5,10 @@
 //! reads, and to speak for members of the classic protocol in a consumer group. Bytes that it does
 //! not understand are not an error: they mean "unknown".
 
-use crate::protocol::schema::{request, schema};
-use crate::protocol::{Message, Reader, Str};
-use crate::types::PartitionIndex;
 use bytes::Bytes;
+use purlin_base::protocol::schema::{request, schema};
+use purlin_base::protocol::{Message, Reader, Str};
+use purlin_base::types::PartitionIndex;
 
 /// The protocol type of groups whose members speak like this.
 pub(super) const CONSUMER: &str = "consumer";

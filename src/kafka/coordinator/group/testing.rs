@@ -21,9 +21,9 @@ use super::{
     Topics, TopicsChange,
 };
 use crate::limits::GROUP_BATCH_BYTES_MAX;
-use crate::protocol::Str;
-use crate::types::{TimestampMs, TopicId};
 use bytes::Bytes;
+use purlin_base::protocol::Str;
+use purlin_base::types::{TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -67,8 +67,8 @@ impl Topics for TestTopics {
         self.is_cut_over
     }
 
-    fn first_epoch(&self, _: TopicId) -> crate::types::LeaderEpoch {
-        crate::types::LeaderEpoch(self.first_epoch)
+    fn first_epoch(&self, _: TopicId) -> purlin_base::types::LeaderEpoch {
+        purlin_base::types::LeaderEpoch(self.first_epoch)
     }
 
     fn by_name(&self, name: &str) -> Option<Topic> {

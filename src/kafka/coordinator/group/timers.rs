@@ -1,7 +1,7 @@
 //! What becomes due when. Each timer has one time; setting it again moves it.
 
-use crate::protocol::Str;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Something that happens by itself.

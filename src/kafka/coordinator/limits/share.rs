@@ -76,4 +76,4 @@ pub(crate) const SURVEY_MS_MAX: u64 = 2_000;
 pub(crate) const LISTED_BYTES_MAX: usize = 6 * 1024 * 1024;
 
 const _: () = assert!(GROUP_BYTES_MAX * 2 <= super::GROUP_COMMIT_BYTES_MAX);
-const _: () = assert!(LISTED_BYTES_MAX < super::RPC_FRAME_BYTES_MAX);
+const _: () = assert!(LISTED_BYTES_MAX < purlin_rpc::limits::RPC_FRAME_BYTES_MAX);

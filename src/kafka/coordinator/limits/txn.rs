@@ -42,5 +42,5 @@ pub(crate) const EXPIRY_RECHECK_MS: i64 = 60_000;
 /// Milliseconds before a shard with a malformed record is read again.
 pub(crate) const MALFORMED_RELOAD_MS: i64 = 10_000;
 
-const _: () = assert!(2 * PEER_CALLS_MAX + 32 <= super::RPC_CALLS_PER_CONNECTION_MAX);
+const _: () = assert!(2 * PEER_CALLS_MAX + 32 <= purlin_rpc::limits::RPC_CALLS_PER_CONNECTION_MAX);
 const _: () = assert!(MARKER_COMMIT_MS < PEER_CALL_MS);

@@ -5,8 +5,8 @@ use super::store::{Selector, Store};
 use super::subject::{Name, context_of, is_within};
 use super::{Error, code};
 use crate::limits::registry::{ENTRIES_PER_STEP_MAX, STORE_BYTES_MAX};
-use crate::schema::Guid;
 use purlin_base::ordered::CollectTree as _;
+use purlin_schema::Guid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
 //! Errors, as the REST API reports them.
 
-use crate::schema;
 use serde::{Deserialize, Serialize};
 
 /// The API's error codes. Their first three digits are the HTTP status.
@@ -66,10 +65,10 @@ impl Error {
     }
 }
 
-impl From<schema::Error> for Error {
-    fn from(error: schema::Error) -> Self {
+impl From<purlin_schema::Error> for Error {
+    fn from(error: purlin_schema::Error) -> Self {
         match error {
-            schema::Error::TooLarge(cause) => Self::new(code::TOO_LARGE, cause),
+            purlin_schema::Error::TooLarge(cause) => Self::new(code::TOO_LARGE, cause),
             other => Self::new(code::INVALID_SCHEMA, format!("Invalid schema: {other}")),
         }
     }

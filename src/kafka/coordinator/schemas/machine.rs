@@ -4,10 +4,10 @@ use super::Error;
 use super::changes::{self, Change, Outcome};
 use super::record::{Entry, Key, SchemaEntry, Stored};
 use super::store::Store;
-use crate::coordinator::SCHEMAS_TOPIC;
-use crate::coordinator::group::record::Encoded;
-use crate::coordinator::group::{Now, Ticket, Topics};
-use crate::coordinator::machine::{self, Access, Machine, Output, ReplayError};
+use crate::SCHEMAS_TOPIC;
+use crate::group::record::Encoded;
+use crate::group::{Now, Ticket, Topics};
+use crate::machine::{self, Access, Machine, Output, ReplayError};
 use std::convert::Infallible;
 
 /// The one shard.

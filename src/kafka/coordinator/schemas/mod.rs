@@ -38,14 +38,13 @@ use super::Coordinators;
 use super::runtime::{Driver, Runtime};
 use super::shard::Shard;
 use super::topic::{Replicas, TopicSpec};
-use crate::env::clock::Clock;
-use crate::env::shutdown::Shutdown;
 use crate::limits::INTERNAL_REPLICAS_MAX;
 use crate::limits::registry::SEGMENT_BYTES;
-use crate::metadata;
-use crate::types::{LeaderEpoch, PartitionIndex};
 use futures::future::BoxFuture;
 use machine::{Request, SchemaShard};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::types::{LeaderEpoch, PartitionIndex};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -107,7 +106,7 @@ impl Schemas {
     }
 
     /// Creates the topic unless it exists.
-    pub async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+    pub async fn ensure_topic(&self) -> Result<(), purlin_metadata::Error> {
         self.0.ensure_topic().await
     }
 

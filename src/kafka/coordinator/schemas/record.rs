@@ -4,10 +4,10 @@
 
 use super::subject::{self, Name};
 use super::{Error, code};
-use crate::coordinator::group::record::Encoded;
+use crate::group::record::Encoded;
 use crate::limits::registry::ENTRY_BYTES_AROUND;
-use crate::schema::{Format, Guid, Level, Policy, Reference, Source};
 use md5::{Digest as _, Md5};
+use purlin_schema::{Format, Guid, Level, Policy, Reference, Source};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -213,7 +213,7 @@ impl Key {
 }
 
 mod guid_text {
-    use crate::schema::Guid;
+    use purlin_schema::Guid;
     use serde::{Deserialize as _, Deserializer, Serializer, de};
 
     pub(super) fn serialize<S: Serializer>(guid: &Guid, out: S) -> Result<S::Ok, S::Error> {

@@ -8,8 +8,8 @@ use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, Stored, Vers
 use super::subject::{self, Name, context_of, qualify};
 use super::{Error, code};
 use crate::limits::registry::REFERENCED_BYTES_MAX;
-use crate::limits::schema::REFERENCES_MAX;
-use crate::schema::{Guid, Reference};
+use purlin_schema::limits::REFERENCES_MAX;
+use purlin_schema::{Guid, Reference};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;

@@ -2,10 +2,10 @@
 
 use super::machine::SchemaShard;
 use super::*;
-use crate::coordinator::group::record::Encoded;
-use crate::coordinator::machine::{Entry as LogEntry, Machine as _};
-use crate::schema::{Format, Level, Reference};
+use crate::group::record::Encoded;
+use crate::machine::{Entry as LogEntry, Machine as _};
 use proptest::prelude::*;
+use purlin_schema::{Format, Level, Reference};
 use std::collections::BTreeMap;
 
 /// A shard and its log.

@@ -5,19 +5,20 @@
 
 use super::Shares;
 use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError};
-use crate::coordinator::group::{Caller, MemberLimits, ShareRequest, ShareResponse};
-use crate::coordinator::groups::{GroupRequest, GroupResponse};
+use crate::group::{Caller, MemberLimits, ShareRequest, ShareResponse};
+use crate::groups::{GroupRequest, GroupResponse};
+use crate::limits::GROUP_ANSWER_BYTES_MAX;
 use crate::limits::share::RANGES_MAX;
-use crate::limits::{GROUP_ANSWER_BYTES_MAX, GROUP_NAME_BYTES_MAX};
-use crate::protocol::messages::share_group_describe::DescribedShareGroup;
-use crate::protocol::messages::share_group_heartbeat::{
-    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
-};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::share_group_describe::DescribedShareGroup;
+use purlin_base::protocol::messages::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -101,7 +102,7 @@ impl Shares {
         check_group(group)?;
         let call =
             async { self.groups.shard_of(group).await?.call(GroupRequest::Share(request)).await };
-        match call.await.map_err(crate::coordinator::Error::code)? {
+        match call.await.map_err(crate::Error::code)? {
             GroupResponse::Share(ShareResponse::Refused(code, message)) => {
                 Err(Refusal { code, message })
             }
@@ -269,10 +270,7 @@ impl Shares {
     }
 
     /// Deletes an empty group. Its state goes first, so that a failure leaves the group to retry on.
-    pub(in crate::coordinator) async fn delete_group(
-        self: &Arc<Self>,
-        group: &Str,
-    ) -> Result<(), Refusal> {
+    pub(crate) async fn delete_group(self: &Arc<Self>, group: &Str) -> Result<(), Refusal> {
         self.ask(group, ShareRequest::Hold { group: group.clone(), creates: false }).await?;
         if let Err(error) = self.delete_state(group, None).await {
             self.release(group).await;

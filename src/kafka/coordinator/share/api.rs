@@ -2,8 +2,8 @@
 //! variants are only ever appended.
 
 use super::ranges::Ranges;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! The share-partitions whose members do not keep up, as their leaders have lately reported.
 
 use super::api::Key;
-use crate::env::sync::Mutex;
 use crate::limits::share::{BACKLOG_REPORT_MS, SHARED_PARTITIONS_MAX};
-use crate::types::{PartitionIndex, TopicId};
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -6,17 +6,17 @@
 use super::Shares;
 use super::api::{Key, Listed, Operation, Outcome, ROW_BYTES, StateError};
 use super::machine::Outcomes;
-use crate::coordinator::transactions::PeerRequest;
-use crate::coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
 use crate::limits::share::{
     BACKLOGS_PER_REPORT_MAX, LEADER_CHECK_MS, LISTED_BYTES_MAX, OPERATION_MS_MAX,
     QUEUED_OPERATIONS_MAX, RETRY_MS, STEP_BYTES, SURVEY_MS_MAX, TOPIC_WAIT_MS,
 };
-use crate::rpc::{self, Payload};
-use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
+use crate::transactions::PeerRequest;
+use crate::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_rpc::Payload;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
@@ -28,19 +28,19 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// A call to another node. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::coordinator) enum ShareCall {
+pub(crate) enum ShareCall {
     Apply {
         shard: PartitionIndex,
         operations: Vec<Operation>,
-        reply: rpc::Reply<Option<Outcomes>>,
+        reply: purlin_rpc::Reply<Option<Outcomes>>,
     },
     /// The share-partitions that `leader` serves.
     List {
         leader: NodeId,
-        reply: rpc::Reply<Vec<Listed>>,
+        reply: purlin_rpc::Reply<Vec<Listed>>,
     },
-    Bounds(Vec<(TopicId, PartitionIndex)>, rpc::Reply<Vec<Option<Bounds>>>),
-    Backlogs(Vec<Key>, rpc::Reply<()>),
+    Bounds(Vec<(TopicId, PartitionIndex)>, purlin_rpc::Reply<Vec<Option<Bounds>>>),
+    Backlogs(Vec<Key>, purlin_rpc::Reply<()>),
 }
 
 /// A partition's log start and high watermark.
@@ -178,7 +178,7 @@ impl Shares {
     async fn call<T: DeserializeOwned>(
         &self,
         node: NodeId,
-        call: impl FnOnce(rpc::Reply<T>) -> ShareCall,
+        call: impl FnOnce(purlin_rpc::Reply<T>) -> ShareCall,
     ) -> Option<T> {
         self.network.as_ref()?.call(node, |reply| PeerRequest::Share(call(reply))).await
     }
@@ -261,7 +261,7 @@ impl Shares {
     }
 
     /// Serves another node's call.
-    pub(in crate::coordinator) async fn serve_peer(&self, call: ShareCall) -> Payload {
+    pub(crate) async fn serve_peer(&self, call: ShareCall) -> Payload {
         match call {
             ShareCall::Apply { shard, operations, reply } => {
                 reply.with(&self.apply_here(shard, operations).await)

@@ -5,10 +5,10 @@
 
 use super::api::{IndexPage, Key, Outcome};
 use super::record::{self, KeyLayout, PageValue};
-use crate::coordinator::group::record::Encoded;
+use crate::group::record::Encoded;
 use crate::limits::share::STEP_BYTES;
-use crate::types::{Offset, PartitionIndex};
 use bytes::Bytes;
+use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 
 /// Memory for the pages of one shard: about ten million jobs with keys and due times.

@@ -2,12 +2,12 @@
 
 use super::api::{Operation, Outcome, StateError};
 use super::store::{Batch, Store};
-use crate::coordinator::SHARE_STATE_TOPIC;
-use crate::coordinator::group::{Now, Ticket, Topics, TopicsChange};
-use crate::coordinator::machine::{Access, Entry, Machine, Output, ReplayError};
-use crate::coordinator::runtime::Driver;
-use crate::types::LeaderEpoch;
+use crate::SHARE_STATE_TOPIC;
+use crate::group::{Now, Ticket, Topics, TopicsChange};
+use crate::machine::{Access, Entry, Machine, Output, ReplayError};
+use crate::runtime::Driver;
 use futures::future::BoxFuture;
+use purlin_base::types::LeaderEpoch;
 use std::convert::Infallible;
 
 /// One result for each operation of a batch.

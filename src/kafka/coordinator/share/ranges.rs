@@ -4,7 +4,7 @@
 
 use super::api::{Range, RecordState};
 use crate::limits::share::BLOCK_RANGES_MAX;
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::sync::Arc;
 

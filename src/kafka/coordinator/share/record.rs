@@ -3,11 +3,11 @@
 //! A key is its kind and a [`KeyLayout`]. A value is its version and the kind's layout.
 
 use super::api::{DeadLetterMark, Key, Range, RecordState};
-use crate::coordinator::group::record::{Encoded, versioned};
-use crate::protocol::schema::{request, schema};
-use crate::protocol::{DecodeError, Message, Reader, Str};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::group::record::{Encoded, versioned};
 use bytes::Bytes;
+use purlin_base::protocol::schema::{request, schema};
+use purlin_base::protocol::{DecodeError, Message, Reader, Str};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 pub(super) const TOKENS: i16 = 100;
 pub(super) const TOPIC: i16 = 101;

@@ -10,14 +10,14 @@ use super::ranges::Ranges;
 use super::record::{
     self, Count, KeyLayout, Malformed, PageValue, RangeLayout, StateValue, read_value,
 };
-use crate::coordinator::group::Topics;
-use crate::coordinator::group::record::Encoded;
+use crate::group::Topics;
+use crate::group::record::Encoded;
 use crate::limits::share::{
     PACKED_BYTES_MAX, PLAIN_RANGES_MAX, RANGES_MAX, SHARD_BYTES_MAX, SNAPSHOT_RANGES_SMALL,
     STEP_BYTES, SUMMARY_RANGES_MAX, UPDATES_PER_SNAPSHOT,
 };
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -6,11 +6,11 @@ use super::api::{
 };
 use super::record::{self, Count, KeyLayout, RangeLayout, StateValue};
 use super::store::{Batch, Store};
-use crate::coordinator::group::record::Encoded;
-use crate::coordinator::group::{Topic, Topics};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::group::record::Encoded;
+use crate::group::{Topic, Topics};
 use bytes::Bytes;
 use proptest::prelude::*;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 const TOPIC: TopicId = TopicId([7; 16]);

@@ -6,15 +6,15 @@
 //! rejects markers below the highest that it has seen from their sender. A retry to another leader
 //! is covered by the leader epoch, which the call names too.
 
-use crate::env::sync::Mutex;
-use crate::types::{BrokerEpoch, NodeId};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{BrokerEpoch, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Orders the marker calls of one node. Rejecting one is always safe, because its sender retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::coordinator) struct Attempt {
+pub(crate) struct Attempt {
     sender: NodeId,
     broker_epoch: BrokerEpoch,
     /// How many calls this process had given up on before.

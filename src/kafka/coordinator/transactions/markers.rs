@@ -2,21 +2,21 @@
 
 use super::attempts::{Attempt, Attempts};
 use super::network::{Network, PeerRequest};
-use crate::coordinator::OFFSETS_TOPIC;
-use crate::coordinator::group::Groups;
-use crate::coordinator::roles::Role;
-use crate::coordinator::runtime::{Driver, Runtime};
-use crate::coordinator::txn::{Completion, Config, Request, TxnShard};
-use crate::env::backoff::Backoff;
+use crate::OFFSETS_TOPIC;
+use crate::group::Groups;
 use crate::limits::txn::{MARKER_BACKOFF_MS_MAX, MARKER_BACKOFF_MS_MIN, MARKER_COMMIT_MS};
-use crate::log::AppendError;
-use crate::metadata::Image;
-use crate::partition::late::Moment;
-use crate::partition::{self, Marker, Partition};
-use crate::protocol::ErrorCode;
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, NodeId, TopicPartition};
+use crate::roles::Role;
+use crate::runtime::{Driver, Runtime};
+use crate::txn::{Completion, Config, Request, TxnShard};
 use futures::future::{BoxFuture, join_all};
+use purlin_base::env::backoff::Backoff;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, NodeId, TopicPartition};
+use purlin_metadata::Image;
+use purlin_replication::partition::late::Moment;
+use purlin_replication::partition::{self, Marker, Partition};
+use purlin_storage::AppendError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Driver<TxnShard> for Markers {
                 self.deliver(&Marker { commit: false, ..marker }, torn).await;
             }
             self.deliver(&marker, partitions).await;
-            crate::metrics::transaction_ended(commit);
+            purlin_base::metrics::transaction_ended(commit);
             Request::MarkersWritten(id)
         })
     }

@@ -7,7 +7,7 @@ mod network;
 mod pause;
 
 pub use network::Network;
-pub(in crate::coordinator) use network::PeerRequest;
+pub(crate) use network::PeerRequest;
 
 use super::group::record::Record;
 use super::group::{Groups, OF_DELETED_TOPIC};
@@ -18,25 +18,26 @@ use super::share::Shares;
 use super::topic::{Replicas, TopicSpec};
 use super::txn::{self, Config, Filter, Operation, Producer, TRANSACTIONS_TOPIC, TxnShard};
 use super::{Error, OFFSETS_TOPIC};
-use crate::config::BrokerConfig;
-use crate::limits::GROUP_NAME_BYTES_MAX;
 use crate::limits::txn::{BUSY_WAIT_MS, HANGING_GRACE_MS_MAX, ID_BYTES_MAX};
-use crate::log::AppendError;
-use crate::metadata;
-use crate::partition::late::{Connection, Late};
-use crate::partition::{Marker, Partition, TxnGuard};
-use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
-use crate::protocol::records::decode_records;
-use crate::protocol::{ErrorCode, Str};
-use crate::rpc::{Declined, Payload};
-use crate::settings::broker;
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use markers::Markers;
 use network::Enlistment;
+use purlin_base::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use purlin_base::protocol::records::decode_records;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{
+    LeaderEpoch, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition,
+};
+use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
+use purlin_replication::partition::late::{Connection, Late};
+use purlin_replication::partition::{Marker, Partition, TxnGuard};
+use purlin_rpc::{Declined, Payload};
+use purlin_settings::broker;
+use purlin_settings::config::BrokerConfig;
+use purlin_storage::AppendError;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +93,7 @@ impl Transactions {
     }
 
     /// Creates `__transaction_state` unless it exists.
-    pub async fn ensure_topic(&self) -> Result<(), metadata::Error> {
+    pub async fn ensure_topic(&self) -> Result<(), purlin_metadata::Error> {
         self.runtime.ensure_topic().await
     }
 
@@ -353,7 +354,7 @@ impl Writer {
         &self,
         partition: &Partition,
         sequence: Option<Sequence>,
-    ) -> Result<TxnGuard, crate::partition::Error> {
+    ) -> Result<TxnGuard, purlin_replication::partition::Error> {
         let Producer { id, epoch } = self.producer;
         partition.guard_transaction((id, epoch), sequence, self.adds_partitions)
     }

@@ -2,15 +2,15 @@
 
 use super::Transactions;
 use super::attempts::Attempt;
-use crate::coordinator::share::ShareCall;
-use crate::coordinator::simulated::Surroundings;
-use crate::coordinator::txn::Producer;
-use crate::env::sync::Mutex;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
-use crate::partition::Marker;
-use crate::rpc::{Declined, Message, Payload, Peers, Reply, Request, Service};
-use crate::types::positions::{OffsetsCursor, OffsetsPage};
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicPartition};
+use crate::share::ShareCall;
+use crate::simulated::Surroundings;
+use crate::txn::Producer;
+use purlin_admin_api::positions::{OffsetsCursor, OffsetsPage};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicPartition};
+use purlin_replication::partition::Marker;
+use purlin_rpc::{Declined, Message, Payload, Peers, Reply, Request, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ const LIMIT: Duration = Duration::from_millis(PEER_CALL_MS);
 
 /// A call to another node. Errors travel as Kafka's codes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::coordinator) enum PeerRequest {
+pub(crate) enum PeerRequest {
     /// From a partition leader to a coordinator, which names the partitions that are not in the transaction.
     Enlist(Enlistment, Reply<Result<Vec<TopicPartition>, i16>>),
     /// Replaced by `WriteFencedMarkers`. It keeps its index, and is refused.
@@ -59,7 +59,7 @@ impl Message for PeerRequest {
 
 /// Adds partitions to a transaction, or verifies that they were added.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::coordinator) struct Enlistment {
+pub(crate) struct Enlistment {
     pub(super) transactional_id: String,
     pub(super) producer: Producer,
     pub(super) add: bool,
@@ -86,7 +86,7 @@ impl Network {
         Self::Rpc(Box::new(Connections { peers, slots: Mutex::default() }))
     }
 
-    pub(in crate::coordinator) fn node_id(&self) -> NodeId {
+    pub(crate) fn node_id(&self) -> NodeId {
         match self {
             Self::Rpc(rpc) => rpc.peers.node_id(),
             Self::Simulated(surroundings) => surroundings.node_id,
@@ -94,7 +94,7 @@ impl Network {
     }
 
     /// Calls a node. After `None`, whether it acted is unknown.
-    pub(in crate::coordinator) async fn call<T: DeserializeOwned>(
+    pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         node: NodeId,
         message: impl FnOnce(Reply<T>) -> PeerRequest,
@@ -109,7 +109,7 @@ impl Network {
             Self::Rpc(rpc) => {
                 let slot = timeout(LIMIT, rpc.slots(node, is_enlistment).acquire_owned()).await;
                 let response = rpc.peers.call(node, request.holding(slot.ok()?.ok()?));
-                let log = |error: &crate::rpc::Error| purlin_base::debug!(%node, %error, "transaction call failed");
+                let log = |error: &purlin_rpc::Error| purlin_base::debug!(%node, %error, "transaction call failed");
                 response.await.inspect_err(log).ok()
             }
             Self::Simulated(surroundings) => {
@@ -135,7 +135,7 @@ pub(super) fn unserved() -> Declined {
 
 impl Transactions {
     /// A page of the offsets in another node's shard.
-    pub(in crate::coordinator) async fn offsets_from(
+    pub(crate) async fn offsets_from(
         &self,
         node: NodeId,
         shard: PartitionIndex,

@@ -4,13 +4,13 @@
 //! marker in only some of its partitions at any time since the pause returned, unless it writes to a
 //! topic that the point leaves out.
 
-use crate::coordinator::runtime::Runtime;
-use crate::coordinator::txn::record::State;
-use crate::coordinator::txn::{Filter, Operation, Request, Response, TxnShard};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
 use crate::limits::backup::{DRAIN_MS_MAX, PAUSE_MS_MAX};
-use crate::types::{LeaderEpoch, PartitionIndex, ProducerId, TimestampMs};
+use crate::runtime::Runtime;
+use crate::txn::record::State;
+use crate::txn::{Filter, Operation, Request, Response, TxnShard};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{LeaderEpoch, PartitionIndex, ProducerId, TimestampMs};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

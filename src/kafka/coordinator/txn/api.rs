@@ -1,9 +1,9 @@
 //! The requests, responses and effects of the transaction state machine.
 
 use super::record::{State, Transaction};
-use crate::partition::late::{Late, Sender};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{ProducerEpoch, ProducerId, TopicPartition};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{ProducerEpoch, ProducerId, TopicPartition};
+use purlin_replication::partition::late::{Late, Sender};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;

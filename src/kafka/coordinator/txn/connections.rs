@@ -5,7 +5,7 @@
 
 use super::Operation;
 use super::record::{State, Transaction};
-use crate::partition::late::{Doubt, Late, Moment, Newest, Sender};
+use purlin_replication::partition::late::{Doubt, Late, Moment, Newest, Sender};
 
 /// What a coordinator has seen of an id's connections. None of it is stored.
 #[derive(Debug, Clone, Copy, Default)]

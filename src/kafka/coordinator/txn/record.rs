@@ -4,13 +4,13 @@
 //! The key starts with its record type and the value with its version, two bytes each. A null value
 //! deletes the transactional id.
 
-use crate::coordinator::group::record::{Encoded, versioned};
-use crate::protocol::{DecodeError, Message, Reader, Str};
-use crate::types::{
-    PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicName, TopicPartition,
-};
+use crate::group::record::{Encoded, versioned};
 use bytes::Bytes;
 use layout::{Key, TopicPartitions, Value};
+use purlin_base::protocol::{DecodeError, Message, Reader, Str};
+use purlin_base::types::{
+    PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicName, TopicPartition,
+};
 use std::collections::BTreeSet;
 
 const RECORD_TYPE: i16 = 0;
@@ -204,9 +204,9 @@ impl Transaction {
 }
 
 mod layout {
-    use crate::protocol::Str;
-    use crate::protocol::schema::{request, schema};
-    use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs};
+    use purlin_base::protocol::Str;
+    use purlin_base::protocol::schema::{request, schema};
+    use purlin_base::types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs};
 
     request!(@message Key, i16::MAX);
     request!(@message Value, 1);

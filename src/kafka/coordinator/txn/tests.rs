@@ -1,14 +1,14 @@
 //! The state machine alone, with a clock that moves when told to.
 
 use super::*;
-use crate::coordinator::group::Topic;
-use crate::coordinator::group::record::Encoded;
-use crate::partition::late::{Connection, Late};
-use crate::protocol::ErrorCode as E;
-use crate::types::{
+use crate::group::Topic;
+use crate::group::record::Encoded;
+use bytes::Bytes;
+use purlin_base::protocol::ErrorCode as E;
+use purlin_base::types::{
     PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicName, TopicPartition,
 };
-use bytes::Bytes;
+use purlin_replication::partition::late::{Connection, Late};
 
 const TIMEOUT_MS: i32 = 60_000;
 const LAST_EPOCH: i16 = i16::MAX - 1;

@@ -2,10 +2,10 @@
 
 use super::record::{State, Transaction};
 use super::{Operation, Producer, Response, Step, TxnShard};
-use crate::coordinator::group::Topics;
-use crate::protocol::{ErrorCode, Str};
-use crate::types::mutant::Mutant;
-use crate::types::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
+use crate::group::Topics;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use std::collections::BTreeSet;
 
 /// The transaction version in which every transaction ends with an epoch bump.

@@ -139,7 +139,7 @@ fn every_pattern_of_broken_links_is_routed_around_and_stays_so() {
 
 #[test]
 fn routes_follow_one_pattern_after_another_and_return_at_last() {
-    let (mut mesh, mut chance) = (Mesh::new(5), crate::env::rng::Seeded::new(1));
+    let (mut mesh, mut chance) = (Mesh::new(5), purlin_base::env::rng::Seeded::new(1));
     for _ in 0..300 {
         mesh.cut = chance.below(1 << 25) as u32;
         mesh.run(RELAY_TRIAL_PINGS + BROKEN_PINGS);

@@ -2,15 +2,15 @@
 
 use super::Row;
 use super::flags::{OperationFlags, ResourceFlags, principal};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::{Failure, warn};
-use crate::cli::user::groups::{group_name, warn_unless_enforced};
-use crate::client::{Admin, admin};
-use crate::security::access::{
+use crate::connect::ClusterArgs;
+use crate::failure::{Failure, warn};
+use crate::user::groups::{group_name, warn_unless_enforced};
+use purlin_client_core::{Admin, admin};
+use purlin_security::access::{
     Acl, AclFilter, Change, Decision, Enforced, Operation, Policy, Principal, Resource,
     ResourceType, Rules, Session, TokenGroups, WILDCARD,
 };
-use crate::settings::broker::ACL_GROUPS_ENABLE;
+use purlin_settings::broker::ACL_GROUPS_ENABLE;
 use serde::Serialize;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -20,7 +20,7 @@ use std::net::{IpAddr, Ipv4Addr};
     purlin acl check --user alice --operation write --topic orders\n  \
     purlin acl check --user carol --user-group devs --operation read --topic logs\n  \
     purlin acl check --user bob --consumer --topic logs --group bob --host 10.0.0.7")]
-pub(in crate::cli) struct CheckArgs {
+pub(crate) struct CheckArgs {
     /// The user who sends the request
     #[arg(short = 'u', long, value_name = "NAME", value_parser = principal)]
     user: Principal,

@@ -1,12 +1,12 @@
 //! The flags that describe ACLs, and their expansion into ACLs or filters.
 
-use crate::cli::user::groups::group_name;
-use crate::security::access::{
+use crate::user::groups::group_name;
+use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::TopicName;
+use purlin_security::access::{
     Acl, AclFilter, CLUSTER_NAME, GROUP_PREFIX, NameMatch, Operation, PatternType, Permission,
     Principal, ResourceType, WILDCARD,
 };
-use crate::types::TopicName;
-use purlin_base::ordered::SortDyn as _;
 
 /// The resources of a command.
 #[derive(Debug, clap::Args)]

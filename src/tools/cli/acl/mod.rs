@@ -9,10 +9,10 @@ use super::failure::{Failure, warn};
 use super::output::Output;
 use super::text::counted;
 use super::user::groups::warn_unless_enforced;
-use crate::client::Admin;
-use crate::security::access::{Acl, AclFilter, GROUP_PREFIX, NameMatch, Permission, Principal};
-use crate::types::risks::{self, Risk};
 use flags::AclFlags;
+use purlin_admin_api::risks::{self, Risk};
+use purlin_client_core::Admin;
+use purlin_security::access::{Acl, AclFilter, GROUP_PREFIX, NameMatch, Permission, Principal};
 use serde::Serialize;
 
 const LOOK: &str = "purlin acl list";

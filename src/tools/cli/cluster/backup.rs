@@ -1,17 +1,15 @@
 //! `purlin cluster backup`, and what it shares with `restore`.
 
 use super::ClusterArgs;
-use crate::backup::tier::Tier;
-use crate::backup::{
-    self, BackupOptions, Error, Meter, Progress, Session, Store, Summary, TopicFilter,
-};
-use crate::bucket::{ConnectOptions, Location};
-use crate::cli::failure::Failure;
-use crate::cli::output::{Output, printable, table};
-use crate::cli::progress::{StatusLine, note};
-use crate::cli::text::{bytes_for_people, counted};
-use crate::env::clock::{Clock as _, SystemClock};
+use crate::failure::Failure;
+use crate::output::{Output, printable, table};
+use crate::progress::{StatusLine, note};
+use crate::text::{bytes_for_people, counted};
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use purlin_backup::tier::Tier;
+use purlin_backup::{BackupOptions, Error, Meter, Progress, Session, Store, Summary, TopicFilter};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_bucket::{ConnectOptions, Location};
 use serde::Serialize;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -21,7 +19,7 @@ const DRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Flags of `cluster backup`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct BackupArgs {
+pub(crate) struct BackupArgs {
     /// A directory, or a URL such as s3://bucket/prefix: new, empty, or holding earlier backups of this cluster
     #[arg(value_parser = location())]
     dir: Location,
@@ -47,7 +45,7 @@ pub(in crate::cli) struct BackupArgs {
     transfer: TransferArgs,
 }
 
-pub(in crate::cli) fn location() -> impl TypedValueParser<Value = Location> {
+pub(crate) fn location() -> impl TypedValueParser<Value = Location> {
     PathBufValueParser::new().try_map(Location::parse)
 }
 
@@ -67,11 +65,11 @@ pub(super) struct TransferArgs {
     #[arg(long, help_heading = "Transfer")]
     instance_credentials: bool,
     /// Limit the transfer to this many bytes per second
-    #[arg(long, value_name = "BYTES", value_parser = crate::cli::units::bytes::<u64>(1024..=u64::MAX),
+    #[arg(long, value_name = "BYTES", value_parser = crate::units::bytes::<u64>(1024..=u64::MAX),
           help_heading = "Transfer")]
     max_rate: Option<u64>,
     /// Seconds to retry a failing request, for example during a failover
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = crate::cli::units::seconds::<u32>(crate::cli::units::ANY),
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = crate::units::seconds::<u32>(crate::units::ANY),
           help_heading = "Transfer")]
     retry_timeout: u32,
     /// Leave out users, ACLs and quotas
@@ -115,7 +113,7 @@ struct Outcome<T> {
 }
 
 /// Runs `work` with a progress line, then prints its warnings and its report.
-pub(in crate::cli) async fn with_progress<T: Serialize>(
+pub(crate) async fn with_progress<T: Serialize>(
     output: &Output,
     work: impl AsyncFnOnce(&Meter<'_>) -> Result<T, Failure>,
     as_text: impl FnOnce(&T) -> Result<String, Failure>,
@@ -184,7 +182,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
     if args.verify {
         store.open_for_reading().await?;
         let work = async |meter: &Meter<'_>| {
-            Ok(Verified { snapshots: backup::verify(&store, args.snapshot, meter).await? })
+            Ok(Verified { snapshots: purlin_backup::verify(&store, args.snapshot, meter).await? })
         };
         return with_progress(output, work, Verified::as_text).await;
     }
@@ -203,7 +201,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
         meter.begin("taking the lock", 0);
         Tier::refuse_backup(&args.dir, args.transfer.bucket_options()).await?;
         store.open_for_writing().await?;
-        let report = backup::backup(&session, &store, &options).await;
+        let report = purlin_backup::backup(&session, &store, &options).await;
         store.close().await;
         Ok(report?)
     };

@@ -1,17 +1,17 @@
 //! `purlin cluster bucket …`.
 
 use super::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::output::printable;
-use crate::client::Admin;
-use crate::client::admin::assessment::Assessor;
-use crate::types::Offset;
-use crate::types::tier::{Effects, Resolution};
+use crate::failure::Failure;
+use crate::output::printable;
+use purlin_base::types::Offset;
+use purlin_base::types::tier::{Effects, Resolution};
+use purlin_client_core::Admin;
+use purlin_client_core::admin::assessment::Assessor;
 use serde_json::json;
 
 /// The choices of a cluster whose bucket is ahead of it.
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum BucketCommand {
+pub(crate) enum BucketCommand {
     /// Continue the bucket's history, as after a snapshot was put back
     #[command(after_help = "Examples:\n  \
         purlin cluster bucket adopt        # show the changes\n  \
@@ -32,7 +32,7 @@ pub(in crate::cli) enum BucketCommand {
 
 /// Flags of both.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct BucketArgs {
+pub(crate) struct BucketArgs {
     /// Make the changes; without it, only show them
     #[arg(long)]
     yes: bool,

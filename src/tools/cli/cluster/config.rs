@@ -1,22 +1,22 @@
 //! `purlin cluster config get|set|unset`: broker settings of a running cluster.
 
 use super::ClusterArgs;
-use crate::cli::confirm::{Confirm, assess_configs, state_all};
-use crate::cli::failure::{Failure, did_you_mean, nearest};
-use crate::client::Admin;
-use crate::client::admin::{ConfigChange, ConfigEntry, Resource};
-use crate::metadata::state::configs::ConfigKind;
-use crate::protocol::ErrorCode;
-use crate::settings::{self, Verdict};
-use crate::types::NodeId;
+use crate::confirm::{Confirm, assess_configs, state_all};
+use crate::failure::{Failure, did_you_mean, nearest};
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::NodeId;
+use purlin_client_core::Admin;
+use purlin_client_core::admin::{ConfigChange, ConfigEntry, Resource};
+use purlin_metadata::state::configs::ConfigKind;
+use purlin_settings::Verdict;
 use serde::Serialize;
 
 const ALL: &str = "purlin cluster config get --all, which lists every setting";
 
 /// Commands about the broker settings of a running cluster.
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum ConfigCommand {
+pub(crate) enum ConfigCommand {
     /// Show broker settings and the source of each
     Get(GetArgs),
     /// Change broker settings without a restart, for all nodes or for one
@@ -30,7 +30,7 @@ pub(in crate::cli) enum ConfigCommand {
 
 /// Flags of `cluster config get`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct GetArgs {
+pub(crate) struct GetArgs {
     /// Names of settings [default: those that do not have their default]
     #[arg(value_name = "KEY")]
     keys: Vec<String>,
@@ -49,7 +49,7 @@ pub(in crate::cli) struct GetArgs {
 #[command(after_help = "Examples:\n  \
     purlin cluster config set log.retention.ms=86400000\n  \
     purlin cluster config set max.connections=500 --node 2")]
-pub(in crate::cli) struct SetArgs {
+pub(crate) struct SetArgs {
     /// Settings under Kafka's names; all change, or none
     #[arg(required = true, value_name = "KEY=VALUE", value_parser = assignment)]
     settings: Vec<ConfigChange>,
@@ -59,7 +59,7 @@ pub(in crate::cli) struct SetArgs {
 
 /// Flags of `cluster config unset`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct UnsetArgs {
+pub(crate) struct UnsetArgs {
     /// Names of settings
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
@@ -84,7 +84,7 @@ struct ChangeArgs {
 fn assignment(text: &str) -> Result<ConfigChange, String> {
     match text.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
         Some((key, value)) if !key.is_empty() => {
-            Ok(ConfigChange::Set(key.to_owned(), crate::cli::units::config_value(key, value)?))
+            Ok(ConfigChange::Set(key.to_owned(), crate::units::config_value(key, value)?))
         }
         _ => Err("write KEY=VALUE".to_owned()),
     }
@@ -174,7 +174,7 @@ struct Changed<'a> {
 async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     nodes(&admin, args.node).await?;
-    let known = || settings::listed(settings::BROKER);
+    let known = || purlin_settings::listed(purlin_settings::BROKER);
     let definition = |key: &str| known().find(|row| row.name() == key);
     let resource = Resource::Broker(args.node.map(NodeId));
     // Brokers accept the removal of any key, so a misspelled one would pass for done.
@@ -191,7 +191,7 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
         args.confirm.review(&assessment)?;
     }
     if let Err(error) = admin.alter_configs(&resource, &changes, args.dry_run).await {
-        let advice = changes.iter().find_map(|one| match settings::verdict(one.name())? {
+        let advice = changes.iter().find_map(|one| match purlin_settings::verdict(one.name())? {
             Verdict::Refused(instead) if matches!(one, ConfigChange::Set(..)) => {
                 Some((one.name(), instead))
             }

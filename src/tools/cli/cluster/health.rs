@@ -1,15 +1,15 @@
 //! `purlin cluster health`: is all well, and if not, what exactly is degraded, and what still works.
 
 use super::{ClusterArgs, watch};
-use crate::cli::failure::Failure;
-use crate::cli::output::printable;
-use crate::cli::strangers;
-use crate::cli::text::counted;
-use crate::client::admin::health::{Advice, Cause, Health, Reason, sentence};
-use crate::client::{Admin, Cluster};
-use crate::types::NodeId;
-use crate::types::findings::{RECOVERY_THROTTLED, SEED_CONFLICT};
-use crate::types::health::Impact;
+use crate::failure::Failure;
+use crate::output::printable;
+use crate::strangers;
+use crate::text::counted;
+use purlin_admin_api::findings::{RECOVERY_THROTTLED, SEED_CONFLICT};
+use purlin_admin_api::health::Impact;
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::health::{Advice, Cause, Health, Reason, sentence};
+use purlin_client_core::{Admin, Cluster};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const STRANGERS_WAIT: Duration = Duration::from_secs(2);
 /// Flags of `cluster health`.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("repeat").multiple(true).args(["watch", "until_healthy"]))]
-pub(in crate::cli) struct HealthArgs {
+pub(crate) struct HealthArgs {
     /// Keep checking, and print each change with its time
     #[arg(short = 'w', long)]
     watch: bool,
@@ -40,8 +40,8 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
     let args = args.cluster;
     let cluster = args.connect.first_cluster().await?;
     let (health, next) = assess(&cluster).await?;
-    if let Some(address) = crate::client::cluster::detour::bypassed(&cluster).await {
-        crate::cli::failure::warn(&format!(
+    if let Some(address) = purlin_client_core::cluster::detour::bypassed(&cluster).await {
+        crate::failure::warn(&format!(
             "the node advertises {address}, where Kafka clients on this machine do not reach it; to change that: \
              purlin cluster config set advertised.listeners=NAME://HOST:PORT --node ID"
         ));
@@ -119,8 +119,8 @@ pub(super) fn as_text(health: &Health) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::admin::health::samples::with_finding;
-    use crate::types::findings::{Code, TRANSACTION_HANGING, UNDER_REPLICATED};
+    use purlin_admin_api::findings::{Code, TRANSACTION_HANGING, UNDER_REPLICATED};
+    use purlin_client_core::admin::health::samples::with_finding;
 
     #[test]
     fn the_next_steps_are_the_cures_in_the_table_of_findings() {

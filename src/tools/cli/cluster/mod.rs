@@ -15,7 +15,7 @@ use super::failure::Failure;
 use super::node::{NodeRow, node_rows};
 use super::output::table;
 use super::text::counted;
-use crate::cli::progress::noting_bucket_waits;
+use crate::progress::noting_bucket_waits;
 use serde::Serialize;
 
 /// Commands about the cluster.

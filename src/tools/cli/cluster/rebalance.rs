@@ -1,19 +1,19 @@
 //! `purlin cluster rebalance`.
 
 use super::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::layout::LOOK_EVERY;
-use crate::cli::moves::{Copied, Reporter, progress_text, rate};
-use crate::cli::output::{Format, Output, printable, table};
-use crate::cli::progress::note;
-use crate::cli::text::{bytes_for_people, counted};
-use crate::client::Admin;
-use crate::client::admin::{ConfigChange, Resource};
-use crate::settings::broker::REBALANCE_AUTO_ENABLE;
-use crate::types::NodeId;
-use crate::types::rebalance::{
+use crate::failure::Failure;
+use crate::layout::LOOK_EVERY;
+use crate::moves::{Copied, Reporter, progress_text, rate};
+use crate::output::{Format, Output, printable, table};
+use crate::progress::note;
+use crate::text::{bytes_for_people, counted};
+use purlin_admin_api::rebalance::{
     DownState, HealingStatus, MoveRow, NodeRow, Order, Phase, Preview, Progress, Status, Work,
 };
+use purlin_base::types::NodeId;
+use purlin_client_core::Admin;
+use purlin_client_core::admin::{ConfigChange, Resource};
+use purlin_settings::broker::REBALANCE_AUTO_ENABLE;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,7 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 /// Flags of `cluster rebalance`.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("mode").args(["dry_run", "status", "cancel", "auto"]))]
-pub(in crate::cli) struct RebalanceArgs {
+pub(crate) struct RebalanceArgs {
     /// Show what would move where, and change nothing
     #[arg(long)]
     dry_run: bool,

@@ -1,20 +1,20 @@
 //! `purlin cluster restore`.
 
 use super::backup::{TransferArgs, contents, contents_with, location, with_progress};
-use crate::backup::tier::{self, Listing, Tier};
-use crate::backup::{self, Error, Meter, RestoreOptions, RestoreReport};
-use crate::bucket::Location;
-use crate::cli::failure::Failure;
-use crate::cli::output::{printable, table};
-use crate::cli::text::{bytes_for_people, counted};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::types::restore::RESTORE_CONFIG;
-use crate::types::{TimestampMs, TopicName};
+use crate::failure::Failure;
+use crate::output::{printable, table};
+use crate::text::{bytes_for_people, counted};
+use purlin_backup::tier::{self, Listing, Tier};
+use purlin_backup::{Error, Meter, RestoreOptions, RestoreReport};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::types::restore::RESTORE_CONFIG;
+use purlin_base::types::{TimestampMs, TopicName};
+use purlin_bucket::Location;
 use serde_json::json;
 
 /// Flags of `cluster restore`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// The directory or URL that `purlin cluster backup` wrote, or a lost cluster's purlin.remote.url
     #[arg(value_parser = location())]
     dir: Location,
@@ -77,7 +77,7 @@ enum Later {
 
 fn time(text: &str) -> Result<TimestampMs, String> {
     let now = SystemClock.now();
-    if text == "now" { Ok(now) } else { crate::cli::text::timestamp(text, now) }
+    if text == "now" { Ok(now) } else { crate::text::timestamp(text, now) }
 }
 
 fn topic_name(text: &str) -> Result<String, String> {
@@ -91,7 +91,7 @@ fn topic_config(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((RESTORE_CONFIG, _)) => Err(format!("{RESTORE_CONFIG} is set by the restore itself")),
         Some((key, value)) if !key.is_empty() => {
-            Ok((key.to_owned(), crate::cli::units::config_value(key, value)?))
+            Ok((key.to_owned(), crate::units::config_value(key, value)?))
         }
         _ => Err("expected KEY=VALUE".to_owned()),
     }
@@ -108,9 +108,9 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         allow_missing: args.allow_missing,
         allow_expired: args.allow_expired,
         later: match args.later {
-            Later::None => backup::Later::None,
-            Later::Plain => backup::Later::Plain,
-            Later::All => backup::Later::All,
+            Later::None => purlin_backup::Later::None,
+            Later::Plain => purlin_backup::Later::Plain,
+            Later::All => purlin_backup::Later::All,
         },
         replication_factor: args.replication_factor,
         topic_configs: args.configs,
@@ -137,7 +137,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         let session = transfer.session(meter).await?;
         let mut report = match &tier {
             Some(tier) => Box::pin(tier::restore(&session, tier, &options)).await?,
-            None => backup::restore(&session, &store, &options).await?,
+            None => purlin_backup::restore(&session, &store, &options).await?,
         };
         shortfall = report.shortfall.take();
         Ok(report)

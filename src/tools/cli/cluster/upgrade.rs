@@ -1,12 +1,12 @@
 //! `purlin cluster upgrade status|finalize`.
 
 use super::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::node::name_some;
-use crate::cli::output::table;
-use crate::client::Admin;
-use crate::types::health::NodeVersions;
-use crate::types::version::MetadataVersion;
+use crate::failure::Failure;
+use crate::node::name_some;
+use crate::output::table;
+use purlin_admin_api::health::NodeVersions;
+use purlin_base::types::version::MetadataVersion;
+use purlin_client_core::Admin;
 use serde::Serialize;
 
 const STATUS: &str = "purlin cluster upgrade status";
@@ -16,7 +16,7 @@ const OLDEST: i64 = MetadataVersion::PREVIOUS.level() as i64;
 
 /// Commands about the metadata version.
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum UpgradeCommand {
+pub(crate) enum UpgradeCommand {
     /// Show the finalised metadata version, and the versions that each node supports
     Status(ClusterArgs),
     /// Raise the metadata version; older binaries can no longer run in this cluster afterwards
@@ -28,7 +28,7 @@ pub(in crate::cli) enum UpgradeCommand {
 
 /// Flags of `cluster upgrade finalize`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct FinalizeArgs {
+pub(crate) struct FinalizeArgs {
     /// The metadata version to finalise [default: the latest]
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(i16).range(OLDEST..))]
     to: Option<i16>,

@@ -6,11 +6,11 @@ mod line;
 use super::Purlin;
 use super::connect::{Connect, block_on};
 use super::failure::Failure;
-use crate::client::Admin;
-use crate::types::text::is_unprintable;
 use clap::CommandFactory as _;
 use clap_complete::Shell;
 use line::{Kind, Wanted};
+use purlin_base::types::text::is_unprintable;
+use purlin_client_core::Admin;
 use std::io::Write as _;
 use std::time::Duration;
 

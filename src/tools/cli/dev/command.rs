@@ -1,9 +1,9 @@
 //! The user's command: its environment, its signals and its exit code.
 
 use super::Summary;
-use crate::cli::failure::Failure;
-use crate::env::process::{ignores_hangup, is_in_foreground, is_typed, watchdog};
-use crate::env::rng;
+use crate::failure::Failure;
+use purlin_base::env::process::{ignores_hangup, is_in_foreground, is_typed, watchdog};
+use purlin_base::env::rng;
 use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process, kill_process_group};
 use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
 use std::ffi::{OsStr, OsString};
@@ -39,7 +39,7 @@ impl Signals {
             .into_iter()
             .chain((!ignores_hangup()).then_some(Signal::HUP));
         let mut signals = SignalsInfo::<WithRawSiginfo>::new(all.map(Signal::as_raw))?;
-        crate::env::signals::take_over();
+        purlin_base::env::signals::take_over();
         let (sender, receiver) = mpsc::channel(1);
         std::thread::Builder::new().spawn(move || {
             for info in signals.forever() {

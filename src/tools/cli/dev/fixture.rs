@@ -3,7 +3,7 @@
 //! A fixture is a parent process that reads the output itself. A script that starts `dev` to leave it running
 //! redirects or pipes the output instead, or uses `nohup`.
 
-use crate::env::process::reading_parent;
+use purlin_base::env::process::reading_parent;
 use rustix::process::{Pid, getppid};
 use std::time::Duration;
 

@@ -11,16 +11,16 @@ mod settings;
 use super::failure::Failure;
 use super::output::{Format, Output};
 use super::text::counted;
-use crate::client::admin::{Admin, NewTopic, Resource};
-use crate::config::HostPort;
-use crate::env::rng;
-use crate::types::TopicName;
-use crate::types::text::shell_word;
 use chaos::Met;
 use command::{Command, Signals};
 use fixture::Fixture;
 use nodes::Nodes;
+use purlin_base::env::rng;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::TopicName;
+use purlin_base::types::text::shell_word;
+use purlin_client_core::admin::{Admin, NewTopic, Resource};
+use purlin_settings::config::HostPort;
 use serde::Serialize;
 use settings::Settings;
 use std::collections::BTreeMap;
@@ -52,10 +52,10 @@ pub(super) struct DevArgs {
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     advertise: Option<HostPort>,
     /// Listener for the schema registry; '' turns it off [default: 127.0.0.1:8081, or a free port]
-    #[arg(long, value_name = "HOST:PORT", value_parser = crate::config::optional_listener(8081))]
+    #[arg(long, value_name = "HOST:PORT", value_parser = purlin_settings::config::optional_listener(8081))]
     schema_registry: Option<String>,
     /// Listener for records and queues over HTTP; '' turns it off [default: 127.0.0.1:8082, or a free port]
-    #[arg(long, value_name = "HOST:PORT", value_parser = crate::config::optional_listener(8082))]
+    #[arg(long, value_name = "HOST:PORT", value_parser = purlin_settings::config::optional_listener(8082))]
     http: Option<String>,
     /// Require TLS and a login. The command gets the settings in KAFKA_SASL_PASSWORD and other variables, and
     /// in the files KAFKA_CLIENT_CONFIG and KAFKA_JAVA_CLIENT_CONFIG

@@ -1,14 +1,14 @@
 //! `--secure`: the administrator's login, in the forms that clients take.
 
-use crate::cli::failure::Failure;
-use crate::client::Security;
-use crate::node::secure::Options;
-use crate::security::random;
-use crate::security::tls::Secret;
-use crate::security::trust::join::ClusterSecret;
-use crate::security::trust::store::{CA_FILE, PRIVATE, replace};
+use crate::failure::Failure;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use purlin_client_core::Security;
+use purlin_node::secure::Options;
+use purlin_security::random;
+use purlin_security::tls::Secret;
+use purlin_security::trust::join::ClusterSecret;
+use purlin_security::trust::store::{CA_FILE, PRIVATE, replace};
 use std::path::Path;
 
 pub(super) const USER: &str = "admin";

@@ -5,17 +5,17 @@
 
 use super::chaos::{Event, NodeTap};
 use super::{DevArgs, secure};
-use crate::cli::failure::Failure;
-use crate::cli::output::Format;
-use crate::config::{HostPort, NodeFlags, StartMode};
-use crate::env::disk::{Disk as _, RealDisk};
-use crate::env::loggers;
-use crate::node::throwaway::{self, Ports};
-use crate::node::{self, RunningNode};
-use crate::settings::broker::{
+use crate::failure::Failure;
+use crate::output::Format;
+use purlin_base::env::disk::{Disk as _, RealDisk};
+use purlin_base::env::loggers;
+use purlin_node::RunningNode;
+use purlin_node::throwaway::{self, Ports};
+use purlin_settings::broker::{
     CONSOLE_ACTIONS_ENABLE, CONSOLE_REMOTE_RECORDS_ENABLE, GROUP_COORDINATOR_REBALANCE_PROTOCOLS,
     HTTP_LISTENER, SCHEMA_REGISTRY_LISTENER,
 };
+use purlin_settings::config::{HostPort, NodeFlags, StartMode};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -117,7 +117,7 @@ pub(super) fn data_dir(cluster: &str, index: usize) -> PathBuf {
 
 /// Only Linux lets a listener share its port with a socket that gets no connections.
 pub(super) fn has_reserved_ports(seed: Option<u64>) -> bool {
-    seed.is_some() && crate::env::platform::is_linux()
+    seed.is_some() && purlin_base::env::platform::is_linux()
 }
 
 pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
@@ -162,7 +162,7 @@ fn remove(directory: &Path) {
 
 fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
     // A published port does not lead to a container's loopback address.
-    let is_published = node::image::is_inside() && args.command.is_empty();
+    let is_published = purlin_node::image::is_inside() && args.command.is_empty();
     let ip =
         args.listen.unwrap_or(if is_published { Ipv4Addr::UNSPECIFIED.into() } else { LOOPBACK });
     let advertise = match &args.advertise {
@@ -201,7 +201,7 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
             set: order.settings.clone(),
             ..NodeFlags::default()
         };
-        let mut config = node::load_config(mode, &flags)?;
+        let mut config = purlin_node::load_config(mode, &flags)?;
         config.advertise = if args.advertise.is_some() {
             advertise.clone()
         } else {
@@ -234,7 +234,7 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
             .chain(&mut at.registry)
             .chain(&mut at.http)
             .filter(|it| is_new && it.port() > 0);
-        if let Err(node::Error::PortTaken { address, .. }) = &result
+        if let Err(purlin_node::Error::PortTaken { address, .. }) = &result
             && let Some(taken) = movable.find(|it| it.to_string() == *address)
         {
             taken.set_port(0);

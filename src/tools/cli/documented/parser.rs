@@ -1,7 +1,7 @@
 //! Gives the `purlin` commands of a shell text to the real argument parser.
 
 use super::shell;
-use crate::cli::Purlin;
+use crate::Purlin;
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command, CommandFactory};

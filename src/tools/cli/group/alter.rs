@@ -1,11 +1,11 @@
 //! `purlin group alter`.
 
 use super::changed;
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::{Failure, did_you_mean};
-use crate::cli::topic::changes_of;
-use crate::client::admin::ConfigChange;
-use crate::protocol::ErrorCode;
+use crate::connect::ClusterArgs;
+use crate::failure::{Failure, did_you_mean};
+use crate::topic::changes_of;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::admin::ConfigChange;
 use serde::Serialize;
 
 /// Flags of `group alter`.
@@ -17,7 +17,7 @@ use serde::Serialize;
     purlin group alter workers -c share.auto.offset.reset=earliest\n  \
     purlin group alter workers -c share.delivery.count.limit=3 -d purlin.share.ordering"
 )]
-pub(in crate::cli) struct AlterArgs {
+pub(crate) struct AlterArgs {
     /// The group
     #[arg(value_name = "GROUP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: String,

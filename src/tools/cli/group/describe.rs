@@ -1,22 +1,22 @@
 //! `purlin group describe`.
 
 use super::{explained, position_columns, share_position};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::output::{printable, table};
-use crate::cli::text::counted;
-use crate::client::Admin;
-use crate::client::admin::positions::PositionReader;
-use crate::client::admin::streams::{self, MemberTasks, STREAMS};
-use crate::client::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
-use crate::types::lag::GroupPosition;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::output::{printable, table};
+use crate::text::counted;
+use purlin_admin_api::lag::GroupPosition;
 use purlin_base::ordered::CollectTree as _;
+use purlin_client_core::Admin;
+use purlin_client_core::admin::positions::PositionReader;
+use purlin_client_core::admin::streams::{self, MemberTasks, STREAMS};
+use purlin_client_core::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Flags of `group describe`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DescribeArgs {
+pub(crate) struct DescribeArgs {
     /// Names of the groups
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
@@ -181,7 +181,7 @@ async fn describe(
     let has_begun = |row: &&PartitionRow| row.committed.or(row.position.lag).is_some();
     let total = GroupPosition::total(partitions.iter().filter(has_begun).map(|row| row.position));
     if let Some(problem) = streams::problem(admin, &info).await {
-        crate::cli::failure::warn(&problem);
+        crate::failure::warn(&problem);
     }
     let mut tasks = streams::tasks(admin, &info).await?;
     let member = |member: GroupMember| MemberRow {

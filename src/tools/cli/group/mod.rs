@@ -11,14 +11,14 @@ use super::coordinated::Listed;
 use super::failure::{Failure, did_you_mean};
 use super::output::printable;
 use super::selection::Selection;
-use crate::client::admin::positions::PositionReader;
-use crate::client::admin::{GroupListing, SHARE, TopicPartition};
-use crate::client::{Admin, Error};
-use crate::protocol::ErrorCode;
-use crate::types::lag::GroupPosition;
-use crate::types::risks;
-use crate::types::text::shell_word;
 use futures::StreamExt as _;
+use purlin_admin_api::lag::GroupPosition;
+use purlin_admin_api::risks;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::text::shell_word;
+use purlin_client_core::admin::positions::PositionReader;
+use purlin_client_core::admin::{GroupListing, SHARE, TopicPartition};
+use purlin_client_core::{Admin, Error};
 use serde::Serialize;
 
 /// Groups whose offsets are asked for at one time.

@@ -1,14 +1,14 @@
 //! `purlin group redrive`: sends a share group's dead letters back to their source partitions.
 
 use super::explained;
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::{Failure, warn};
-use crate::cli::output::table;
-use crate::cli::progress::StatusLine;
-use crate::cli::text::counted;
-use crate::client::Admin;
-use crate::client::redrive::{DeadLetters, Options, Report, Row, Stopped, TOPIC_CONFIG};
-use crate::protocol::ErrorCode;
+use crate::connect::ClusterArgs;
+use crate::failure::{Failure, warn};
+use crate::output::table;
+use crate::progress::StatusLine;
+use crate::text::counted;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::Admin;
+use purlin_client_core::redrive::{DeadLetters, Options, Report, Row, Stopped, TOPIC_CONFIG};
 
 /// Flags of `group redrive`.
 #[derive(Debug, clap::Args)]
@@ -18,7 +18,7 @@ use crate::protocol::ErrorCode;
     Examples:\n  \
     purlin group redrive workers --dry-run\n  \
     purlin group redrive workers")]
-pub(in crate::cli) struct RedriveArgs {
+pub(crate) struct RedriveArgs {
     /// The share group
     #[arg(value_name = "GROUP")]
     group: String,
@@ -43,7 +43,7 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
     let admin = Admin::new(cluster.clone());
     let group = args.group;
     match admin.describe_group(&group).await {
-        Ok(info) if info.kind == crate::client::admin::SHARE => {}
+        Ok(info) if info.kind == purlin_client_core::admin::SHARE => {}
         Ok(info) => {
             let cause = format!("'{group}' is a {} group, and has no dead letters", info.kind);
             return Err(Failure::new(cause, "purlin group list"));
@@ -61,7 +61,7 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
         discards: args.discard_skipped,
         ..Options::default()
     };
-    crate::cli::confirm::state(crate::types::risks::REDRIVE);
+    crate::confirm::state(purlin_admin_api::risks::REDRIVE);
     let status = StatusLine::new();
     let progress = |report: &Report| {
         status.show(&counted(report.total(|row| row.dead_letters), "dead letter"))

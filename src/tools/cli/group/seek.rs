@@ -1,19 +1,19 @@
 //! `purlin group seek`.
 
 use super::{changed, explained, has_members};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::selection::{self, Selection};
-use crate::cli::text::start_at;
-use crate::client::admin::positions::PositionReader;
-use crate::client::admin::{SHARE, TopicPartition};
-use crate::client::{Admin, StartAt, requests};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::types::Offset;
-use crate::types::lag::lag;
-use crate::types::text::shell_word;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::selection::{self, Selection};
+use crate::text::start_at;
+use purlin_admin_api::lag::lag;
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::Offset;
+use purlin_base::types::text::shell_word;
+use purlin_client_core::admin::positions::PositionReader;
+use purlin_client_core::admin::{SHARE, TopicPartition};
+use purlin_client_core::{Admin, StartAt, requests};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
     purlin group seek billing --to @-1h --topic orders\n  \
     purlin group seek billing --to +1 --topic orders:3\n  \
     purlin group seek billing --to 1200 --topic orders:3 --dry-run")]
-pub(in crate::cli) struct SeekArgs {
+pub(crate) struct SeekArgs {
     /// The group
     #[arg(value_name = "GROUP")]
     group: String,
@@ -103,7 +103,7 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
         let found = admin.find_offsets(topic, partitions, start).await?;
         offsets.extend(found.into_iter().map(|(number, to)| ((topic.clone(), number), to)));
     }
-    crate::cli::confirm::state(crate::types::risks::RESET_OFFSETS);
+    crate::confirm::state(purlin_admin_api::risks::RESET_OFFSETS);
     let moved = match (args.dry_run, is_share) {
         (true, _) => Ok(()),
         (false, true) => admin.seek_share_group(group, &offsets).await,

@@ -2,16 +2,16 @@
 
 use super::fence::{self, Fencing};
 use super::{Mirror, Named, POLL, WAIT_MAX, show, texts};
-use crate::cli::confirm::Confirm;
-use crate::cli::failure::{Failure, warn};
-use crate::cli::output::printable;
-use crate::cli::progress::StatusLine;
-use crate::cli::text::counted;
-use crate::mirror::api::{Command, Description, Readiness, Scope, Standing, State, check_waiver};
+use crate::confirm::Confirm;
+use crate::failure::{Failure, warn};
+use crate::output::printable;
+use crate::progress::StatusLine;
+use crate::text::counted;
+use purlin_mirror::api::{Command, Description, Readiness, Scope, Standing, State, check_waiver};
 use std::time::Instant;
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Only the topics that match; may be repeated
     #[arg(short = 't', long = "topic", value_name = "GLOB", value_delimiter = ',')]
     topics: Vec<glob::Pattern>,
@@ -22,7 +22,7 @@ pub(in crate::cli) struct Args {
 }
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct PromoteArgs {
+pub(crate) struct PromoteArgs {
     /// Accept a gap from now on, as with `update --waive`; may be repeated
     #[arg(long, value_name = "ITEM", value_parser = check_waiver)]
     waive: Vec<String>,
@@ -124,7 +124,7 @@ pub(super) async fn run(
         false => format!(
             "Fail over {topics} of mirror {name}? It is {} s behind. {}",
             before.lag.lag_seconds,
-            crate::types::risks::FAIL_OVER.text
+            purlin_admin_api::risks::FAIL_OVER.text
         ),
     })?;
     mirror.waive(waive, Vec::new()).await?;

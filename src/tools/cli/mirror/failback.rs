@@ -1,21 +1,21 @@
 //! `purlin mirror failback`: turns a mirror around. An interrupted run can be repeated.
 
 use super::{Mirror, Named, addresses, failback_plan, login};
-use crate::backup::{self, BackupOptions, Meter, Session, Store, TopicFilter};
-use crate::bucket::{ConnectOptions, Location};
-use crate::cli::cluster::backup::{location, with_progress};
-use crate::cli::confirm::Confirm;
-use crate::cli::failure::{Failure, warn};
-use crate::cli::output::printable;
-use crate::cli::text::counted;
-use crate::client::admin::SHARE;
-use crate::client::admin::assessment::Assessor;
-use crate::client::bulk::{Bound, Bulk};
-use crate::client::{Address, Admin, Cluster, ClusterOptions, Security};
-use crate::mirror::api::{self, Command, Description, Settings, State, TopicRow};
-use crate::mirror::site::{self, Split, TopicOffsets};
-use crate::types::{Offset, TopicId};
+use crate::cluster::backup::{location, with_progress};
+use crate::confirm::Confirm;
+use crate::failure::{Failure, warn};
+use crate::output::printable;
+use crate::text::counted;
+use purlin_backup::{BackupOptions, Meter, Session, Store, TopicFilter};
 use purlin_base::ordered::Tree as _;
+use purlin_base::types::{Offset, TopicId};
+use purlin_bucket::{ConnectOptions, Location};
+use purlin_client_core::admin::SHARE;
+use purlin_client_core::admin::assessment::Assessor;
+use purlin_client_core::bulk::{Bound, Bulk};
+use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Security};
+use purlin_mirror::api::{self, Command, Description, Settings, State, TopicRow};
+use purlin_mirror::site::{self, Split, TopicOffsets};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ use std::path::PathBuf;
     purlin mirror failback main -b standby:9092 --save ./unmirrored\n  \
     purlin mirror promote main -b primary:9092  # after you stop the producers"
 )]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// The old source, as this command reaches it [default: the mirror's address]
     #[arg(long, value_name = "HOST:PORT,…", value_parser = addresses)]
     from: Option<String>,
@@ -122,7 +122,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     args.confirm.ask(&format!(
         "Make {} of {from} read-only? {}",
         counted(mirror.topics.len(), "topic"),
-        crate::types::risks::FAIL_BACK.text
+        purlin_admin_api::risks::FAIL_BACK.text
     ))?;
     let work = async |meter: &Meter<'_>| {
         if !is_done {
@@ -427,7 +427,7 @@ impl<'a> Turn<'a> {
         };
         let store = open_store(&place).await?;
         let session = Session::new(self.old.cluster.clone(), meter, super::WAIT_MAX, None);
-        let report = backup::backup(&session, &store, &options).await;
+        let report = purlin_backup::backup(&session, &store, &options).await;
         store.close().await;
         outcome.saved_records = report?.summary.records;
         outcome.saved_to = Some(match place {

@@ -1,13 +1,13 @@
 //! What a failback will save and copy, as it is shown beforehand.
 
 use super::Mirror;
-use crate::cli::failure::{Failure, warn};
-use crate::cli::output::{printable, table};
-use crate::cli::text::{bytes_for_people, counted};
-use crate::client::Admin;
-use crate::mirror::api::{Command, Settings};
-use crate::mirror::site::{Request, Size, Split, TopicOffsets, Truncation};
+use crate::failure::{Failure, warn};
+use crate::output::{printable, table};
+use crate::text::{bytes_for_people, counted};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_client_core::Admin;
+use purlin_mirror::api::{Command, Settings};
+use purlin_mirror::site::{Request, Size, Split, TopicOffsets, Truncation};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -1,13 +1,13 @@
 //! The flags of `purlin mirror failover` that say whether the source is fenced.
 
 use super::Mirror;
-use crate::cli::failure::Failure;
-use crate::cli::output::printable;
-use crate::mirror::api::{Command, Description, State};
-use crate::mirror::site::UNKNOWN_REQUEST;
+use crate::failure::Failure;
+use crate::output::printable;
+use purlin_mirror::api::{Command, Description, State};
+use purlin_mirror::site::UNKNOWN_REQUEST;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(in crate::cli) struct Fencing {
+pub(crate) struct Fencing {
     /// Never make the source refuse writes, as in a rehearsal [default: if the source works now]
     #[arg(long, conflicts_with = "fence_source")]
     keep_source: bool,

@@ -1,12 +1,12 @@
 //! Reads a client properties file into settings that need nothing of this machine.
 
-use crate::cli::failure::Failure;
-use crate::client::Security;
-use crate::client::security::expanded;
-use crate::config::read_client_file;
-use crate::mirror::api::Login;
-use crate::schema_client::Outside;
-use crate::security::tls;
+use crate::failure::Failure;
+use purlin_client_core::Security;
+use purlin_client_core::security::expanded;
+use purlin_mirror::api::Login;
+use purlin_records::schema_client::Outside;
+use purlin_security::tls;
+use purlin_settings::config::read_client_file;
 use std::path::Path;
 
 pub(super) fn read(path: Option<&Path>) -> Result<Login, Failure> {

@@ -13,9 +13,9 @@ use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, warn};
 use super::output::printable;
 use super::progress::StatusLine;
-use crate::client::cluster::{Backoff, Retry};
-use crate::client::{Address, Cluster, Error};
-use crate::mirror::api::{self, Command, Description, Report, Settings, Update};
+use purlin_client_core::cluster::{Backoff, Retry};
+use purlin_client_core::{Address, Cluster, Error};
+use purlin_mirror::api::{self, Command, Description, Report, Settings, Update};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::path::PathBuf;
@@ -313,7 +313,7 @@ async fn delete(DeleteArgs { confirm, mirror: args }: DeleteArgs) -> Result<(), 
     let (mirror, name) = (args.open_to_change().await?, &args.name);
     let found = mirror.find().await?;
     confirm.ask(&match found {
-        Some(_) => format!("Delete mirror {name}? {}", crate::types::risks::DELETE_MIRROR.text),
+        Some(_) => format!("Delete mirror {name}? {}", purlin_admin_api::risks::DELETE_MIRROR.text),
         None => format!("Let the topics that mirror {name} moved away accept writes here again?"),
     })?;
     if found.as_ref().is_some_and(|it| !it.state.is_open()) {

@@ -1,16 +1,16 @@
 //! The commands that only report: `list`, `describe` and the migration report.
 
 use super::{ClusterArgs, Mirror, Named, POLL};
-use crate::cli::failure::{Failure, warn};
-use crate::cli::output::{printable, table};
-use crate::cli::progress::StatusLine;
-use crate::cli::text::{bytes_for_people, counted};
-use crate::mirror::api::{self, Command, Description, Lineage, Readiness, Report, Standing, State};
+use crate::failure::{Failure, warn};
+use crate::output::{printable, table};
+use crate::progress::StatusLine;
+use crate::text::{bytes_for_people, counted};
 use purlin_base::ordered::Tree as _;
+use purlin_mirror::api::{self, Command, Description, Lineage, Readiness, Report, Standing, State};
 use serde_json::json;
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DescribeArgs {
+pub(crate) struct DescribeArgs {
     /// Show each partition
     #[arg(long)]
     partitions: bool,

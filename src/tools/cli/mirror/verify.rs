@@ -2,11 +2,11 @@
 
 use super::show::listed;
 use super::{Mirror, Named, POLL, WAIT_MAX, texts};
-use crate::cli::failure::Failure;
-use crate::cli::output::printable;
-use crate::cli::progress::StatusLine;
-use crate::cli::text::counted;
-use crate::mirror::api::{self, Command, Item, Readiness, Scope, Standing, Verification};
+use crate::failure::Failure;
+use crate::output::printable;
+use crate::progress::StatusLine;
+use crate::text::counted;
+use purlin_mirror::api::{self, Command, Item, Readiness, Scope, Standing, Verification};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(900);
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Args {
+pub(crate) struct Args {
     /// Only the topics that match, and what their cut-over needs; may be repeated
     #[arg(short = 't', long = "topic", value_name = "GLOB", value_delimiter = ',')]
     topics: Vec<glob::Pattern>,
@@ -64,7 +64,7 @@ async fn compare(
     let scope = Scope { topics: texts(&args.topics), waivers: args.waive.clone() };
     let mut expected: BTreeMap<String, usize> = mirror.query(|| Command::Expected).await?;
     let left_out: Vec<String> = mirror.query(|| Command::Sync).await?;
-    let (mut found, id) = (mirror.describe().await?, crate::env::rng::positive_i32());
+    let (mut found, id) = (mirror.describe().await?, purlin_base::env::rng::positive_i32());
     // An older cluster has no list, and refuses the request that the flags need.
     let has_list = found.readiness.is_some() || !args.topics.is_empty() || !args.waive.is_empty();
     found.topics.retain(|row| {

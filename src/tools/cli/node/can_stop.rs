@@ -5,21 +5,21 @@ mod older;
 
 pub(super) use guard::{Force, Guard};
 
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::progress::StatusLine;
-use crate::cli::units;
-use crate::client::{Admin, Error};
-use crate::metadata::state::stop_cost::{Absence, Answer, Question, StopCost, Target, Verdict};
-use crate::types::NodeId;
-use crate::types::text::{printable, shell_word};
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::progress::StatusLine;
+use crate::units;
+use purlin_base::types::NodeId;
+use purlin_base::types::text::{printable, shell_word};
+use purlin_client_core::{Admin, Error};
+use purlin_metadata::state::stop_cost::{Absence, Answer, Question, StopCost, Target, Verdict};
 use std::time::{Duration, Instant};
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Flags of `node can-stop`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct CanStopArgs {
+pub(crate) struct CanStopArgs {
     /// The nodes that would be down together
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..), value_delimiter = ',',
           required_unless_present = "rack")]

@@ -2,15 +2,15 @@
 
 use super::or_init::init_or_join;
 use super::{InitFlags, NewNode, with_seeds};
-use crate::cli::failure::Failure;
-use crate::config::{NodeFlags, StartMode};
-use crate::node::Seeding;
-use crate::node::image::{self, Plan, Role};
-use crate::node::settings::{self, Launch};
+use crate::failure::Failure;
+use purlin_node::Seeding;
+use purlin_node::image::{self, Plan, Role};
+use purlin_node::settings::{self, Launch};
+use purlin_settings::config::{NodeFlags, StartMode};
 use std::ffi::OsString;
 
 /// In the image, flags of a node without a command are for this one, as in `docker run purlin --secure`.
-pub(in crate::cli) fn with_image_command(mut arguments: Vec<OsString>) -> Vec<OsString> {
+pub(crate) fn with_image_command(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let mut words = arguments.iter().skip(1).map(|word| word.to_str().unwrap_or_default());
     // Every command has this flag.
     let first = match words.next() {

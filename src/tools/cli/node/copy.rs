@@ -1,13 +1,13 @@
 //! `purlin node separate` and `purlin node confirm-move`: the two decisions about a copied directory.
 
 use super::recover::{DRY_RUN, Moved, Outcome, address, fates, or_none};
-use crate::cli::failure::Failure;
-use crate::cli::log::hold_stopped;
-use crate::cli::output::Output;
-use crate::config::HostPort;
-use crate::node::recover::{Plan, Stopped, list};
-use crate::types::NodeId;
-use crate::types::text::shell_word;
+use crate::failure::Failure;
+use crate::log::hold_stopped;
+use crate::output::Output;
+use purlin_base::types::NodeId;
+use purlin_base::types::text::shell_word;
+use purlin_node::recover::{Plan, Stopped, list};
+use purlin_settings::config::HostPort;
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ const START: &str = "Start the node with its own addresses, not with those of it
 
 /// Flags of `node separate`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct SeparateArgs {
+pub(crate) struct SeparateArgs {
     /// Data directory of a stopped copy
     #[arg(long, value_name = "DIR", env = "PURLIN_DATA_DIR")]
     data_dir: PathBuf,
@@ -35,7 +35,7 @@ pub(in crate::cli) struct SeparateArgs {
 
 /// Flags of `node confirm-move`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ConfirmMoveArgs {
+pub(crate) struct ConfirmMoveArgs {
     /// Data directory of a stopped node
     #[arg(long, value_name = "DIR", env = "PURLIN_DATA_DIR")]
     data_dir: PathBuf,

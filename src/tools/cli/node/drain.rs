@@ -3,17 +3,17 @@
 use super::advice::Adviser;
 use super::can_stop::{Force, Guard};
 use super::name_some;
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::layout::{LOOK_EVERY, layout};
-use crate::cli::progress::StatusLine;
-use crate::cli::text::counted;
-use crate::client::admin::{ConfigChange, Resource};
-use crate::client::cluster::Snapshot;
-use crate::client::{Admin, Error};
-use crate::metadata::state::configs::DRAIN;
-use crate::settings::broker::MAINTENANCE;
-use crate::types::NodeId;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::layout::{LOOK_EVERY, layout};
+use crate::progress::StatusLine;
+use crate::text::counted;
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::{ConfigChange, Resource};
+use purlin_client_core::cluster::Snapshot;
+use purlin_client_core::{Admin, Error};
+use purlin_metadata::state::configs::DRAIN;
+use purlin_settings::broker::MAINTENANCE;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ const HINT_MAX: Duration = Duration::from_secs(2);
 
 /// Flags of `node drain`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DrainArgs {
+pub(crate) struct DrainArgs {
     /// The node
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
     node: i32,

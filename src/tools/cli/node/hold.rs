@@ -10,8 +10,8 @@
 mod steps;
 
 use super::kubernetes::{Api, ApiError};
-use crate::cli::failure::Failure;
-use crate::cli::progress::note;
+use crate::failure::Failure;
+use crate::progress::note;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Flags of `node hold`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct HoldArgs {
+pub(crate) struct HoldArgs {
     /// The name of the StatefulSet
     #[arg(long, value_name = "NAME")]
     stateful_set: String,

@@ -1,6 +1,6 @@
 //! What a pod of the chart asks of the API server: its StatefulSet, and that set's pods.
 
-use crate::connect::http_client;
+use purlin_pipelines::http_client;
 use serde_json::{Value, json};
 use std::fmt;
 use std::path::Path;

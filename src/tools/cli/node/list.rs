@@ -1,14 +1,15 @@
 //! `purlin node list`.
 
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::client::admin::health::is_superseded;
-use crate::client::admin::{ClusterBroker, ConfigEntry, QuorumInfo, Resource};
-use crate::client::{Admin, cluster::Snapshot};
-use crate::metadata::state::configs::{DRAIN, VERSION};
-use crate::types::findings::{NO_CONTROLLER, READ_ONLY};
-use crate::types::health::is_ready;
-use crate::types::rebalance::{DownState, HealingStatus};
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use purlin_admin_api::findings::{NO_CONTROLLER, READ_ONLY};
+use purlin_admin_api::health::is_ready;
+use purlin_admin_api::rebalance::{DownState, HealingStatus};
+use purlin_client_core::Admin;
+use purlin_client_core::admin::health::is_superseded;
+use purlin_client_core::admin::{ClusterBroker, ConfigEntry, QuorumInfo, Resource};
+use purlin_client_core::cluster::Snapshot;
+use purlin_metadata::state::configs::{DRAIN, VERSION};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -16,23 +17,23 @@ use std::time::Duration;
 const TELL_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
-pub(in crate::cli) struct NodeRow {
-    pub(in crate::cli) node: i32,
-    pub(in crate::cli) address: String,
-    pub(in crate::cli) rack: Option<String>,
+pub(crate) struct NodeRow {
+    pub(crate) node: i32,
+    pub(crate) address: String,
+    pub(crate) rack: Option<String>,
     /// `active`, `draining`, `fenced`, `read-only`, `unready`, `unreachable`, `maintenance`,
     /// `replacing` or `replaced`.
-    pub(in crate::cli) state: &'static str,
-    pub(in crate::cli) controller: bool,
+    pub(crate) state: &'static str,
+    pub(crate) controller: bool,
     /// `voter` or `learner` of the metadata group.
-    pub(in crate::cli) role: Option<&'static str>,
-    pub(in crate::cli) version: Option<String>,
-    pub(in crate::cli) leaders: usize,
-    pub(in crate::cli) replicas: usize,
+    pub(crate) role: Option<&'static str>,
+    pub(crate) version: Option<String>,
+    pub(crate) leaders: usize,
+    pub(crate) replicas: usize,
     /// Offsets that its replicas are behind the high watermarks, all together.
-    pub(in crate::cli) lag: Option<i64>,
+    pub(crate) lag: Option<i64>,
     /// The codes of its health findings.
-    pub(in crate::cli) findings: Vec<String>,
+    pub(crate) findings: Vec<String>,
 }
 
 pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
@@ -55,7 +56,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
 }
 
 /// Every node of the cluster, with what it tells of itself.
-pub(in crate::cli) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
+pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
     // First, because it moves the client from a read-only node to the majority, if there is one.
     let topics = admin.all_topics().await?;
     let cluster = admin.describe_cluster().await?;
@@ -125,7 +126,7 @@ async fn row(
     };
     let partitions = || topics.topics.values().flat_map(|topic| &topic.partitions);
     let role = quorum.and_then(|quorum| {
-        let among = |members: &[crate::client::admin::QuorumMember]| {
+        let among = |members: &[purlin_client_core::admin::QuorumMember]| {
             members.iter().any(|member| member.id == broker.id)
         };
         let learner = among(&quorum.learners).then_some("learner");

@@ -2,17 +2,17 @@
 
 use super::can_stop::{Force, Guard};
 use super::{drain, name_some};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::progress::note;
-use crate::cli::text::counted;
-use crate::settings::broker::MAINTENANCE;
-use crate::types::NodeId;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::progress::note;
+use crate::text::counted;
+use purlin_base::types::NodeId;
+use purlin_settings::broker::MAINTENANCE;
 use serde_json::json;
 
 /// Flags of `node maintenance`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct MaintenanceArgs {
+pub(crate) struct MaintenanceArgs {
     /// The node, which may be down already
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
     node: i32,

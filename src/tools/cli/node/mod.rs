@@ -18,15 +18,15 @@ mod remove;
 mod secure;
 mod trust;
 
-pub(super) use crate::client::admin::health::name_some;
 pub(super) use container::with_image_command;
 pub(super) use list::{NodeRow, rows as node_rows};
+pub(super) use purlin_client_core::admin::health::name_some;
 
 use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
-use crate::config::{NodeFlags, StartMode};
-use crate::node::Seeding;
-use crate::node::settings::{self, Launch};
+use purlin_node::Seeding;
+use purlin_node::settings::{self, Launch};
+use purlin_settings::config::{NodeFlags, StartMode};
 
 /// Commands about nodes.
 #[derive(Debug, clap::Subcommand)]

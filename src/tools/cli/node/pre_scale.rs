@@ -7,14 +7,14 @@
 use super::can_stop::Guard;
 use super::pre_stop::Surplus;
 use super::remove::{self, Choices};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::{Failure, warn};
-use crate::cli::progress::note;
-use crate::client::Admin;
-use crate::client::admin::ClusterBroker;
-use crate::security::tls::Secret;
-use crate::security::trust::join::{ClusterSecret, Pass};
+use crate::connect::ClusterArgs;
+use crate::failure::{Failure, warn};
+use crate::progress::note;
 use futures::future::join_all;
+use purlin_client_core::Admin;
+use purlin_client_core::admin::ClusterBroker;
+use purlin_security::tls::Secret;
+use purlin_security::trust::join::{ClusterSecret, Pass};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -33,7 +33,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Flags of `node pre-scale`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct PreScaleArgs {
+pub(crate) struct PreScaleArgs {
     /// The name of the StatefulSet
     #[arg(long, value_name = "NAME")]
     stateful_set: String,
@@ -135,7 +135,7 @@ async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failur
     let secret = ClusterSecret::new(secret.expose()).map_err(|error| Failure::plain(error.0))?;
     let (pass, mut causes) = (Pass::Secret(secret), Vec::new());
     for seed in seeds {
-        match purlin_net::rpc::enrol(seed, &pass).await {
+        match purlin_rpc::enrol(seed, &pass).await {
             Ok(keyring) => return Ok(keyring.certificates()),
             Err(error) => causes.push(error.to_string()),
         }
@@ -192,8 +192,11 @@ mod tests {
     fn only_a_pod_that_stays_and_runs_no_node_is_awaited() {
         let all_run = |nodes: &[(u32, bool)]| {
             let broker = |&(ordinal, fenced): &(u32, bool)| ClusterBroker {
-                id: crate::types::NodeId(1),
-                address: crate::client::Address { host: format!("log-{ordinal}.prod"), port: 9092 },
+                id: purlin_base::types::NodeId(1),
+                address: purlin_client_core::Address {
+                    host: format!("log-{ordinal}.prod"),
+                    port: 9092,
+                },
                 rack: None,
                 fenced,
             };

@@ -9,10 +9,10 @@ use super::can_stop::Guard;
 use super::drain;
 use super::kubernetes::{Api, ApiError};
 use super::remove::{self, Choices};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::client::Admin;
-use crate::metadata::state::configs::DRAIN;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use purlin_client_core::Admin;
+use purlin_metadata::state::configs::DRAIN;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Flags of `node pre-stop`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct PreStopArgs {
+pub(crate) struct PreStopArgs {
     /// The URL of the StatefulSet's scale
     #[arg(long, value_name = "URL")]
     scale_url: String,

@@ -1,10 +1,10 @@
 //! `purlin node ready`: the image's health check, which asks `/readyz` because that needs no login.
 
-use crate::cli::failure::Failure;
-use crate::config::HostPort;
-use crate::connect::http_client::{self, Client};
-use crate::node::image;
-use crate::security::tls::{self, Anchor};
+use crate::failure::Failure;
+use purlin_node::image;
+use purlin_pipelines::http_client::{self, Client};
+use purlin_security::tls::{self, Anchor};
+use purlin_settings::config::HostPort;
 use rustls::ClientConfig;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const RESPONSE_BYTES_MAX: usize = 4 * 1024;
 
 /// Flags of `node ready`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ReadyArgs {
+pub(crate) struct ReadyArgs {
     /// The node's admin port [default: that of the container's node]
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     admin: Option<HostPort>,

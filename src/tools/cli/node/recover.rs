@@ -4,17 +4,17 @@ use super::super::failure::Failure;
 use super::super::log::hold_stopped;
 use super::super::output::{Output, printable, table};
 use super::super::progress::StatusLine;
-use crate::config::HostPort;
-use crate::node::recover::{Plan, Stopped, TopicPlan, list};
-use crate::types::text::shell_word;
-use crate::types::{ClusterId, NodeId, TopicPartition};
+use purlin_base::types::text::shell_word;
+use purlin_base::types::{ClusterId, NodeId, TopicPartition};
+use purlin_node::recover::{Plan, Stopped, TopicPlan, list};
+use purlin_settings::config::HostPort;
 use serde::Serialize;
 use serde_json::json;
 use std::path::PathBuf;
 
 /// Flags of `node recover`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// Data directory of a stopped survivor
     #[arg(long, value_name = "DIR", env = "PURLIN_DATA_DIR")]
     data_dir: PathBuf,

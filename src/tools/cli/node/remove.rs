@@ -3,23 +3,23 @@
 use super::advice::Adviser;
 use super::can_stop::{Force, Guard};
 use super::{drain, name_some};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::layout::{LOOK_EVERY, carry_out, layout};
-use crate::cli::progress::{StatusLine, note};
-use crate::cli::text::counted;
-use crate::client::Admin;
-use crate::client::admin::QuorumInfo;
-use crate::client::cluster::TopicInfo;
-use crate::metadata::state::Reassignment;
-use crate::metadata::state::configs::DRAIN;
-use crate::metadata::state::plan::removal;
-use crate::protocol::ErrorCode;
-use crate::types::NodeId;
-use crate::types::findings::NO_CONTROLLER;
-use crate::types::health::Report;
-use crate::types::point::PIPELINES_TOPIC;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::layout::{LOOK_EVERY, carry_out, layout};
+use crate::progress::{StatusLine, note};
+use crate::text::counted;
+use purlin_admin_api::findings::NO_CONTROLLER;
+use purlin_admin_api::health::Report;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::NodeId;
+use purlin_base::types::point::PIPELINES_TOPIC;
+use purlin_client_core::Admin;
+use purlin_client_core::admin::QuorumInfo;
+use purlin_client_core::cluster::TopicInfo;
+use purlin_metadata::state::Reassignment;
+use purlin_metadata::state::configs::DRAIN;
+use purlin_metadata::state::plan::removal;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(10);
 
 /// Flags of `node remove`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct RemoveArgs {
+pub(crate) struct RemoveArgs {
     /// The node
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..), required_unless_present = "host")]
     node: Option<i32>,

@@ -1,12 +1,12 @@
 //! `purlin node token` and `purlin node ca`.
 
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::output::{Format, printable, table};
-use crate::cli::progress::note;
-use crate::security::trust::Stage;
-use crate::security::trust::control::{Authorities, Request, Response};
-use purlin_server::limits::trust::TOKEN_LIFETIME_S_MAX;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::output::{Format, printable, table};
+use crate::progress::note;
+use purlin_node::limits::trust::TOKEN_LIFETIME_S_MAX;
+use purlin_security::trust::Stage;
+use purlin_security::trust::control::{Authorities, Request, Response};
 use std::io::IsTerminal as _;
 
 /// Default lifetime of a join token.
@@ -14,7 +14,7 @@ const TOKEN_LIFETIME_S: i64 = 24 * 60 * 60;
 
 /// Flags of `node token`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct TokenArgs {
+pub(crate) struct TokenArgs {
     /// How long nodes can join with it, such as 15m or 7d; at most 30d [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = token_lifetime)]
     ttl: Option<i64>,
@@ -28,7 +28,7 @@ fn token_lifetime(text: &str) -> Result<i64, String> {
 
 /// Commands about the built-in CA.
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum CaCommand {
+pub(crate) enum CaCommand {
     /// Show the trusted CAs, and how far a rotation has come
     Show {
         /// Print their certificates, for a client's ssl.ca.location

@@ -1,10 +1,10 @@
 //! `purlin partition acknowledge-loss`.
 
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::output::table;
-use crate::cli::selection::{self, Selection};
-use crate::client::Admin;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::output::table;
+use crate::selection::{self, Selection};
+use purlin_client_core::Admin;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use std::sync::Arc;
     purlin partition acknowledge-loss orders:0\n  \
     purlin partition acknowledge-loss --all"
 )]
-pub(in crate::cli) struct AcknowledgeArgs {
+pub(crate) struct AcknowledgeArgs {
     /// Topics, or some of their partitions
     #[arg(value_name = "TOPIC[:N,…]", value_parser = Selection::argument, required_unless_present = "all")]
     topics: Vec<Selection>,

@@ -1,12 +1,12 @@
 //! `purlin partition elect`.
 
-use crate::cli::confirm::Confirm;
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::output::table;
-use crate::cli::selection::{self, Selection};
-use crate::protocol::ErrorCode;
-use crate::types::risks;
+use crate::confirm::Confirm;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::output::table;
+use crate::selection::{self, Selection};
+use purlin_admin_api::risks;
+use purlin_base::protocol::ErrorCode;
 use serde::Serialize;
 
 /// Flags of `partition elect`.
@@ -14,7 +14,7 @@ use serde::Serialize;
 #[command(after_help = "Examples:\n  \
     purlin partition elect --all\n  \
     purlin partition elect orders:3 --unclean")]
-pub(in crate::cli) struct ElectArgs {
+pub(crate) struct ElectArgs {
     /// Topics, or some of their partitions
     #[arg(value_name = "TOPIC[:N,…]", value_parser = Selection::argument, required_unless_present = "all")]
     topics: Vec<Selection>,
@@ -43,7 +43,7 @@ pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let chosen = selection::resolve(&admin, &args.topics).await?;
     if args.unclean {
-        crate::cli::confirm::state(risks::ELECT_UNCLEAN);
+        crate::confirm::state(risks::ELECT_UNCLEAN);
         args.confirm.ask("Continue?")?;
     }
     let chosen = (!args.all).then_some(&chosen);

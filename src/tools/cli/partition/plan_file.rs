@@ -1,9 +1,9 @@
 //! Reassignment plans in the JSON format of `kafka-reassign-partitions.sh`.
 
-use crate::cli::failure::Failure;
-use crate::client::admin::Move;
-use crate::types::NodeId;
+use crate::failure::Failure;
 use purlin_base::encoding;
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::Move;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::io::Read;

@@ -2,19 +2,20 @@
 
 use super::plan_file;
 use super::throttle::Throttle;
-use crate::cli::confirm::{self, Confirm};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::layout::LOOK_EVERY;
-use crate::cli::moves::{measure, rate, wait_for_moves};
-use crate::cli::output::table;
-use crate::cli::selection::{self, Selection};
-use crate::cli::text::counted;
-use crate::client::admin::{Move, TopicPartition};
-use crate::client::{Admin, Error};
+use crate::confirm::{self, Confirm};
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::layout::LOOK_EVERY;
 use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
-use crate::types::{NodeId, risks};
+use crate::moves::{measure, rate, wait_for_moves};
+use crate::output::table;
+use crate::selection::{self, Selection};
+use crate::text::counted;
+use purlin_admin_api::risks;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::{Move, TopicPartition};
+use purlin_client_core::{Admin, Error};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -33,7 +34,7 @@ const SETTLE_ROUNDS_MAX: usize = 25;
     purlin partition reassign orders --to 4,5,6 --throttle 50MB\n  \
     purlin partition reassign --file plan.json --no-wait\n  \
     purlin partition reassign orders --cancel")]
-pub(in crate::cli) struct ReassignArgs {
+pub(crate) struct ReassignArgs {
     /// Topics, or some of their partitions
     #[arg(value_name = "TOPIC[:N,…]", value_parser = Selection::argument,
         required_unless_present = "file", conflicts_with = "file")]
@@ -274,7 +275,7 @@ async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
 
 /// Flags of `partition reassignments`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     /// First wait for those in progress, and show the bytes copied and the time left
     #[arg(long)]
     wait: bool,

@@ -7,8 +7,8 @@ mod show;
 use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean};
 use super::text::counted;
-use crate::client::Cluster;
-use crate::connect::{self, Pipeline};
+use purlin_client_core::Cluster;
+use purlin_pipelines::Pipeline;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -105,20 +105,22 @@ pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
         PipelineCommand::Delete(args) => block_on(delete(args)),
         PipelineCommand::Recopy(args) => block_on(recopy(args)),
         PipelineCommand::Rewrite(args) => block_on(rewrite::run(args)),
-        PipelineCommand::JqWorker => Ok(connect::serve_jq()?),
-        PipelineCommand::JqFilter => Ok(crate::jq::serve_filter()?),
+        PipelineCommand::JqWorker => Ok(purlin_pipelines::serve_jq()?),
+        PipelineCommand::JqFilter => Ok(purlin_records::jq::serve_filter()?),
     }
 }
 
-fn load(file: &Path) -> Result<Pipeline, connect::Error> {
+fn load(file: &Path) -> Result<Pipeline, purlin_pipelines::Error> {
     Pipeline::load(file, purlin_tables::SINKS)
 }
 
 async fn check(args: CheckArgs) -> Result<(), Failure> {
     let pipeline = load(&args.file)?;
-    let mut findings = vec![connect::Finding::valid(&pipeline)];
+    let mut findings = vec![purlin_pipelines::Finding::valid(&pipeline)];
     if !args.offline {
-        findings.extend(connect::check(&args.cluster.connect.cluster().await?, &pipeline).await);
+        findings.extend(
+            purlin_pipelines::check(&args.cluster.connect.cluster().await?, &pipeline).await,
+        );
     }
     args.cluster.output.rows(&["part", "ok", "message"], &findings)?;
     match findings.iter().filter(|finding| !finding.ok).collect::<Vec<_>>().as_slice() {
@@ -133,7 +135,7 @@ async fn check(args: CheckArgs) -> Result<(), Failure> {
 }
 
 async fn list(args: ClusterArgs) -> Result<(), Failure> {
-    let pipelines = connect::list(&args.connect.cluster().await?).await?;
+    let pipelines = purlin_pipelines::list(&args.connect.cluster().await?).await?;
     let columns = ["name", "state", "instances", "source", "sink", "lag", "lag_unit", "last_error"];
     args.output.rows(&columns, &pipelines)
 }
@@ -141,7 +143,7 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
 async fn describe(args: DescribeArgs) -> Result<(), Failure> {
     let (name, _) = resolve(&args.pipeline)?;
     let cluster = args.cluster.connect.cluster().await?;
-    match connect::describe(&cluster, &name).await? {
+    match purlin_pipelines::describe(&cluster, &name).await? {
         Some(description) => args.cluster.output.one(&description, show::description),
         None => Err(unknown(&cluster, &name).await),
     }
@@ -150,7 +152,7 @@ async fn describe(args: DescribeArgs) -> Result<(), Failure> {
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let (name, file) = resolve(&args.pipeline)?;
     let cluster = args.cluster.connect.cluster_to_change().await?;
-    match connect::delete(&cluster, &name, file.as_ref(), args.force).await? {
+    match purlin_pipelines::delete(&cluster, &name, file.as_ref(), args.force).await? {
         Some(deleted) => args.cluster.output.one(&deleted, |deleted| Ok(show::deleted(deleted))),
         None => Err(unknown(&cluster, &name).await),
     }
@@ -159,7 +161,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
 async fn recopy(args: RecopyArgs) -> Result<(), Failure> {
     let (name, _) = resolve(&args.pipeline)?;
     let cluster = args.cluster.connect.cluster_to_change().await?;
-    let Some(asked) = connect::recopy(&cluster, &name, &args.tables).await? else {
+    let Some(asked) = purlin_pipelines::recopy(&cluster, &name, &args.tables).await? else {
         return Err(unknown(&cluster, &name).await);
     };
     let tables = counted(asked.tables.len(), "table");
@@ -173,13 +175,13 @@ fn resolve(argument: &str) -> Result<(String, Option<Pipeline>), Failure> {
         let pipeline = load(Path::new(argument))?;
         return Ok((pipeline.name.clone(), Some(pipeline)));
     }
-    connect::check_name(argument)
+    purlin_pipelines::check_name(argument)
         .map_err(|cause| Failure::Usage(format!("a pipeline's name {cause}")))?;
     Ok((argument.to_owned(), None))
 }
 
 async fn unknown(cluster: &Arc<Cluster>, name: &str) -> Failure {
-    let known = connect::list(cluster).await.unwrap_or_default();
+    let known = purlin_pipelines::list(cluster).await.unwrap_or_default();
     let hint = did_you_mean(name, known.iter().map(|pipeline| pipeline.name.as_str()));
     Failure::new(format!("pipeline '{name}' has no stored state{hint}"), "purlin connect list")
 }

@@ -1,10 +1,10 @@
 //! `purlin connect rewrite`.
 
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::progress::StatusLine;
-use crate::cli::text::{bytes_for_people, counted};
-use crate::connect::{self, Rewrite, Rewritten};
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::progress::StatusLine;
+use crate::text::{bytes_for_people, counted};
+use purlin_pipelines::{Rewrite, Rewritten};
 use std::path::PathBuf;
 
 /// Flags of `connect rewrite`.
@@ -13,7 +13,7 @@ use std::path::PathBuf;
     Examples:\n  \
     purlin connect rewrite lake.toml --dry-run\n  \
     purlin connect rewrite lake.toml")]
-pub(in crate::cli) struct RewriteArgs {
+pub(crate) struct RewriteArgs {
     /// The file of a pipeline whose sink is `iceberg` or `parquet`
     file: PathBuf,
     /// Only count the files
@@ -40,7 +40,7 @@ pub(super) async fn run(args: RewriteArgs) -> Result<(), Failure> {
     };
     let line = StatusLine::new();
     let request = Rewrite { is_dry_run: args.dry_run, progress: &|done| line.show(&text(done)) };
-    let result = connect::rewrite(&cluster, &pipeline, args.force, request).await;
+    let result = purlin_pipelines::rewrite(&cluster, &pipeline, args.force, request).await;
     line.finish();
     let done = result?;
     args.cluster.output.done(&done, &text(&done))?;

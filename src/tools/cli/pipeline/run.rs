@@ -1,15 +1,15 @@
 //! `purlin connect run`.
 
-use crate::cli::connect::Connect;
-use crate::cli::failure::Failure;
-use crate::cli::interrupt::Interrupts;
-use crate::cli::output::printable;
-use crate::cli::progress::{StatusLine, note};
-use crate::cli::text::{bytes_for_people, counted};
-use crate::cli::topic::tell;
-use crate::client::Cluster;
-use crate::connect::{self, Runner, State, Status};
-use crate::env::{shutdown, spawn};
+use crate::connect::Connect;
+use crate::failure::Failure;
+use crate::interrupt::Interrupts;
+use crate::output::printable;
+use crate::progress::{StatusLine, note};
+use crate::text::{bytes_for_people, counted};
+use crate::topic::tell;
+use purlin_base::env::{shutdown, spawn};
+use purlin_client_core::Cluster;
+use purlin_pipelines::{Runner, State, Status};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -32,7 +32,7 @@ const DRAW_EVERY: Duration = Duration::from_millis(100);
     Examples:\n  \
     purlin connect run errors.toml\n  \
     purlin connect run errors.toml --exit-at-end")]
-pub(in crate::cli) struct RunArgs {
+pub(crate) struct RunArgs {
     /// The pipeline file
     file: PathBuf,
     /// Stop once the source has been read to its current end
@@ -52,14 +52,14 @@ pub(in crate::cli) struct RunArgs {
 pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
     let pipeline = super::load(&args.file)?;
     let name = pipeline.name.clone();
-    if let Some(Err(cause)) = args.instance.as_deref().map(connect::check_name) {
+    if let Some(Err(cause)) = args.instance.as_deref().map(purlin_pipelines::check_name) {
         return Err(Failure::Usage(format!("--instance {cause}")));
     }
     let (cluster, security) = (args.connect.options()?, args.connect.security()?);
     let mut interrupts = Interrupts::listen()?;
     let (trigger, shutdown) = shutdown::channel();
     interrupts.at_first(move || trigger.begin());
-    let options = connect::Options {
+    let options = purlin_pipelines::Options {
         instance: args.instance,
         exit_at_end: args.exit_at_end,
         connect: Box::new(move || {
@@ -75,7 +75,7 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
             Failure::new(format!("cannot serve metrics on {address}: {error}"), "another --metrics")
         })?;
         ready.push_str(&format!(" metrics={}", listener.local_addr()?));
-        let serve = connect::serve_metrics(listener, name.clone(), report.clone());
+        let serve = purlin_pipelines::serve_metrics(listener, name.clone(), report.clone());
         drop(spawn::spawn("connect-metrics", serve));
     }
     let (line, started, mut ready) = (StatusLine::new(), Instant::now(), Some(ready));

@@ -1,9 +1,9 @@
 //! The text of `connect describe` and `connect delete`.
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{printable, table};
-use crate::cli::text::counted;
-use crate::connect::{Deleted, Description, Status, Stuck};
+use crate::failure::Failure;
+use crate::output::{printable, table};
+use crate::text::counted;
+use purlin_pipelines::{Deleted, Description, Status, Stuck};
 use serde_json::json;
 
 pub(super) fn description(description: &Description) -> Result<String, Failure> {

@@ -1,17 +1,17 @@
 //! `purlin schema delete`.
 
 use super::{Common, about, subject_name};
-use crate::cli::confirm::Confirm;
-use crate::cli::failure::Failure;
-use crate::cli::text::counted;
-use crate::schema_client::Selector;
-use crate::types::text::shell_word;
+use crate::confirm::Confirm;
+use crate::failure::Failure;
+use crate::text::counted;
+use purlin_base::types::text::shell_word;
+use purlin_records::schema_client::Selector;
 use serde_json::json;
 
 /// Flags of `schema delete`.
 #[derive(Debug, clap::Args)]
 #[command(disable_version_flag = true)]
-pub(in crate::cli) struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     /// The subject
     #[arg(value_parser = subject_name)]
     subject: String,
@@ -66,7 +66,7 @@ pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
         }
     }
     args.confirm.ask(&match args.permanent {
-        true => format!("Delete {what} for good? {}", crate::types::risks::DELETE_SCHEMA.text),
+        true => format!("Delete {what} for good? {}", purlin_admin_api::risks::DELETE_SCHEMA.text),
         false => format!("Delete {what}? Records that use it stay readable."),
     })?;
     match registry.delete(subject, number, false).await {

@@ -1,11 +1,11 @@
 //! A schema file with its format and references. Only the named file is ever read.
 
 use super::about;
-use crate::cli::failure::Failure;
-use crate::limits::schema::TEXT_BYTES_MAX;
-use crate::schema::{self, Format, Reference, Source};
-use crate::schema_client::{Error, Registry, Selector, beside, optional};
-use crate::types::text::shell_word;
+use crate::failure::Failure;
+use purlin_base::types::text::shell_word;
+use purlin_records::schema_client::{Error, Registry, Selector, beside, optional};
+use purlin_schema::limits::TEXT_BYTES_MAX;
+use purlin_schema::{Format, Reference, Source};
 use serde_json::Value;
 use std::io::Read;
 use std::path::Path;
@@ -94,7 +94,7 @@ impl FileFlags {
         if bytes.len() > FILE_BYTES_MAX {
             return Err(Failure::plain(format!("{name}: it exceeds {TEXT_BYTES_MAX} bytes")));
         }
-        let text = schema::text_of_file(&bytes)
+        let text = purlin_schema::text_of_file(&bytes)
             .map_err(|error| Failure::plain(format!("{name}: {error}")))?;
         if text.trim().is_empty() {
             return Err(Failure::plain(format!("{name} is empty")));
@@ -155,7 +155,7 @@ impl SchemaFile {
             }
             _ => self.format,
         };
-        let mut needed = schema::imports(format, &self.text);
+        let mut needed = purlin_schema::imports(format, &self.text);
         needed.retain(|name| references.iter().all(|given| given.name != *name));
         let earlier = current.map(|current| current.references).unwrap_or_default();
         for name in needed {
@@ -181,7 +181,8 @@ impl SchemaFile {
         }
         let cause = format!("{}, read as {}: {error}", self.name, source.format);
         let is_missing = |name: &String| source.references.iter().all(|given| given.name != *name);
-        let missing = schema::imports(source.format, &self.text).into_iter().find(is_missing);
+        let missing =
+            purlin_schema::imports(source.format, &self.text).into_iter().find(is_missing);
         let reference = missing.map(shell_word).map(|name| {
             format!(
                 "if another file defines {name}: purlin schema register {name} FILE; or name its \

@@ -1,12 +1,12 @@
 //! `purlin schema import`.
 
 use super::Common;
-use crate::cli::failure::{Failure, warn};
-use crate::cli::progress::StatusLine;
-use crate::cli::text::counted;
-use crate::config::read_client_file;
-use crate::schema_client::import::{Contents, Plan};
-use crate::schema_client::{Error, Mode, Outside, Registry};
+use crate::failure::{Failure, warn};
+use crate::progress::StatusLine;
+use crate::text::counted;
+use purlin_records::schema_client::import::{Contents, Plan};
+use purlin_records::schema_client::{Error, Mode, Outside, Registry};
+use purlin_settings::config::read_client_file;
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ const LISTED_MAX: usize = 20;
     purlin schema import http://old-registry:8081 --dry-run\n  \
     purlin schema import https://old-registry:8081 --source-config old.properties"
 )]
-pub(in crate::cli) struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// The registry to copy; several of its nodes are separated by commas
     url: String,
     /// Its login and certificates: a client file with schema.registry.* settings

@@ -11,7 +11,7 @@ use super::connect::{Connect, block_on};
 use super::failure::Failure;
 use super::output::Output;
 use super::registry::{RegistryFlag, explain};
-use crate::schema_client::{Error, Registry};
+use purlin_records::schema_client::{Error, Registry};
 
 /// Commands about schemas.
 #[derive(Debug, clap::Subcommand)]

@@ -2,14 +2,14 @@
 
 use super::file::{FileFlags, describe};
 use super::{Common, about, subject_name};
-use crate::cli::failure::Failure;
-use crate::cli::output::printable;
-use crate::cli::progress::note;
-use crate::limits::schema_client::READS_MAX;
-use crate::schema::{self, Change, Guid, SchemaId, Source};
-use crate::schema_client::{Error, Registry, Selector, Version, optional};
+use crate::failure::Failure;
+use crate::output::printable;
+use crate::progress::note;
 use futures::{StreamExt as _, TryStreamExt as _};
 use purlin_records::json_record::id_value;
+use purlin_records::limits::schema_client::READS_MAX;
+use purlin_records::schema_client::{Error, Registry, Selector, Version, optional};
+use purlin_schema::{Change, Guid, SchemaId, Source};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ const CONTEXT_LINES: usize = 3;
 
 /// Flags of `schema list`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     /// List this subject's versions [default: the latest version of each subject]
     #[arg(value_parser = subject_name)]
     subject: Option<String>,
@@ -40,7 +40,7 @@ pub(in crate::cli) struct ListArgs {
     purlin schema show orders-value --version 2 > order.avsc\n  \
     purlin schema show --id 7 -o json"
 )]
-pub(in crate::cli) struct ShowArgs {
+pub(crate) struct ShowArgs {
     /// The subject
     #[arg(value_parser = subject_name, required_unless_present = "id")]
     subject: Option<String>,
@@ -60,7 +60,7 @@ pub(in crate::cli) struct ShowArgs {
     purlin schema diff orders-value\n  \
     purlin schema diff orders-value 1 3\n  \
     purlin schema diff orders-value --file order.avsc --exit-code")]
-pub(in crate::cli) struct DiffArgs {
+pub(crate) struct DiffArgs {
     /// The subject
     #[arg(value_parser = subject_name)]
     subject: String,
@@ -176,7 +176,7 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
     args.common.output.one(&result, |_| {
         note(&printable(&format!("{heading} ({})", source.format)));
         source.references.iter().for_each(|reference| note(&printable(&describe(reference))));
-        let text = schema::pretty(source.format, &source.text).replace('\t', "  ");
+        let text = purlin_schema::pretty(source.format, &source.text).replace('\t', "  ");
         Ok(format!("{}\n", text.trim_end()))
     })
 }
@@ -211,7 +211,7 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
         }
     };
     let old_label = label(&old);
-    let lines = schema::diff(&reprinted(&registry, subject, old.source).await, &new);
+    let lines = purlin_schema::diff(&reprinted(&registry, subject, old.source).await, &new);
     let differs = lines.iter().any(|line| line.change != Change::Same);
     let result = json!({ "old": old_label, "new": new_label, "differs": differs, "lines": lines });
     args.common.output.one(&result, |_| {
@@ -219,7 +219,10 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
             note(&printable(&format!("{old_label} and {new_label} are the same")));
             return Ok(String::new());
         }
-        Ok(format!("--- {old_label}\n+++ {new_label}\n{}", schema::unified(&lines, CONTEXT_LINES)))
+        Ok(format!(
+            "--- {old_label}\n+++ {new_label}\n{}",
+            purlin_schema::unified(&lines, CONTEXT_LINES)
+        ))
     })?;
     match differs && args.exit_code {
         true => Err(Failure::plain(format!("{new_label} differs from {old_label}"))),

@@ -2,12 +2,10 @@
 
 use super::file::{FileFlags, describe};
 use super::{Common, about, subject_name};
-use crate::cli::failure::Failure;
-use crate::cli::failure::warn;
-use crate::schema::{self, Level, Source};
-use crate::schema_client::Registry;
-use crate::schema_client::{Error, Selector};
-use crate::types::text::shell_word;
+use crate::failure::{Failure, warn};
+use purlin_base::types::text::shell_word;
+use purlin_records::schema_client::{Error, Registry, Selector};
+use purlin_schema::{Level, Source};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -16,7 +14,7 @@ use std::path::PathBuf;
 #[command(after_help = "Examples:\n  \
     purlin schema register orders-value order.avsc\n  \
     purlin schema register orders-value order.proto -r money.proto=money:2")]
-pub(in crate::cli) struct RegisterArgs {
+pub(crate) struct RegisterArgs {
     /// The subject; for a topic usually TOPIC-value or TOPIC-key
     #[arg(value_parser = subject_name)]
     subject: String,
@@ -37,7 +35,7 @@ pub(in crate::cli) struct RegisterArgs {
     disable_version_flag = true,
     after_help = "Exits with 1 if the schema is invalid or incompatible."
 )]
-pub(in crate::cli) struct CheckArgs {
+pub(crate) struct CheckArgs {
     /// The subject
     #[arg(value_parser = subject_name)]
     subject: String,
@@ -71,7 +69,7 @@ async fn warnings(
             .get("compatibility")
             .and_then(|name| Level::from_name(name.as_str()?))
             .filter(|level| *level != Level::None);
-        let alterations = schema::alterations(&new, &old, level.unwrap_or_default());
+        let alterations = purlin_schema::alterations(&new, &old, level.unwrap_or_default());
         all.extend(
             alterations.iter().map(|it| {
                 format!("the change from version {} alters values: {it}", version.version)

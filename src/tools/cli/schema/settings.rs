@@ -1,10 +1,10 @@
 //! `purlin schema compatibility` and `purlin schema mode`.
 
 use super::{Common, subject_name};
-use crate::cli::failure::{Failure, did_you_mean, warn};
-use crate::cli::output::table;
-use crate::schema::{Level, Policy};
-use crate::schema_client::{Config, Mode, Registry};
+use crate::failure::{Failure, did_you_mean, warn};
+use crate::output::table;
+use purlin_records::schema_client::{Config, Mode, Registry};
+use purlin_schema::{Level, Policy};
 use serde_json::{Value, json};
 
 /// Flags of `schema compatibility`.
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 #[command(after_help = "Examples:\n  \
     purlin schema compatibility orders-value\n  \
     purlin schema compatibility orders-value --set full-transitive")]
-pub(in crate::cli) struct CompatibilityArgs {
+pub(crate) struct CompatibilityArgs {
     /// The subject [default: the registry, whose settings apply to subjects without their own]
     #[arg(value_parser = subject_name)]
     subject: Option<String>,
@@ -34,7 +34,7 @@ pub(in crate::cli) struct CompatibilityArgs {
 
 /// Flags of `schema mode`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ModeArgs {
+pub(crate) struct ModeArgs {
     /// The subject [default: the registry, whose mode applies to subjects without their own]
     #[arg(value_parser = subject_name)]
     subject: Option<String>,

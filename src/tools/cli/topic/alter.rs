@@ -1,17 +1,17 @@
 //! `purlin topic alter`.
 
 use super::{changes_of, refuse_unknown, with_key_suggestion};
-use crate::cli::confirm::{Confirm, assess_configs};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::layout::{carry_out, layout};
-use crate::client::Admin;
-use crate::client::admin::{ConfigChange, Resource};
-use crate::metadata::state::plan::plan_weighted_replication_factor;
-use crate::metadata::state::{Reassignment, RefusalKind};
-use crate::types::rebalance::{Order, Phase};
-use crate::types::risks;
-use crate::types::version::Feature;
+use crate::confirm::{Confirm, assess_configs};
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::layout::{carry_out, layout};
+use purlin_admin_api::rebalance::{Order, Phase};
+use purlin_admin_api::risks;
+use purlin_base::types::version::Feature;
+use purlin_client_core::Admin;
+use purlin_client_core::admin::{ConfigChange, Resource};
+use purlin_metadata::state::plan::plan_weighted_replication_factor;
+use purlin_metadata::state::{Reassignment, RefusalKind};
 use serde::Serialize;
 
 /// Rounds of planning: a rebalance may change partitions between a plan and its start.
@@ -22,7 +22,7 @@ const ROUNDS_MAX: usize = 3;
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true)
     .args(["partitions", "replication_factor", "configs", "delete_configs", "append", "subtract",
         "pin", "unpin"]))]
-pub(in crate::cli) struct AlterArgs {
+pub(crate) struct AlterArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC", required_unless_present = "all")]
     topic: Option<String>,

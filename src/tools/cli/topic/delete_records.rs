@@ -1,16 +1,16 @@
 //! `purlin topic delete-records`.
 
-use crate::cli::confirm::{Confirm, is_watched, state_all};
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::selection::{self, Selection};
-use crate::cli::text::start_at;
-use crate::client::admin::assessment::{Assessment, Assessor};
-use crate::client::{Admin, Cluster, Error};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::types::Offset;
+use crate::confirm::{Confirm, is_watched, state_all};
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::selection::{self, Selection};
+use crate::text::start_at;
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::Offset;
+use purlin_client_core::admin::assessment::{Assessment, Assessor};
+use purlin_client_core::{Admin, Cluster, Error};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use std::sync::Arc;
     purlin topic delete-records logs --before @-7d --dry-run\n  \
     purlin topic delete-records orders:3 --before 1200\n  \
     purlin topic delete-records scratch --before latest")]
-pub(in crate::cli) struct DeleteRecordsArgs {
+pub(crate) struct DeleteRecordsArgs {
     /// Topics, or some of their partitions
     #[arg(required = true, value_name = "TOPIC[:N,…]", value_parser = Selection::argument)]
     topics: Vec<Selection>,
@@ -126,7 +126,7 @@ async fn explain(cluster: &Cluster, topic: &str, error: Error) -> Failure {
     match &error {
         // Only a protected topic's refusal has a message.
         Error::Refused { code: ErrorCode::PolicyViolation, message: None, .. } => {
-            crate::cli::mirror::refusal(cluster, topic).await.unwrap_or_else(|| Failure::new(
+            crate::mirror::refusal(cluster, topic).await.unwrap_or_else(|| Failure::new(
                 format!("topic '{topic}' is only compacted, so its records cannot be deleted by offset"),
                 format!("purlin topic alter {topic} --append cleanup.policy=delete, which also enables retention"),
             ))

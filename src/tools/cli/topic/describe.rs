@@ -1,20 +1,20 @@
 //! `purlin topic describe`.
 
-use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
-use crate::cli::output::table;
-use crate::client::Admin;
-use crate::client::admin::{ConfigEntry, Resource};
-use crate::client::cluster::{Cluster, PartitionInfo, TopicInfo};
-use crate::types::NodeId;
-use crate::types::tier_usage::TierUsage;
+use crate::connect::ClusterArgs;
+use crate::failure::Failure;
+use crate::output::table;
+use purlin_admin_api::tier_usage::TierUsage;
+use purlin_base::types::NodeId;
+use purlin_client_core::Admin;
+use purlin_client_core::admin::{ConfigEntry, Resource};
+use purlin_client_core::cluster::{Cluster, PartitionInfo, TopicInfo};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Flags of `topic describe`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct DescribeArgs {
+pub(crate) struct DescribeArgs {
     /// Names of the topics
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,

@@ -9,13 +9,15 @@ use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean, nearest};
 use super::output::{Output, table};
 use super::units::pair;
-use crate::client::admin::assessment::{Assessment, Assessor};
-use crate::client::admin::{ConfigChange, ConfigEntry, CreatedTopic, Moves, NewTopic, Resource};
-use crate::client::cluster::TopicInfo;
-use crate::client::{Admin, Error};
-use crate::protocol::ErrorCode;
-use crate::settings::Listed;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::admin::assessment::{Assessment, Assessor};
+use purlin_client_core::admin::{
+    ConfigChange, ConfigEntry, CreatedTopic, Moves, NewTopic, Resource,
+};
+use purlin_client_core::cluster::TopicInfo;
+use purlin_client_core::{Admin, Error};
+use purlin_settings::Listed;
 use serde::Serialize;
 use std::io::Write as _;
 
@@ -237,7 +239,7 @@ async fn known_keys(admin: &Admin) -> Vec<String> {
 async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let mut entries = admin.describe_configs(&Resource::Topic(topic.to_owned()), true).await?;
     if admin.is_purlin().await? {
-        let own = crate::settings::TOPIC.iter().filter(|it| it.listed == Listed::WhereSet);
+        let own = purlin_settings::TOPIC.iter().filter(|it| it.listed == Listed::WhereSet);
         entries.extend(own.map(|it| ConfigEntry {
             name: it.name().to_owned(),
             value: it.default.map(str::to_owned),
@@ -352,7 +354,7 @@ fn internal_contents(topic: &str) -> Option<&'static str> {
     match topic {
         "__consumer_offsets" => Some("the members and committed offsets of every group"),
         "__transaction_state" => Some("the state of every transaction"),
-        crate::connect::STATE_TOPIC => Some("the positions of every pipeline"),
+        purlin_pipelines::STATE_TOPIC => Some("the positions of every pipeline"),
         _ => None,
     }
 }

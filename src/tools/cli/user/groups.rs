@@ -1,17 +1,17 @@
 //! `purlin user group …`: the stored memberships of the groups that ACLs name.
 
-use crate::cli::confirm;
-use crate::cli::connect::{ClusterArgs, block_on};
-use crate::cli::failure::{Failure, did_you_mean, warn};
-use crate::cli::output::printable;
-use crate::cli::text::counted;
-use crate::client::Admin;
-use crate::security::access::{
+use crate::confirm;
+use crate::connect::{ClusterArgs, block_on};
+use crate::failure::{Failure, did_you_mean, warn};
+use crate::output::printable;
+use crate::text::counted;
+use purlin_admin_api::risks;
+use purlin_base::ordered::SortDyn as _;
+use purlin_client_core::Admin;
+use purlin_security::access::{
     GROUP_PREFIX, Membership, MembershipList, check_group_name, check_member_name,
 };
-use crate::settings::broker::ACL_GROUPS_ENABLE;
-use crate::types::risks;
-use purlin_base::ordered::SortDyn as _;
+use purlin_settings::broker::ACL_GROUPS_ENABLE;
 use std::collections::BTreeSet;
 
 const LOOK: &str = "purlin user group list";
@@ -19,7 +19,7 @@ const COLUMNS: [&str; 2] = ["group", "user"];
 
 /// Commands about groups of users.
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum GroupCommand {
+pub(crate) enum GroupCommand {
     /// Add users to a group; the group exists as long as it has members
     #[command(after_help = "Examples:\n  \
         purlin user group add devs alice bob")]
@@ -37,7 +37,7 @@ pub(in crate::cli) enum GroupCommand {
 
 /// Flags of `user group add` and `user group remove`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct MemberArgs {
+pub(crate) struct MemberArgs {
     /// The group's name; ACLs call it Group:NAME
     #[arg(value_name = "NAME", value_parser = group_name)]
     name: String,
@@ -50,7 +50,7 @@ pub(in crate::cli) struct MemberArgs {
 
 /// Flags of `user group list`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
+pub(crate) struct ListArgs {
     /// Only this group
     #[arg(value_name = "NAME", value_parser = group_name)]
     name: Option<String>,
@@ -62,7 +62,7 @@ pub(in crate::cli) struct ListArgs {
 }
 
 /// Accepts `devs` and `Group:devs`.
-pub(in crate::cli) fn group_name(text: &str) -> Result<String, String> {
+pub(crate) fn group_name(text: &str) -> Result<String, String> {
     let name = text.strip_prefix(GROUP_PREFIX).unwrap_or(text);
     check_group_name(name).map(|()| name.to_owned())
 }
@@ -74,7 +74,7 @@ fn member_name(text: &str) -> Result<String, String> {
 }
 
 /// For a command that concerns groups. `stored` is from [`Admin::memberships`].
-pub(in crate::cli) fn warn_unless_enforced(stored: Option<&MembershipList>) {
+pub(crate) fn warn_unless_enforced(stored: Option<&MembershipList>) {
     match stored {
         Some(list) if list.is_enforced => {}
         Some(_) => warn(&format!(

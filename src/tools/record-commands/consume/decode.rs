@@ -1,11 +1,11 @@
 //! `consume --decode` and the number formats: keys and values become JSON before they are filtered and printed.
 
-use crate::client::consumer::ConsumerRecord;
-use crate::schema_client::{Error, Registry};
-use crate::terminal::failure::{Failure, warn};
-use crate::terminal::text::counted;
-use crate::typed::{Decoder, NumberFormats, Numbers, Part};
+use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::json_record::Schemas;
+use purlin_records::schema_client::{Error, Registry};
+use purlin_records::typed::{Decoder, NumberFormats, Numbers, Part};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::text::counted;
 
 pub(super) struct Decoding {
     decoder: Decoder,

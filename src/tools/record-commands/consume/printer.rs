@@ -1,8 +1,8 @@
 //! How `consume` prints records.
 
-use crate::client::consumer::ConsumerRecord;
-use crate::terminal::framing::{Framing, write_counted};
-use crate::terminal::template::Template;
+use crate::framing::{Framing, write_counted};
+use crate::template::Template;
+use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::json_record::{self, Schemas};
 use std::io::{self, Write};
 

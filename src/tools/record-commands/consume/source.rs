@@ -1,13 +1,15 @@
 //! Where `consume` reads: partitions of its own choice, or its share of a group's.
 
 use super::{CommitWhen, ConsumeArgs};
-use crate::client::admin::health::name_some;
-use crate::client::consumer::{Isolation, Lookup};
-use crate::client::group::Next;
-use crate::client::{Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt};
-use crate::terminal::failure::{Failure, warn};
-use crate::terminal::interrupt::Interrupts;
-use crate::types::Offset;
+use purlin_base::types::Offset;
+use purlin_client_core::admin::health::name_some;
+use purlin_client_core::consumer::{Isolation, Lookup};
+use purlin_client_core::group::Next;
+use purlin_client_core::{
+    Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt,
+};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::interrupt::Interrupts;
 use std::convert::Infallible;
 use std::io::Write as _;
 use std::sync::Arc;

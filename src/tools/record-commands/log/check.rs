@@ -1,17 +1,16 @@
 //! `purlin log verify` and `purlin log repair`: the logs of a stopped node.
 
-use super::super::failure::{Failure, warn};
-use super::super::output::Output;
-use super::super::progress::{StatusLine, note};
-use crate::env::clock::SystemClock;
-use crate::env::disk::{Disk, RealDisk};
-use crate::env::lock::{self, FileLock, LockOutcome};
-use crate::env::owner;
-use crate::log::checkpoint::META_PROPERTIES;
-use crate::log::{self, DamageKind, OfflineLogs};
-use crate::metadata;
-use crate::types::TopicPartition;
-use crate::types::text::shell_word;
+use purlin_base::env::clock::SystemClock;
+use purlin_base::env::disk::{Disk, RealDisk};
+use purlin_base::env::lock::{self, FileLock, LockOutcome};
+use purlin_base::env::owner;
+use purlin_base::types::TopicPartition;
+use purlin_base::types::text::shell_word;
+use purlin_storage::checkpoint::META_PROPERTIES;
+use purlin_storage::{DamageKind, OfflineLogs};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::output::Output;
+use purlin_terminal::progress::{StatusLine, note};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -195,7 +194,7 @@ pub fn hold_stopped(dir: &Path) -> Result<Held, Failure> {
 
 fn check_metadata(disk: &Arc<dyn Disk>, dir: &Path, apply: bool) -> Row {
     let row = |status, detail| Row::new(&"metadata", status, detail);
-    match metadata::repair_log(disk, dir, apply) {
+    match purlin_metadata::repair_log(disk, dir, apply) {
         Ok(report) if report.faults.is_empty() => {
             row(Status::Ok, format!("{} entries", report.entries))
         }
@@ -231,7 +230,7 @@ fn check_partition(
     logs: &OfflineLogs,
     name: &TopicPartition,
     apply: bool,
-) -> Result<Vec<Row>, log::Error> {
+) -> Result<Vec<Row>, purlin_storage::Error> {
     let found = logs.inspect(name)?;
     let row = |status, detail, from: i64, upto: i64| Row {
         first_offset: (from < upto).then_some(from),

@@ -1,20 +1,20 @@
 //! `purlin log export`.
 
 use super::missing;
-use crate::client::consumer::ConsumerRecord;
-use crate::env::disk::RealDisk;
-use crate::limits::CLI_WRITE_BUFFER_BYTES;
-use crate::log::checkpoint::META_PROPERTIES;
-use crate::log::{Quarantined, list_quarantine, list_strays};
-use crate::protocol::records::{BatchHeader, decode_records};
-use crate::terminal::connect::{Connect, block_on};
-use crate::terminal::failure::Failure;
-use crate::terminal::text::counted;
-use crate::types::{Offset, TopicPartition};
 use bytes::Bytes;
+use purlin_base::env::disk::RealDisk;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::records::{BatchHeader, decode_records};
+use purlin_base::types::{Offset, TopicPartition};
+use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::json_record::{self, Schemas};
+use purlin_storage::checkpoint::META_PROPERTIES;
+use purlin_storage::{Quarantined, list_quarantine, list_strays};
+use purlin_terminal::connect::{Connect, block_on};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::limits::CLI_WRITE_BUFFER_BYTES;
+use purlin_terminal::text::counted;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,19 +6,19 @@
 
 use super::export::{self, records};
 use super::hold_stopped;
-use crate::client::Error;
-use crate::client::cluster::Cluster;
-use crate::client::consumer::{
+use purlin_base::env::clock::SystemClock;
+use purlin_base::env::disk::RealDisk;
+use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{Offset, TopicPartition};
+use purlin_client_core::Error;
+use purlin_client_core::cluster::Cluster;
+use purlin_client_core::consumer::{
     Consumer, ConsumerOptions, ConsumerRecord, Isolation, OffsetQuery, StartAt, list_offsets,
 };
-use crate::env::clock::SystemClock;
-use crate::env::disk::RealDisk;
-use crate::limits::CLI_WRITE_BUFFER_BYTES;
-use crate::log::{OfflineLogs, Quarantined, list_segments};
-use crate::terminal::connect::Connect;
-use crate::terminal::failure::Failure;
-use crate::types::{Offset, TopicPartition};
-use purlin_base::ordered::SortDyn as _;
+use purlin_storage::{OfflineLogs, Quarantined, list_segments};
+use purlin_terminal::connect::Connect;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::limits::CLI_WRITE_BUFFER_BYTES;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, BufWriter};
 use std::ops::Range;
@@ -33,7 +33,8 @@ pub(super) async fn export(
 ) -> Result<(), Failure> {
     let _lock = hold_stopped(data_dir)?;
     let cluster = connect.cluster().await?;
-    let unreadable = |error: crate::log::Error| Failure::new(error.to_string(), "check the disk");
+    let unreadable =
+        |error: purlin_storage::Error| Failure::new(error.to_string(), "check the disk");
     let logs = OfflineLogs::new(Arc::new(RealDisk), data_dir).map_err(unreadable)?;
     // After a crash, the newest records are only in the write-ahead log.
     logs.replay_wal(Arc::new(SystemClock)).map_err(unreadable)?;

@@ -3,16 +3,15 @@
 //! Encoding takes most of the time, and the cluster is idle meanwhile, so several threads share it.
 
 use super::input::{self, Chunk, Input, Shape};
-use crate::client::admin::Resource;
-use crate::client::{Admin, Error, ProducerOptions, ProducerRecord};
-use crate::env::sync::Mutex;
-use crate::limits::{
-    CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES, CLIENT_RECORD_BYTES_MAX,
-};
-use crate::protocol::records::{BatchBuilder, Compression};
-use crate::schema::Allowance;
-use crate::terminal::failure::{Failure, warn};
-use crate::types::TimestampMs;
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::TimestampMs;
+use purlin_client_core::admin::Resource;
+use purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX;
+use purlin_client_core::{Admin, Error, ProducerOptions, ProducerRecord};
+use purlin_schema::Allowance;
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::limits::{CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
 use std::sync::mpsc::sync_channel;
 

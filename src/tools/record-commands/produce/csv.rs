@@ -1,8 +1,8 @@
 //! The flags of `produce -i csv`.
 
-use crate::schema::{CellFormat, DecimalMark, Syntax, parse_time_format, parse_time_zone};
-use crate::typed::csv::{self, Encoding};
 use jiff::tz::TimeZone;
+use purlin_records::typed::csv::{self, Encoding};
+use purlin_schema::{CellFormat, DecimalMark, Syntax, parse_time_format, parse_time_zone};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct CsvArgs {

@@ -1,14 +1,14 @@
 //! `produce --schema`: JSON becomes Avro, Protobuf or checked JSON, after its schema's id. Number
 //! formats take the place of a schema.
 
-use crate::client::Cluster;
-use crate::limits::CLI_SUBJECT_LOOKUP_MS;
-use crate::schema_client::{Registry, Selector};
-use crate::terminal::connect::Connect;
-use crate::terminal::failure::{Failure, warn};
-use crate::terminal::formats::FormatArgs;
-use crate::terminal::registry::{RegistryFlag, explain};
-use crate::typed::{Encoder, Encoders, Part};
+use crate::formats::FormatArgs;
+use purlin_client_core::Cluster;
+use purlin_records::schema_client::{Registry, Selector};
+use purlin_records::typed::{Encoder, Encoders, Part};
+use purlin_terminal::connect::Connect;
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::limits::CLI_SUBJECT_LOOKUP_MS;
+use purlin_terminal::registry::{RegistryFlag, explain};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,17 +1,18 @@
 //! Refuses records that are older than their topic's retention. The cluster would acknowledge them,
 //! and delete them within minutes.
 
-use crate::client::admin::Resource;
-use crate::client::bulk::{Bulk, Configs};
-use crate::client::{Admin, Error};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::settings::topic::{CLEANUP_POLICY, MESSAGE_TIMESTAMP_TYPE, RETENTION_MS};
-use crate::terminal::failure::Failure;
-use crate::terminal::text::unit_mistaken_for_ms;
-use crate::types::retention::RetentionTime;
-use crate::types::{TimestampMs, span};
+use purlin_admin_api::span;
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::TimestampMs;
+use purlin_base::types::retention::RetentionTime;
+use purlin_client_core::admin::Resource;
+use purlin_client_core::bulk::{Bulk, Configs};
+use purlin_client_core::{Admin, Error};
+use purlin_records::time::unit_mistaken_for_ms;
+use purlin_settings::topic::{CLEANUP_POLICY, MESSAGE_TIMESTAMP_TYPE, RETENTION_MS};
+use purlin_terminal::failure::Failure;
 
 /// Kafka's default of `retention.ms`, which is assumed for a topic whose configs cannot be read.
 const USUAL_RETENTION: RetentionTime = RetentionTime { ms: 7 * 24 * 3_600_000 };

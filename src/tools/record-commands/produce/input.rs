@@ -5,17 +5,17 @@ mod rows;
 
 use super::check::Acceptance;
 use super::expiry::Expiry;
-use crate::client::ProducerRecord;
-use crate::limits;
-use crate::protocol::records::Header;
-use crate::schema::Allowance;
-use crate::terminal::failure::{Failure, warn};
-use crate::terminal::framing::{Frame, Frames, Framing};
-use crate::typed::csv::Reader;
-use crate::typed::{Encoders, Part};
+use crate::framing::{Frame, Frames, Framing};
 use bytes::Bytes;
 use lines::Lines;
+use purlin_base::protocol::records::Header;
+use purlin_client_core::ProducerRecord;
 use purlin_records::json_record;
+use purlin_records::typed::csv::Reader;
+use purlin_records::typed::{Encoders, Part};
+use purlin_schema::Allowance;
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::limits;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 pub(super) struct Shape {
     pub(super) topic: Arc<str>,
     pub(super) json: bool,
-    pub(super) csv: Option<crate::typed::csv::Options>,
+    pub(super) csv: Option<purlin_records::typed::csv::Options>,
     pub(super) framing: Framing,
     pub(super) key_delimiter: Option<Vec<u8>>,
     pub(super) key: Option<Bytes>,

@@ -9,26 +9,26 @@ mod plain;
 mod schedule;
 mod transactional;
 
-use super::connect::{ClusterArgs, block_on};
-use super::failure::{Failure, warn};
 use super::framing::FramingArgs;
 use super::sending::{AcksName, Codec};
-use super::text::{timestamp, unescape};
-use super::units;
-use crate::client::bulk::Bulk;
-use crate::client::partitioner::Partitioner;
-use crate::client::producer::Acks;
-use crate::client::{Admin, Cluster, Producer, ProducerOptions};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::spawn;
-use crate::limits;
-use crate::protocol::records::Header;
-use crate::typed::Encoders;
 use bytes::Bytes;
 use check::Acceptance;
 use encode::SchemaArgs;
 use expiry::Expiry;
 use input::{Input, Shape};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::Header;
+use purlin_client_core::bulk::Bulk;
+use purlin_client_core::partitioner::Partitioner;
+use purlin_client_core::producer::Acks;
+use purlin_client_core::{Admin, Cluster, Producer, ProducerOptions};
+use purlin_records::time::timestamp;
+use purlin_records::typed::Encoders;
+use purlin_terminal::connect::{ClusterArgs, block_on};
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::text::unescape;
+use purlin_terminal::{limits, units};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,7 +190,7 @@ impl ProduceArgs {
         }
     }
 
-    fn csv(&self) -> Result<Option<crate::typed::csv::Options>, Failure> {
+    fn csv(&self) -> Result<Option<purlin_records::typed::csv::Options>, Failure> {
         let is_csv = self.input == InputKind::Csv;
         if let Some(flag) = self.csv.given().filter(|_| !is_csv) {
             return Err(Failure::Usage(format!("{flag} and the other flags of CSV need -i csv")));
@@ -296,7 +296,9 @@ async fn produce(
             && topic.partition(partition).is_none()
         {
             let topic = args.topic.clone();
-            return Err(crate::client::Error::UnknownPartition { topic, partition, count }.into());
+            return Err(
+                purlin_client_core::Error::UnknownPartition { topic, partition, count }.into()
+            );
         }
     }
     if !args.allow_expired && (shape.json || shape.timestamp_ms.is_some()) {
@@ -377,9 +379,9 @@ async fn send(
     plain::produce(args, &Admin::new(cluster.clone()), &producer, chunks, is_finite).await
 }
 
-fn explain(error: crate::client::Error) -> Failure {
+fn explain(error: purlin_client_core::Error) -> Failure {
     match error {
-        crate::client::Error::UnknownPartition { .. } => Failure::new(
+        purlin_client_core::Error::UnknownPartition { .. } => Failure::new(
             error.to_string(),
             "give the topic more partitions; or, for those that JSON lines name, --ignore-partition",
         ),

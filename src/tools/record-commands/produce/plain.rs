@@ -3,12 +3,12 @@
 use super::check::Acceptance;
 use super::input::Chunk;
 use super::{ProduceArgs, explain};
-use crate::client::{Admin, Producer};
-use crate::limits::CLI_LARGE_RECORD_BYTES;
-use crate::terminal::failure::Failure;
-use crate::terminal::interrupt::Interrupts;
-use crate::terminal::progress::{Progress, note};
-use crate::terminal::text::counted;
+use purlin_client_core::{Admin, Producer};
+use purlin_terminal::failure::Failure;
+use purlin_terminal::interrupt::Interrupts;
+use purlin_terminal::limits::CLI_LARGE_RECORD_BYTES;
+use purlin_terminal::progress::{Progress, note};
+use purlin_terminal::text::counted;
 use tokio::sync::mpsc;
 
 /// An input that `is_finite` is meant to be sent whole, so that an interrupt is a failure.

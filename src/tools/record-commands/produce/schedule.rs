@@ -1,16 +1,15 @@
 //! `--delay` and `--at`: the time before which a share group does not deliver a record.
 
 use super::expiry;
-use crate::client::Admin;
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::records::Header;
-use crate::settings::group::SHARE_DELAY_ENABLE;
-use crate::terminal::failure::{Failure, warn};
-use crate::terminal::text::{absolute_time, unit_mistaken_for_ms};
-use crate::types::delays::DELIVER_AT;
-use crate::types::retention::RetentionTime;
-use crate::types::version::Feature;
-use purlin_records::time::delay;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::records::Header;
+use purlin_base::types::delays::DELIVER_AT;
+use purlin_base::types::retention::RetentionTime;
+use purlin_base::types::version::Feature;
+use purlin_client_core::Admin;
+use purlin_records::time::{absolute_time, delay, unit_mistaken_for_ms};
+use purlin_settings::group::SHARE_DELAY_ENABLE;
+use purlin_terminal::failure::{Failure, warn};
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(super) struct Schedule {

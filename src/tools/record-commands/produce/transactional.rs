@@ -2,14 +2,14 @@
 
 use super::ProduceArgs;
 use super::input::Chunk;
-use crate::client::{
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::{
     Cluster, Error, ProducerOptions, TransactionError, TransactionOptions, TransactionalProducer,
 };
-use crate::protocol::ErrorCode;
-use crate::terminal::failure::Failure;
-use crate::terminal::interrupt::Interrupts;
-use crate::terminal::progress::{Progress, note};
-use crate::terminal::text::counted;
+use purlin_terminal::failure::Failure;
+use purlin_terminal::interrupt::Interrupts;
+use purlin_terminal::progress::{Progress, note};
+use purlin_terminal::text::counted;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -25,7 +25,7 @@ pub(super) struct TransactionArgs {
           help_heading = "Transactions")]
     commit_every: Option<u64>,
     /// Seconds until the cluster aborts an open transaction
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, requires = "transactional_id", value_parser = crate::terminal::units::seconds::<u64>(1..=u64::MAX),
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, requires = "transactional_id", value_parser = purlin_terminal::units::seconds::<u64>(1..=u64::MAX),
           help_heading = "Transactions")]
     transaction_timeout: u64,
 }

@@ -7,8 +7,8 @@ use super::client_file;
 use super::command_config::{BOOTSTRAP, ClientSettings, CommandConfig, Given, bootstrap_of};
 use super::failure::{Failure, warn};
 use super::output::Output;
-use crate::client::Address;
-use crate::types::text::shell_word;
+use purlin_base::types::text::shell_word;
+use purlin_client_core::Address;
 use serde_json::{Value, json};
 use store::Store;
 

@@ -1,16 +1,16 @@
 //! Which context a command uses, and what it takes from it.
 
 use super::store::{self, Store};
-use crate::client::{Address, Security};
-use crate::terminal::command_config::{Given, bootstrap_of, registry_of};
-use crate::terminal::failure::{Failure, warn};
-use crate::terminal::output::printable;
-use crate::terminal::sourced::{Sourced, WithSource};
+use crate::command_config::{Given, bootstrap_of, registry_of};
+use crate::failure::{Failure, warn};
+use crate::output::printable;
+use crate::sourced::{Sourced, WithSource};
 use clap::builder::StringValueParser;
+use purlin_client_core::{Address, Security};
 
 /// The flag of every command that talks to a cluster.
 #[derive(Debug, Clone, clap::Args)]
-pub(in crate::terminal) struct ContextFlag {
+pub(crate) struct ContextFlag {
     /// Use this saved context instead of the current one
     #[arg(long, env = "PURLIN_CONTEXT", value_name = "NAME", value_parser = WithSource(StringValueParser::new()),
           help_heading = "Connection")]
@@ -19,22 +19,22 @@ pub(in crate::terminal) struct ContextFlag {
 
 /// How a command's cluster was chosen.
 #[derive(Debug, Clone, Default)]
-pub(in crate::terminal) struct Selection {
+pub(crate) struct Selection {
     /// The context that the settings build on.
-    pub(in crate::terminal) context: Option<String>,
+    pub(crate) context: Option<String>,
     /// Whether the user named it.
-    pub(in crate::terminal) is_requested: bool,
+    pub(crate) is_requested: bool,
     /// What variables override, for a destructive command to say.
-    pub(in crate::terminal) overrides: Vec<String>,
+    pub(crate) overrides: Vec<String>,
 }
 
 impl ContextFlag {
-    pub(in crate::terminal) fn typed(&self) -> Option<&String> {
+    pub(crate) fn typed(&self) -> Option<&String> {
         self.context.as_ref()?.typed()
     }
 
     /// Puts the chosen context's settings under the given ones. `bootstrap` comes from `--bootstrap` or its variable.
-    pub(in crate::terminal) fn apply(
+    pub(crate) fn apply(
         &self,
         bootstrap: Option<&Sourced<String>>,
         given: &mut Given,
@@ -98,7 +98,7 @@ impl ContextFlag {
 type Context = (String, Vec<(String, String)>);
 
 /// The refusal of a variable that does not belong to the context that the user named.
-pub(in crate::terminal) fn conflict(variable: &str, what: &str, context: &str) -> Failure {
+pub(crate) fn conflict(variable: &str, what: &str, context: &str) -> Failure {
     Failure::Usage(format!(
         "{variable} names {}, which is not that of context {context}; unset {variable}",
         printable(what)

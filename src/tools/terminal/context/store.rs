@@ -1,9 +1,10 @@
 //! The saved contexts: `contexts/NAME.properties`, and `current-context` with one name.
 
-use crate::config::read_client_file;
-use crate::security::trust::store::{PRIVATE, replace};
-use crate::terminal::failure::{Failure, did_you_mean};
+use crate::failure::Failure;
 use purlin_base::ordered::SortDyn as _;
+use purlin_records::spelling::did_you_mean;
+use purlin_security::trust::store::{PRIVATE, replace};
+use purlin_settings::config::read_client_file;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -12,7 +13,7 @@ const EXTENSION: &str = ".properties";
 const NAME_BYTES_MAX: usize = 64;
 
 /// Parses a context's name, which becomes a file name.
-pub(in crate::terminal) fn name(text: &str) -> Result<String, String> {
+pub(crate) fn name(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
     let starts_well = text.starts_with(|c: char| c.is_ascii_alphanumeric());
     if !starts_well || text.len() > NAME_BYTES_MAX || !text.chars().all(is_allowed) {

@@ -2,15 +2,15 @@
 
 use super::starvation::{Overdue, Starvation};
 use super::{Anomaly, Verdict};
-use crate::torture::history::{Action, Key, Kind, Op, Step};
+use crate::history::{Action, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Marks a window in which clients keep writing to every partition, and must succeed.
-pub(in crate::torture) const SERVING: &str = "serving";
+pub(crate) const SERVING: &str = "serving";
 
 /// An entry whose text is a [`HealthSample`] in JSON.
-pub(in crate::torture) const HEALTH: &str = "health";
+pub(crate) const HEALTH: &str = "health";
 
 /// The time that the cluster has to react to a fault.
 const REACTION: Duration = Duration::from_secs(10);
@@ -22,16 +22,16 @@ const CLIENT_LAG: Duration = Duration::from_secs(5);
 const REPORT_LAG: Duration = Duration::from_secs(2);
 
 /// The longest gap between two acknowledgements of a partition.
-pub(in crate::torture) const STALL_MAX: Duration = REACTION.saturating_add(CLIENT_LAG);
+pub(crate) const STALL_MAX: Duration = REACTION.saturating_add(CLIENT_LAG);
 
 /// One result of `purlin cluster health`.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
-pub(in crate::torture) struct HealthSample {
-    pub(in crate::torture) healthy: bool,
+pub(crate) struct HealthSample {
+    pub(crate) healthy: bool,
     /// Keys that were reported to reject `acks=all` writes.
-    pub(in crate::torture) unwritable: Vec<u32>,
+    pub(crate) unwritable: Vec<u32>,
     /// How long before the entry the command started.
-    pub(in crate::torture) took_ms: u64,
+    pub(crate) took_ms: u64,
 }
 
 fn time(op: &Op) -> Duration {
@@ -136,7 +136,7 @@ fn check_false_alarms(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::torture::history::{Fault, Process};
+    use crate::history::{Fault, Process};
 
     /// The findings in a window of 30 s with a write and a health report every second.
     fn findings(acknowledged: fn(u64) -> bool, healthy: fn(u64) -> bool) -> Vec<String> {

@@ -4,7 +4,7 @@
 use super::graph::{Graph, short_circles};
 use super::records::Records;
 use super::{Anomaly, Verdict};
-use crate::torture::history::{Action, Kind, Op, Process};
+use crate::history::{Action, Kind, Op, Process};
 use std::collections::BTreeMap;
 
 /// An operation that sends or reads.

@@ -4,29 +4,29 @@
 use serde::{Deserialize, Serialize};
 
 /// The name of a mark whose text is an [`Event`].
-pub(in crate::torture) const STATE: &str = "state";
+pub(crate) const STATE: &str = "state";
 
 /// The name of a mark whose text names a rare state that the run has reached.
-pub(in crate::torture) const REACHED: &str = "reached";
+pub(crate) const REACHED: &str = "reached";
 
 /// The rare state that every run with a bucket reaches.
-pub(in crate::torture) const TIERED: &str = "tiered topic created";
+pub(crate) const TIERED: &str = "tiered topic created";
 
 /// A partition of one incarnation of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::torture) struct Place {
-    pub(in crate::torture) topic: String,
-    pub(in crate::torture) incarnation: u64,
-    pub(in crate::torture) index: i32,
+pub(crate) struct Place {
+    pub(crate) topic: String,
+    pub(crate) incarnation: u64,
+    pub(crate) index: i32,
 }
 
 /// A record that was read: its offset, id and key, and whether it is a tombstone.
-pub(in crate::torture) type Row = (i64, u64, u64, bool);
+pub(crate) type Row = (i64, u64, u64, bool);
 
 /// What a reading may be held to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::torture) enum Source {
+pub(crate) enum Source {
     Follower,
     /// A follower of a tiered partition, from the local start.
     Local,
@@ -38,36 +38,36 @@ pub(in crate::torture) enum Source {
 
 /// The committed records of one replica, or of one partition of a restored backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::torture) struct Reading {
-    pub(in crate::torture) observer: String,
-    pub(in crate::torture) source: Source,
-    pub(in crate::torture) place: Place,
-    pub(in crate::torture) began: i64,
-    pub(in crate::torture) ended: i64,
-    pub(in crate::torture) start: i64,
-    pub(in crate::torture) end: i64,
-    pub(in crate::torture) records: Vec<Row>,
+pub(crate) struct Reading {
+    pub(crate) observer: String,
+    pub(crate) source: Source,
+    pub(crate) place: Place,
+    pub(crate) began: i64,
+    pub(crate) ended: i64,
+    pub(crate) start: i64,
+    pub(crate) end: i64,
+    pub(crate) records: Vec<Row>,
 }
 
 /// What a tiered partition's leader reported, as the model's `TierRead` defines it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::torture) struct TierOffsets {
-    pub(in crate::torture) place: Place,
-    pub(in crate::torture) node: i32,
-    pub(in crate::torture) leader_epoch: i32,
-    pub(in crate::torture) began: i64,
-    pub(in crate::torture) log_start: i64,
-    pub(in crate::torture) local_start: i64,
-    pub(in crate::torture) pending: i64,
-    pub(in crate::torture) tiered: i64,
-    pub(in crate::torture) stable: i64,
-    pub(in crate::torture) later_log_start: i64,
+pub(crate) struct TierOffsets {
+    pub(crate) place: Place,
+    pub(crate) node: i32,
+    pub(crate) leader_epoch: i32,
+    pub(crate) began: i64,
+    pub(crate) log_start: i64,
+    pub(crate) local_start: i64,
+    pub(crate) pending: i64,
+    pub(crate) tiered: i64,
+    pub(crate) stable: i64,
+    pub(crate) later_log_start: i64,
 }
 
 /// A request, a response or a reading. A request without a response is indeterminate.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::torture) enum Event {
+pub(crate) enum Event {
     Created {
         place: Place,
         /// Set if the topic is compacted.

@@ -3,7 +3,7 @@
 use super::records::Records;
 use super::rising::Rising;
 use super::{Anomaly, Verdict};
-use crate::torture::history::{Action, Key, Kind, LogOffset, Offsets, Op, Own, Process, Value};
+use crate::history::{Action, Key, Kind, LogOffset, Offsets, Op, Own, Process, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 

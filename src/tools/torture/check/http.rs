@@ -2,12 +2,12 @@
 
 use super::state::marks;
 use super::{Anomaly, Verdict};
-use crate::torture::history::Op;
+use crate::history::Op;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The name of a mark whose text is an [`Event`].
-pub(in crate::torture) const HTTP: &str = "http";
+pub(crate) const HTTP: &str = "http";
 
 /// Rare states that are listed even if a run never reaches them.
 pub(super) const EXPECTED: [&str; 5] = [
@@ -19,20 +19,20 @@ pub(super) const EXPECTED: [&str; 5] = [
 ];
 
 /// The next offset in each partition.
-pub(in crate::torture) type Offsets = BTreeMap<i32, i64>;
+pub(crate) type Offsets = BTreeMap<i32, i64>;
 
 /// A record. Each value is written once.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::torture) struct Row {
-    pub(in crate::torture) partition: i32,
-    pub(in crate::torture) offset: i64,
-    pub(in crate::torture) value: u64,
+pub(crate) struct Row {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) value: u64,
 }
 
 /// What a client has learnt.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::torture) enum Event {
+pub(crate) enum Event {
     /// A write with an `Idempotency-Key` was acknowledged.
     Written(Vec<Row>),
     /// A reader that began at the start of the topic has moved its cursor.

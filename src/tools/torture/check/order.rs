@@ -2,7 +2,7 @@
 
 use super::records::{Records, Versions};
 use super::{Anomaly, Verdict};
-use crate::torture::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
+use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! The records of a history: who sent each, what became of it, where it stands, who read it.
 
 use super::{Totals, injection};
-use crate::torture::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
+use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A record that was sent.

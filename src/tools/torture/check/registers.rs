@@ -7,7 +7,7 @@
 
 use super::graph::{Graph, circles};
 use super::{Anomaly, Verdict};
-use crate::torture::history::{Action, Key, Kind, LogOffset, Op, Process};
+use crate::history::{Action, Key, Kind, LogOffset, Op, Process};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 

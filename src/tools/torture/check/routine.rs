@@ -2,18 +2,18 @@
 
 use super::starvation::{Overdue, Starvation};
 use super::{Anomaly, FINDINGS_KEPT, Finding, Verdict, injection};
-use crate::torture::history::{Action, Key, Kind, Op, Step};
-use crate::types::findings::Code;
+use crate::history::{Action, Key, Kind, Op, Step};
+use purlin_admin_api::findings::Code;
 use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The name of a mark whose text is an [`Event`] in JSON.
-pub(in crate::torture) const ROUTINE: &str = "routine";
+pub(crate) const ROUTINE: &str = "routine";
 
 /// What a group may take beyond the bound of writers: three heartbeats of a rebalance.
-pub(in crate::torture) const REBALANCE_MAX: Duration = Duration::from_secs(15);
+pub(crate) const REBALANCE_MAX: Duration = Duration::from_secs(15);
 
 /// The cause of a stall of the group.
 const READERS: &str = "readers";
@@ -35,7 +35,7 @@ const ALARM_WORDS: [&str; 10] = [
 /// What a routine run observes beside the operations of its clients.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::torture) enum Event {
+pub(crate) enum Event {
     /// From here on, a majority and the applications run.
     Open { keys: u32, stall_ms_max: u64 },
     /// Until here.
@@ -91,13 +91,13 @@ impl Flow {
 }
 
 /// Whether these entries show every partition written and read, a transaction and a commit.
-pub(in crate::torture) fn is_all_served(ops: &[Op], keys: u32) -> bool {
+pub(crate) fn is_all_served(ops: &[Op], keys: u32) -> bool {
     let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect_tree();
     Flow::all(keys).all(|flow| served.contains(&flow))
 }
 
 /// Whether these entries show a write to each of these keys.
-pub(in crate::torture) fn is_all_written(ops: &[Op], keys: &[Key]) -> bool {
+pub(crate) fn is_all_written(ops: &[Op], keys: &[Key]) -> bool {
     let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect_tree();
     keys.iter().all(|key| served.contains(&Flow::Writes(*key)))
 }
@@ -286,8 +286,8 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, verdict: &mut Verdict) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::torture::check::{self, Bounds};
-    use crate::torture::history::{Fault, Offsets, Process};
+    use crate::check::{self, Bounds};
+    use crate::history::{Fault, Offsets, Process};
 
     const OPEN: Event = Event::Open { keys: 1, stall_ms_max: 10_000 };
 

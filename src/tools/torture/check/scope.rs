@@ -1,7 +1,7 @@
 //! What a history has anything to say about. An anomaly that could not have shown is no good news.
 
 use super::{ALL, Anomaly, WATCHED};
-use crate::torture::history::{Action, Kind, Op, Step};
+use crate::history::{Action, Kind, Op, Step};
 
 /// What a history holds, as far as a check needs it.
 #[derive(Debug, Default)]

@@ -5,47 +5,47 @@ use super::routine::ROUTINE;
 use super::share::SHARE;
 use super::starvation::{Overdue, Starvation};
 use super::{Anomaly, Bounds, CPU_WAIT, HEALTH, REACHED, SERVING, STATE, Totals, Verdict};
-use crate::torture::history::{Action, Fault, Key, Kind, Op, Step};
+use crate::history::{Action, Fault, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The name of the fault whose end is the end of all faults.
-pub(in crate::torture) const ALL: &str = "all";
+pub(crate) const ALL: &str = "all";
 
 /// Faults that are none of ours: a process ended by itself, or does not come back.
-pub(in crate::torture) const DOWN: &str = "down";
+pub(crate) const DOWN: &str = "down";
 
 /// Nor this: a cluster that nothing is wrong with any more did not let everything be read back.
-pub(in crate::torture) const UNREADABLE: &str = "unreadable";
+pub(crate) const UNREADABLE: &str = "unreadable";
 
 /// Nor this: such a cluster has replicas that do not catch up.
-pub(in crate::torture) const UNSYNCED: &str = "unsynced";
+pub(crate) const UNSYNCED: &str = "unsynced";
 
 /// Nor this: the cluster did not become healthy after a composed fault.
-pub(in crate::torture) const UNHEALTHY: &str = "unhealthy";
+pub(crate) const UNHEALTHY: &str = "unhealthy";
 
 /// Nor this: a client stayed on an isolated minority, although it could reach the majority.
-pub(in crate::torture) const STRANDED: &str = "stranded";
+pub(crate) const STRANDED: &str = "stranded";
 
 /// Nor this: a node called a committed offset out of range.
-pub(in crate::torture) const RESET: &str = "reset";
+pub(crate) const RESET: &str = "reset";
 
 /// Nor this: a commit was acknowledged after a newer producer had aborted the transaction.
-pub(in crate::torture) const UNFENCED: &str = "unfenced";
+pub(crate) const UNFENCED: &str = "unfenced";
 
 /// Nor this: a replica served a batch that is corrupt.
-pub(in crate::torture) const CORRUPT_READ: &str = "corrupt-read";
+pub(crate) const CORRUPT_READ: &str = "corrupt-read";
 
 /// Nor this: a backup of a healed cluster failed, or a complete snapshot did not restore.
-pub(in crate::torture) const BAD_BACKUP: &str = "bad-backup";
+pub(crate) const BAD_BACKUP: &str = "bad-backup";
 /// A mirror stopped, differs from its source, or cannot be promoted.
-pub(in crate::torture) const BAD_MIRROR: &str = "bad-mirror";
+pub(crate) const BAD_MIRROR: &str = "bad-mirror";
 
 /// Nor this: the replica audit found a difference, or did not pass after healing.
-pub(in crate::torture) const AUDIT_ALARM: &str = "audit-alarm";
+pub(crate) const AUDIT_ALARM: &str = "audit-alarm";
 
 /// Nor this: retention deleted records that were not due.
-pub(in crate::torture) const EXPIRED: &str = "expired";
+pub(crate) const EXPIRED: &str = "expired";
 
 /// Marks for violations that the run observed itself, and the anomaly that each stands for.
 const OBSERVED: [(&str, Anomaly); 12] = [
@@ -68,8 +68,8 @@ fn observed(fault: &Fault) -> Option<Anomaly> {
 }
 
 /// What a [`DOWN`] says of a node that was only late.
-pub(in crate::torture) const NOT_READY: &str = "was not ready in time";
-pub(in crate::torture) const NOT_STOPPED: &str = "did not stop in time after SIGTERM";
+pub(crate) const NOT_READY: &str = "was not ready in time";
+pub(crate) const NOT_STOPPED: &str = "did not stop in time after SIGTERM";
 
 /// Whether a mark says only that something took too long.
 fn is_timeout(mark: &Fault) -> bool {
@@ -83,22 +83,22 @@ fn is_timeout(mark: &Fault) -> bool {
 }
 
 /// An entry that only the report reads.
-pub(in crate::torture) const NOTE: &str = "note";
+pub(crate) const NOTE: &str = "note";
 
 /// Not a fault either: what could not be read back in the end, so that nothing follows from its absence.
-pub(in crate::torture) const UNREAD: &str = "unread";
+pub(crate) const UNREAD: &str = "unread";
 
 /// Nor this: why the run says less than it should.
-pub(in crate::torture) const DOUBT: &str = "doubt";
+pub(crate) const DOUBT: &str = "doubt";
 
 /// The run itself, from its beginning to its end. A history that lacks the end was cut off.
-pub(in crate::torture) const RUN: &str = "run";
+pub(crate) const RUN: &str = "run";
 
 /// That the processes of the nodes are watched: else nobody knows whether one ended.
-pub(in crate::torture) const WATCHED: &str = "watched";
+pub(crate) const WATCHED: &str = "watched";
 
 /// Whether something was done to the cluster, and not only told of it.
-pub(in crate::torture) fn is_done(fault: &Fault) -> bool {
+pub(crate) fn is_done(fault: &Fault) -> bool {
     observed(fault).is_none()
         && ![
             UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED, ROUTINE, NOTE,
@@ -108,7 +108,7 @@ pub(in crate::torture) fn is_done(fault: &Fault) -> bool {
 }
 
 /// What an entry begins to do to the cluster, if it does.
-pub(in crate::torture) fn injection(op: &Op) -> Option<&Fault> {
+pub(crate) fn injection(op: &Op) -> Option<&Fault> {
     match &op.action {
         Action::Fault(fault) if fault.begins && is_done(fault) => Some(fault),
         _ => None,

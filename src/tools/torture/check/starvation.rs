@@ -8,12 +8,12 @@
 //! Must never: excuse an anomaly that does not depend on time.
 
 use super::{FINDINGS_KEPT, Verdict};
-use crate::torture::history::{Action, Op};
+use crate::history::{Action, Op};
 use std::ops::Range;
 use std::time::Duration;
 
 /// An entry whose text is a [`CpuWait`] in JSON.
-pub(in crate::torture) const CPU_WAIT: &str = "cpu-wait";
+pub(crate) const CPU_WAIT: &str = "cpu-wait";
 
 /// A sample is starved from this wait on. That leaves its 5 ms of work a twentieth of a core.
 const STARVED_WAIT_MS: u64 = 100;
@@ -25,10 +25,10 @@ const DOUBT_PREFIX: &str = "the machine was starved of CPU";
 
 /// A sample that ends at the time of its entry.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
-pub(in crate::torture) struct CpuWait {
-    pub(in crate::torture) span_ms: u64,
+pub(crate) struct CpuWait {
+    pub(crate) span_ms: u64,
     /// The part of the span in which the probe could have run, but did not.
-    pub(in crate::torture) wait_ms: u64,
+    pub(crate) wait_ms: u64,
 }
 
 /// A wait that was longer than its bound.
@@ -58,13 +58,13 @@ impl Overdue {
 
 /// The times in which the machine was starved.
 #[derive(Debug, Default)]
-pub(in crate::torture) struct Starvation {
+pub(crate) struct Starvation {
     /// Ascending and disjoint.
     spans_ns: Vec<Range<u64>>,
 }
 
 impl Starvation {
-    pub(in crate::torture) fn of(ops: &[Op]) -> Self {
+    pub(crate) fn of(ops: &[Op]) -> Self {
         let mut spans_ns: Vec<Range<u64>> = Vec::new();
         for op in ops {
             if let Action::Fault(mark) = &op.action
@@ -80,7 +80,7 @@ impl Starvation {
         Self { spans_ns }
     }
 
-    pub(in crate::torture) fn spans_ns(&self) -> &[Range<u64>] {
+    pub(crate) fn spans_ns(&self) -> &[Range<u64>] {
         &self.spans_ns
     }
 
@@ -118,10 +118,10 @@ impl Starvation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::torture::check::routine::{Event, ROUTINE};
-    use crate::torture::check::{self, ALL, Anomaly, Bounds, DOWN, NOT_READY, SERVING};
-    use crate::torture::check::{BAD_BACKUP, EXPIRED, UNSYNCED};
-    use crate::torture::history::{Fault, Key, Kind, Process, Step};
+    use crate::check::routine::{Event, ROUTINE};
+    use crate::check::{self, ALL, Anomaly, Bounds, DOWN, NOT_READY, SERVING};
+    use crate::check::{BAD_BACKUP, EXPIRED, UNSYNCED};
+    use crate::history::{Fault, Key, Kind, Process, Step};
 
     type Entry = (u64, Kind, Action);
 

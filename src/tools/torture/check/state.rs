@@ -2,10 +2,10 @@
 
 use super::events::{Event, Place, REACHED, Reading, Row, STATE, Source, TIERED};
 use super::{Anomaly, Verdict, share};
-use crate::torture::history::{Action, Op};
-use crate::torture::model::copies::CopyStart;
-use crate::torture::model::tier::{Seek, TierRead};
-use crate::torture::model::{
+use crate::history::{Action, Op};
+use crate::model::copies::CopyStart;
+use crate::model::tier::{Seek, TierRead};
+use crate::model::{
     Commit, Kind, Model, OffsetRead, Outcome, Partition, Policy, Reach, Seen, View, Write,
 };
 use purlin_base::ordered::CollectTree as _;
@@ -346,8 +346,8 @@ pub fn rare_states(ops: &[Op]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::torture::check::{self, Bounds};
-    use crate::torture::history::{self, Fault, Process};
+    use crate::check::{self, Bounds};
+    use crate::history::{self, Fault, Process};
 
     fn place(index: i32) -> Place {
         Place { topic: "t".to_owned(), incarnation: u64::MAX, index }

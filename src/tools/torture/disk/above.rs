@@ -30,7 +30,7 @@ impl FileSystem {
     }
 
     /// What a fault lacks that such a file system does not live through.
-    pub(in crate::torture) fn absence(self) -> String {
+    pub(crate) fn absence(self) -> String {
         format!("a disk without {}", self.name())
     }
 

@@ -5,7 +5,7 @@
 //! the new bytes on the way, and does again those that survive.
 
 use super::volume::SECTOR_BYTES;
-use crate::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;

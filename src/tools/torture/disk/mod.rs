@@ -27,8 +27,8 @@ mod content;
 mod mount;
 mod volume;
 
-use crate::env::sync::{Mutex, MutexGuard};
 use mount::Served;
+use purlin_base::env::sync::{Mutex, MutexGuard};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -2,14 +2,14 @@
 
 use super::volume::{Attributes, ROOT};
 use super::{Shared, lock};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
 use fuser::{
     Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
     INodeNo, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
     ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
     Request, SecurityContext, SetAttr, WriteFlags,
 };
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::io;

@@ -7,8 +7,8 @@
 
 use super::Cut;
 use super::content::{Content, Survival};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::rng::Seeded;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::Tree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};

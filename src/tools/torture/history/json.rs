@@ -132,7 +132,7 @@ impl Action {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::torture::history::{Assign, Fault, Key, Offsets, Own, Process, Register, Watermark};
+    use crate::history::{Assign, Fault, Key, Offsets, Own, Process, Register, Watermark};
     use std::collections::BTreeMap;
 
     #[test]

@@ -23,7 +23,7 @@ impl fmt::Display for Op {
     }
 }
 
-pub(in crate::torture) fn words(action: &Action) -> String {
+pub(crate) fn words(action: &Action) -> String {
     let keys = |keys: &[Key]| keys.iter().map(Key::to_string).collect::<Vec<_>>().join(" ");
     match action {
         Action::Steps(steps) => self::steps(steps),
@@ -109,7 +109,7 @@ fn some(all: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::torture::history::Kind;
+    use crate::history::Kind;
 
     #[test]
     fn an_entry_is_one_line() {

@@ -9,11 +9,12 @@ use super::composed::HOLD_MIN;
 use super::death::TIMEOUT_MS;
 use super::health::Advice;
 use super::{FaultKind, Nemesis, SYNC_MAX, corrupt, rollback, take};
-use crate::torture::check::{DOUBT, STALL_MAX};
-use crate::torture::disk::Cut;
-use crate::torture::site::Error;
-use crate::torture::workload::{self, canary::Canary};
-use crate::types::NodeId;
+use crate::check::{DOUBT, STALL_MAX};
+use crate::disk::Cut;
+use crate::site::Error;
+use crate::workload;
+use crate::workload::canary::Canary;
+use purlin_base::types::NodeId;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 

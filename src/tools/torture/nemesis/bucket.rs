@@ -3,11 +3,11 @@
 //! Invariant: the bucket keeps what it has stored. Only requests and responses go wrong.
 
 use super::{Nemesis, Scenario, take};
-use crate::env::rng::Seeded;
-use crate::env::sync::Mutex;
-use crate::torture::check::REACHED;
-use crate::torture::s3::Action;
-use crate::torture::site::access_key;
+use crate::check::REACHED;
+use crate::s3::Action;
+use crate::site::access_key;
+use purlin_base::env::rng::Seeded;
+use purlin_base::env::sync::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,10 +8,10 @@
 
 use super::minority::Isolated;
 use super::{FaultKind, NO_ROOM, Nemesis, SYNC_MAX, Scenario, corrupt, links, rollback};
-use crate::torture::check::{SERVING, STALL_MAX, UNHEALTHY};
-use crate::torture::disk::{Cut, PowerDisk};
-use crate::torture::site::Error;
-use crate::torture::workload;
+use crate::check::{SERVING, STALL_MAX, UNHEALTHY};
+use crate::disk::{Cut, PowerDisk};
+use crate::site::Error;
+use crate::workload;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;

@@ -1,8 +1,8 @@
 //! Damages the files of a node. If it runs, files may vanish meanwhile.
 
 use super::take;
-use crate::env::rng::Seeded;
-use crate::limits::SEGMENT_ROOM_BYTES_MAX;
+use purlin_base::env::rng::Seeded;
+use purlin_base::limits::SEGMENT_ROOM_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -249,7 +249,7 @@ mod tests {
         ];
         let intact = vec![7; 5000];
         let mut hit = BTreeSet::new();
-        for seed in crate::seed::range(0..40) {
+        for seed in purlin_base::testing::seed::range(0..40) {
             let data = tempfile::tempdir().unwrap();
             for name in targets.iter().chain(&SPARED) {
                 let path = data.path().join(name);

@@ -1,13 +1,13 @@
 //! A node is lost for good, and the cluster has to heal without an operator.
 
 use super::{FaultKind, Nemesis, SYNC_MAX};
-use crate::client::cluster::PartitionInfo;
-use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
-use crate::torture::check::UNHEALTHY;
-use crate::torture::site::{Error, State};
-use crate::torture::workload::REPLICAS;
-use crate::types::NodeId;
-use crate::types::rebalance::Order;
+use crate::check::UNHEALTHY;
+use crate::site::{Error, State};
+use crate::workload::REPLICAS;
+use purlin_admin_api::rebalance::Order;
+use purlin_base::types::NodeId;
+use purlin_client_core::cluster::PartitionInfo;
+use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::time::{Duration, Instant};
 
 /// The victim's node timeout.

@@ -4,12 +4,12 @@
 
 use super::composed::HOLD_MIN;
 use super::{FaultKind, IO_ERROR, Nemesis, SYNC_MAX, corrupt, rollback};
-use crate::client::admin::{ConfigChange, Resource};
-use crate::torture::check::{REACHED, UNHEALTHY};
-use crate::torture::disk::{Fault, On};
-use crate::torture::site::Error;
-use crate::torture::workload::state::Run;
-use crate::types::NodeId;
+use crate::check::{REACHED, UNHEALTHY};
+use crate::disk::{Fault, On};
+use crate::site::Error;
+use crate::workload::state::Run;
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::{ConfigChange, Resource};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 

@@ -1,9 +1,9 @@
 //! Runs `purlin cluster health` as an operator would, with the binary that the nodes run.
 
 use super::{Nemesis, SYNC_MAX};
-use crate::torture::check::{HEALTH, HealthSample, REACHED};
-use crate::torture::site::{Error, State};
-use crate::torture::workload::patiently;
+use crate::check::{HEALTH, HealthSample, REACHED};
+use crate::site::{Error, State};
+use crate::workload::patiently;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::{Duration, Instant};

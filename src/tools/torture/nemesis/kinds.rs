@@ -1,7 +1,7 @@
 //! The faults, and what each takes.
 
 use super::Who;
-use crate::torture::{FileSystem, Own, clock_library, network};
+use crate::{FileSystem, Own, clock_library, network};
 use std::path::Path;
 
 /// Something that goes wrong.

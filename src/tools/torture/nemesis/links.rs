@@ -1,11 +1,12 @@
 //! Cuts one pattern of links after another, and checks what each leaves writable.
 
 use super::{Nemesis, take};
-use crate::env::rng::Seeded;
-use crate::torture::check::{STALL_MAX, UNHEALTHY};
-use crate::torture::site::Error;
-use crate::torture::workload::{self, minority::writable_keys};
-use crate::types::NodeId;
+use crate::check::{STALL_MAX, UNHEALTHY};
+use crate::site::Error;
+use crate::workload;
+use crate::workload::minority::writable_keys;
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -93,7 +94,7 @@ fn majority(count: usize, voters: &[usize], cut: &Pattern) -> Vec<usize> {
 pub(super) struct Cut {
     pattern: Pattern,
     majority: Vec<usize>,
-    keys: Vec<crate::torture::history::Key>,
+    keys: Vec<crate::history::Key>,
     epochs: BTreeMap<String, i32>,
 }
 

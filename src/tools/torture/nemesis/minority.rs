@@ -1,12 +1,12 @@
 //! Isolates a minority of the nodes, while clients can reach both sides.
 
 use super::{FaultKind, Nemesis, take};
-use crate::client::Address;
-use crate::torture::check::DOUBT;
-use crate::torture::site::Error;
-use crate::torture::workload::minority::{ESCAPE_MAX, Goal, Pinned, Probe, join_late};
-use crate::types::NodeId;
+use crate::check::DOUBT;
+use crate::site::Error;
+use crate::workload::minority::{ESCAPE_MAX, Goal, Pinned, Probe, join_late};
 use futures::future::join_all;
+use purlin_base::types::NodeId;
+use purlin_client_core::Address;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 

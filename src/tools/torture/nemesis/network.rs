@@ -1,8 +1,8 @@
 //! The ways in which a network falls apart.
 
 use super::{FaultKind, Nemesis, Who};
-use crate::env::rng::Seeded;
-use crate::torture::site::{Error, Links};
+use crate::site::{Error, Links};
+use purlin_base::env::rng::Seeded;
 use std::io;
 
 /// Leaders that are asked for, to find one that is not the controller.

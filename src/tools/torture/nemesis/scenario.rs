@@ -1,7 +1,7 @@
 //! The composed faults, and what each requires.
 
 use super::FaultKind;
-use crate::torture::Own;
+use crate::Own;
 
 /// Several faults in a fixed order, with checks of availability and health while they last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -100,17 +100,17 @@ impl Scenario {
     }
 
     /// Whether it needs the FUSE disks.
-    pub(in crate::torture) fn needs_disks(self) -> bool {
+    pub(crate) fn needs_disks(self) -> bool {
         self.basis().needs_disks()
     }
 
     /// Whether it needs clocks that can be set.
-    pub(in crate::torture) fn needs_clocks(self) -> bool {
+    pub(crate) fn needs_clocks(self) -> bool {
         self.basis().needs_clocks()
     }
 
     /// Whether it checks expiry with a topic of its own.
-    pub(in crate::torture) fn has_canary(self) -> bool {
+    pub(crate) fn has_canary(self) -> bool {
         matches!(self, Self::BootClock | Self::NodeRemoval)
     }
 

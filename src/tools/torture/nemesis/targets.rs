@@ -1,9 +1,9 @@
 //! Who is hit.
 
 use super::{FaultKind, Nemesis};
-use crate::env::rng::Seeded;
-use crate::torture::site::State;
-use crate::types::NodeId;
+use crate::site::State;
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::NodeId;
 
 /// Some of the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]

@@ -5,8 +5,8 @@
 use super::SHORT_RUN_S;
 use super::timeline::{Ack, Injected, Lane, Span, Timeline, seconds};
 use super::words::{clipped, count, counted};
-use crate::torture::check::Verdict;
-use crate::torture::site::State;
+use crate::check::Verdict;
+use crate::site::State;
 use purlin_base::ordered::SortDyn as _;
 
 const WIDTH: f64 = 1_088.0;

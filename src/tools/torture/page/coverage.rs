@@ -2,9 +2,9 @@
 
 use super::words::{count, meaning, text};
 use super::{card, folded, table};
-use crate::torture::check::{Anomaly, Verdict};
-use crate::torture::note::Setup;
-use crate::torture::{Chore, FaultKind, Scenario};
+use crate::check::{Anomaly, Verdict};
+use crate::note::Setup;
+use crate::{Chore, FaultKind, Scenario};
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
 use std::collections::BTreeMap;

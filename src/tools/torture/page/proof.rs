@@ -3,8 +3,8 @@
 use super::timeline::{Span, Timeline, seconds};
 use super::words::{count, counted, meaning, numbers_after, text};
 use super::{card, folded, table};
-use crate::torture::check::{Anomaly, Finding, Verdict};
-use crate::torture::history::{self, Action, Key, Kind, LogOffset, Op, Process, Step, Value};
+use crate::check::{Anomaly, Finding, Verdict};
+use crate::history::{self, Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 

@@ -2,10 +2,10 @@
 
 use super::timeline::targets;
 use super::*;
-use crate::torture::check::{ALL, Bounds, DOUBT, DOWN, NOTE};
-use crate::torture::history::{Action, Fault, Key, Kind, Process, Step};
-use crate::torture::note::Note;
-use crate::torture::site::State;
+use crate::check::{ALL, Bounds, DOUBT, DOWN, NOTE};
+use crate::history::{Action, Fault, Key, Kind, Process, Step};
+use crate::note::Note;
+use crate::site::State;
 
 #[derive(Default)]
 struct History(Vec<Op>);

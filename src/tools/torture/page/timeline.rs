@@ -1,10 +1,10 @@
 //! What happened when, and to which node, as a history tells it.
 
 use super::words::{leading_numbers, numbers_after};
-use crate::torture::check::{ALL, Starvation, is_done};
-use crate::torture::history::{Action, Fault, Kind, Op, Process, Step};
-use crate::torture::note::{Note, Setup};
-use crate::torture::site::State;
+use crate::check::{ALL, Starvation, is_done};
+use crate::history::{Action, Fault, Kind, Op, Process, Step};
+use crate::note::{Note, Setup};
+use crate::site::State;
 use std::collections::BTreeMap;
 
 /// A run has up to ten nodes. Of a larger `--cluster`, the first that lead are shown.

@@ -1,7 +1,7 @@
 //! The page's wording, and how it reads the wording of a history.
 
-use crate::plot::escaped;
-use crate::torture::check::Anomaly;
+use crate::check::Anomaly;
+use purlin_base::plot::escaped;
 
 /// Enough for the end of a node's log, which a finding may quote.
 const TEXT_BYTES_MAX: usize = 2_400;

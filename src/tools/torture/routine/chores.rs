@@ -1,9 +1,9 @@
 //! The operator's chores, each done as the manual describes it.
 
 use super::{Halt, Operator, Service};
-use crate::torture::nemesis::take;
-use crate::torture::site::Node;
-use crate::torture::workload::applications::Applications;
+use crate::nemesis::take;
+use crate::site::Node;
+use crate::workload::applications::Applications;
 use clap::ValueEnum;
 use futures::FutureExt as _;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Replication factors: one that nobody chose follows the cluster, and the others wait for the operator.
 
 use super::{HEALTHY_MAX, Halt, LOOK_EVERY, Operator};
-use crate::torture::check::routine::Event;
-use crate::torture::workload::pairs::Lane;
-use crate::torture::workload::{REPLICAS, patiently};
+use crate::check::routine::Event;
+use crate::workload::pairs::Lane;
+use crate::workload::{REPLICAS, patiently};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;

@@ -1,8 +1,8 @@
 //! Chores that change leaders while followers are in sync, but far behind writes with `acks=1`.
 
 use super::{Chore, Halt, Operator, Service};
-use crate::torture::workload::REPLICAS;
-use crate::torture::workload::applications::burst;
+use crate::workload::REPLICAS;
+use crate::workload::applications::burst;
 use std::io;
 use std::time::{Duration, Instant};
 use tokio::time::sleep_until;

@@ -1,8 +1,8 @@
 //! Which partitions must accept writes while a node is stopped, by their replication factor and
 //! minimum ISR.
 
-use crate::torture::history::Key;
-use crate::torture::workload::pairs::{Acks, Lane};
+use crate::history::Key;
+use crate::workload::pairs::{Acks, Lane};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,7 @@ impl Promises {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::torture::workload::pairs::Pair;
+    use crate::workload::pairs::Pair;
 
     const PAIRS: [(usize, usize); 6] = [(1, 1), (2, 1), (2, 2), (3, 1), (3, 2), (3, 3)];
 

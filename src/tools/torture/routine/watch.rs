@@ -1,8 +1,8 @@
 //! The operator's monitoring: it copies health's findings and the nodes' warnings into the history.
 
-use crate::torture::check::routine::Event;
-use crate::torture::workload::World;
-use crate::torture::workload::state::Tools;
+use crate::check::routine::Event;
+use crate::workload::World;
+use crate::workload::state::Tools;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom};

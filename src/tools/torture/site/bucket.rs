@@ -7,7 +7,7 @@ use std::{fs, io};
 pub(super) const FOLDER: &str = "bucket";
 
 /// How the bucket tells a node from the others.
-pub(in crate::torture) fn access_key(number: usize) -> String {
+pub(crate) fn access_key(number: usize) -> String {
     format!("torture-node-{number}")
 }
 

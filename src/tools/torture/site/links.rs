@@ -1,13 +1,13 @@
 //! What ties the nodes together, and how it fails: a network of their own, or relays on the loopback.
 
-use crate::torture::network::Network;
-use crate::torture::relay::Relays;
+use crate::network::Network;
+use crate::relay::Relays;
 use std::io;
 use std::time::{Duration, Instant};
 
 /// The links between nodes, and from clients to them.
 #[derive(Debug)]
-pub(in crate::torture) enum Links {
+pub(crate) enum Links {
     /// Each node has a namespace of its own.
     Apart(Network),
     /// The nodes share the loopback, behind relays.
@@ -26,7 +26,7 @@ impl Links {
     }
 
     /// Nothing of `from` reaches `to` any more.
-    pub(in crate::torture) fn drop_packets(&self, from: usize, to: usize) -> io::Result<()> {
+    pub(crate) fn drop_packets(&self, from: usize, to: usize) -> io::Result<()> {
         match self {
             Self::Apart(network) => network.drop_packets(from, to),
             Self::Relayed(relays) => {
@@ -37,13 +37,13 @@ impl Links {
     }
 
     /// Nothing passes between the two, either way.
-    pub(in crate::torture) fn cut(&self, one: usize, other: usize) -> io::Result<()> {
+    pub(crate) fn cut(&self, one: usize, other: usize) -> io::Result<()> {
         self.drop_packets(one, other)?;
         self.drop_packets(other, one)
     }
 
     /// Nothing of the clients reaches the node any more.
-    pub(in crate::torture) fn drop_packets_of_clients(&self, to: usize) -> io::Result<()> {
+    pub(crate) fn drop_packets_of_clients(&self, to: usize) -> io::Result<()> {
         match self {
             Self::Apart(network) => network.drop_packets_of_clients(to),
             Self::Relayed(relays) => {
@@ -54,7 +54,7 @@ impl Links {
     }
 
     /// So many of a hundred packets to the node are lost.
-    pub(in crate::torture) fn lose_packets(&self, to: usize, percent: u8) -> io::Result<()> {
+    pub(crate) fn lose_packets(&self, to: usize, percent: u8) -> io::Result<()> {
         match self {
             Self::Apart(network) => network.lose_packets(to, percent),
             Self::Relayed(relays) => {
@@ -65,11 +65,7 @@ impl Links {
     }
 
     /// The node gets no more than so many kB a second.
-    pub(in crate::torture) fn slow_down(
-        &self,
-        to: usize,
-        kbytes_per_second: u32,
-    ) -> io::Result<()> {
+    pub(crate) fn slow_down(&self, to: usize, kbytes_per_second: u32) -> io::Result<()> {
         match self {
             Self::Apart(network) => network.slow_down(to, kbytes_per_second),
             Self::Relayed(relays) => {
@@ -80,7 +76,7 @@ impl Links {
     }
 
     /// Until then, the node gets no more than so many bytes a second from each other node.
-    pub(in crate::torture) fn slow_peers(
+    pub(crate) fn slow_peers(
         &self,
         to: usize,
         bytes_per_second: u32,
@@ -96,7 +92,7 @@ impl Links {
     }
 
     /// Sets the round-trip time between nodes.
-    pub(in crate::torture) fn delay(&self, round_trip: Duration) -> io::Result<()> {
+    pub(crate) fn delay(&self, round_trip: Duration) -> io::Result<()> {
         match self {
             Self::Apart(_) => Err(io::Error::other("only relays can delay links")),
             Self::Relayed(relays) => {
@@ -107,7 +103,7 @@ impl Links {
     }
 
     /// Everything passes again.
-    pub(in crate::torture) fn heal(&self) -> io::Result<()> {
+    pub(crate) fn heal(&self) -> io::Result<()> {
         match self {
             Self::Apart(network) => network.heal(),
             Self::Relayed(relays) => {

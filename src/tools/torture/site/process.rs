@@ -1,10 +1,10 @@
 //! One node: a process of its own.
 
 use super::{Error, Links, Plan};
-use crate::torture::check::NOT_READY;
-use crate::torture::network::{self, Network};
-use crate::torture::note::Note;
-use crate::torture::workload::Recorder;
+use crate::check::NOT_READY;
+use crate::network::{self, Network};
+use crate::note::Note;
+use crate::workload::Recorder;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::process::CommandExt as _;
@@ -28,7 +28,7 @@ const LOG_SHOWN: usize = 2_000;
 /// Whether a process runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::torture) enum State {
+pub(crate) enum State {
     /// It runs.
     Up,
     /// It is stopped in the middle of whatever it did.
@@ -39,13 +39,13 @@ pub(in crate::torture) enum State {
 
 /// A node of the cluster under test.
 #[derive(Debug)]
-pub(in crate::torture) struct Node {
+pub(crate) struct Node {
     /// Its place, from 1 on.
-    pub(in crate::torture) number: usize,
+    pub(crate) number: usize,
     /// Its node id, once it has one.
-    pub(in crate::torture) id: i32,
-    pub(in crate::torture) state: State,
-    pub(in crate::torture) data: PathBuf,
+    pub(crate) id: i32,
+    pub(crate) state: State,
+    pub(crate) data: PathBuf,
     /// Whether it runs in a namespace of its own.
     is_apart: bool,
     /// Whether it uses the run's bucket, and must reach no other.
@@ -101,12 +101,12 @@ impl Node {
     }
 
     /// Gives later starts this setting, or the usual ones again.
-    pub(in crate::torture) fn override_setting(&mut self, setting: Option<&str>) {
+    pub(crate) fn override_setting(&mut self, setting: Option<&str>) {
         self.overridden = setting.map(str::to_owned);
     }
 
     /// `HOST:PORT` for clients.
-    pub(in crate::torture) fn kafka(&self) -> &str {
+    pub(crate) fn kafka(&self) -> &str {
         self.relays.as_ref().map_or(&self.listeners[0], |relays| &relays[0])
     }
 
@@ -115,7 +115,7 @@ impl Node {
         self.relays.as_ref().map_or(&self.listeners[1], |relays| &relays[1])
     }
 
-    pub(in crate::torture) fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.folder.join(format!("node-{}.log", self.number))
     }
 
@@ -209,7 +209,7 @@ impl Node {
     }
 
     /// Whether the process runs.
-    pub(in crate::torture) fn runs(&mut self) -> Result<bool, Error> {
+    pub(crate) fn runs(&mut self) -> Result<bool, Error> {
         match &mut self.child {
             Some(child) => Ok(child.try_wait()?.is_none()),
             None => Ok(false),
@@ -217,7 +217,7 @@ impl Node {
     }
 
     /// What a process that ended by itself left behind, for people.
-    pub(in crate::torture) fn last_words(&self, what: &str) -> String {
+    pub(crate) fn last_words(&self, what: &str) -> String {
         self.failed(what).to_string()
     }
 
@@ -230,7 +230,7 @@ impl Node {
     }
 
     /// SIGKILL. The process may take a moment: [`Self::wait`].
-    pub(in crate::torture) fn kill(&mut self) -> Result<(), Error> {
+    pub(crate) fn kill(&mut self) -> Result<(), Error> {
         if let Some(child) = &mut self.child {
             child.kill()?;
         }
@@ -239,28 +239,28 @@ impl Node {
     }
 
     /// SIGSTOP.
-    pub(in crate::torture) fn pause(&mut self) -> Result<(), Error> {
+    pub(crate) fn pause(&mut self) -> Result<(), Error> {
         self.signal(Signal::STOP)?;
         self.enter(State::Paused);
         Ok(())
     }
 
     /// SIGCONT.
-    pub(in crate::torture) fn resume(&mut self) -> Result<(), Error> {
+    pub(crate) fn resume(&mut self) -> Result<(), Error> {
         self.signal(Signal::CONT)?;
         self.enter(State::Up);
         Ok(())
     }
 
     /// SIGTERM.
-    pub(in crate::torture) fn terminate(&mut self) -> Result<(), Error> {
+    pub(crate) fn terminate(&mut self) -> Result<(), Error> {
         self.signal(Signal::TERM)?;
         self.enter(State::Down);
         Ok(())
     }
 
     /// Waits until the process is gone. Gives whether it went by itself.
-    pub(in crate::torture) async fn wait(&mut self) -> Result<bool, Error> {
+    pub(crate) async fn wait(&mut self) -> Result<bool, Error> {
         let begun = Instant::now();
         let mut was_killed = false;
         while self.runs()? {

@@ -1,6 +1,6 @@
 //! A real proxy in front of the nodes' HTTP ports, with only the settings that it needs to forward.
 
-use crate::torture::network;
+use crate::network;
 use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

@@ -1,12 +1,12 @@
 //! A secure cluster under test: its nodes share a secret, and clients log in as `admin`.
 
 use super::Site;
-use crate::client::Security;
-use crate::security::random;
-use crate::security::tls::Secret;
-use crate::security::trust::store;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use purlin_client_core::Security;
+use purlin_security::random;
+use purlin_security::tls::Secret;
+use purlin_security::trust::store;
 use std::io;
 use std::path::PathBuf;
 
@@ -18,13 +18,13 @@ pub(super) const FILES: [&str; 2] = [CA, COMMAND_CONFIG];
 
 /// The secrets of one run.
 #[derive(Debug, Clone)]
-pub(in crate::torture) struct Secrets {
+pub(crate) struct Secrets {
     cluster: Secret,
     password: Secret,
 }
 
 impl Secrets {
-    pub(in crate::torture) fn generate() -> Self {
+    pub(crate) fn generate() -> Self {
         let generate = || Secret::new(URL_SAFE_NO_PAD.encode(random::<24>()));
         Self { cluster: generate(), password: generate() }
     }
@@ -38,7 +38,7 @@ impl Secrets {
 
 impl Site {
     /// Writes the clients' files, and returns their settings. Call it before the first fault.
-    pub(in crate::torture) fn prepare_clients(&self) -> io::Result<Security> {
+    pub(crate) fn prepare_clients(&self) -> io::Result<Security> {
         match self.nodes.first().filter(|_| self.plan.secrets.is_some()) {
             Some(first) => self.trust(&std::fs::read(first.data.join(store::CA_FILE))?),
             None => Ok(Security::default()),
@@ -46,7 +46,7 @@ impl Site {
     }
 
     /// Makes commands trust these CAs, and returns the settings for clients that do.
-    pub(in crate::torture) fn trust(&self, pem: &[u8]) -> io::Result<Security> {
+    pub(crate) fn trust(&self, pem: &[u8]) -> io::Result<Security> {
         let Some(secrets) = &self.plan.secrets else {
             return Ok(Security::default());
         };
@@ -66,7 +66,7 @@ impl Site {
     }
 
     /// The file that commands need for a secure cluster.
-    pub(in crate::torture) fn command_config(&self) -> Option<PathBuf> {
+    pub(crate) fn command_config(&self) -> Option<PathBuf> {
         self.plan.secrets.as_ref().map(|_| self.plan.folder.join(COMMAND_CONFIG))
     }
 }

@@ -6,19 +6,19 @@
 use super::idempotent::{outcome, request};
 use super::pairs::Acks;
 use super::{REST, World, groups};
-use crate::client::{
+use crate::check::DOUBT;
+use crate::check::routine::Event;
+use crate::history::{Action, Key, Kind, LogOffset, Process, Step, Value};
+use futures::future::join_all;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::shutdown::{self, Shutdown, Trigger};
+use purlin_base::env::spawn;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_client_core::{
     Cluster, ClusterOptions, Error, Producer, ProducerOptions, ProducerRecord, TransactionError,
     TransactionOptions, TransactionalProducer,
 };
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::shutdown::{self, Shutdown, Trigger};
-use crate::env::spawn;
-use crate::protocol::ErrorCode;
-use crate::protocol::records::{BatchBuilder, Compression};
-use crate::torture::check::DOUBT;
-use crate::torture::check::routine::Event;
-use crate::torture::history::{Action, Key, Kind, LogOffset, Process, Step, Value};
-use futures::future::join_all;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,27 +88,27 @@ struct Instance {
 }
 
 /// The running instances, the oldest first.
-pub(in crate::torture) struct Applications {
+pub(crate) struct Applications {
     world: Arc<World>,
     instances: VecDeque<Instance>,
 }
 
 impl Applications {
-    pub(in crate::torture) fn new(world: Arc<World>) -> Self {
+    pub(crate) fn new(world: Arc<World>) -> Self {
         Self { world, instances: VecDeque::new() }
     }
 
-    pub(in crate::torture) fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         Role::ALL.into_iter().for_each(|role| self.launch(role));
     }
 
-    pub(in crate::torture) async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         self.instances.iter().for_each(|instance| instance.stop.begin());
         while self.retire().await.is_some() {}
     }
 
     /// Replaces one instance after the other, each after a pause.
-    pub(in crate::torture) async fn deploy(&mut self, pause: Duration) {
+    pub(crate) async fn deploy(&mut self, pause: Duration) {
         for _ in 0..self.instances.len() {
             sleep(pause).await;
             if let Some(role) = self.retire().await {
@@ -175,7 +175,7 @@ async fn work(world: &Arc<World>, role: Role, stop: &Shutdown) -> Result<(), Err
 }
 
 /// The keys that are written with `acks=1`.
-pub(in crate::torture) fn leader_acks_keys(world: &World) -> Vec<Key> {
+pub(crate) fn leader_acks_keys(world: &World) -> Vec<Key> {
     let mut keys = world.keys();
     keys.truncate(keys.len() / 2);
     keys.extend(world.lane_keys(Acks::Leader));
@@ -183,7 +183,7 @@ pub(in crate::torture) fn leader_acks_keys(world: &World) -> Vec<Key> {
 }
 
 /// Writes a little more than so many bytes to each of those keys, as fast as their leaders accept them.
-pub(in crate::torture) async fn burst(world: &World, bytes: u64) {
+pub(crate) async fn burst(world: &World, bytes: u64) {
     let role = Role::LeaderAcks;
     let cluster = match connect(world).await {
         Ok(cluster) => cluster,

@@ -4,13 +4,13 @@
 
 use super::idempotent::ask;
 use super::{REST, World, patiently};
-use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::client::{Admin, Error};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::protocol::records::{BatchBuilder, Compression};
-use crate::torture::check::{EXPIRED, UNHEALTHY};
-use crate::types::TimestampMs;
+use crate::check::{EXPIRED, UNHEALTHY};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::TimestampMs;
+use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
+use purlin_client_core::{Admin, Error};
 use std::time::{Duration, Instant};
 
 /// Enough for every node to lead one.
@@ -23,17 +23,17 @@ const AGE_MS: i64 = 30 * 86_400_000;
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Settings of every node, so that a wrong expiry happens within the run.
-pub(in crate::torture) const NODE_SETTINGS: [&str; 2] =
+pub(crate) const NODE_SETTINGS: [&str; 2] =
     ["log.retention.check.interval.ms=500", "offsets.retention.check.interval.ms=1000"];
 
 #[derive(Debug)]
-pub(in crate::torture) struct Canary {
+pub(crate) struct Canary {
     topic: String,
 }
 
 impl Canary {
     /// Creates the topic with this `message.timestamp.type`, and the default retention unless one is given.
-    pub(in crate::torture) async fn create(
+    pub(crate) async fn create(
         world: &World,
         timestamp_type: &str,
         retention_ms: Option<&str>,
@@ -47,7 +47,7 @@ impl Canary {
     }
 
     /// Writes a record to each partition.
-    pub(in crate::torture) async fn write(&self, world: &World) {
+    pub(crate) async fn write(&self, world: &World) {
         let until = Instant::now() + RETRY_MAX;
         for partition in 0..PARTITIONS {
             if let Err(error) = patiently(until, REST, || self.write_to(world, partition)).await {
@@ -66,7 +66,7 @@ impl Canary {
     }
 
     /// Reports a log start that has moved.
-    pub(in crate::torture) async fn check(&self, world: &World, fault: &str) {
+    pub(crate) async fn check(&self, world: &World, fault: &str) {
         let until = Instant::now() + RETRY_MAX;
         let (mark, what) = match patiently(until, REST, || self.has_expired(world)).await {
             Ok(false) => return,

@@ -2,9 +2,9 @@
 //! so that last values get compacted too. Each key is a register: in the end its last value must be there.
 
 use super::{REST, Workload, World, producer_options};
-use crate::client::{Producer, ProducerRecord};
-use crate::torture::history::{Action, Kind, Process, Register};
+use crate::history::{Action, Kind, Process, Register};
 use bytes::Bytes;
+use purlin_client_core::{Producer, ProducerRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -3,9 +3,9 @@
 use super::driver::Sender;
 use super::queue::{consumer_options, send, take};
 use super::{REST, Workload, World, compact, metadata, patiently, producer_options, state, topics};
-use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::client::{Consumer, Error, Producer, StartAt};
-use crate::torture::history::{Action, Assign, Key, Kind, Process, Step};
+use crate::history::{Action, Assign, Key, Kind, Process, Step};
+use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
+use purlin_client_core::{Consumer, Error, Producer, StartAt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ const STALL_MAX: Duration = Duration::from_secs(30);
 pub(super) const LEARN_MAX: Duration = Duration::from_secs(30);
 
 /// Writes to every key until each has taken something, for as long as `patience`. True if all did.
-pub(in crate::torture) async fn write_all(world: &Arc<World>, patience: Duration) -> bool {
+pub(crate) async fn write_all(world: &Arc<World>, patience: Duration) -> bool {
     let until = Instant::now() + patience;
     let all = world.all_keys().into_iter().map(|key| write_one(world, key, until));
     let beside = async {
@@ -60,10 +60,7 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
 ///
 /// # Errors
 /// When that cannot be done.
-pub(in crate::torture) async fn read_all(
-    world: &Arc<World>,
-    patience: Duration,
-) -> Result<(), Error> {
+pub(crate) async fn read_all(world: &Arc<World>, patience: Duration) -> Result<(), Error> {
     patiently(Instant::now() + patience, REST, || read_all_once(world)).await
 }
 
@@ -137,10 +134,7 @@ async fn read_some(
 ///
 /// # Errors
 /// When that cannot be done.
-pub(in crate::torture) async fn last_values(
-    world: &Arc<World>,
-    patience: Duration,
-) -> Result<(), Error> {
+pub(crate) async fn last_values(world: &Arc<World>, patience: Duration) -> Result<(), Error> {
     let process = world.new_process();
     if world.load.workloads.contains(&Workload::Compact) {
         patiently(Instant::now() + patience, REST, || read_compacted(world, process)).await?;

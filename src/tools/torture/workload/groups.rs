@@ -3,10 +3,10 @@
 use super::applications::Role;
 use super::queue::take;
 use super::{REST, Workload, World, by_key, zombie};
-use crate::client::group::{Membership, Next};
-use crate::client::{Cluster, Error, GroupConsumer, GroupOptions, StartAt};
-use crate::env::shutdown::Shutdown;
-use crate::torture::history::{Action, Key, Kind, LogOffset, Offsets, Own, Process, Step};
+use crate::history::{Action, Key, Kind, LogOffset, Offsets, Own, Process, Step};
+use purlin_base::env::shutdown::Shutdown;
+use purlin_client_core::group::{Membership, Next};
+use purlin_client_core::{Cluster, Error, GroupConsumer, GroupOptions, StartAt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

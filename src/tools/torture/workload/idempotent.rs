@@ -3,17 +3,17 @@
 //! out sequence numbers: it has to be refused, and must not be there.
 
 use super::{REST, Workload, World};
-use crate::client::requests::check;
-use crate::client::{Cluster, Error, requests};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::rng::Seeded;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::init_producer_id::InitProducerIdRequest;
-use crate::protocol::messages::produce::{ProduceRequest, ProduceResponse};
-use crate::protocol::records::{BatchBuilder, Compression};
-use crate::torture::history::{Action, Key, Kind, LogOffset, Process, Register, Step};
-use crate::types::{NodeId, ProducerEpoch, ProducerId, Sequence, TopicId};
+use crate::history::{Action, Key, Kind, LogOffset, Process, Register, Step};
 use bytes::Bytes;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::{NodeId, ProducerEpoch, ProducerId, Sequence, TopicId};
+use purlin_client_core::requests::check;
+use purlin_client_core::{Cluster, Error, requests};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -7,12 +7,12 @@
 
 use super::end::LEARN_MAX;
 use super::{REST, Workload, World};
-use crate::client::admin::{ConfigChange, Resource};
-use crate::client::requests::{TOPIC_RESOURCE, check, describe_configs};
-use crate::client::{Cluster, Error};
-use crate::protocol::ErrorCode;
-use crate::torture::history::{Action, Kind, Process, Register};
-use crate::types::NodeId;
+use crate::history::{Action, Kind, Process, Register};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::{ConfigChange, Resource};
+use purlin_client_core::requests::{TOPIC_RESOURCE, check, describe_configs};
+use purlin_client_core::{Cluster, Error};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -111,7 +111,7 @@ pub(super) async fn read(world: Arc<World>) {
 }
 
 /// Asks every node for what was written last, while nobody writes. Call it when nothing is broken.
-pub(in crate::torture) async fn ask_settled(world: &World) {
+pub(crate) async fn ask_settled(world: &World) {
     if !world.load.workloads.contains(&Workload::Metadata) {
         return;
     }

@@ -7,19 +7,19 @@
 use super::driver::{DELIVERY_MS_MAX, Seen, Sender};
 use super::queue::{consumer_options, send, take, value_of};
 use super::{PATIENCE_MS, REST, World, patiently, producer_options};
-use crate::client::connection::Connection;
-use crate::client::consumer::Isolation;
-use crate::client::{
+use crate::check::{RESET, STRANDED};
+use crate::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};
+use purlin_base::limits;
+use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::fetch::PartitionData;
+use purlin_base::protocol::records::{BatchIter, decode_records};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
+use purlin_client_core::connection::Connection;
+use purlin_client_core::consumer::Isolation;
+use purlin_client_core::{
     Address, Cluster, Consumer, ConsumerOptions, Error, Producer, StartAt, requests,
 };
-use crate::limits;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch::PartitionData;
-use crate::protocol::records::{BatchIter, decode_records};
-use crate::torture::check::{RESET, STRANDED};
-use crate::torture::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};
-use crate::types::{LeaderEpoch, NodeId, Offset, TopicId};
-use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 
 /// How long a client may need to write and read every key on the majority. The cluster has 10 s to
 /// react, a send may be stuck for 8 s, and an abandoned transaction may block readers.
-pub(in crate::torture) const ESCAPE_MAX: Duration = Duration::from_secs(40);
+pub(crate) const ESCAPE_MAX: Duration = Duration::from_secs(40);
 
 /// Pause between two rounds of the probe.
 const PROBE_EVERY: Duration = Duration::from_millis(250);
@@ -36,14 +36,14 @@ const PROBE_EVERY: Duration = Duration::from_millis(250);
 const POLL_MAX: Duration = Duration::from_millis(200);
 
 /// What clients must be able to do on the majority.
-pub(in crate::torture) struct Goal {
+pub(crate) struct Goal {
     /// The keys to write and read.
     keys: Vec<Key>,
     isolation: Isolation,
 }
 
 impl Goal {
-    pub(in crate::torture) async fn new(world: &World, isolated: &[NodeId]) -> Self {
+    pub(crate) async fn new(world: &World, isolated: &[NodeId]) -> Self {
         let keys = writable_keys(world, isolated).await.unwrap_or_else(|_| world.keys());
         // Two isolated nodes take some transaction coordinators below their minimum ISR. Their open
         // transactions then block committed reads on the majority too.
@@ -56,10 +56,7 @@ impl Goal {
 
 /// The keys whose partitions keep their minimum ISR without the isolated nodes. With five nodes, the
 /// minority can hold two of three replicas, and no client can then write anywhere.
-pub(in crate::torture) async fn writable_keys(
-    world: &World,
-    isolated: &[NodeId],
-) -> Result<Vec<Key>, Error> {
+pub(crate) async fn writable_keys(world: &World, isolated: &[NodeId]) -> Result<Vec<Key>, Error> {
     let cluster = world.cluster("torture-minority").await?;
     let mut keys = Vec::new();
     for (number, topic) in (0..).zip(world.topics()) {
@@ -75,7 +72,7 @@ pub(in crate::torture) async fn writable_keys(
 }
 
 /// A producer and a consumer that were given the address of one node only.
-pub(in crate::torture) struct Pinned {
+pub(crate) struct Pinned {
     address: Address,
     cluster: Arc<Cluster>,
     sender: Sender,
@@ -86,7 +83,7 @@ pub(in crate::torture) struct Pinned {
 }
 
 impl Pinned {
-    pub(in crate::torture) async fn connect(
+    pub(crate) async fn connect(
         world: &World,
         address: &Address,
         goal: &Goal,
@@ -120,7 +117,7 @@ impl Pinned {
     }
 
     /// Writes and reads until it has read a new record of every key, which only the majority has.
-    pub(in crate::torture) async fn escape(mut self, world: &World, until: Instant) {
+    pub(crate) async fn escape(mut self, world: &World, until: Instant) {
         let first_new: BTreeMap<Key, Value> =
             self.keys.iter().map(|&key| (key, world.next_value(key))).collect_tree();
         let sender = &self.sender;
@@ -163,12 +160,7 @@ impl Pinned {
 }
 
 /// Starts a client on a node that is already isolated, as an application would: until it works.
-pub(in crate::torture) async fn join_late(
-    world: &World,
-    address: &Address,
-    goal: &Goal,
-    until: Instant,
-) {
+pub(crate) async fn join_late(world: &World, address: &Address, goal: &Goal, until: Instant) {
     match patiently(until, REST, || Pinned::connect(world, address, goal)).await {
         Ok(client) => client.escape(world, until).await,
         Err(error) => {
@@ -207,7 +199,7 @@ async fn poll(world: &World, process: Option<Process>, consumer: &mut Consumer) 
 }
 
 /// Reads directly from an isolated node, without leader epochs, as a simple client does.
-pub(in crate::torture) struct Probe {
+pub(crate) struct Probe {
     address: Address,
     process: Process,
     /// The next offset to read from the node, by key.
@@ -219,11 +211,11 @@ pub(in crate::torture) struct Probe {
     /// Keys for which a reset was reported.
     reset: BTreeSet<Key>,
     /// Fetches that the node served after the majority had moved on.
-    pub(in crate::torture) served: u64,
+    pub(crate) served: u64,
 }
 
 impl Probe {
-    pub(in crate::torture) fn new(world: &World, address: Address) -> Self {
+    pub(crate) fn new(world: &World, address: Address) -> Self {
         let mut probe = Self {
             address,
             process: world.new_process(),
@@ -250,7 +242,7 @@ impl Probe {
     }
 
     /// Runs until it is cancelled.
-    pub(in crate::torture) async fn run(&mut self, world: &World) {
+    pub(crate) async fn run(&mut self, world: &World) {
         loop {
             // The node closes connections to send clients away, and may be restarting.
             let _ = self.round(world).await;
@@ -259,7 +251,7 @@ impl Probe {
     }
 
     async fn round(&mut self, world: &World) -> Result<(), Error> {
-        let options = crate::client::connection::ConnectionOptions {
+        let options = purlin_client_core::connection::ConnectionOptions {
             client_id: "torture-minority".to_owned(),
             connect_timeout_ms: PATIENCE_MS,
             request_timeout_ms: PATIENCE_MS,

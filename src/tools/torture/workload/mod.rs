@@ -59,15 +59,17 @@ pub(super) use recorder::Recorder;
 
 use super::check::routine::{Event, ROUTINE};
 use super::history::{Key, Process, Value};
-use crate::client::admin::NewTopic;
-use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, ProducerOptions, Security};
-use crate::env::rng::{self, Seeded};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use crate::types::NodeId;
-use crate::types::version::Feature;
+use purlin_base::env::rng::{self, Seeded};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use purlin_base::types::NodeId;
+use purlin_base::types::version::Feature;
+use purlin_client_core::admin::NewTopic;
+use purlin_client_core::{
+    Address, Admin, Cluster, ClusterOptions, Error, ProducerOptions, Security,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};

@@ -4,16 +4,16 @@
 //! `acks=all`.
 
 use super::World;
-use crate::client::admin::NewTopic;
-use crate::client::{Admin, Error};
-use crate::torture::history::Key;
+use crate::history::Key;
+use purlin_client_core::admin::NewTopic;
+use purlin_client_core::{Admin, Error};
 use std::collections::BTreeMap;
 
 /// A replication factor and a minimum ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::torture) struct Pair {
-    pub(in crate::torture) factor: usize,
-    pub(in crate::torture) insync_min: usize,
+pub(crate) struct Pair {
+    pub(crate) factor: usize,
+    pub(crate) insync_min: usize,
 }
 
 /// Every pair up to three, except that of the applications' topics.
@@ -30,17 +30,17 @@ const UNCHOSEN: Pair = Pair { factor: 3, insync_min: 3 };
 
 /// How many replicas a write waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::torture) enum Acks {
+pub(crate) enum Acks {
     Leader,
     All,
 }
 
 /// One partition of such a topic.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::torture) struct Lane {
-    pub(in crate::torture) key: Key,
-    pub(in crate::torture) pair: Pair,
-    pub(in crate::torture) acks: Acks,
+pub(crate) struct Lane {
+    pub(crate) key: Key,
+    pub(crate) pair: Pair,
+    pub(crate) acks: Acks,
 }
 
 impl World {
@@ -49,17 +49,17 @@ impl World {
     }
 
     /// The name and the pair of each such topic.
-    pub(in crate::torture) fn pair_topics(&self) -> Vec<(String, Pair)> {
+    pub(crate) fn pair_topics(&self) -> Vec<(String, Pair)> {
         self.numbered_pairs().map(|(number, pair)| (self.topic(number), pair)).collect()
     }
 
     /// Whether the topic of this pair keeps a lowered replication factor when nodes join.
-    pub(in crate::torture) fn is_chosen(&self, pair: Pair) -> bool {
+    pub(crate) fn is_chosen(&self, pair: Pair) -> bool {
         pair != UNCHOSEN || !self.load.has_unchosen_factor
     }
 
     /// The run's topics that have no pair, such as those of the applications and the queues.
-    pub(in crate::torture) async fn other_topics(&self) -> Result<Vec<String>, Error> {
+    pub(crate) async fn other_topics(&self) -> Result<Vec<String>, Error> {
         let all = Admin::new(self.patient_cluster().await?).all_topics().await?;
         let pairs = self.pair_topics();
         let is_other = |name: &String| {
@@ -68,7 +68,7 @@ impl World {
         Ok(all.topics.keys().map(ToString::to_string).filter(is_other).collect())
     }
 
-    pub(in crate::torture) fn lanes(&self) -> Vec<Lane> {
+    pub(crate) fn lanes(&self) -> Vec<Lane> {
         let partitions = self.load.partitions;
         let of_topic = |(number, pair): (u32, Pair)| {
             (0..partitions).map(move |partition| Lane {
@@ -101,7 +101,7 @@ impl World {
     }
 
     /// The ids of the nodes that hold each lane.
-    pub(in crate::torture) async fn lane_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Error> {
+    pub(crate) async fn lane_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Error> {
         let admin = Admin::new(self.patient_cluster().await?);
         let mut replicas = BTreeMap::new();
         for (name, _) in self.pair_topics() {

@@ -8,14 +8,14 @@
 
 use super::idempotent::{DELIVERY_MAX, REMEMBERED, new_producer, outcome, request};
 use super::{PATIENCE_MS, REST, World};
-use crate::client::{Cluster, Error};
-use crate::env::clock::{Clock as _, SystemClock};
-use crate::env::rng::Seeded;
-use crate::protocol::ErrorCode;
-use crate::protocol::records::{BatchBuilder, Compression};
-use crate::torture::history::{Action, Key, Kind, LogOffset, Step, Value};
-use crate::torture::nemesis::take;
-use crate::types::{ProducerEpoch, ProducerId, Sequence};
+use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
+use crate::nemesis::take;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
+use purlin_client_core::{Cluster, Error};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

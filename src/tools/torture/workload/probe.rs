@@ -2,7 +2,7 @@
 
 use super::World;
 use super::end::write_one;
-use crate::torture::history::Key;
+use crate::history::Key;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,7 @@ use std::time::{Duration, Instant};
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
 /// Writes once to each key, and returns those that acknowledged nothing within `limit`.
-pub(in crate::torture) async fn unwritable(
-    world: &World,
-    keys: &[Key],
-    limit: Duration,
-) -> Vec<Key> {
+pub(crate) async fn unwritable(world: &World, keys: &[Key], limit: Duration) -> Vec<Key> {
     let until = Instant::now() + limit;
     let written = futures::future::join_all(keys.iter().map(|key| write_one(world, *key, until)));
     keys.iter().zip(written.await).filter(|(_, written)| !written).map(|(key, _)| *key).collect()
@@ -22,7 +18,7 @@ pub(in crate::torture) async fn unwritable(
 
 /// Writes for `hold`, and then until each partition has acknowledged a write or stalled for
 /// `stall`. No partition is left alone before all are done.
-pub(in crate::torture) async fn probe(world: &World, hold: Duration, stall: Duration) {
+pub(crate) async fn probe(world: &World, hold: Duration, stall: Duration) {
     let until = Instant::now() + hold;
     let keys = world.keys();
     let pending = &AtomicUsize::new(keys.len());

@@ -3,10 +3,10 @@
 
 use super::driver::{Reader, Seen, Sender, Trouble, UnderWay};
 use super::{REST, Workload, World};
-use crate::client::consumer::{Batch, Isolation};
-use crate::client::{ConsumerOptions, Error, StartAt};
-use crate::env::rng::Seeded;
-use crate::torture::history::{Action, Assign, Key, Kind, Process, Step, Value};
+use crate::history::{Action, Assign, Key, Kind, Process, Step, Value};
+use purlin_base::env::rng::Seeded;
+use purlin_client_core::consumer::{Batch, Isolation};
+use purlin_client_core::{ConsumerOptions, Error, StartAt};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

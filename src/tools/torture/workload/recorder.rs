@@ -1,11 +1,11 @@
 //! Takes down what happens, in the order in which it happens.
 
-use crate::client::Error;
-use crate::env::sync::Mutex;
-use crate::env::usage;
-use crate::torture::check::NOTE;
-use crate::torture::history::{Action, Fault, Kind, Op, Process, Register, Step};
-use crate::torture::note::Note;
+use crate::check::NOTE;
+use crate::history::{Action, Fault, Kind, Op, Process, Register, Step};
+use crate::note::Note;
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::usage;
+use purlin_client_core::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -19,7 +19,7 @@ const RECORD_BYTES: u64 = 64;
 
 /// The history of a run that goes on.
 #[derive(Debug)]
-pub(in crate::torture) struct Recorder {
+pub(crate) struct Recorder {
     begun: Instant,
     ops: Mutex<Vec<Op>>,
     /// What they take, about.
@@ -28,7 +28,7 @@ pub(in crate::torture) struct Recorder {
 }
 
 impl Recorder {
-    pub(in crate::torture) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let free_bytes = usage::free_memory_bytes().unwrap_or_default();
         Self {
             begun: Instant::now(),
@@ -39,13 +39,7 @@ impl Recorder {
     }
 
     /// Takes an entry down.
-    pub(in crate::torture) fn note(
-        &self,
-        process: Process,
-        kind: Kind,
-        action: Action,
-        error: Option<String>,
-    ) {
+    pub(crate) fn note(&self, process: Process, kind: Kind, action: Action, error: Option<String>) {
         let records: usize = match &action {
             Action::Steps(steps) | Action::Txn(steps) => steps.iter().map(records_of).sum(),
             // A record of a reading takes about 16 bytes of text.
@@ -88,55 +82,50 @@ impl Recorder {
     }
 
     /// Takes down what a register was found to be.
-    pub(in crate::torture) fn read(
-        &self,
-        process: Process,
-        register: Register,
-        value: Option<u64>,
-    ) {
+    pub(crate) fn read(&self, process: Process, register: Register, value: Option<u64>) {
         self.note(process, Kind::Invoke, Action::Read(register.clone(), None), None);
         self.note(process, Kind::Ok, Action::Read(register, value), None);
     }
 
     /// Takes the beginning or end of a fault down.
-    pub(in crate::torture) fn fault(&self, name: &str, what: impl Into<String>, begins: bool) {
+    pub(crate) fn fault(&self, name: &str, what: impl Into<String>, begins: bool) {
         let fault = Fault { name: name.to_owned(), what: what.into(), begins };
         self.note(Process::Nemesis, Kind::Info, Action::Fault(fault), None);
     }
 
     /// Notes an event for the checker that reads the mark `name`.
-    pub(in crate::torture) fn event(&self, name: &str, event: &impl serde::Serialize) {
+    pub(crate) fn event(&self, name: &str, event: &impl serde::Serialize) {
         self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), true);
     }
 
     /// As [`Self::event`], but written as the end of a fault, which earlier releases ignore.
     /// They would count an unknown beginning as an injected fault.
-    pub(in crate::torture) fn aside(&self, name: &str, event: &impl serde::Serialize) {
+    pub(crate) fn aside(&self, name: &str, event: &impl serde::Serialize) {
         self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), false);
     }
 
     /// Records something that only the report shows.
-    pub(in crate::torture) fn annotate(&self, note: &Note) {
+    pub(crate) fn annotate(&self, note: &Note) {
         self.aside(NOTE, note);
     }
 
     /// The time of an entry that is taken down now.
-    pub(in crate::torture) fn elapsed_ms(&self) -> i64 {
+    pub(crate) fn elapsed_ms(&self) -> i64 {
         i64::try_from(self.begun.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
     /// Whether the run has to end, as no machine could judge much more.
-    pub(in crate::torture) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) > self.bytes_max
     }
 
     /// Looks at what there is so far.
-    pub(in crate::torture) fn look<T>(&self, look: impl FnOnce(&[Op]) -> T) -> T {
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&[Op]) -> T) -> T {
         look(&self.ops.lock())
     }
 
     /// All of it, at the end.
-    pub(in crate::torture) fn take(&self) -> Vec<Op> {
+    pub(crate) fn take(&self) -> Vec<Op> {
         std::mem::take(&mut *self.ops.lock())
     }
 }

@@ -1,13 +1,13 @@
 //! What all workloads need for tiered topics: limits, offsets, and the wait for the last uploads.
 
 use super::{REST, World};
-use crate::client::connection::Connection;
-use crate::client::consumer::Isolation;
-use crate::client::{Cluster, Error, requests};
-use crate::env::rng::Seeded;
-use crate::protocol::ErrorCode;
-use crate::torture::check::{REACHED, TIERED, UNHEALTHY};
-use crate::types::{LeaderEpoch, NodeId};
+use crate::check::{REACHED, TIERED, UNHEALTHY};
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{LeaderEpoch, NodeId};
+use purlin_client_core::connection::Connection;
+use purlin_client_core::consumer::Isolation;
+use purlin_client_core::{Cluster, Error, requests};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 
 /// The choices of one run.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::torture) struct Tiering {
+pub(crate) struct Tiering {
     local_retention: (&'static str, &'static str),
     upload_interval_ms: u64,
     sweep_interval_ms: u64,
@@ -33,7 +33,7 @@ pub(in crate::torture) struct Tiering {
 }
 
 impl Tiering {
-    pub(in crate::torture) fn draw(seed: u64) -> Self {
+    pub(crate) fn draw(seed: u64) -> Self {
         let mut chance = Seeded::new(seed.rotate_left(29));
         Self {
             local_retention: match chance.below(3) {
@@ -48,7 +48,7 @@ impl Tiering {
         }
     }
 
-    pub(in crate::torture) fn node_settings(self) -> [String; 6] {
+    pub(crate) fn node_settings(self) -> [String; 6] {
         [
             "purlin.remote.url=s3://bucket/torture".to_owned(),
             "purlin.remote.cache.bytes=1048576".to_owned(),
@@ -113,7 +113,7 @@ impl World {
     }
 
     /// Requires that the topics of the keys are uploaded to their ends.
-    pub(in crate::torture) async fn expect_uploads(&self) {
+    pub(crate) async fn expect_uploads(&self) {
         for topic in self.topics().iter().filter(|_| self.load.tiering.is_some()) {
             self.expect_uploaded(topic, self.load.partitions.cast_signed()).await;
         }

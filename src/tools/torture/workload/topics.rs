@@ -3,12 +3,12 @@
 
 use super::end::LEARN_MAX;
 use super::{REST, World};
-use crate::client::admin::NewTopic;
-use crate::client::{Admin, Cluster, Error, requests};
-use crate::protocol::ErrorCode;
-use crate::torture::history::{Action, Kind, Op, Process, Register};
-use crate::types::NodeId;
+use crate::history::{Action, Kind, Op, Process, Register};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::NodeId;
+use purlin_client_core::admin::NewTopic;
+use purlin_client_core::{Admin, Cluster, Error, requests};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -2,11 +2,11 @@
 
 use super::tier::LATEST;
 use super::{REST, World, by_key};
-use crate::client::{Cluster, Error, requests};
-use crate::protocol::ErrorCode;
-use crate::torture::history::{Action, Key, LogOffset, Offsets, Watermark};
-use crate::torture::note::Note;
-use crate::types::{LeaderEpoch, NodeId};
+use crate::history::{Action, Key, LogOffset, Offsets, Watermark};
+use crate::note::Note;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{LeaderEpoch, NodeId};
+use purlin_client_core::{Cluster, Error, requests};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,14 +2,14 @@
 //! it had read. Nobody may listen, once another has its partitions.
 
 use super::World;
-use crate::client::group::Membership;
-use crate::client::{Cluster, Error, requests};
-use crate::protocol::messages::offset_commit::{
+use crate::history::{Action, Key, Kind, LogOffset, Offsets, Process};
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::torture::history::{Action, Key, Kind, LogOffset, Offsets, Process};
-use crate::types::PartitionIndex;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::PartitionIndex;
+use purlin_client_core::group::Membership;
+use purlin_client_core::{Cluster, Error, requests};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

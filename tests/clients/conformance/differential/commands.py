@@ -90,7 +90,7 @@ def verdicts(tools: ToolPair) -> None:
     theirs.close()
     ours.close()
     if missing:
-        raise Diverged("\n".join(["settings without a verdict in src/net/settings:", *missing]))
+        raise Diverged("\n".join(["settings without a verdict in src/core/settings:", *missing]))
 
 
 def await_cordon(tools: ToolPair, is_set: bool) -> None:

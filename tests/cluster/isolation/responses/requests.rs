@@ -6,6 +6,8 @@ use super::stored::{
 use crate::common::msg;
 use crate::common::wire::{Topic, fetch_request, produce_request};
 use bytes::Bytes;
+use purlin_admin_api::tags::{REBALANCE_TAG, REPORT_TAG, STOP_TAG, VERIFY_TAG};
+use purlin_admin_api::{audit, rebalance};
 use purlin_base::protocol::header::encode_request;
 use purlin_base::protocol::messages::create_topics::CreateTopicsRequest;
 use purlin_base::protocol::messages::describe_configs::DescribeConfigsRequest;
@@ -13,9 +15,7 @@ use purlin_base::protocol::messages::offset_fetch::OffsetFetchRequest;
 use purlin_base::protocol::messages::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest as TopologyUpdate;
 use purlin_base::protocol::{ApiKey, Request, Str};
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
-use purlin_messages::types::tags::{REBALANCE_TAG, REPORT_TAG, STOP_TAG, VERIFY_TAG};
-use purlin_messages::types::{audit, rebalance};
-use purlin_metadata::metadata::state::stop_cost::{Question, Target};
+use purlin_metadata::state::stop_cost::{Question, Target};
 
 /// How many items a request names whose response only repeats them.
 const ITEMS: usize = 100;

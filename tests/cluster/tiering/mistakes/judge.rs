@@ -2,9 +2,7 @@
 
 use super::{Kind, PARTITIONS};
 use crate::common::now_ms;
-use purlin_torture::torture::model::{
-    Anomaly, Model, Partition, Policy, Reach, Seen, Time, View, Write,
-};
+use purlin_torture::model::{Anomaly, Model, Partition, Policy, Reach, Seen, Time, View, Write};
 use serde_json::Value;
 
 pub const LEFT_IN_TOPIC: &str = "has the later offsets";

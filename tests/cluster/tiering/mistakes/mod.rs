@@ -13,7 +13,7 @@ use crate::audit::{self, Transactional};
 use crate::common::now_ms;
 use judge::{Moment, Written};
 use purlin_base::env::rng::Seeded;
-use purlin_torture::torture::model::Write;
+use purlin_torture::model::Write;
 use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};

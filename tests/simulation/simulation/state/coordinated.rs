@@ -17,8 +17,8 @@ use purlin_base::protocol::messages::offset_commit::{
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchGroupTopic};
 use purlin_base::types::{Offset, ProducerId, Sequence, TopicName, TopicPartition};
 use purlin_broker::kafka::partition_code;
-use purlin_coordinator::coordinator::{Caller, FetchOffsets, Request, Response};
-use purlin_server::node::simulated::{Refusal, Transactor};
+use purlin_coordinator::{Caller, FetchOffsets, Request, Response};
+use purlin_node::simulated::{Refusal, Transactor};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -18,9 +18,9 @@ use purlin_base::types::NodeId;
 use purlin_base::types::invariant::Invariant;
 use purlin_base::types::tier::Resolution;
 use purlin_broker::tiering;
-use purlin_metadata::metadata::state::State;
+use purlin_bucket::Version;
+use purlin_metadata::state::State;
 use purlin_replication::partition::Acks;
-use purlin_storage::bucket::Version;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

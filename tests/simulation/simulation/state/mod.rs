@@ -25,12 +25,12 @@ use futures::future::LocalBoxFuture;
 use port::{Handler, Place, Route, Want, World};
 use purlin_base::types::invariant::{Invariant, check};
 use purlin_base::types::{NodeId, PartitionIndex, TimestampMs};
-use purlin_metadata::metadata::state::configs::ConfigResource;
-use purlin_metadata::metadata::state::{
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_metadata::state::{
     AlterReassignments, Command, CreateTopics, DeleteTopics, NewTopic, Reassignment, TopicSelector,
 };
-use purlin_server::node::simulated::PeerCall;
-use purlin_torture::torture::model as reference;
+use purlin_node::simulated::PeerCall;
+use purlin_torture::model as reference;
 use rare::Rare;
 use routine::operator::Operator;
 use std::cell::Cell;

@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
-use purlin_metadata::metadata::state::bounds::AdvanceBounds;
+use purlin_metadata::state::bounds::AdvanceBounds;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -12,12 +12,11 @@ use purlin_base::env::rng::Seeded;
 use purlin_base::types::tier::Pointer;
 use purlin_base::types::{ClusterId, NodeId};
 use purlin_broker::tiering::{Proposal, Quorum, Status};
-use purlin_metadata::metadata::Image;
-use purlin_metadata::metadata::state::bucket;
-use purlin_metadata::metadata::state::{Delta, State, bounds};
-use purlin_storage::bucket::faulty::{Fault, Script, Server};
-use purlin_storage::bucket::{Bucket, ConnectOptions, Version};
-use purlin_storage::remote::{self, Home, Objects, heads};
+use purlin_bucket::faulty::{Fault, Script, Server};
+use purlin_bucket::{Bucket, ConnectOptions, Version};
+use purlin_metadata::Image;
+use purlin_metadata::state::{Delta, State, bounds, bucket};
+use purlin_remote::{Home, Objects, heads};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -68,7 +67,7 @@ impl Store {
     fn has_all(&self, place: Place, pointer: &Pointer) -> bool {
         let options = ConnectOptions { instance_credentials: false, retry_timeout: Duration::ZERO };
         let (store, home) = (
-            &remote::Store::standalone(self.server.client(Fault::None), options),
+            &purlin_remote::Store::standalone(self.server.client(Fault::None), options),
             &Home::new(pointer.cluster, place.id()),
         );
         let objects = Objects { store, home, index: place.index };
@@ -76,7 +75,9 @@ impl Store {
             let head = heads::newest(store, home, place.index).await?;
             let lost =
                 objects.lost(&objects.inventory(pointer).await?.blocks, &BTreeMap::new()).await?;
-            Ok::<_, remote::Error>(lost.is_empty() && head.is_some_and(|it| it.pointer == *pointer))
+            Ok::<_, purlin_remote::Error>(
+                lost.is_empty() && head.is_some_and(|it| it.pointer == *pointer),
+            )
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         runtime.expect("a runtime").block_on(check) == Ok(true)

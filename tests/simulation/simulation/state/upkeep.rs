@@ -10,8 +10,8 @@ use super::rare::Rare;
 use super::swarm::Work;
 use purlin_base::types::NodeId;
 use purlin_base::types::invariant::Invariant;
+use purlin_node::simulated::{Symptom, Upkeep};
 use purlin_replication::partition::Partition;
-use purlin_server::node::simulated::{Symptom, Upkeep};
 use std::path::Path;
 
 /// How far the clock may advance during one step of background work.

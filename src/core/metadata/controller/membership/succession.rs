@@ -5,20 +5,20 @@
 
 use super::vote_move::Objection;
 use super::{View, cluster_view};
-use crate::env::sync::Mutex;
+use crate::controller::{ControlAnswer, ControlCall};
 use crate::limits::quorum::YIELD_PAUSE_MS;
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS,
 };
-use crate::metadata::controller::{ControlAnswer, ControlCall};
-use crate::metadata::proposer::Proposer;
-use crate::metadata::raft::{Voter, node_id, raft_id};
-use crate::metadata::{Error, Handle};
-use crate::types::NodeId;
-use crate::types::mutant::Mutant;
-use crate::types::quorum::{ControllerMove, ControllerOutcome};
-use crate::types::version::Feature;
+use crate::proposer::Proposer;
+use crate::raft::{Voter, node_id, raft_id};
+use crate::{Error, Handle};
 use futures::future::BoxFuture;
+use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome};
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::NodeId;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::version::Feature;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
@@ -85,7 +85,7 @@ pub(crate) fn choose(
 
 /// Moves the role away from this node. Every move holds the proposer's turn for changes of members.
 #[derive(Debug)]
-pub(in crate::metadata) struct Succession {
+pub(crate) struct Succession {
     proposer: Arc<Proposer>,
     voter: Arc<Voter>,
     /// This node's `purlin.metadata.voters`.
@@ -95,11 +95,7 @@ pub(in crate::metadata) struct Succession {
 }
 
 impl Succession {
-    pub(in crate::metadata) fn new(
-        proposer: Arc<Proposer>,
-        voter: Arc<Voter>,
-        own_voters: usize,
-    ) -> Self {
+    pub(crate) fn new(proposer: Arc<Proposer>, voter: Arc<Voter>, own_voters: usize) -> Self {
         Self { proposer, voter, own_voters, yielded: Mutex::default() }
     }
 
@@ -160,7 +156,7 @@ impl Succession {
     }
 
     /// Gives up the role if a voter can take it. Returns whether another node has it now.
-    pub(in crate::metadata) async fn give_way(&self, wanted: Wanted) -> bool {
+    pub(crate) async fn give_way(&self, wanted: Wanted) -> bool {
         let Ok(_turn) = timeout(CALL_MAX, self.proposer.membership_turn.lock()).await else {
             return false;
         };
@@ -170,7 +166,7 @@ impl Succession {
     }
 
     /// Checks an operator's order on the controller, and carries it out.
-    pub(in crate::metadata) async fn serve(
+    pub(crate) async fn serve(
         &self,
         order: ControllerMove,
         is_dry_run: bool,

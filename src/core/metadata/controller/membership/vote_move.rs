@@ -5,14 +5,14 @@
 
 use super::succession::{Succession, Wanted};
 use super::{Change, View, carry_out, swapped};
+use crate::controller::{ControlAnswer, ControlCall};
 use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::metadata::controller::{ControlAnswer, ControlCall};
-use crate::metadata::proposer::Proposer;
-use crate::metadata::raft::{node_id, raft_id};
-use crate::metadata::{Error, Handle};
-use crate::types::mutant::Mutant;
-use crate::types::quorum::{MoveOutcome, VoteMove};
-use crate::types::version::Feature;
+use crate::proposer::Proposer;
+use crate::raft::{node_id, raft_id};
+use crate::{Error, Handle};
+use purlin_admin_api::quorum::{MoveOutcome, VoteMove};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::version::Feature;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ fn is_undone(view: &View, voters: &BTreeSet<u64>, from: u64, to: u64) -> bool {
 }
 
 /// Checks a move on the controller, and commits it.
-pub(in crate::metadata) async fn serve(
+pub(crate) async fn serve(
     proposer: &Proposer,
     succession: &Succession,
     order: VoteMove,

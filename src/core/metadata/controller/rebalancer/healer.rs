@@ -4,13 +4,13 @@ use super::super::super::state::rebalance::{Change, Disk, Heal, Healer, Sizes};
 use super::super::super::state::{Response, State};
 use super::super::super::{Error, Handle};
 use super::Rebalancer;
-use crate::env::running::RunningInstant;
-use crate::env::{pulse, spawn};
 use crate::limits::rebalance::{HEAL_STEP_MS, SIZES_AGE_MS_MAX};
-use crate::settings::Only;
-use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
-use crate::types::NodeId;
-use crate::types::rebalance::{DownNode, DownState, HealingStatus};
+use purlin_admin_api::rebalance::{DownNode, DownState, HealingStatus};
+use purlin_base::env::running::RunningInstant;
+use purlin_base::env::{pulse, spawn};
+use purlin_base::types::NodeId;
+use purlin_settings::Only;
+use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -132,7 +132,7 @@ impl Rebalancer {
     }
 
     /// Whether a node that stays down is replaced. None is until this node's settings are known.
-    pub(in crate::metadata) fn may_replace(&self, state: &State, node: NodeId) -> bool {
+    pub(crate) fn may_replace(&self, state: &State, node: NodeId) -> bool {
         self.node.get().is_some() && state.may_replace(node, self.timeout_setting())
     }
 

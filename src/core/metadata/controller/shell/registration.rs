@@ -1,13 +1,13 @@
 //! Carries out what `ownership::Registrations` decides about a broker's request to register.
 
 use super::{Done, Registered, Reply, Work};
+use crate::Error;
 use crate::limits::CONTROLLER_QUEUE_MAX;
-use crate::metadata::Error;
-use crate::metadata::ownership::{Decision, Holder, Presence, Probe, Process};
-use crate::metadata::proposer::Proposer;
-use crate::metadata::state::{Broker, Command, Refusal, RefusalKind, RegisterBroker, Response};
-use crate::rpc::Alive;
-use crate::types::NodeId;
+use crate::ownership::{Decision, Holder, Presence, Probe, Process};
+use crate::proposer::Proposer;
+use crate::state::{Broker, Command, Refusal, RefusalKind, RegisterBroker, Response};
+use purlin_base::types::NodeId;
+use purlin_rpc::Alive;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,14 +1,14 @@
 //! A group of one migrates, also across power cuts.
 
 use super::*;
-use crate::env::clock::SystemClock;
-use crate::env::disk_memory::MemoryDisk;
-use crate::metadata::state::tests::{Script, admission, create_topics, registration};
-use crate::metadata::state::{ChangeFencing, Delta, FencingChange, State, apply};
-use crate::metadata::{
+use crate::state::tests::{Script, admission, create_topics, registration};
+use crate::state::{ChangeFencing, Delta, FencingChange, State, apply};
+use crate::{
     ControllerOptions, MetadataOptions, NoPeers, RaftTiming, SnapshotOptions, StartAs, start_node,
 };
-use crate::types::ClusterId;
+use purlin_base::env::clock::SystemClock;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::types::ClusterId;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use super::super::super::state::{ChangeFencing, Delta, FencingChange, State, app
 use super::super::super::{Command, Response};
 use super::group::{Node, copy_dir, replace_dir, topic};
 use super::*;
-use crate::types::BrokerEpoch;
+use purlin_base::types::BrokerEpoch;
 
 /// What to propose as number `step`: deletes among creations, so that order matters.
 fn command(step: u64) -> Command {

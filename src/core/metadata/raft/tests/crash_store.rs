@@ -6,9 +6,9 @@
 use super::super::types::{Entry, LogId, Membership, SnapshotMeta, Vote};
 use super::super::{LogStore, Room, Snapshots, make_dir};
 use super::*;
-use crate::env::disk_memory::MemoryDisk;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::{EntryPayload, RaftLogReader as _};
+use purlin_base::env::disk_memory::MemoryDisk;
 use std::collections::BTreeMap;
 
 /// What one member of a group has promised to remember.
@@ -354,7 +354,12 @@ async fn after_a_failed_sync_nothing_is_answered_with_success_any_more() {
     let model = Model::default();
     run(&mut store, &model, &Op::Append(1)).await.expect("runs");
     let model = model.after(&Op::Append(1));
-    disk.fail(crate::env::disk_memory::OpKind::SyncData, "/log/", 0, std::io::ErrorKind::Other);
+    disk.fail(
+        purlin_base::env::disk_memory::OpKind::SyncData,
+        "/log/",
+        0,
+        std::io::ErrorKind::Other,
+    );
     assert!(run(&mut store, &model, &Op::Append(1)).await.is_err());
     let model = model.after(&Op::Append(1));
     assert!(run(&mut store, &model, &Op::Append(1)).await.is_err(), "and never again");

@@ -6,9 +6,9 @@ use super::members::cut_the_log;
 use super::mesh::{Group, wait};
 use super::*;
 use crate::limits::RAFT_SNAPSHOT_PIECE_BYTES;
-use crate::metadata::state::{Command, UnregisterBroker};
-use crate::metadata::{RaftCall, wire};
-use crate::security::access::{Change, ScramCredential, ScramMechanism};
+use crate::state::{Command, UnregisterBroker};
+use crate::{RaftCall, wire};
+use purlin_security::access::{Change, ScramCredential, ScramMechanism};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -3,9 +3,9 @@
 use super::super::super::state::tests::{Script, admission, create_topics, registration};
 use super::super::super::{Command, Error, Handle, Response, start};
 use super::*;
-use crate::env::disk_memory::MemoryDisk;
-use crate::env::spawn;
-use crate::metadata::state::State;
+use crate::state::State;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::env::spawn;
 use std::path::PathBuf;
 use tokio::task::JoinHandle;
 
@@ -46,13 +46,13 @@ pub(super) async fn register(handle: &Handle) {
     let Response::RegisterBroker(Ok(broker_epoch)) = response.expect("proposed") else {
         panic!("refused")
     };
-    let change = crate::metadata::state::FencingChange {
+    let change = crate::state::FencingChange {
         node_id: NodeId(1),
         broker_epoch,
         fenced: false,
         in_controlled_shutdown: false,
     };
-    let command = crate::metadata::state::ChangeFencing { changes: vec![change] };
+    let command = crate::state::ChangeFencing { changes: vec![change] };
     handle.propose(Command::ChangeFencing(command)).await.expect("proposed");
 }
 
@@ -209,8 +209,10 @@ async fn a_command_that_is_too_large_is_refused_before_it_is_written() {
     let node = Node::new();
     let handle = node.start().await.expect("starts");
     let mut huge = Script::default().new_topic("huge", 1, 1);
-    huge.configs =
-        vec![("retention.ms".into(), Some("5".repeat(crate::limits::METADATA_ENTRY_BYTES_MAX)))];
+    huge.configs = vec![(
+        "retention.ms".into(),
+        Some("5".repeat(purlin_rpc::limits::METADATA_ENTRY_BYTES_MAX)),
+    )];
     let command = Command::CreateTopics(create_topics(vec![huge], false));
     assert!(matches!(handle.propose(command).await, Err(Error::TooLarge { .. })));
     handle.shutdown().await.expect("stops");
@@ -222,7 +224,7 @@ async fn a_failed_sync_stops_the_group_and_says_so() {
     let handle = node.start().await.expect("starts");
     register(&handle).await;
     node.disk.fail(
-        crate::env::disk_memory::OpKind::SyncData,
+        purlin_base::env::disk_memory::OpKind::SyncData,
         "/log/",
         0,
         std::io::ErrorKind::Other,

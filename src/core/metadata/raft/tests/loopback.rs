@@ -5,9 +5,9 @@ use super::super::super::{Admission, SnapshotOptions, StartAs, start};
 use super::members::{propose_on, register};
 use super::mesh::{Node, wait};
 use super::*;
-use crate::env::{shutdown, spawn};
-use crate::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
-use crate::rpc::{self, Caller, Handlers, Own, Pool, ReplicaHandler, Server};
+use purlin_base::env::{shutdown, spawn};
+use purlin_rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
+use purlin_rpc::{Caller, Handlers, Own, Pool, ReplicaHandler, Server};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
@@ -98,7 +98,7 @@ async fn join(seed: &str, id: i32) -> Running {
     let incarnation = node.incarnation();
     let within = Duration::from_secs(20);
     let (identity, answer) =
-        rpc::admit(seed, incarnation, &rpc, admission_call(&asked), within, None)
+        purlin_rpc::admit(seed, incarnation, &rpc, admission_call(&asked), within, None)
             .await
             .expect("the seed answers");
     let admitted = admission_answer(&answer).expect("answered").expect("let in");
@@ -118,7 +118,7 @@ async fn nobody_joins_before_the_first_node_has_its_id() {
     let (seed, rpc) = (&first.node.address, &early.address);
     let asked = Admission { directory: early.directory, wanted: None, rpc: rpc.clone() };
     let (call, within) = (admission_call(&asked), Duration::from_secs(20));
-    let answer = rpc::admit(seed, early.incarnation(), rpc, call, within, None).await;
+    let answer = purlin_rpc::admit(seed, early.incarnation(), rpc, call, within, None).await;
     let (_, answer) = answer.expect("the seed answers");
     admission_answer(&answer).expect_err("it would get the first node's id");
 }

@@ -5,11 +5,11 @@ use super::super::super::state::{AllocateProducerIds, RegisterBroker, Response, 
 use super::super::super::{Command, Error, Handle, Heartbeat, HeartbeatAnswer};
 use super::mesh::{Group, Node, wait};
 use super::*;
-use crate::env::spawn;
-use crate::metadata::contact::confirmation_age_ms_max;
-use crate::metadata::state::configs::voters;
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
-use crate::types::{BrokerEpoch, IncarnationId};
+use crate::contact::confirmation_age_ms_max;
+use crate::state::configs::voters;
+use purlin_base::env::spawn;
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::types::{BrokerEpoch, IncarnationId};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -322,7 +322,7 @@ async fn calls_that_are_lost_late_or_made_twice_do_no_harm() {
 async fn entries_that_take_longer_than_a_heartbeat_are_committed() {
     let group = Group::new(3, 3).await;
     let term = group.node(1).handle().status().term;
-    group.mesh.slow(3 * crate::limits::RAFT_HEARTBEAT_MS);
+    group.mesh.slow(3 * purlin_settings::limits::RAFT_HEARTBEAT_MS);
     let within = Duration::from_secs(5);
     for node in &group.nodes {
         let answer = node.handle().propose_within(command(&group, node), within).await;
@@ -424,7 +424,7 @@ async fn a_controller_without_a_majority_does_not_extend_the_session_of_a_neighb
         group.mesh.isolate(neighbour, &majority, isolated);
     };
     cut(true);
-    let age_ms = confirmation_age_ms_max(crate::limits::BROKER_SESSION_TIMEOUT_MS);
+    let age_ms = confirmation_age_ms_max(purlin_settings::limits::BROKER_SESSION_TIMEOUT_MS);
     tokio::time::sleep(Duration::from_millis(age_ms + 1)).await;
     assert!(!is_extended().await);
     cut(false);
@@ -488,7 +488,7 @@ async fn a_voter_that_is_removed_gives_its_place_to_a_learner() {
         (gone && status.voters.len() == 3 && status.learners.is_empty()).then_some(())
     })
     .await;
-    use crate::rpc::ControlHandler as _;
+    use purlin_rpc::ControlHandler as _;
     assert!(leader.refuses(removed).expect("refused").contains("join again"));
     assert_eq!(leader.refuses(controller), None);
     group.nodes.retain(|node| node.id != removed);
@@ -568,7 +568,7 @@ async fn a_process_that_misses_a_probe_keeps_its_id_until_its_session_ends() {
     let cut = Instant::now();
     let taken = group.node(controller.0).handle().register(second).await.expect("answered");
     taken.expect("the first one has lost its session");
-    let options = crate::metadata::ControllerOptions::default();
+    let options = crate::ControllerOptions::default();
     let lease = Duration::from_millis(options.session_timeout_ms - options.heartbeat_ms);
     assert!(cut.elapsed() >= lease, "it was replaced after {:?}", cut.elapsed());
     group.stop().await;
@@ -576,7 +576,7 @@ async fn a_process_that_misses_a_probe_keeps_its_id_until_its_session_ends() {
 
 #[tokio::test]
 async fn scenario_26_a_member_that_lost_its_directory_does_not_vote_again() {
-    let disk = crate::env::disk_memory::MemoryDisk::new();
+    let disk = purlin_base::env::disk_memory::MemoryDisk::new();
     let state = tempfile::tempdir().expect("a directory");
     let mut options = options(Arc::new(disk), &state.path().join("state"));
     options.start_as = StartAs::Member;

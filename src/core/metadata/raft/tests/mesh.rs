@@ -9,18 +9,18 @@ use super::super::calls::AppendRequest;
 use super::super::store::Owner;
 use super::slow_disk::{Delay, SlowDisk};
 use super::{CLUSTER, Dice};
-use crate::env::clock::{Clock, ManualClock};
-use crate::env::disk_memory::MemoryDisk;
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::metadata::controller::ControlCall;
-use crate::metadata::state::{Command, features};
-use crate::metadata::wire;
-use crate::rpc::{self, Alive, Disconnected, Identity, Payload};
-use crate::types::version::MetadataVersion;
-use crate::types::{DirectoryId, IncarnationId, NodeId, TimestampMs};
+use crate::controller::ControlCall;
+use crate::state::{Command, features};
+use crate::wire;
 use futures::future::BoxFuture;
 use openraft::EntryPayload;
+use purlin_base::env::clock::{Clock, ManualClock};
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{DirectoryId, IncarnationId, NodeId, TimestampMs};
+use purlin_rpc::{Alive, Disconnected, Identity, Payload};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,8 +132,12 @@ impl Mesh {
     fn remove(&self, address: &str) {
         let mut state = self.0.lock();
         let Some((node, incarnation, _)) = state.running.remove(address) else { return };
-        let lost =
-            Disconnected { node, incarnation, rpc: address.to_owned(), class: rpc::Class::Raft };
+        let lost = Disconnected {
+            node,
+            incarnation,
+            rpc: address.to_owned(),
+            class: purlin_rpc::Class::Raft,
+        };
         for (other, news) in &state.news {
             if *other != node {
                 let _ = news.send(lost.clone());
@@ -147,7 +151,7 @@ impl Mesh {
 struct Side {
     mesh: Mesh,
     own: NodeId,
-    caller: rpc::Caller,
+    caller: purlin_rpc::Caller,
 }
 
 /// What the network does to a call.
@@ -167,14 +171,14 @@ fn has_uniform_members(request: &Payload) -> bool {
 }
 
 impl Side {
-    fn fate(&self, address: &str, call: Option<&RaftCall>) -> Result<Fate, rpc::Error> {
+    fn fate(&self, address: &str, call: Option<&RaftCall>) -> Result<Fate, purlin_rpc::Error> {
         let address = address.to_owned();
         let mut state = self.mesh.0.lock();
         let Some((node, _, handle)) = state.running.get(&address).cloned() else {
-            return Err(rpc::Error::Unreachable { address, reason: "refused".to_owned() });
+            return Err(purlin_rpc::Error::Unreachable { address, reason: "refused".to_owned() });
         };
         if state.cut.contains(&(self.own, node)) || state.cut.contains(&(node, self.own)) {
-            return Err(rpc::Error::Unknown { address, reason: "cut".to_owned() });
+            return Err(purlin_rpc::Error::Unknown { address, reason: "cut".to_owned() });
         }
         handle.heard_from(&self.caller);
         let after_ms = state.one_way_ms;
@@ -182,12 +186,12 @@ impl Side {
         if let Some(RaftCall::Snapshot(_)) = call {
             state.pieces += 1;
             if state.lose_piece_after.is_some_and(|after| state.pieces > after) {
-                return Err(rpc::Error::Unknown { address, reason: "lost".to_owned() });
+                return Err(purlin_rpc::Error::Unknown { address, reason: "lost".to_owned() });
             }
         }
         if let Some(RaftCall::Append(request)) = call {
             if state.loses_new_voters && has_uniform_members(request) {
-                return Err(rpc::Error::Unknown { address, reason: "lost".to_owned() });
+                return Err(purlin_rpc::Error::Unknown { address, reason: "lost".to_owned() });
             }
             state.appends += 1;
             before_ms += state.slow_ms;
@@ -197,7 +201,7 @@ impl Side {
             let percent = *percent;
             let mut happens = || dice.below(100) < percent;
             if happens() {
-                return Err(rpc::Error::Unknown { address, reason: "lost".to_owned() });
+                return Err(purlin_rpc::Error::Unknown { address, reason: "lost".to_owned() });
             }
             (twice, answer_lost) = (happens(), happens());
             let late = happens();
@@ -212,9 +216,9 @@ async fn deliver<F, T>(
     fate: Fate,
     address: String,
     serve: impl Fn(Handle) -> F + Send + 'static,
-) -> Result<T, rpc::Error>
+) -> Result<T, purlin_rpc::Error>
 where
-    F: Future<Output = Result<T, rpc::Declined>> + Send + 'static,
+    F: Future<Output = Result<T, purlin_rpc::Declined>> + Send + 'static,
     T: Send + 'static,
 {
     let answer_lost = fate.answer_lost;
@@ -230,13 +234,15 @@ where
         }
         answer
     });
-    let unknown =
-        |reason: &str| rpc::Error::Unknown { address: address.clone(), reason: reason.to_owned() };
+    let unknown = |reason: &str| purlin_rpc::Error::Unknown {
+        address: address.clone(),
+        reason: reason.to_owned(),
+    };
     match arriving.await.ok().flatten() {
         Some(_) if answer_lost => Err(unknown("the answer was lost")),
         Some(Ok(answer)) => Ok(answer),
         Some(Err(declined)) => {
-            Err(rpc::Error::Declined { address: address.clone(), reason: declined.0 })
+            Err(purlin_rpc::Error::Declined { address: address.clone(), reason: declined.0 })
         }
         None => Err(unknown("it panicked")),
     }
@@ -245,9 +251,9 @@ where
 async fn limited<T>(
     within: Duration,
     address: String,
-    call: impl Future<Output = Result<T, rpc::Error>>,
-) -> Result<T, rpc::Error> {
-    let late = || rpc::Error::Unknown { address, reason: "late".to_owned() };
+    call: impl Future<Output = Result<T, purlin_rpc::Error>>,
+) -> Result<T, purlin_rpc::Error> {
+    let late = || purlin_rpc::Error::Unknown { address, reason: "late".to_owned() };
     tokio::time::timeout(within, call).await.unwrap_or_else(|_| Err(late()))
 }
 
@@ -269,10 +275,10 @@ impl Peers for Side {
         _: NodeId,
         address: &str,
         _: Duration,
-    ) -> BoxFuture<'static, Result<(), rpc::Error>> {
+    ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>> {
         let there = self.mesh.0.lock().running.contains_key(address);
         let (address, reason) = (address.to_owned(), "refused".to_owned());
-        let outcome = there.then_some(()).ok_or(rpc::Error::Unreachable { address, reason });
+        let outcome = there.then_some(()).ok_or(purlin_rpc::Error::Unreachable { address, reason });
         Box::pin(async { outcome })
     }
 
@@ -281,7 +287,7 @@ impl Peers for Side {
         Box::pin(limited(within, address.clone(), async move {
             let is_release = matches!(wire::unpack(&call), Ok(ControlCall::Release(_)));
             if is_release && this.mesh.0.lock().loses_releases {
-                return Err(rpc::Error::Unknown { address, reason: "lost".to_owned() });
+                return Err(purlin_rpc::Error::Unknown { address, reason: "lost".to_owned() });
             }
             let mut fate = this.fate(&address, None)?;
             // One connection carries a call once; what may be lost is the answer.
@@ -399,7 +405,7 @@ impl Node {
             (false, _) => StartAs::Joiner,
         };
         let mut options = self.bare_options(voters, start_as);
-        let caller = rpc::Caller {
+        let caller = purlin_rpc::Caller {
             node: Some(self.id),
             incarnation: self.incarnation(),
             rpc: self.address.clone(),

@@ -18,9 +18,9 @@ mod transfer;
 use super::super::{
     ControllerOptions, MetadataOptions, NoPeers, RaftTiming, SnapshotOptions, StartAs,
 };
-use crate::env::clock::SystemClock;
-use crate::env::disk::Disk;
-use crate::types::{ClusterId, NodeId};
+use purlin_base::env::clock::SystemClock;
+use purlin_base::env::disk::Disk;
+use purlin_base::types::{ClusterId, NodeId};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ impl Dice {
 
 /// The seeds of a randomised test: one, and `more` after it.
 fn seeds(more: u64) -> Vec<u64> {
-    crate::seed::range(1..more + 2).collect()
+    purlin_base::testing::seed::range(1..more + 2).collect()
 }
 
 /// Names the seed when a test fails under it.

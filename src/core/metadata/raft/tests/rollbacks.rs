@@ -4,8 +4,8 @@ use super::super::types::Vote;
 use super::faults::grant_vote;
 use super::members::{cut_the_log, register};
 use super::mesh::{Group, wait};
-use crate::metadata::state::{AllocateProducerIds, Command, UnregisterBroker};
-use crate::types::NodeId;
+use crate::state::{AllocateProducerIds, Command, UnregisterBroker};
+use purlin_base::types::NodeId;
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]

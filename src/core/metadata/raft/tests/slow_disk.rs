@@ -1,7 +1,7 @@
 //! An in-memory disk whose syncs take time.
 
-use crate::env::disk::{DirEntry, Disk, DiskFile, DiskSpace, OpenMode};
-use crate::env::disk_memory::MemoryDisk;
+use purlin_base::env::disk::{DirEntry, Disk, DiskFile, DiskSpace, OpenMode};
+use purlin_base::env::disk_memory::MemoryDisk;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};

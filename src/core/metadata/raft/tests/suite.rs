@@ -3,11 +3,11 @@
 use super::super::types::TypeConfig;
 use super::super::{LogStore, Machine, open};
 use super::*;
-use crate::env::disk::RealDisk;
-use crate::env::disk_memory::MemoryDisk;
-use crate::metadata::publisher::Publisher;
+use crate::publisher::Publisher;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
+use purlin_base::env::disk::RealDisk;
+use purlin_base::env::disk_memory::MemoryDisk;
 use tempfile::TempDir;
 
 struct Builder {

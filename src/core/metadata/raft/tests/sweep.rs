@@ -4,8 +4,8 @@ use super::super::repair::repair;
 use super::super::segments;
 use super::mesh::{DIR, Group, Node, wait};
 use super::*;
-use crate::env::disk::{OpenMode, RealDisk};
 use futures::StreamExt as _;
+use purlin_base::env::disk::{OpenMode, RealDisk};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -194,7 +194,7 @@ fn repair_node(node: &Node, apply: bool) -> u64 {
 }
 
 async fn sweep_all(nodes: i32, role: usize) {
-    let seed = crate::seed::get(1);
+    let seed = purlin_base::testing::seed::get(1);
     let _say = SaySeed(seed, "raft::tests::sweep");
     let mut dice = Dice(seed);
     let sweeps = cases().map(|case| sweep(nodes, role, case, dice.next()));

@@ -3,11 +3,9 @@
 use super::mesh::{Group, wait};
 use super::*;
 use crate::limits::quorum::YIELD_PAUSE_MS;
-use crate::metadata::state::configs::{self, ConfigResource};
-use crate::metadata::state::{
-    AlterConfigs, Command, ConfigAlteration, ConfigChange, UnregisterBroker,
-};
-use crate::types::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
+use crate::state::configs::{self, ConfigResource};
+use crate::state::{AlterConfigs, Command, ConfigAlteration, ConfigChange, UnregisterBroker};
+use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

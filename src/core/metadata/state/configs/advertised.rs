@@ -4,10 +4,9 @@
 
 use super::super::{Broker, Delta, Endpoint, State};
 use super::{ConfigResource, change};
-use crate::settings;
-use crate::settings::broker::names::ADVERTISED_LISTENERS as CONFIG;
-use crate::types::NodeId;
 use core::net::{IpAddr, Ipv6Addr};
+use purlin_base::types::NodeId;
+use purlin_settings::broker::names::ADVERTISED_LISTENERS as CONFIG;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
@@ -29,7 +28,7 @@ fn parse(item: &str) -> Option<(&str, &str, u16)> {
 
 pub(super) fn check(broker: &Broker, list: &str) -> Result<(), String> {
     let mut seen = BTreeSet::new();
-    for item in settings::entries(list) {
+    for item in purlin_settings::entries(list) {
         let (name, ..) = parse(item).ok_or_else(|| {
             format!("{CONFIG}: write {item:?} as NAME://HOST:PORT, with an address for clients")
         })?;
@@ -54,7 +53,9 @@ pub fn endpoint<'a>(
     let registered = broker.endpoint(listener)?;
     let list = state.configs(&ConfigResource::Broker(broker.id)).and_then(|it| it.get(CONFIG));
     let set = list.and_then(|list| {
-        settings::entries(list).filter_map(parse).find(|it| it.0.eq_ignore_ascii_case(listener))
+        purlin_settings::entries(list)
+            .filter_map(parse)
+            .find(|it| it.0.eq_ignore_ascii_case(listener))
     });
     Some(match set {
         Some((_, host, port)) => {
@@ -74,7 +75,7 @@ pub fn endpoints(state: &State, broker: &Broker) -> Vec<Endpoint> {
         .collect()
 }
 
-pub(in super::super) fn reset(state: &mut State, node: NodeId, delta: &mut Delta) {
+pub(in crate::state) fn reset(state: &mut State, node: NodeId, delta: &mut Delta) {
     let resource = ConfigResource::Broker(node);
     let mut configs = state.configs(&resource).cloned().unwrap_or_default();
     if configs.remove(CONFIG).is_some() {

@@ -7,21 +7,19 @@ use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::{ConfigUpdate, conflict};
 use super::{ConfigResource, defaults, effects, protection, tier};
-use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::settings::broker::{
+use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::restore::HIDDEN_CONFIGS;
+use purlin_settings::broker::{
     ADVERTISED_LISTENERS, CORDONED_LOG_DIRS, MAX_CONNECTIONS_PER_IP_OVERRIDES, RETAINED_DEFAULTS,
 };
-use crate::settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS};
-use crate::settings::{
-    self, ConfigKind, Dynamic, Listed, Only, Owner, Setting, Verdict, address_limits,
-};
-use crate::types::restore::HIDDEN_CONFIGS;
-use purlin_base::ordered::CollectTree as _;
+use purlin_settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS};
+use purlin_settings::{ConfigKind, Dynamic, Listed, Only, Owner, Setting, Verdict, address_limits};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Changes configs, resource by resource; one that is refused stays as it is, whole.
-pub(in super::super) fn alter(
+pub(in crate::state) fn alter(
     state: &mut State,
     command: &AlterConfigs,
     delta: &mut Delta,
@@ -58,7 +56,7 @@ pub(in super::super) fn alter(
 }
 
 /// Stores configs that the controller has validated.
-pub(in super::super) fn set(
+pub(in crate::state) fn set(
     state: &mut State,
     updates: &[ConfigUpdate],
     delta: &mut Delta,
@@ -78,7 +76,7 @@ pub(in super::super) fn set(
     results
 }
 
-pub(in super::super) fn store(
+pub(in crate::state) fn store(
     state: &mut State,
     resource: &ConfigResource,
     configs: ConfigMap,
@@ -123,7 +121,7 @@ fn check_exists(state: &State, resource: &ConfigResource) -> Result<(), Refusal>
 }
 
 /// What is set after a change; refused as a whole if any part of it is wrong.
-pub(in super::super) fn changed(
+pub(in crate::state) fn changed(
     state: &State,
     resource: &ConfigResource,
     current: &ConfigMap,
@@ -267,8 +265,8 @@ fn apply_op(
             let current = configs
                 .get(&op.name)
                 .map_or(definition.default.unwrap_or_default(), String::as_str);
-            let mut list: Vec<&str> = settings::entries(current).collect();
-            for entry in settings::entries(given) {
+            let mut list: Vec<&str> = purlin_settings::entries(current).collect();
+            for entry in purlin_settings::entries(given) {
                 if op.kind == ConfigOpKind::Subtract {
                     list.retain(|have| *have != entry);
                 } else if !list.contains(&entry) {
@@ -284,12 +282,12 @@ fn apply_op(
 
 fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Refusal> {
     let (found, of) = match resource {
-        ConfigResource::Topic(_) => (settings::topic(name), "topic"),
-        ConfigResource::Broker(_) => (settings::broker(name), "broker"),
+        ConfigResource::Topic(_) => (purlin_settings::topic(name), "topic"),
+        ConfigResource::Broker(_) => (purlin_settings::broker(name), "broker"),
         ConfigResource::BrokerDefault => {
             let is_shared =
                 |row: &&Setting| row.listed != Listed::Never || row.owner == Owner::Cluster;
-            (settings::broker(name).filter(is_shared), "broker")
+            (purlin_settings::broker(name).filter(is_shared), "broker")
         }
     };
     found.ok_or_else(|| {
@@ -303,7 +301,7 @@ fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Re
 }
 
 fn check_changeable(resource: &ConfigResource, name: &str) -> Result<(), Refusal> {
-    match settings::verdict(name) {
+    match purlin_settings::verdict(name) {
         Some(Verdict::Refused(instead)) if !matches!(resource, ConfigResource::Topic(_)) => {
             let message = format!("{name} cannot be changed while the node runs: {instead}");
             Err(Refusal::new(RefusalKind::InvalidRequest, message))
@@ -380,7 +378,7 @@ impl State {
     /// Whether a new topic could have this config.
     pub fn accepts_topic_config(&self, key: &str, value: &str) -> bool {
         let change = ConfigChange::Replace(vec![(key.to_owned(), Some(value.to_owned()))]);
-        crate::types::TopicName::new("any").is_ok_and(|name| {
+        purlin_base::types::TopicName::new("any").is_ok_and(|name| {
             changed(self, &ConfigResource::Topic(name), &ConfigMap::new(), &change).is_ok()
         })
     }

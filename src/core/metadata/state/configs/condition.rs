@@ -5,8 +5,8 @@
 
 use super::super::{Command, State};
 use super::{ConfigResource, defaults};
-use crate::settings::broker::PUBLISHED_CONDITION;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
+use purlin_settings::broker::PUBLISHED_CONDITION;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {

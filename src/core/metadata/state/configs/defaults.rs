@@ -11,17 +11,17 @@ use super::super::command::{
 use super::super::model::{ConfigMap, State};
 use super::effective::{ConfigLayers, StaticConfigs};
 use super::{ConfigResource, remote_url};
-use crate::settings::broker::{PUBLISHED_DEFAULTS, RETAINED_DEFAULTS};
-use crate::settings::{self, Key, Listed, Only, ReadOnly, Safer, Setting};
-use crate::types::NodeId;
-use crate::types::mutant::Mutant;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_base::types::mutant::Mutant;
+use purlin_settings::broker::{PUBLISHED_DEFAULTS, RETAINED_DEFAULTS};
+use purlin_settings::{Key, Listed, Only, ReadOnly, Safer, Setting};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// Whether a broker config is hidden from clients.
 pub(crate) fn is_published(name: &str) -> bool {
-    settings::broker(name).is_some_and(|it| it.listed == Listed::Never)
+    purlin_settings::broker(name).is_some_and(|it| it.listed == Listed::Never)
 }
 
 /// A broker config that decides what is deleted.
@@ -37,7 +37,7 @@ static COMPARED: LazyLock<Vec<Compared>> = LazyLock::new(|| {
         let topic = it.topic_config();
         Some(Compared { name: it.name(), safer: it.safer?, topic })
     };
-    settings::BROKER.iter().filter_map(compared).collect()
+    purlin_settings::BROKER.iter().filter_map(compared).collect()
 });
 
 impl Compared {
@@ -210,7 +210,7 @@ pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
 }
 
 /// The configs of the cluster that [`retention`] sets.
-pub(in super::super) fn kept_by_removal(
+pub(in crate::state) fn kept_by_removal(
     before: &State,
     after: &State,
 ) -> Vec<(&'static str, String)> {
@@ -363,7 +363,10 @@ mod tests {
             assert_eq!((found.delete, found.compact), (true, false));
             assert_eq!(found.compaction_lag_ms_min, 5);
         }
-        assert_eq!(largest(&script.state, settings::broker::OFFSETS_RETENTION_MINUTES), 10_080);
+        assert_eq!(
+            largest(&script.state, purlin_settings::broker::OFFSETS_RETENTION_MINUTES),
+            10_080
+        );
         let own = Mutant::LocalDefaultsDelete.with(|| defaults_on(&script.state, NODES[1]));
         assert_eq!(own.retention_ms, 604_800_000);
     }
@@ -401,7 +404,10 @@ mod tests {
             "log.retention.ms=-1;offsets.retention.minutes=99999"
         );
         assert_eq!(defaults_on(&script.state, NODES[1]).retention_ms, -1);
-        assert_eq!(largest(&script.state, settings::broker::OFFSETS_RETENTION_MINUTES), 99_999);
+        assert_eq!(
+            largest(&script.state, purlin_settings::broker::OFFSETS_RETENTION_MINUTES),
+            99_999
+        );
         assert_eq!(retention(&before, &script.state), None);
         for typo in ["nonsense", "log.retention=-1", "log.retention.ms=7d"] {
             assert!(check_retained(typo).is_err(), "{typo}");

@@ -4,12 +4,12 @@ use super::super::election::insync_min_of;
 use super::super::migration;
 use super::super::model::ConfigMap;
 use crate::limits;
-use crate::settings::broker::{
-    MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP, MAX_CONNECTIONS_PER_IP_OVERRIDES,
-};
-use crate::settings::{self, ConfigKind, Dynamic, Listed, Owner, Setting, Source, Unset};
 use core::net::IpAddr;
 use purlin_base::ordered::SortDyn as _;
+use purlin_settings::broker::{
+    MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP, MAX_CONNECTIONS_PER_IP_OVERRIDES,
+};
+use purlin_settings::{ConfigKind, Dynamic, Listed, Owner, Setting, Source, Unset};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -89,7 +89,7 @@ impl<'a> ConfigLayers<'a> {
     pub fn describe_topic(&self) -> Vec<ConfigEntry> {
         let describe = |row: &Setting| {
             let own = self.own(row).map(|value| synonym(row, value, ConfigSource::Topic));
-            let behind = row.synonyms.iter().filter_map(|it| settings::broker(it.name));
+            let behind = row.synonyms.iter().filter_map(|it| purlin_settings::broker(it.name));
             let mut synonyms = Vec::from_iter(own);
             synonyms.extend(behind.flat_map(|it| self.broker_synonyms(it, self.replicas)));
             // Values of a more general layer count only where the more special ones are
@@ -98,7 +98,7 @@ impl<'a> ConfigLayers<'a> {
             entry(row, self.topic_value_and_source(row), synonyms)
         };
         let is_shown = |row: &&Setting| row.listed == Listed::Always || self.own(row).is_some();
-        settings::TOPIC.iter().filter(is_shown).map(describe).collect()
+        purlin_settings::TOPIC.iter().filter(is_shown).map(describe).collect()
     }
 
     /// Every broker config with the value that counts, sorted by name.
@@ -109,7 +109,7 @@ impl<'a> ConfigLayers<'a> {
             let first = synonyms.first().map(|it| (it.value.clone(), it.source));
             entry(row, first.unwrap_or((None, ConfigSource::Default)), synonyms)
         };
-        settings::listed(settings::BROKER).map(describe).collect()
+        purlin_settings::listed(purlin_settings::BROKER).map(describe).collect()
     }
 
     /// The value of one broker config: `num.partitions`, `default.replication.factor`,
@@ -117,7 +117,7 @@ impl<'a> ConfigLayers<'a> {
     /// not known.
     #[must_use]
     pub fn broker_value(&self, name: &str) -> Option<String> {
-        let row = settings::broker(name).filter(|row| row.listed == Listed::Always)?;
+        let row = purlin_settings::broker(name).filter(|row| row.listed == Listed::Always)?;
         self.broker_given(row).or_else(|| self.default_of(row, self.brokers)).map(Cow::into_owned)
     }
 
@@ -130,7 +130,7 @@ impl<'a> ConfigLayers<'a> {
     /// The connections that one address may have: its override, or else `max.connections.per.ip`.
     pub fn connection_limit_of(&self, address: IpAddr) -> usize {
         let overrides = self.broker_given(MAX_CONNECTIONS_PER_IP_OVERRIDES.row);
-        let own = overrides.and_then(|list| settings::address_limits::find(&list, address));
+        let own = overrides.and_then(|list| purlin_settings::address_limits::find(&list, address));
         own.unwrap_or_else(|| self.connection_limits().1)
     }
 
@@ -147,7 +147,7 @@ impl<'a> ConfigLayers<'a> {
     /// The layers of broker configs that count for a config of this name: what all nodes must
     /// agree on is not taken from one of them, and what an upgrade has stored yields to a node's setting.
     fn broker_layers(&self, name: &str) -> [(Option<&'a ConfigMap>, ConfigSource); 3] {
-        let own = settings::owner(name) != Owner::TopicOrCluster;
+        let own = purlin_settings::owner(name) != Owner::TopicOrCluster;
         let yields =
             migration::yields(self.broker_default, name) && self.statics.0.contains_key(name);
         [
@@ -215,9 +215,9 @@ impl<'a> ConfigLayers<'a> {
 
 /// The scopes of broker configs.
 trait OfBroker {}
-impl OfBroker for settings::ReadOnly {}
-impl OfBroker for settings::PerBroker {}
-impl OfBroker for settings::ClusterWide {}
+impl OfBroker for purlin_settings::ReadOnly {}
+impl OfBroker for purlin_settings::PerBroker {}
+impl OfBroker for purlin_settings::ClusterWide {}
 
 impl<S: OfBroker> Source<S> for ConfigLayers<'_> {
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
@@ -229,7 +229,7 @@ impl<S: OfBroker> Source<S> for ConfigLayers<'_> {
     }
 }
 
-impl Source<settings::Topic> for ConfigLayers<'_> {
+impl Source<purlin_settings::Topic> for ConfigLayers<'_> {
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
         Some(self.topic_given(row)?.0)
     }

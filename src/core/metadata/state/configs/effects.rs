@@ -7,7 +7,7 @@ use super::super::response::{Refusal, RefusalKind};
 use super::super::sweep::{self, shared_config, shared_config_of};
 use super::ConfigResource;
 use super::condition::Condition;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 
 /// Holds the elections that follow from configs that changed since `before`.
 ///

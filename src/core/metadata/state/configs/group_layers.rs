@@ -6,7 +6,7 @@
 use super::super::{ConfigMap, State};
 use super::ConfigLayers;
 use super::named::Named;
-use crate::settings::{GROUP, Group, Key, Setting, Source};
+use purlin_settings::{GROUP, Group, Key, Setting, Source};
 use std::borrow::Cow;
 
 /// The session timeout and the heartbeat interval of one type of group.

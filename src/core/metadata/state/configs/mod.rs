@@ -21,13 +21,13 @@ pub mod voters;
 
 pub(super) use change::{alter, changed, set, store};
 
-pub use crate::settings::{ConfigKind, Dynamic, Synonym, Valid, canonical};
 pub use effective::{ConfigEntry, ConfigLayers, ConfigSource, ConfigSynonymValue, StaticConfigs};
+pub use purlin_settings::{ConfigKind, Dynamic, Synonym, Valid, canonical};
 pub use shared::{SharedConfig, belongs_to_cluster};
 pub use topic::TopicConfig;
 
-use crate::settings::broker;
-use crate::types::{NodeId, TopicName};
+use purlin_base::types::{NodeId, TopicName};
+use purlin_settings::broker;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -10,8 +10,9 @@ use super::super::validated::conflict;
 use super::effective::ConfigLayers;
 use super::group_layers::GroupLayers;
 use super::{change, share};
-use crate::limits::{CONFIG_VALUE_BYTES_MAX, GROUP_NAME_BYTES_MAX};
-use crate::settings::{self, ConfigKind, Listed, Setting, group};
+use crate::limits::GROUP_NAME_BYTES_MAX;
+use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
+use purlin_settings::{ConfigKind, Listed, Setting, group};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -67,13 +68,13 @@ impl Named {
     }
 
     /// The key of its record in snapshots and in the state store.
-    pub(in super::super) fn key(&self) -> Vec<u8> {
+    pub(in crate::state) fn key(&self) -> Vec<u8> {
         let kind = u8::from(matches!(self, Self::ClientMetrics(_)));
         [&[b'g', kind], self.name().as_bytes()].concat()
     }
 
     /// Reads a [`Self::key`] without its first byte.
-    pub(in super::super) fn from_key(key: &[u8]) -> Option<Self> {
+    pub(in crate::state) fn from_key(key: &[u8]) -> Option<Self> {
         let (kind, name) = key.split_first()?;
         let name = std::str::from_utf8(name).ok()?.to_owned();
         match kind {
@@ -85,13 +86,13 @@ impl Named {
 
     fn rows(&self) -> &'static [Setting] {
         match self {
-            Self::Group(_) => settings::GROUP,
+            Self::Group(_) => purlin_settings::GROUP,
             Self::ClientMetrics(_) => group::CLIENT_METRICS,
         }
     }
 
     fn definition(&self, name: &str) -> Option<&'static Setting> {
-        settings::find(self.rows(), name)
+        purlin_settings::find(self.rows(), name)
     }
 }
 
@@ -169,7 +170,7 @@ fn check_group(state: &State, layers: &GroupLayers<'_>, before: &ConfigMap) -> R
     let timeouts = [group::CONSUMER_SESSION_TIMEOUT_MS, group::CONSUMER_HEARTBEAT_INTERVAL_MS];
     timeouts.iter().try_for_each(|key| layers.check_bounds(key.row))?;
     layers.check_order(&timeouts)?;
-    for row in settings::GROUP.iter().filter(|row| layers.new_value(before, row).is_some()) {
+    for row in purlin_settings::GROUP.iter().filter(|row| layers.new_value(before, row).is_some()) {
         row.since.map_or(Ok(()), |it| state.metadata_version().require(it, row.name()))?;
     }
     share::check(layers, before)?;
@@ -180,7 +181,8 @@ fn check_match(configs: &ConfigMap) -> Result<(), String> {
     let is_valid = |entry: &&str| {
         entry.split_once('=').is_some_and(|(key, _)| group::MATCH_KEYS.contains(&key.trim()))
     };
-    let mut entries = configs.get("match").into_iter().flat_map(|list| settings::entries(list));
+    let mut entries =
+        configs.get("match").into_iter().flat_map(|list| purlin_settings::entries(list));
     match entries.find(|entry| !is_valid(entry)) {
         Some(entry) => Err(format!(
             "match entry {entry:?} must be KEY=PATTERN, with a key among {}",
@@ -191,7 +193,7 @@ fn check_match(configs: &ConfigMap) -> Result<(), String> {
 }
 
 /// Stores validated configs. Readers look them up on use, so no delta names them.
-pub(in super::super) fn set(
+pub(in crate::state) fn set(
     state: &mut State,
     updates: Vec<NamedUpdate>,
 ) -> Vec<Result<(), Refusal>> {
@@ -229,7 +231,7 @@ mod tests {
         text: &str,
     ) -> Result<NamedUpdate, Refusal> {
         let statics = StaticConfigs::default();
-        let broker = super::super::defaults::layers(state, crate::types::NodeId(1), &statics);
+        let broker = super::super::defaults::layers(state, purlin_base::types::NodeId(1), &statics);
         let change = ConfigChange::Replace(vec![(key.to_owned(), Some(text.to_owned()))]);
         validate(state, &broker, resource, &change)
     }

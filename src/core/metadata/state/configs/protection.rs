@@ -4,15 +4,15 @@ use super::super::delta::Delta;
 use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::{ConfigResource, defaults};
-use crate::settings::broker::RETAINED_DEFAULTS;
-use crate::settings::topic::DELETION_PROTECTION;
-use crate::settings::{self, Only};
-use crate::types::TopicName;
-use crate::types::losses::{self, Loss, Values};
-use crate::types::pauses::Pauses;
-use crate::types::restore::RESTORE_CONFIG;
-use crate::types::risks::protection_refusal;
-use crate::types::version::Feature;
+use purlin_admin_api::losses::{self, Loss, Values};
+use purlin_admin_api::risks::protection_refusal;
+use purlin_base::types::TopicName;
+use purlin_base::types::pauses::Pauses;
+use purlin_base::types::restore::RESTORE_CONFIG;
+use purlin_base::types::version::Feature;
+use purlin_settings::Only;
+use purlin_settings::broker::RETAINED_DEFAULTS;
+use purlin_settings::topic::DELETION_PROTECTION;
 
 /// A restore sets the log start and the retention of the topic that it fills, and one that has
 /// failed may need the topic deleted. So the protection begins when the restore ends.
@@ -77,8 +77,8 @@ fn changes_defaults(current: &ConfigMap, next: &ConfigMap) -> bool {
 fn destructive_losses(before: (&State, &ConfigMap), after: (&State, &ConfigMap)) -> Vec<Loss> {
     defaults::in_cluster(before.0, before.1, |old| {
         defaults::in_cluster(after.0, after.1, |new| {
-            let old = |name: &str| Some(old.topic_text(settings::topic(name)?));
-            let new = |name: &str| Some(new.topic_text(settings::topic(name)?));
+            let old = |name: &str| Some(old.topic_text(purlin_settings::topic(name)?));
+            let new = |name: &str| Some(new.topic_text(purlin_settings::topic(name)?));
             let all = losses::between(Values(&old), Values(&new));
             all.into_iter().filter(|loss| loss.destroys_records()).collect()
         })
@@ -91,8 +91,8 @@ mod tests {
     use super::super::super::{Command, DeleteTopics, Response, TopicSelector};
     use super::super::StaticConfigs;
     use super::*;
-    use crate::types::NodeId;
-    use crate::types::pauses::PAUSES_CONFIG;
+    use purlin_base::types::NodeId;
+    use purlin_base::types::pauses::PAUSES_CONFIG;
 
     const ON: (&str, &str) = (DELETION_PROTECTION.name, "true");
 
@@ -187,13 +187,13 @@ mod tests {
     #[test]
     fn the_rule_of_losses_agrees_with_the_table_of_settings() {
         for (name, default) in losses::CONFIGS {
-            let first = settings::topic(name).expect(name).synonyms.first();
+            let first = purlin_settings::topic(name).expect(name).synonyms.first();
             assert_eq!(first.map(|synonym| synonym.name), default, "{name}");
         }
-        assert_eq!(DELETION_PROTECTION.name, crate::types::risks::PROTECTION_CONFIG);
+        assert_eq!(DELETION_PROTECTION.name, purlin_admin_api::risks::PROTECTION_CONFIG);
         // The first affects only later records. The second removes none that compaction must keep.
         let exempt = ["message.timestamp.type", "max.compaction.lag.ms"];
-        for row in settings::TOPIC.iter().filter(|row| row.protects_records()) {
+        for row in purlin_settings::TOPIC.iter().filter(|row| row.protects_records()) {
             let is_read = losses::CONFIGS.iter().any(|(name, _)| *name == row.name());
             assert!(is_read || exempt.contains(&row.name()), "{}", row.name());
         }

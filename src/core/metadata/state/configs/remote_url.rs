@@ -4,11 +4,10 @@
 //! publishes the URL that it inherited, so that tiered topics outlive the nodes that had it.
 
 use super::super::model::State;
-use super::ConfigResource;
 use super::effective::StaticConfigs;
-use super::tier;
-use crate::settings::broker::{PUBLISHED_REMOTE_URL, PUBLISHED_REMOTE_URL_INHERITED, REMOTE_URL};
-use crate::types::NodeId;
+use super::{ConfigResource, tier};
+use purlin_base::types::NodeId;
+use purlin_settings::broker::{PUBLISHED_REMOTE_URL, PUBLISHED_REMOTE_URL_INHERITED, REMOTE_URL};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -4,12 +4,12 @@ use super::super::model::{ConfigMap, State};
 use super::ConfigResource;
 use super::effective::ConfigLayers;
 use super::group_layers::GroupLayers;
-use crate::settings::Only;
-use crate::settings::broker::{DEAD_LETTER_CREATE, DEAD_LETTER_PREFIX, GROUP_SHARE_MAX_SIZE};
-use crate::settings::group::{self, DEAD_LETTER_TOPIC, SHARE_AUTO_OFFSET_RESET};
-use crate::settings::topic::DEAD_LETTER_TOPIC_FLAG;
-use crate::types::TopicName;
 use jiff::fmt::temporal::SpanParser;
+use purlin_base::types::TopicName;
+use purlin_settings::Only;
+use purlin_settings::broker::{DEAD_LETTER_CREATE, DEAD_LETTER_PREFIX, GROUP_SHARE_MAX_SIZE};
+use purlin_settings::group::{self, DEAD_LETTER_TOPIC, SHARE_AUTO_OFFSET_RESET};
+use purlin_settings::topic::DEAD_LETTER_TOPIC_FLAG;
 
 /// Stored with a group's configs, and never shown: see [`DeadLetters::author`].
 pub const DEAD_LETTER_AUTHOR: &str = "purlin.share.dead.letters.author";

@@ -6,14 +6,14 @@
 //! whole cluster, never for one broker (KIP-966), and settings of a process do not count.
 
 use super::super::model::ConfigMap;
-use crate::settings::topic::{MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, WRITE_CACHING};
-use crate::settings::{self, Owner, Setting, Source, Topic};
+use purlin_settings::topic::{MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, WRITE_CACHING};
+use purlin_settings::{Owner, Setting, Source, Topic};
 use std::borrow::Cow;
 
 /// Whether a broker config is set in the metadata only, and is refused among a node's settings.
 #[must_use]
 pub fn belongs_to_cluster(name: &str) -> bool {
-    matches!(settings::owner(name), Owner::Cluster | Owner::TopicOrCluster)
+    matches!(purlin_settings::owner(name), Owner::Cluster | Owner::TopicOrCluster)
 }
 
 /// Their values for one topic.

@@ -1,11 +1,10 @@
 //! The effective settings of a streams group, and the checks of its configs.
 
-use super::super::ConfigMap;
-use super::super::State;
+use super::super::{ConfigMap, State};
 use super::ConfigLayers;
 use super::group_layers::GroupLayers;
-use crate::settings::broker::{GROUP_STREAMS_MAX_SIZE, GROUP_STREAMS_MAX_STANDBY_REPLICAS};
-use crate::settings::group::{self, STREAMS_ASSIGNOR_NAME};
+use purlin_settings::broker::{GROUP_STREAMS_MAX_SIZE, GROUP_STREAMS_MAX_STANDBY_REPLICAS};
+use purlin_settings::group::{self, STREAMS_ASSIGNOR_NAME};
 
 pub const ASSIGNOR: &str = "sticky";
 

@@ -6,16 +6,16 @@ use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::effective::ConfigLayers;
 use super::{ConfigResource, defaults, remote_url};
-use crate::settings::broker::{self, REMOTE_URL};
-use crate::settings::topic::{
+use purlin_base::types::TopicName;
+use purlin_base::types::point::PIPELINES_TOPIC;
+use purlin_base::types::restore::RESTORE_CONFIG;
+use purlin_base::types::tier::{Retention, TierConfig, TierSettings};
+use purlin_settings::broker::{self, REMOTE_URL};
+use purlin_settings::topic::{
     REMOTE_LOG_COPY_DISABLE as COPY_DISABLE, REMOTE_LOG_DELETE_ON_DISABLE as DELETE_ON_DISABLE,
     REMOTE_SNAPSHOT_ENABLE as SNAPSHOT, REMOTE_STORAGE_ENABLE as ENABLE,
 };
-use crate::settings::{Key, Only, Topic, topic};
-use crate::types::TopicName;
-use crate::types::point::PIPELINES_TOPIC;
-use crate::types::restore::RESTORE_CONFIG;
-use crate::types::tier::{Retention, TierConfig, TierSettings};
+use purlin_settings::{Key, Only, Topic, topic};
 
 const UNLIMITED: i64 = -1;
 /// A local retention that follows the total one.

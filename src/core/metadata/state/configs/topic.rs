@@ -3,7 +3,7 @@
 use super::effective::ConfigLayers;
 use super::shared::SharedConfig;
 use super::tier;
-use crate::settings::topic;
+use purlin_settings::topic;
 
 /// The values that count for one topic, as numbers. -1 means "no limit" where Kafka has it so.
 #[derive(Debug, Clone, PartialEq)]

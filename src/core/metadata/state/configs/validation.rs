@@ -2,8 +2,8 @@
 
 use super::super::model::State;
 use super::ConfigResource;
-use crate::settings::{Key, Only, Topic, topic};
-use crate::types::TopicName;
+use purlin_base::types::TopicName;
+use purlin_settings::{Key, Only, Topic, topic};
 
 /// How the subject of a record's schema is named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

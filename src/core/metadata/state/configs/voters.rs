@@ -7,10 +7,10 @@
 
 use super::super::{Command, State};
 use super::{ConfigResource, defaults};
-use crate::settings::Only;
-use crate::settings::broker::METADATA_VOTERS_TARGET;
-use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::version::Feature;
+use purlin_settings::Only;
+use purlin_settings::broker::METADATA_VOTERS_TARGET;
 
 /// The number that the cluster has stored, if it has one yet.
 pub fn stored(state: &State) -> Option<usize> {

@@ -10,8 +10,8 @@ use super::super::election::Election;
 use super::super::proposal::Proposal;
 use super::super::{Delta, Partition, Refusal, RefusalKind, Response, State};
 use super::Transfer;
-use crate::types::mutant::Mutant;
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl Clearance {
         self.0.contains(transfer)
     }
 
-    pub(in super::super) fn apply(
+    pub(in crate::state) fn apply(
         self,
         proposal: Proposal,
         state: &mut State,
@@ -57,12 +57,12 @@ impl FromIterator<Transfer> for Clearance {
 
 impl Election<'_> {
     /// The election of one partition, which a clearance may name.
-    pub(in super::super) fn of(&self, topic_id: TopicId, partition: PartitionIndex) -> Self {
+    pub(in crate::state) fn of(&self, topic_id: TopicId, partition: PartitionIndex) -> Self {
         Self { place: Some((topic_id, partition)), ..*self }
     }
 
     /// The replica that must lead after this change, whatever the other rules prefer.
-    pub(in super::super) fn required_leader(
+    pub(in crate::state) fn required_leader(
         &self,
         partition: &Partition,
         before: &Partition,
@@ -79,7 +79,7 @@ impl Election<'_> {
     }
 
     /// Refuses an item of a command that needs `successor` to lead, if the leader must stay.
-    pub(in super::super) fn check_successor(
+    pub(in crate::state) fn check_successor(
         &self,
         before: &Partition,
         successor: Option<NodeId>,

@@ -18,7 +18,7 @@ use super::links::LeaderMove;
 use super::proposal::{Extension, Proposal};
 use super::{Command, Delta, Partition, Response, State, TopicChange, sweep};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// A leadership that is about to end. It travels in a control call, so the order of fields is a format.

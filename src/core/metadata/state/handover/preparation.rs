@@ -11,9 +11,9 @@
 use super::super::State;
 use super::{Clearance, Due, Transfer};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, NodeId};
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
 /// How long successors may take to come close. A leader that responds decides a little sooner.

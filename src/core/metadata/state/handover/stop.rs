@@ -10,8 +10,8 @@
 use super::super::{Partition, State};
 use super::{Transfer, preparation};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::mutant::Mutant;
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 /// After this long, the partitions that one follower has in full no longer wait for the others.

@@ -7,7 +7,7 @@
 use super::super::configs::ConfigResource;
 use super::super::{Delta, State};
 use super::OldRule;
-use crate::settings::broker::names;
+use purlin_settings::broker::names;
 use std::sync::Arc;
 
 impl State {

@@ -9,8 +9,8 @@
 
 use super::super::configs::{self, ConfigResource};
 use super::super::{ConfigChange, ConfigMap, Delta, State};
-use crate::settings::broker::{KEPT_SETTINGS, names};
-use crate::settings::{self, Owner};
+use purlin_settings::Owner;
+use purlin_settings::broker::{KEPT_SETTINGS, names};
 use std::fmt;
 
 /// A config of the cluster that keeps an old default in force.
@@ -86,28 +86,29 @@ pub(super) fn store(state: &mut State, delta: &mut Delta) {
 }
 
 /// Whether a node's own setting overrides this config of the cluster.
-pub(in super::super) fn yields(cluster: Option<&ConfigMap>, name: &str) -> bool {
-    is_kept(cluster, name) && settings::owner(name) == Owner::Node
+pub(in crate::state) fn yields(cluster: Option<&ConfigMap>, name: &str) -> bool {
+    is_kept(cluster, name) && purlin_settings::owner(name) == Owner::Node
 }
 
 /// Whether these configs have the key only from an upgrade, so that replacing them all must keep it.
-pub(in super::super) fn outlasts_replacement(configs: &ConfigMap, name: &str) -> bool {
+pub(in crate::state) fn outlasts_replacement(configs: &ConfigMap, name: &str) -> bool {
     name == KEPT_SETTINGS.name || is_kept(Some(configs), name)
 }
 
 fn is_kept(cluster: Option<&ConfigMap>, name: &str) -> bool {
     let list = cluster.and_then(|configs| configs.get(KEPT_SETTINGS.name));
-    list.is_some_and(|list| settings::entries(list).any(|kept| kept == name))
+    list.is_some_and(|list| purlin_settings::entries(list).any(|kept| kept == name))
 }
 
 /// Makes the configs that a change names the user's own, even if their values stay.
-pub(in super::super) fn note_chosen(configs: &mut ConfigMap, change: &ConfigChange) {
+pub(in crate::state) fn note_chosen(configs: &mut ConfigMap, change: &ConfigChange) {
     let is_named = |name: &str| match change {
         ConfigChange::Incremental(ops) => ops.iter().any(|op| op.name == name),
         ConfigChange::Replace(all) => all.iter().any(|(key, _)| key == name),
     };
     let Some(list) = configs.remove(KEPT_SETTINGS.name) else { return };
-    let rest = Vec::from_iter(settings::entries(&list).filter(|name| !is_named(name))).join(",");
+    let rest =
+        Vec::from_iter(purlin_settings::entries(&list).filter(|name| !is_named(name))).join(",");
     if !rest.is_empty() {
         configs.insert(KEPT_SETTINGS.to_string(), rest);
     }

@@ -23,7 +23,7 @@ pub(super) use old_rules::OldRule;
 
 use super::proposal::{Extension, Proposal};
 use super::{Delta, State};
-use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
+use purlin_base::types::version::{FEATURE_NAME, Feature, MetadataVersion};
 
 // The entry is replayed for good, so these do not follow `PREVIOUS` and `LATEST`. A release that
 // migrates further needs an entry of its own.

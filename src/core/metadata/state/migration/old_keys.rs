@@ -4,9 +4,9 @@
 //! refused for every key that its release refused. These tables never change.
 
 use super::super::configs::ConfigResource;
-use crate::settings::broker::names as broker;
-use crate::settings::topic::names as topic;
-use crate::types::version::MetadataVersion;
+use purlin_base::types::version::MetadataVersion;
+use purlin_settings::broker::names as broker;
+use purlin_settings::topic::names as topic;
 
 /// Keys of the latest version are not listed, because their rows have `since`.
 pub(super) fn first_version(resource: &ConfigResource, name: &str) -> MetadataVersion {

@@ -6,11 +6,11 @@
 use super::super::configs::ConfigResource;
 use super::super::{Refusal, RefusalKind, State};
 use super::old_keys;
-use crate::types::version::MetadataVersion;
+use purlin_base::types::version::MetadataVersion;
 
 /// A way in which entries of old versions apply differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) enum OldRule {
+pub(in crate::state) enum OldRule {
     /// A partition with an empty ISR elected from its ELR, or its last leader, without comparing logs.
     ElectsWithoutReports,
     /// Unfencing a broker did not record its epoch, by which a node now detects a rollback.
@@ -86,15 +86,15 @@ impl OldRule {
 
 /// The old rules that apply to one state. A cluster that runs has none.
 #[derive(Debug, Clone, Copy)]
-pub(in super::super) struct OldRules(MetadataVersion);
+pub(in crate::state) struct OldRules(MetadataVersion);
 
 impl OldRules {
-    pub(in super::super) fn has(self, rule: OldRule) -> bool {
+    pub(in crate::state) fn has(self, rule: OldRule) -> bool {
         self.0 < rule.end()
     }
 
     /// Refuses a config key that came with a later version.
-    pub(in super::super) fn check_key(
+    pub(in crate::state) fn check_key(
         self,
         resource: &ConfigResource,
         name: &str,
@@ -110,7 +110,7 @@ impl OldRules {
 
 impl State {
     /// The old rules by which the next entry applies.
-    pub(in super::super) fn old_rules(&self) -> OldRules {
+    pub(in crate::state) fn old_rules(&self) -> OldRules {
         OldRules(self.metadata_version())
     }
 }

@@ -7,14 +7,14 @@ use super::super::rebalance::Disk;
 use super::super::tests::{Script, versions::founded};
 use super::super::{Command, Delta, State, access, codec, features};
 use super::{entry, kept_values};
-use crate::security::access::{Acl, Change};
-use crate::settings::broker::{
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{NodeId, PartitionIndex};
+use purlin_security::access::{Acl, Change};
+use purlin_settings::broker::{
     HTTP_CONFLUENT_BYTES_ENABLE, KEPT_SETTINGS, REBALANCE_AUTO_ENABLE,
     REBALANCE_DISK_THRESHOLD_PERCENT, REBALANCE_NODE_TIMEOUT_MS,
 };
-use crate::settings::{BROKER, Only};
-use crate::types::version::MetadataVersion;
-use crate::types::{NodeId, PartitionIndex};
+use purlin_settings::{BROKER, Only};
 
 const NODE: NodeId = NodeId(1);
 const CLUSTER: ConfigResource = ConfigResource::BrokerDefault;

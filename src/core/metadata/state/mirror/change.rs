@@ -3,15 +3,15 @@
 
 use super::truncation::truncated;
 use super::{Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, Phase, Place, Settings, Sheet};
-use crate::metadata::state::configs::named::{self, NamedUpdate};
-use crate::metadata::state::migration::OldRule;
-use crate::metadata::state::{ConfigMap, Delta, State, Topic, sweep};
-use crate::security::access;
-use crate::types::bounds::{EPOCH_GAP, Rewind};
-use crate::types::restore::stand_in_id;
-use crate::types::tier::Pointer;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::state::configs::named::{self, NamedUpdate};
+use crate::state::migration::OldRule;
+use crate::state::{ConfigMap, Delta, State, Topic, sweep};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::bounds::{EPOCH_GAP, Rewind};
+use purlin_base::types::restore::stand_in_id;
+use purlin_base::types::tier::Pointer;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_security::access;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Refuses changes of a topic's configs that its mirror would revert.
 
 use super::Phase;
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::{ConfigChange, ConfigOpKind, State};
-use crate::types::restore::HIDDEN_CONFIGS;
+use crate::state::configs::ConfigResource;
+use crate::state::{ConfigChange, ConfigOpKind, State};
+use purlin_base::types::restore::HIDDEN_CONFIGS;
 
 impl State {
     /// Why a mirror keeps clients from making this change. Setting a copied value again is allowed,

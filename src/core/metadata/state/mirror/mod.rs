@@ -23,10 +23,10 @@ pub use notes::{NOTES_MAX, Notes, Sheet};
 pub use truncation::splits_tier;
 
 use super::{ConfigMap, State, Topic};
-use crate::security::access::Acl;
-use crate::types::bounds::Writers;
-use crate::types::restore::{may_be_same_topic, stand_in_id};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::bounds::Writers;
+use purlin_base::types::restore::{may_be_same_topic, stand_in_id};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_security::access::Acl;
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

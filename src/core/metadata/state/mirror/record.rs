@@ -1,8 +1,8 @@
 //! Mirrors and links as records of the metadata.
 
 use super::Mirrors;
-use crate::metadata::state::codec::{self, CodecError};
-use crate::metadata::state::record::{RecordChange, VERSION};
+use crate::state::codec::{self, CodecError};
+use crate::state::record::{RecordChange, VERSION};
 use rpds::RedBlackTreeMapSync;
 use serde::Serialize;
 

@@ -1,8 +1,8 @@
 //! A partition's bounds after a failback has truncated both of its tiers.
 
-use crate::types::Offset;
-use crate::types::bounds::LogBounds;
-use crate::types::tier::{Pointer, Tier};
+use purlin_base::types::Offset;
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::tier::{Pointer, Tier};
 
 /// Whether the remote tier has records on both sides of `end`, and so needs a shorter manifest.
 pub fn splits_tier(bounds: LogBounds, end: Offset) -> bool {

@@ -8,7 +8,7 @@ use super::super::plan::LayoutBroker;
 use super::super::rebalance::planner::{Item, balance_leaders};
 use super::super::record::fingerprint;
 use super::{Candidate, spread};
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 
 /// What each broker holds of one topic, while partitions are added to it.

@@ -6,9 +6,9 @@
 use super::super::command::Reassignment;
 use super::super::response::{Refusal, RefusalKind};
 use super::{Layout, LayoutBroker, LayoutPartition, Load, rank};
-use crate::types::NodeId;
-use crate::types::rebalance::DiskWeight;
+use purlin_admin_api::rebalance::DiskWeight;
 use purlin_base::ordered::Tree;
+use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 
 /// Why a node cannot give up its replicas. Obstacles sort in the order in which to clear them.

@@ -5,10 +5,10 @@ use super::plan::Sizes;
 use crate::limits::rebalance::{
     DISK_MARGIN_PERCENT, DISK_REBUILD_PERCENT_MAX, DISK_REPORT_PARTS, DISK_SIZE_TOLERANCE_PERCENT,
 };
-use crate::settings::broker::REBALANCE_DISK_THRESHOLD_PERCENT;
-use crate::types::NodeId;
-use crate::types::rebalance::DiskWeight;
+use purlin_admin_api::rebalance::DiskWeight;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::types::NodeId;
+use purlin_settings::broker::REBALANCE_DISK_THRESHOLD_PERCENT;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,12 +89,12 @@ impl State {
         self.healing.disks.get(&id).filter(|disk| disk.total_bytes > 0)
     }
 
-    pub(in super::super) fn disk_size(&self, id: NodeId) -> Option<u64> {
+    pub(in crate::state) fn disk_size(&self, id: NodeId) -> Option<u64> {
         self.disk(id).map(|disk| disk.total_bytes)
     }
 
     /// Whether the node's disk has passed its threshold.
-    pub(in super::super) fn is_crowded(&self, id: NodeId) -> bool {
+    pub(in crate::state) fn is_crowded(&self, id: NodeId) -> bool {
         self.disk(id).is_some_and(|disk| disk.crowded)
     }
 
@@ -113,7 +113,7 @@ impl State {
 
 /// Each node's share of the replicas, in proportion to the size of its disk. Empty if all are
 /// equal. A node that has not reported counts as the median.
-pub(in super::super) fn shares(
+pub(in crate::state) fn shares(
     sizes: impl Iterator<Item = (NodeId, Option<u64>)>,
 ) -> BTreeMap<NodeId, u64> {
     let sizes: Vec<_> = sizes.collect();

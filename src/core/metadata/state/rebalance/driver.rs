@@ -10,8 +10,8 @@ use super::run::{Change, Move, Rebalancing, Step};
 use crate::limits::rebalance::{
     COPIES_PER_NODE_MAX, MOVES_MAX, PASSES_MAX, SETTLE_MS, SETTLE_MS_MAX,
 };
-use crate::types::NodeId;
-use crate::types::rebalance::Phase;
+use purlin_admin_api::rebalance::Phase;
+use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the controller does next.

@@ -7,25 +7,25 @@ use super::super::configs::ConfigResource;
 use super::super::migration::OldRule;
 use super::super::response::{Refusal, RefusalKind};
 use super::super::{AlterReassignments, Delta, State, Topic, reassignments, replenish, sweep};
-use crate::settings::Only;
-use crate::settings::broker::REBALANCE_SOFT_PINS_ENABLE;
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
+use purlin_settings::Only;
+use purlin_settings::broker::REBALANCE_SOFT_PINS_ENABLE;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The pins of one topic. A partition can have both kinds; the hard one then decides.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(in super::super) struct Pins {
-    pub(in super::super) hard: PinMap,
-    pub(in super::super) soft: PinMap,
+pub(in crate::state) struct Pins {
+    pub(in crate::state) hard: PinMap,
+    pub(in crate::state) soft: PinMap,
 }
 
 /// The stored form of one kind of pins.
-pub(in super::super) type PinMap = BTreeMap<PartitionIndex, Pin>;
+pub(in crate::state) type PinMap = BTreeMap<PartitionIndex, Pin>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in super::super) struct Pin {
+pub(in crate::state) struct Pin {
     /// The target of the reassignment that set this pin. Cancelling it removes the pin.
     set_by: Option<Vec<NodeId>>,
 }
@@ -76,7 +76,7 @@ fn pins_mut(state: &mut State, id: TopicId, strength: Strength) -> Option<&mut P
 }
 
 /// Pins a topic's manually assigned partitions from `first` on. The caller's delta names the topic.
-pub(in super::super) fn pin_new(state: &mut State, id: TopicId, first: usize) {
+pub(in crate::state) fn pin_new(state: &mut State, id: TopicId, first: usize) {
     if !state.old_rules().has(OldRule::AssignmentsUnpinned) {
         pin_from(state, id, first, Strength::of_assignments(state));
     }

@@ -5,10 +5,10 @@ use super::super::{Partition, State, Topic};
 use super::disks::{self, Usage};
 use super::planner::{self, Capacity, Item};
 use super::run::Move;
-use crate::metadata::state::links::Links;
-use crate::types::rebalance::{NodeLoad, NodeRow, Preview};
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use crate::state::links::Links;
+use purlin_admin_api::rebalance::{NodeLoad, NodeRow, Preview};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 /// The size of each partition's largest replica.

@@ -3,7 +3,7 @@
 mod findings;
 
 use super::super::State;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 
 pub use findings::rack_findings;

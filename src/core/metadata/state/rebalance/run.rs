@@ -12,17 +12,17 @@ use super::super::{
 };
 use super::heal::{self, Heal};
 use super::pins;
-use crate::types::rebalance::{HealingStatus, MoveRow, Phase, Status, Work};
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_admin_api::rebalance::{HealingStatus, MoveRow, Phase, Status, Work};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in super::super) struct Rebalancing {
+pub(in crate::state) struct Rebalancing {
     /// See [`super::super::migration`].
-    pub(in super::super) auto_by_default: bool,
+    pub(in crate::state) auto_by_default: bool,
     /// The nodes that the layout was made for. Any other usable node calls for a rebalance.
     pub(super) nodes: BTreeSet<NodeId>,
     pub(super) run: Run,
@@ -150,7 +150,7 @@ impl Move {
 
 impl State {
     /// Whether a rebalance may give this node replicas or leaderships.
-    pub(in super::super) fn takes_replicas(&self, id: NodeId) -> bool {
+    pub(in crate::state) fn takes_replicas(&self, id: NodeId) -> bool {
         self.is_active(id) && !self.is_avoided(id) && !self.is_cordoned(id)
     }
 
@@ -207,14 +207,14 @@ impl State {
 }
 
 /// Call before a topic is created. Nodes that joined an empty cluster need no rebalance.
-pub(in super::super) fn note_first_topic(state: &mut State) {
+pub(in crate::state) fn note_first_topic(state: &mut State) {
     if state.topic_count() == 0 && !state.old_rules().has(OldRule::FirstNodesUnnoted) {
         let served = state.served.keys().copied().collect_tree();
         Arc::make_mut(&mut state.rebalancing).nodes = served;
     }
 }
 
-pub(in super::super) fn apply(state: &mut State, change: Change, delta: &mut Delta) -> Response {
+pub(in crate::state) fn apply(state: &mut State, change: Change, delta: &mut Delta) -> Response {
     let throttle = state.rebalance_throttle();
     let mut next = Rebalancing::clone(&state.rebalancing);
     let running = next.run.phase == Phase::Running;

@@ -9,10 +9,10 @@ use super::super::tests::{Script, admission, create_topics, registration};
 use super::super::*;
 use super::{Action, Change, Driver, Plan, Sizes};
 use crate::limits::rebalance::{COPIES_PER_NODE_MAX, SETTLE_MS, SETTLE_MS_MAX, STEP_MS};
-use crate::settings::broker::REBALANCE_AUTO_ENABLE;
-use crate::types::rebalance::{Phase, Status};
-use crate::types::version::MetadataVersion;
-use crate::types::{NodeId, PartitionIndex};
+use purlin_admin_api::rebalance::{Phase, Status};
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{NodeId, PartitionIndex};
+use purlin_settings::broker::REBALANCE_AUTO_ENABLE;
 use std::collections::BTreeMap;
 
 const START: Change = Change::Start { automatic: false, throttle: None };

@@ -12,9 +12,9 @@ use super::super::election::Standings;
 use super::super::model::Partition;
 use super::report::{LogReport, Trust};
 use super::status::Risk;
-use crate::types::bounds::Commit;
-use crate::types::mutant::Mutant;
-use crate::types::{NodeId, Offset};
+use purlin_base::types::bounds::Commit;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{NodeId, Offset};
 use std::cmp::Reverse;
 
 /// A replica that has reported.

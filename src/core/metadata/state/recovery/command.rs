@@ -8,8 +8,10 @@ use super::super::model::State;
 use super::super::response::ElectionResult;
 use super::super::sweep;
 use super::status::{Risk, RiskyElection};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, NodeId, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{
+    BrokerEpoch, NodeId, PartitionEpoch, PartitionIndex, TimestampMs, TopicId,
+};
 use serde::{Deserialize, Serialize};
 
 /// The leaders that the controller chose by comparing logs.

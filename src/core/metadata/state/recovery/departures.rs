@@ -8,8 +8,8 @@
 //! when that peer was fenced without a word.
 
 use super::super::model::{Broker, State, Topic};
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

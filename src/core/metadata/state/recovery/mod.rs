@@ -26,8 +26,8 @@ pub use status::{Risk, RiskyElection};
 pub use tracker::Recovery;
 
 use super::model::State;
-use crate::types::mutant::Mutant;
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 
 impl State {
     /// Whether a planned stop has left an ISR that the stopped replicas could later do without:

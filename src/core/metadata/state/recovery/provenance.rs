@@ -3,7 +3,7 @@
 //! Invariant: only membership in the ISR ends a doubt about a replica.
 
 use super::report::Trust;
-use crate::types::mutant::Mutant;
+use purlin_base::types::mutant::Mutant;
 
 /// The default is a log that was found at the start, with nothing for or against it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]

@@ -2,9 +2,9 @@
 //!
 //! Reports travel between nodes, so the order of fields and variants is a format.
 
-use crate::types::bounds::Commit;
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::bounds::Commit;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// Newest leader epochs of a log that a report carries.

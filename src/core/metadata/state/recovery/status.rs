@@ -3,10 +3,12 @@
 use super::super::migration::OldRule;
 use super::super::model::{Partition, State, Topic};
 use crate::limits::recovery::RISK_REPORTED_MS;
-use crate::types::bounds::Commit;
-use crate::types::mutant::Mutant;
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicName};
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::bounds::Commit;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{
+    BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicName,
+};
 use serde::{Deserialize, Serialize};
 
 /// Why an election may have lost acknowledged records, in order of severity.
@@ -34,7 +36,7 @@ pub struct RiskyElection {
 }
 
 impl RiskyElection {
-    pub(in super::super) const ACKNOWLEDGED: TimestampMs = TimestampMs(0);
+    pub(in crate::state) const ACKNOWLEDGED: TimestampMs = TimestampMs(0);
 
     fn is_recent(&self, now: TimestampMs) -> bool {
         now.0.saturating_sub(self.at.0) < RISK_REPORTED_MS
@@ -69,7 +71,7 @@ impl Topic {
     }
 
     /// Precedes a change of the partition, so that a disproved risk does not return with the ISR.
-    pub(in super::super) fn note_witnesses(&mut self, index: PartitionIndex) {
+    pub(in crate::state) fn note_witnesses(&mut self, index: PartitionIndex) {
         let Some((election, partition)) =
             self.risky_elections.get(&index).zip(self.partition(index))
         else {
@@ -83,7 +85,7 @@ impl Topic {
 
 impl State {
     /// Stores an election's risk, together with what is open of an earlier one.
-    pub(in super::super) fn record_risk(
+    pub(in crate::state) fn record_risk(
         &mut self,
         topic: &TopicName,
         index: PartitionIndex,

@@ -12,12 +12,12 @@ use crate::limits::recovery::{
     BATCH_PARTITIONS_MAX, STARTING_VALID_MS, WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS,
     WAIT_FOR_STARTING_MS,
 };
-use crate::settings::Only;
-use crate::settings::broker::ELECTION_WAIT_MS;
-use crate::types::mutant::Mutant;
-use crate::types::{
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
+use purlin_settings::Only;
+use purlin_settings::broker::ELECTION_WAIT_MS;
 use std::collections::BTreeMap;
 
 type Place = (TopicId, PartitionIndex);

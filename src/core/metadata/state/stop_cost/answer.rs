@@ -3,8 +3,8 @@
 //! [`Question`] and [`Answer`] travel as JSON between the commands and a node.
 
 use super::{Absence, Cost, Harm, Roster, StopCost};
-use crate::types::NodeId;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

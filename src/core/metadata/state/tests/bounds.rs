@@ -2,8 +2,8 @@
 
 use super::super::bounds::{Advance, AdvanceBounds, Bound, advance};
 use super::*;
-use crate::types::tier::{ObjectId, Pointer};
-use crate::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
+use purlin_base::types::tier::{ObjectId, Pointer};
+use purlin_base::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
 
 const FIRST: PartitionIndex = PartitionIndex(0);
 

@@ -107,7 +107,8 @@ fn producer_ids_are_never_handed_out_twice() {
             other => panic!("{other:?}"),
         }
     };
-    let block = |first| Ok(ProducerIdBlock { first: crate::types::ProducerId(first), count: 1000 });
+    let block =
+        |first| Ok(ProducerIdBlock { first: purlin_base::types::ProducerId(first), count: 1000 });
     assert_eq!(ask(&mut script, epoch), block(0));
     assert_eq!(ask(&mut script, epoch), block(1000));
     assert_eq!(ask(&mut script, BrokerEpoch(99)), Err(RefusalKind::StaleBrokerEpoch));

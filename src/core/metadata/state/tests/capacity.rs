@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::storage::NODE_PARTITIONS_MAX;
-use crate::types::version::MetadataVersion;
+use purlin_base::types::version::MetadataVersion;
 
 const HALF: i32 = NODE_PARTITIONS_MAX as i32 / 2;
 
@@ -108,7 +108,7 @@ fn a_cluster_above_the_limit_keeps_its_groups_and_can_move_replicas_off_a_node()
     assert_eq!(create_on(&mut script, "c", 5, &[1]), [true], "older versions have no limit");
     assert_eq!(create_on(&mut script, "d", 2, &[3]), [true]);
     let version = MetadataVersion::LATEST.0;
-    script.state.features.insert_mut(crate::types::version::FEATURE_NAME.to_owned(), version);
+    script.state.features.insert_mut(purlin_base::types::version::FEATURE_NAME.to_owned(), version);
 
     assert_eq!(create(&mut script, &[("e", 1, 3), ("__consumer_offsets", 8, 3)]), [false, true]);
     assert_eq!(reassign(&mut script, "c", &[(0, &[2]), (1, &[1, 2])]), [true, false]);

@@ -4,8 +4,8 @@ use super::super::configs::{
     ConfigLayers, ConfigResource, ConfigSource, StaticConfigs, TopicConfig,
 };
 use super::*;
-use crate::settings::{BROKER, TOPIC, listed};
-use crate::types::TopicName;
+use purlin_base::types::TopicName;
+use purlin_settings::{BROKER, TOPIC, listed};
 
 fn topic(name: &str) -> ConfigResource {
     ConfigResource::Topic(TopicName::new(name).expect("valid"))

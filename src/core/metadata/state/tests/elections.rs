@@ -2,10 +2,10 @@
 
 use super::super::configs::{ConfigLayers, ConfigResource, StaticConfigs};
 use super::*;
-use crate::types::TopicName;
 use RefusalKind::{
     ElectionNotNeeded, EligibleLeadersNotAvailable, PreferredLeaderNotAvailable, UnknownTopic,
 };
+use purlin_base::types::TopicName;
 
 fn elect(
     script: &mut Script,

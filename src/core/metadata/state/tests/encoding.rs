@@ -3,7 +3,7 @@
 use super::super::codec;
 use super::super::configs::ConfigResource;
 use super::*;
-use crate::types::{LeaderEpoch, PartitionEpoch, ProducerId};
+use purlin_base::types::{LeaderEpoch, PartitionEpoch, ProducerId};
 
 /// One of each kind, in the order of their numbers.
 fn commands() -> Vec<Command> {

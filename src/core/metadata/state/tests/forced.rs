@@ -4,9 +4,9 @@ use super::super::forced::{Fate, fate, recover, separate};
 use super::super::record::{Loader, visit};
 use super::super::replenish::plan as replenish;
 use super::*;
-use crate::settings::broker::RETAINED_DEFAULTS;
-use crate::types::ClusterId;
-use crate::types::version::MetadataVersion;
+use purlin_base::types::ClusterId;
+use purlin_base::types::version::MetadataVersion;
+use purlin_settings::broker::RETAINED_DEFAULTS;
 use std::collections::BTreeSet;
 
 fn ids(ids: &[i32]) -> Vec<NodeId> {
@@ -78,10 +78,10 @@ fn the_replication_factor_returns_as_nodes_join_and_is_then_the_operators_again(
     let mut script = Script::with_brokers(3);
     script.by_hand("t", &[&[1, 2, 3]], &[]);
     let latest = MetadataVersion::LATEST.level();
-    script.state.features.insert_mut(crate::types::version::FEATURE_NAME.to_owned(), latest);
+    script.state.features.insert_mut(purlin_base::types::version::FEATURE_NAME.to_owned(), latest);
     force(&mut script, &[3]);
     force(&mut script, &[3]);
-    script.state.features.remove_mut(crate::types::version::FEATURE_NAME);
+    script.state.features.remove_mut(purlin_base::types::version::FEATURE_NAME);
     script.start_broker(3, 2, true);
     assert_eq!(replenish(&script.state, 10), []);
     for (joiner, isr) in [(4, &[3, 4][..]), (5, &[3, 4, 5])] {

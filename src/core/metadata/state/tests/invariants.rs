@@ -2,7 +2,7 @@
 
 use super::super::migration::OldRule;
 use super::*;
-use crate::types::TopicName;
+use purlin_base::types::TopicName;
 use std::collections::BTreeSet;
 
 pub(crate) fn check(state: &State) {

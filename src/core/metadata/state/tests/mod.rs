@@ -21,7 +21,7 @@ mod topics;
 pub(crate) mod versions;
 
 use super::*;
-use crate::types::{
+use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
 

@@ -52,7 +52,7 @@ fn the_throttle_of_a_move_lasts_until_it_is_complete_or_cancelled() {
     let topic = |script: &Script| script.state.topic_by_name("t").expect("there").clone();
     let throttles = |script: &Script| script.state.move_throttles(&topic(script));
     let resource = configs::ConfigResource::Topic(topic(&script).name);
-    let name = crate::settings::topic::MOVE_THROTTLES.name;
+    let name = purlin_settings::topic::MOVE_THROTTLES.name;
     script.set(resource.clone(), name, "0:1000,1:5000000000");
 
     // Changes before and during a move leave its entry alone.

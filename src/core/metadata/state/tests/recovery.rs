@@ -8,10 +8,10 @@ use super::*;
 use crate::limits::recovery::{
     WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STARTING_MS, WAIT_FOR_WITNESS_MS,
 };
-use crate::types::bounds::LogBounds;
-use crate::types::mutant::Mutant;
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::types::{LeaderEpoch, Offset};
 
 const NOW: TimestampMs = TimestampMs(5);
 const LEVEL: i16 = MetadataVersion::LATEST.level();

@@ -5,9 +5,9 @@ use super::super::rebalance::Change;
 use super::super::replenish::plan;
 use super::versions::replicate;
 use super::*;
-use crate::types::point::PIPELINES_TOPIC;
-use crate::types::restore::REPLICAS_TARGET_CONFIG;
-use crate::types::version::{FEATURE_NAME, Feature};
+use purlin_base::types::point::PIPELINES_TOPIC;
+use purlin_base::types::restore::REPLICAS_TARGET_CONFIG;
+use purlin_base::types::version::{FEATURE_NAME, Feature};
 
 fn alone(level: i16) -> Script {
     let mut script = Script::with_brokers(1);
@@ -101,8 +101,8 @@ fn leave(script: &mut Script, id: i32) {
 
 #[test]
 fn whichever_nodes_come_and_go_only_an_unchosen_factor_follows_them() {
-    for seed in crate::seed::range(0..20) {
-        let mut rng = crate::env::rng::Seeded::new(seed);
+    for seed in purlin_base::testing::seed::range(0..20) {
+        let mut rng = purlin_base::env::rng::Seeded::new(seed);
         let mut script = current();
         let mut nodes = vec![1];
         let mut chosen: Vec<(String, Option<i16>)> = Vec::new();

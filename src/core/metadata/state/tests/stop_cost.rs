@@ -4,8 +4,8 @@ use super::super::stop_cost::{
     self, Absence, Answer, Harm, Question, Roster, Stop, StopCost, Target,
 };
 use super::*;
-use crate::env::rng::Seeded;
-use crate::settings::broker::MAINTENANCE;
+use purlin_base::env::rng::Seeded;
+use purlin_settings::broker::MAINTENANCE;
 use std::collections::BTreeMap;
 
 fn ids(ids: &[i32]) -> Vec<NodeId> {
@@ -195,7 +195,7 @@ fn suffers(script: &Script, topic: &str, harm: Harm) -> bool {
 #[test]
 fn the_answer_is_what_really_stopping_the_nodes_costs_now_and_after_waiting() {
     let mut seen = BTreeMap::new();
-    for seed in crate::seed::range(0..400) {
+    for seed in purlin_base::testing::seed::range(0..400) {
         let rng = &mut Seeded::new(seed);
         let nodes = 3 + rng.below(4) as i32;
         let mut now = cluster(nodes);

@@ -3,9 +3,9 @@
 use super::super::configs::ConfigResource;
 use super::super::proposal::{Extension, Proposal};
 use super::*;
-use crate::settings::broker::{ELECTION_WAIT_MS, HTTP_ALLOWED_HOSTS};
-use crate::types::TopicName;
-use crate::types::version::MetadataVersion;
+use purlin_base::types::TopicName;
+use purlin_base::types::version::MetadataVersion;
+use purlin_settings::broker::{ELECTION_WAIT_MS, HTTP_ALLOWED_HOSTS};
 
 const LATEST: MetadataVersion = MetadataVersion::LATEST;
 

@@ -3,7 +3,7 @@
 //! Only bytes that take the lag below its lowest value so far count. Records that the leader
 //! commits meanwhile are free, so the lag shrinks at the throttled rate however fast the topic is.
 
-use crate::types::Offset;
+use purlin_base::types::Offset;
 
 /// The catch-up progress of one partition, in offsets.
 #[derive(Debug, Default)]

@@ -10,15 +10,14 @@ use crate::limits::{
     REPLICA_PIPELINE_DEPTH,
 };
 use crate::partition::follow::Standing;
-use crate::partition::pipeline;
-use crate::partition::{FollowError, LeaderAnswer, Partition, Took};
+use crate::partition::{FollowError, LeaderAnswer, Partition, Took, pipeline};
 use crate::replica::FlushReport;
-use crate::rpc::replica::{
+use bytes::Bytes;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_rpc::replica::{
     FetchPartition, FetchRequest, FetchResponse, Fetched, FetchedPartition, ReplicaError, Report,
     ReportPartition, ReportResponse,
 };
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -3,9 +3,9 @@
 //! A response does not say which position it is about, and compaction allows gaps. So records that were
 //! sent ahead count only if they begin exactly at the log end. Anything else is asked for again.
 
-use crate::protocol::records::BatchHeader;
-use crate::rpc::replica::{Fetched, FetchedPartition};
-use crate::types::Offset;
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::Offset;
+use purlin_rpc::replica::{Fetched, FetchedPartition};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {

@@ -1,19 +1,19 @@
 //! The tasks that make the fetchers' calls, one per leader node.
 
 use super::{Core, ListedReplicas, Options, Sent, Throttle};
-use crate::env::alarm::Alarm;
-use crate::env::clock::Clock;
-use crate::env::repoll::repolled;
-use crate::env::{spawn, wakeups};
 use crate::limits::REPLICA_CALL_MS_MAX;
-use crate::log::batch_flushes;
 use crate::partition::Partition;
 use crate::partition::contact::Contact;
 use crate::replica::FlushReport;
-use crate::rpc::replica::{FetchResponse, RangeRequest, Report, ReportResponse};
-use crate::rpc::{self, Pool};
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
+use purlin_base::env::alarm::Alarm;
+use purlin_base::env::clock::Clock;
+use purlin_base::env::repoll::repolled;
+use purlin_base::env::{spawn, wakeups};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_rpc::Pool;
+use purlin_rpc::replica::{FetchResponse, RangeRequest, Report, ReportResponse};
+use purlin_storage::batch_flushes;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -221,7 +221,7 @@ impl Manager {
         peer: NodeId,
         address: &str,
         request: &RangeRequest,
-    ) -> Result<bytes::Bytes, rpc::Error> {
+    ) -> Result<bytes::Bytes, purlin_rpc::Error> {
         let timeout = Duration::from_millis(REPLICA_CALL_MS_MAX);
         self.pool.bulk(peer, address).read_range(request, timeout).await
     }
@@ -265,8 +265,8 @@ impl Drop for Manager {
 
 /// A call that ended.
 enum Done {
-    Fetch(u64, Result<FetchResponse, rpc::Error>),
-    Report(Report, Result<ReportResponse, rpc::Error>),
+    Fetch(u64, Result<FetchResponse, purlin_rpc::Error>),
+    Report(Report, Result<ReportResponse, purlin_rpc::Error>),
 }
 
 /// In the order of their requests, which is also how they are sent and their responses are taken.

@@ -4,9 +4,9 @@
 use super::core::Key;
 use crate::limits::{
     REPLICA_GROUP_MS_MAX, REPLICA_PAIRING_MS_MAX, REPLICA_PIPELINE_DEPTH, REPLICA_SMALL_GROUPS_MAX,
-    SMALL_GROUP_BYTES_MAX,
 };
-use crate::types::Offset;
+use purlin_base::types::Offset;
+use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
 use rustc_hash::FxHashMap;
 
 /// The offset that each partition has yet to flush.

@@ -1,19 +1,19 @@
 //! Scripts of the fetcher core, with answers made up by the test.
 
 use super::*;
-use crate::env::clock::ManualClock;
-use crate::env::disk::Disk;
-use crate::env::disk_memory::MemoryDisk;
 use crate::limits::{REPLICA_BACKOFF_MS_MIN, REPLICA_FETCH_WAIT_MS};
-use crate::log::flush::Flusher;
-use crate::log::{LogConfig, OpenHints};
 use crate::partition::{Assignment, Notices, OpenOptions, Partition};
 use crate::replica::{FlushReport, IsrProposal, Settings};
-use crate::rpc::replica::{FetchResponse, Fetched, FetchedPartition, ReplicaError};
-use crate::types::{
+use purlin_base::env::clock::ManualClock;
+use purlin_base::env::disk::Disk;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId,
     TopicName, TopicPartition,
 };
+use purlin_rpc::replica::{FetchResponse, Fetched, FetchedPartition, ReplicaError};
+use purlin_storage::flush::Flusher;
+use purlin_storage::{LogConfig, OpenHints};
 use std::sync::{Arc, Mutex};
 
 const ME: NodeId = NodeId(2);
@@ -300,9 +300,10 @@ fn a_new_registration_begins_anew() {
 
 #[test]
 fn the_fetch_after_a_small_response_carries_the_flush_report() {
-    use crate::limits::{REPLICA_GROUP_MS_MAX, SMALL_GROUP_BYTES_MAX};
-    use crate::log::flush::FlushTarget as _;
-    use crate::protocol::records::{BatchBuilder, Compression};
+    use crate::limits::REPLICA_GROUP_MS_MAX;
+    use purlin_base::protocol::records::{BatchBuilder, Compression};
+    use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
+    use purlin_storage::flush::FlushTarget as _;
 
     // A follower that has just appended one record of this size.
     let appended = |value_bytes: usize| {

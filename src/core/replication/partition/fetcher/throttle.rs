@@ -1,8 +1,8 @@
 //! How fast followers that are far behind may catch up.
 
 use super::core::Key;
-use crate::env::rate::Limiter;
-use crate::types::{PartitionIndex, TopicId};
+use purlin_base::env::rate::Limiter;
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

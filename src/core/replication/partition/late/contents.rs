@@ -1,7 +1,7 @@
 //! Tells the retry of a batch from another batch with its sequence.
 
-use crate::protocol::records::{BatchHeader, Record, TimestampKind, decode_records};
 use bytes::Bytes;
+use purlin_base::protocol::records::{BatchHeader, Record, TimestampKind, decode_records};
 
 /// Bytes that a comparison reads, copies or unpacks of each batch. It runs under a partition's lock.
 pub(in crate::partition) const COMPARED_BYTES_MAX: usize = 8 * 1024 * 1024;

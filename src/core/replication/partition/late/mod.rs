@@ -27,7 +27,7 @@ pub(super) use contents::COMPARED_BYTES_MAX;
 pub use contents::have_same_records;
 pub(super) use writers::{Past, Write, Writers};
 
-use crate::types::mutant::Mutant;
+use purlin_base::types::mutant::Mutant;
 
 /// Why a request must have no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

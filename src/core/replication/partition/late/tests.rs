@@ -3,7 +3,7 @@
 use super::Late::*;
 use super::*;
 use crate::limits::{TXN_WRITER_IDLE_MS, TXN_WRITERS_MAX};
-use crate::types::{ProducerEpoch, ProducerId, Sequence};
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 
 const PRODUCER: (ProducerId, ProducerEpoch) = (ProducerId(7), ProducerEpoch(1));
 const ABORTED: Past = Past::Aborted { has_batches: true };

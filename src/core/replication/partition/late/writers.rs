@@ -2,8 +2,8 @@
 
 use super::{Doubt, Late, Moment, Newest, Sender};
 use crate::limits::{TXN_WRITER_IDLE_MS, TXN_WRITERS_MAX};
-use crate::types::mutant::Mutant;
-use crate::types::{ProducerEpoch, ProducerId, Sequence};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 use std::collections::BTreeMap;
 
 /// A transactional batch, or an offset commit.

@@ -4,13 +4,13 @@
 //! at most one. So a leader's memory does not grow with the number of its followers.
 
 use super::session::Part;
-use crate::env::budget::Budget;
-use crate::env::spawn;
 use crate::limits::{REPLICA_FETCH_WAIT_MS, REPLICA_PARTITION_BYTES_MAX};
 use crate::partition::supply::{Supplied, Supply};
-use crate::rpc::replica::ReplicaError;
-use crate::types::memory::{MemoryBudget, Pool};
 use bytes::Bytes;
+use purlin_base::env::budget::Budget;
+use purlin_base::env::spawn;
+use purlin_base::types::memory::{MemoryBudget, Pool};
+use purlin_rpc::replica::ReplicaError;
 use std::convert::identity;
 use std::time::Duration;
 use tokio::time::timeout;

@@ -20,23 +20,23 @@ mod update;
 pub(crate) use ready::{Index, Ready};
 pub(crate) use update::{Batch, Update};
 
-use crate::env::clock::Clock;
-use crate::env::{repoll, spawn, wakeups};
 use crate::limits::{
     REPLICA_CALL_MS_MAX, REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS_MAX,
     REPLICA_SESSION_PARTITIONS_MAX, REPLICA_SESSIONS_MAX,
 };
 use crate::partition::Table;
 use crate::partition::supply::{Supplied, Supply};
-use crate::rpc::replica::{
-    FetchRequest, FetchResponse, Fetched, FetchedPartition, RangeRequest, ReplicaError, Report,
-    ReportPartition, ReportResponse,
-};
-use crate::types::memory::MemoryBudget;
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use bytes::Bytes;
 use cold::ColdReads;
 use futures::future::{BoxFuture, OptionFuture};
+use purlin_base::env::clock::Clock;
+use purlin_base::env::{repoll, spawn, wakeups};
+use purlin_base::types::memory::MemoryBudget;
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use purlin_rpc::replica::{
+    FetchRequest, FetchResponse, Fetched, FetchedPartition, RangeRequest, ReplicaError, Report,
+    ReportPartition, ReportResponse,
+};
 use session::{Part, Session};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,9 +1,9 @@
 //! Which partitions of a fetch session have news.
 
 use super::Update;
-use crate::env::sync::Mutex;
-use crate::env::wakeups;
 use crate::limits::{REPLICA_PARTITION_BYTES_MAX, REPLICA_WATERMARK_DELAY_MS};
+use purlin_base::env::sync::Mutex;
+use purlin_base::env::wakeups;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Wake;
@@ -175,7 +175,7 @@ impl Ready {
 mod tests {
     use super::*;
     use crate::partition::serve::Batch;
-    use crate::types::{LeaderEpoch, Offset};
+    use purlin_base::types::{LeaderEpoch, Offset};
 
     fn take(ready: &Ready, now_ms: i64, quiet_too: bool) -> Vec<Index> {
         let mut keys = Vec::new();

@@ -2,18 +2,18 @@
 
 use super::ready::Due;
 use super::{Index, Key, Ready, Update};
-use crate::env::wakeups;
 use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
-    SMALL_GROUP_BYTES_MAX,
 };
 use crate::partition::supply::{Supplied, Supply};
 use crate::partition::waiters::WatchGuard;
 use crate::partition::{Partition, ReplicaFetch, Table, next_offset};
 use crate::replica::FetchClaim;
 use crate::replica::short::News;
-use crate::rpc::replica::{FetchPartition, ReplicaError};
-use crate::types::{BrokerEpoch, NodeId, Offset};
+use purlin_base::env::wakeups;
+use purlin_base::types::{BrokerEpoch, NodeId, Offset};
+use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
+use purlin_rpc::replica::{FetchPartition, ReplicaError};
 use rustc_hash::FxHashMap;
 use slab::Slab;
 use smallvec::SmallVec;

@@ -1,8 +1,8 @@
 //! What a partition that is in sync tells the sessions of its followers, so that they need not ask it.
 
 use crate::replica::State;
-use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use purlin_base::types::{LeaderEpoch, Offset};
 
 /// A batch that the leader has just appended.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,8 +1,8 @@
 //! Compacted partitions, as readers, followers and DeleteRecords meet them.
 
 use super::*;
-use crate::log::compact::{Compacted, Expiry};
-use crate::protocol::records::{BatchHeader, pack_records};
+use purlin_base::protocol::records::{BatchHeader, pack_records};
+use purlin_storage::compact::{Compacted, Expiry};
 
 pub(super) fn compacted() -> LogConfig {
     LogConfig {

@@ -2,11 +2,11 @@
 
 use super::compacted::{compacted, keyed, stamped};
 use super::*;
-use crate::log::compact::Expiry;
-use crate::protocol::records::decode_records;
 use crate::replica::FetchClaim;
-use crate::rpc::replica::RangeRequest;
-use crate::types::mutant::Mutant;
+use purlin_base::protocol::records::decode_records;
+use purlin_base::types::mutant::Mutant;
+use purlin_rpc::replica::RangeRequest;
+use purlin_storage::compact::Expiry;
 
 const PEER: NodeId = NodeId(2);
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::partition::fetcher::{Core, Options, Throttle};
 use crate::partition::serve::{Fetching, ReplicaServer};
-use crate::rpc::replica::{FetchPartition, FetchRequest, FetchResponse, ReplicaError};
+use purlin_rpc::replica::{FetchPartition, FetchRequest, FetchResponse, ReplicaError};
 
 const FOLLOWER: NodeId = NodeId(2);
 const EPOCH: LeaderEpoch = LeaderEpoch(3);

@@ -2,8 +2,9 @@
 
 use super::super::rejected::{Rejected, Sent, Topic};
 use super::*;
-use crate::protocol::ErrorCode::{self, *};
-use crate::types::mutant::Mutant;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode::*;
+use purlin_base::types::mutant::Mutant;
 
 struct Pipeline(Fixture, Rejected);
 
@@ -12,7 +13,7 @@ fn sent(sequence: i32) -> Sent {
     Sent::of(
         &Topic::Id(TopicId([1; 16])),
         PartitionIndex(0),
-        &crate::protocol::records::BatchHeader::parse(&batch).unwrap(),
+        &purlin_base::protocol::records::BatchHeader::parse(&batch).unwrap(),
     )
     .unwrap()
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::replica::FetchClaim;
-use crate::rpc::replica::{ReplicaError, ReportPartition};
+use purlin_rpc::replica::{ReplicaError, ReportPartition};
 
 #[test]
 fn a_report_that_overtakes_the_fetch_after_a_truncation_has_to_be_repeated() {

@@ -3,10 +3,10 @@
 use super::touches::Touches;
 use super::*;
 use crate::limits::REPLICA_WATERMARK_DELAY_MS;
-use crate::log::FlushJob;
 use crate::partition::fetcher::{Core, Options, Throttle};
 use crate::partition::serve::{Fetching, ReplicaServer};
-use crate::protocol::records::BatchHeader;
+use purlin_base::protocol::records::BatchHeader;
+use purlin_storage::FlushJob;
 use std::task::Poll;
 
 const NODES: [NodeId; 3] = [ME, NodeId(2), NodeId(3)];

@@ -1,7 +1,7 @@
 //! A leader whose log queues its appends.
 
 use super::*;
-use crate::types::mutant::Mutant;
+use purlin_base::types::mutant::Mutant;
 
 fn staging() -> Fixture {
     let fixture = Fixture::logged();

@@ -90,5 +90,5 @@ fn kept_with_write_caching(seed: u64) -> i64 {
 fn write_caching_loses_no_committed_marker() {
     let keeps_all = || (0..20).all(|seed| kept_with_write_caching(seed) == 2);
     assert!(keeps_all());
-    assert!(!crate::types::mutant::Mutant::MarkersCached.with(keeps_all));
+    assert!(!purlin_base::types::mutant::Mutant::MarkersCached.with(keeps_all));
 }

@@ -1,7 +1,7 @@
 //! Tunnels against slow readers, and against peers that break the protocol.
 
 use super::*;
-use crate::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 use tokio::net::{TcpListener, TcpStream};
 
 /// A socket to a serving tunnel, and the pipes that the tunnel accepts.
@@ -55,7 +55,7 @@ async fn a_peer_that_violates_the_protocol_loses_its_tunnel() {
 
 const FUZZ_SEEDS: u64 = 300;
 
-impl crate::rpc::tls::Io for tokio::io::DuplexStream {
+impl crate::tls::Io for tokio::io::DuplexStream {
     fn tcp(&mut self) -> &mut TcpStream {
         unreachable!("a tunnel only reads and writes")
     }
@@ -113,7 +113,7 @@ async fn fuzz(seed: u64) {
     let ((tunnel, outbox), (pipes, mut accepted)) =
         (Tunnel::new(End::default()), mpsc::channel(64));
     let accept = |opening: Bytes, pipe: Pipe| {
-        assert!(crate::rpc::tunnel::decode(opening).is_none(), "seed {seed}: noise is a caller");
+        assert!(crate::tunnel::decode(opening).is_none(), "seed {seed}: noise is a caller");
         drop(pipes.try_send(pipe));
     };
     let peer = async {

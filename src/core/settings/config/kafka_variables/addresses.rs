@@ -1,10 +1,10 @@
 //! Kafka's listeners and voters as a node's addresses. The rpc port takes the place of the controller's listener.
 
+use crate::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
 use crate::config::layer::{Layer, Problems, Setting};
 use crate::config::{HostPort, Provisions};
-use crate::env::platform;
-use crate::settings::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
-use crate::settings::entries as items;
+use crate::entries as items;
+use purlin_base::env::platform;
 use purlin_base::ordered::SortDyn as _;
 
 const VOTERS: &str = "controller.quorum.voters";

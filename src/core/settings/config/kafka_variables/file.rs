@@ -1,9 +1,9 @@
 //! The `server.properties` that Kafka's images read from a mount.
 
+use crate::broker::KAFKA_PROPERTIES_FILE;
 use crate::config::layer::{Layer, Origin, Problems, Setting};
 use crate::config::{Error, file, kafka_names};
-use crate::settings::broker::KAFKA_PROPERTIES_FILE;
-use crate::settings::entries as items;
+use crate::entries as items;
 use std::path::{Path, PathBuf};
 
 /// Where users of Apache's, Bitnami's, Confluent's and Debezium's images mount the file.

@@ -15,8 +15,8 @@ use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, misspell
 use super::listener_security::listener_key_of_variable;
 use super::sources::{add_below, warn_of_overridden};
 use super::{Provisions, WantedTopic, kafka_names};
-use crate::settings::entries as items;
-use crate::types::{NodeId, TopicName};
+use crate::entries as items;
+use purlin_base::types::{NodeId, TopicName};
 
 /// Bitnami's comes first, because it wins.
 const PREFIXES: [&str; 2] = ["KAFKA_CFG_", "KAFKA_"];

@@ -1,9 +1,9 @@
 //! Kafka's security settings that Purlin lacks. Ignoring one would leave a node open that its user takes for closed.
 
+use crate::broker::names::LISTENER_SECURITY_PROTOCOL_MAP as PROTOCOL_MAP;
 use crate::config::Error;
 use crate::config::layer::{Layer, Setting};
-use crate::settings::broker::names::LISTENER_SECURITY_PROTOCOL_MAP as PROTOCOL_MAP;
-use crate::settings::entries as items;
+use crate::entries as items;
 
 /// Beginnings of keys. The last ones are Bitnami's own.
 const ABOUT_SECURITY: &[&str] = &[

@@ -1,10 +1,10 @@
 //! Kafka's variables, as a start of the image resolves and saves them.
 
 use super::KafkaFiles;
+use crate::Owner;
 use crate::config::{
     Image, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
 };
-use crate::settings::{self, Owner};
 use std::path::Path;
 
 /// Starts as the image does, with `NAME=VALUE` words, and saves what a node would.
@@ -15,9 +15,9 @@ fn start(dir: &Path, variables: &str) -> Resolved {
 /// As [`start`], in a container that has these files of Kafka's settings.
 fn start_beside(dir: &Path, variables: &str, files: &[&Path]) -> Resolved {
     let files = KafkaFiles(files.iter().map(|path| path.to_path_buf()).collect());
-    let rows = settings::BROKER.iter().filter(|row| row.owner != Owner::Derived);
+    let rows = crate::BROKER.iter().filter(|row| row.owner != Owner::Derived);
     let names: Vec<&str> = rows.map(|row| row.name()).collect();
-    let check = |name: &str, value: &str| settings::broker(name).unwrap().check_setting(value);
+    let check = |name: &str, value: &str| crate::broker(name).unwrap().check_setting(value);
     let known = KnownBrokerKeys { names: &names, check: &check };
     let variables = variables.split_whitespace().map(|pair| pair.split_once('=').unwrap());
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -8,11 +8,11 @@ mod streams;
 use super::compacting::{contents, keyed, round};
 use super::flush::{FlushTarget, Flusher};
 use super::*;
-use crate::env::disk_memory::OpKind;
-use crate::env::rng::Seeded;
-use crate::log::dump::{self, Entry};
-use crate::types::TopicPartition;
-use crate::types::mutant::Mutant;
+use crate::dump::{self, Entry};
+use purlin_base::env::disk_memory::OpKind;
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::TopicPartition;
+use purlin_base::types::mutant::Mutant;
 use std::io;
 use std::sync::Mutex;
 use std::task::Poll;
@@ -210,7 +210,7 @@ fn a_flush_that_can_wait_happens_with_or_without_another() {
         let asked = &targets[..1 + round % 2];
         for (target, can_wait) in asked.iter().zip([true, false]) {
             append(&mut target.0.lock().expect("lock"), plain(1));
-            crate::log::batch_flushes(1, || flusher.ask(Arc::clone(target) as _, 0, can_wait));
+            crate::batch_flushes(1, || flusher.ask(Arc::clone(target) as _, 0, can_wait));
         }
         let is_flushed = |_| {
             std::thread::sleep(std::time::Duration::from_millis(1));
@@ -468,7 +468,7 @@ fn arbitrary_files_never_crash_a_start() {
     let written = Node::new();
     produce(&mut written.open(0), 6);
     let path = written.wal_files().remove(0);
-    for seed in crate::seed::range(0..200) {
+    for seed in purlin_base::testing::seed::range(0..200) {
         let (mut rng, mut node) = (Seeded::new(seed), written.crashed(seed));
         let mut bytes = read_small(&node.room.disk, &path).expect("read").expect("exists");
         for _ in 0..=rng.below(4) {

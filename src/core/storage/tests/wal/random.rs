@@ -3,9 +3,9 @@
 
 use super::super::compacting::{in_transaction, marker};
 use super::*;
-use crate::env::spawn;
-use crate::log::streams::Seat;
-use crate::protocol::records::ControlKind;
+use crate::streams::Seat;
+use purlin_base::env::spawn;
+use purlin_base::protocol::records::ControlKind;
 
 const LOG_COUNT: usize = 3;
 const STEPS: usize = 250;
@@ -311,7 +311,7 @@ fn run(seed: u64) -> usize {
 #[test]
 fn acknowledged_records_survive_and_removed_ones_stay_removed() {
     let mut resumed = 0;
-    for seed in crate::seed::range(0..seeds()) {
+    for seed in purlin_base::testing::seed::range(0..seeds()) {
         println!("PURLIN_TEST_SEED={seed}");
         resumed += run(seed);
     }

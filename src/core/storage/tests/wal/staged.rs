@@ -3,7 +3,7 @@
 use super::*;
 use crate::limits::DISK_RESERVE_BYTES;
 use crate::limits::wal::{DIRECT_ALIGNMENT_BYTES, STAGE_WRITE_BYTES_MAX};
-use crate::types::direct_writes::DirectWrites;
+use purlin_base::types::direct_writes::DirectWrites;
 
 fn segment() -> PathBuf {
     dir_of(0).join(format!("{:020}.log", 0))

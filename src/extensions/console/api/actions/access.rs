@@ -1,15 +1,16 @@
 //! Manages users and ACLs.
 
 use super::{Call, Error, audited};
-use crate::console::fields::Fields;
-use crate::console::session::Session;
-use crate::limits::access::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS};
+use crate::fields::Fields;
+use crate::limits::access::PASSWORD_BYTES_MAX;
 use crate::limits::console::PAGE_ROWS_MAX;
-use crate::security::access::{
+use crate::session::Session;
+use purlin_security::access::{
     Acl, CLUSTER_NAME, Operation, Resource, ResourceType, ScramCredential, ScramMechanism,
     WILDCARD, check_user_name,
 };
-use crate::security::tls::Secret;
+use purlin_security::limits::access::SCRAM_ITERATIONS;
+use purlin_security::tls::Secret;
 use serde_json::{Value, json};
 
 fn user(fields: Fields<'_>) -> Result<&str, Error> {

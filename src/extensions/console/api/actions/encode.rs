@@ -1,15 +1,15 @@
 //! Encodes a produced key or value: by default with the topic's subject, if that exists.
 
 use super::{Call, Error};
-use crate::console::fields::Fields;
-use crate::console::survey::NODE_WAIT;
-use crate::env::spawn;
+use crate::fields::Fields;
 use crate::limits::console::DECODING_BYTES_MAX;
-use crate::schema::{Allowance, Input};
-use crate::schema_client::{self as schemas, Registry, Selector};
-use crate::security::access::{Operation, Resource};
-use crate::typed::{Encoder, NumberFormat, Part};
+use crate::survey::NODE_WAIT;
 use bytes::Bytes;
+use purlin_base::env::spawn;
+use purlin_records::schema_client::{self as schemas, Registry, Selector};
+use purlin_records::typed::{Encoder, NumberFormat, Part};
+use purlin_schema::{Allowance, Input};
+use purlin_security::access::{Operation, Resource};
 use std::time::Instant;
 
 pub(super) const FIELDS: [&str; 8] = [

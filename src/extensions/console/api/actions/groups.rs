@@ -1,13 +1,13 @@
 //! Deletes groups, and redrives dead letters.
 
 use super::{Call, Error, audited};
-use crate::client::redrive::{Options, RUNNING_PREFIX, TOPIC_CONFIG};
-use crate::console::api::dead_letters;
-use crate::console::fields::Fields;
+use crate::api::dead_letters;
+use crate::fields::Fields;
 use crate::limits::console::REQUEST_MS_MAX;
-use crate::security::access::{Operation, Resource};
-use crate::types::Offset;
-use crate::types::queues::REDRIVE_PREFIX;
+use purlin_admin_api::queues::REDRIVE_PREFIX;
+use purlin_base::types::Offset;
+use purlin_client_core::redrive::{Options, RUNNING_PREFIX, TOPIC_CONFIG};
+use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

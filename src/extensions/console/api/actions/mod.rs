@@ -11,12 +11,11 @@ mod produce;
 mod topics;
 
 use super::{Call, Error, to_json};
-use crate::client;
-use crate::console::fields;
-use crate::console::login::Permissions;
-use crate::protocol::ErrorCode;
-use crate::settings::broker::CONSOLE_ACTIONS_ENABLE;
+use crate::fields;
+use crate::login::Permissions;
 use axum::body::Body;
+use purlin_base::protocol::ErrorCode;
+use purlin_settings::broker::CONSOLE_ACTIONS_ENABLE;
 
 /// Fails unless this node takes actions by this request.
 pub(super) fn check_enabled(call: &Call<'_>) -> Result<(), Error> {
@@ -68,7 +67,7 @@ async fn audited<T>(
     call: &Call<'_>,
     action: &str,
     subjects: &[String],
-    change: impl Future<Output = Result<T, client::Error>>,
+    change: impl Future<Output = Result<T, purlin_client_core::Error>>,
 ) -> Result<T, Error> {
     let mut entry =
         Entry { may: &call.may, action, subjects, outcome: "unknown: the request ended first" };
@@ -82,13 +81,13 @@ async fn audited<T>(
 }
 
 /// Whether a change may have been made, or a record written, in spite of this error.
-fn is_unknown(error: &client::Error) -> bool {
+fn is_unknown(error: &purlin_client_core::Error) -> bool {
     error.is_outcome_unknown()
-        || matches!(error, client::Error::DeliveryTimeout { .. })
+        || matches!(error, purlin_client_core::Error::DeliveryTimeout { .. })
         || error.code() == Some(ErrorCode::NotEnoughReplicasAfterAppend)
 }
 
-fn failure(error: client::Error) -> Error {
+fn failure(error: purlin_client_core::Error) -> Error {
     let message = error.to_string();
     match error.code() {
         _ if is_unknown(&error) => Error::OutcomeUnknown(message),

@@ -1,15 +1,15 @@
 //! Resets a group's offsets. A preview resolves a position; the reset commits exactly those offsets.
 
 use super::{Call, Error, audited, failure};
-use crate::client::StartAt;
-use crate::client::admin::TopicPartition;
-use crate::client::requests::or_no_group;
-use crate::console::api::topics;
-use crate::console::fields::Fields;
-use crate::console::session::Session;
-use crate::console::survey;
-use crate::security::access::{Operation, Resource};
-use crate::types::{Offset, TimestampMs};
+use crate::api::topics;
+use crate::fields::Fields;
+use crate::session::Session;
+use crate::survey;
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_client_core::StartAt;
+use purlin_client_core::admin::TopicPartition;
+use purlin_client_core::requests::or_no_group;
+use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

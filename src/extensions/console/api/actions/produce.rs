@@ -2,16 +2,16 @@
 
 use super::encode::{self, Encoding};
 use super::{Call, Error, audited};
-use crate::client::{Producer, ProducerOptions, ProducerRecord};
-use crate::console::api::topics;
-use crate::console::fields::Fields;
+use crate::api::topics;
+use crate::fields::Fields;
 use crate::limits::console::{DELIVERY_MS_MAX, NODE_WAIT_MS};
-use crate::protocol::records::Header;
-use crate::security::access::{Operation, Resource};
-use crate::typed::Part;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use purlin_base::protocol::records::Header;
+use purlin_client_core::{Producer, ProducerOptions, ProducerRecord};
+use purlin_records::typed::Part;
+use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
 //! Creates, configures and deletes topics.
 
 use super::{Call, Error, audited, failure};
-use crate::client::admin::{self, ConfigChange, NewTopic};
-use crate::console::api::topics::config_change;
-use crate::console::fields::Fields;
-use crate::security::access::{Operation, Resource};
-use crate::types::TopicName;
+use crate::api::topics::config_change;
+use crate::fields::Fields;
+use purlin_base::types::TopicName;
+use purlin_client_core::admin::{self, ConfigChange, NewTopic};
+use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 
 fn name(fields: Fields<'_>) -> Result<&str, Error> {

@@ -1,17 +1,17 @@
 //! Decodes the keys and values that have a number format, or a schema that the caller may read.
 
-use crate::client::consumer::ConsumerRecord;
-use crate::console::Local;
-use crate::console::error::Error;
-use crate::console::login::Permissions;
-use crate::console::survey::NODE_WAIT;
+use crate::Local;
+use crate::error::Error;
 use crate::limits::console::DECODED_SCHEMAS_MAX;
-use crate::schema::{Format, SchemaId};
-use crate::schema_client::{self as schemas, Registry};
-use crate::security::access::{Operation, Resource, ResourceType};
-use crate::typed::{Decoded, Decoder, NumberFormats, Numbers, Part, Written};
+use crate::login::Permissions;
+use crate::survey::NODE_WAIT;
+use purlin_client_core::consumer::ConsumerRecord;
+use purlin_records::schema_client::{self as schemas, Registry};
+use purlin_records::typed::{Decoded, Decoder, NumberFormats, Numbers, Part, Written};
+use purlin_schema::{Format, SchemaId};
+use purlin_security::access::{Operation, Resource, ResourceType};
 
-use crate::env::sync::Mutex;
+use purlin_base::env::sync::Mutex;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

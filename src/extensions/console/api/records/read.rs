@@ -3,11 +3,11 @@
 use super::Seek;
 use super::decode::Decoding;
 use super::shown::Record;
-use crate::client::consumer::{Isolation, Lookup};
-use crate::client::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
 use crate::limits::console::{FETCH_PARTITION_BYTES, NODE_WAIT_MS};
-use crate::types::{Offset, TimestampMs};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_client_core::consumer::{Isolation, Lookup};
+use purlin_client_core::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

@@ -9,19 +9,19 @@ mod query;
 mod scan;
 
 use super::decode::Decoding;
-use crate::console::api::{Call, topics};
-use crate::console::error::Error;
-use crate::console::login::Permissions;
-use crate::console::{Host, Local, fields, login};
-use crate::env::turns::Turn;
+use crate::api::{Call, topics};
+use crate::error::Error;
 use crate::limits::console as limits;
-use crate::schema_client::Registry;
-use crate::security::access::{Operation, Resource};
-use crate::security::trust::AdminCaller;
+use crate::login::Permissions;
+use crate::{Host, Local, fields, login};
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures::{FutureExt as _, StreamExt as _};
+use purlin_base::env::turns::Turn;
+use purlin_records::schema_client::Registry;
+use purlin_security::access::{Operation, Resource};
+use purlin_security::trust::AdminCaller;
 use query::Query;
 use scan::{Lines, Scan, send};
 use serde_json::json;
@@ -31,7 +31,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-pub(in crate::console::api) async fn start(
+pub(in crate::api) async fn start(
     call: &Call<'_>,
     topic: &str,
     body: Body,

@@ -15,7 +15,7 @@ use crate::coordinator::{COORDINATOR_WAIT, coordinator};
 use crate::{Call, Error, Response};
 use instances::{Instances, Key};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use purlin_security::security::access::{Operation, Resource};
+use purlin_security::access::{Operation, Resource};
 use requests::{Command, Settings};
 use serde_json::json;
 

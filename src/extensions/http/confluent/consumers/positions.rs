@@ -8,7 +8,7 @@ use crate::{Caller, Error, Host};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client::StartAt;
-use purlin_security::security::access::{Operation, Resource};
+use purlin_security::access::{Operation, Resource};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::Error;
 use bytes::Bytes;
 use purlin_records::schema_client::{Registry, Selector, Version};
 use purlin_records::typed::Part;
-use purlin_schema::schema::{self, Allowance, Dialect, SchemaId, Source};
+use purlin_schema::{Allowance, Dialect, SchemaId, Source};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -134,9 +134,9 @@ impl<'a> Field<'a> {
         let version = self.version(registry, &subject, source.as_ref()).await?;
         let id = self.schema_id.unwrap_or(version.id);
         let kind = match version.source.format {
-            schema::Format::Avro => "AVRO",
-            schema::Format::Protobuf => "PROTOBUF",
-            schema::Format::Json => "JSONSCHEMA",
+            purlin_schema::Format::Avro => "AVRO",
+            purlin_schema::Format::Protobuf => "PROTOBUF",
+            purlin_schema::Format::Json => "JSONSCHEMA",
         };
         Ok(Codec {
             encoder: Encoder::by_id(registry, format, id).await?,

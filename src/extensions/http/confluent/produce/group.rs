@@ -10,7 +10,7 @@ use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_client::ProducerRecord;
 use purlin_records::schema_client::Registry;
 use purlin_records::typed::Part;
-use purlin_schema::schema::{Allowance, Dialect};
+use purlin_schema::{Allowance, Dialect};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};

@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use purlin_base::encoding::without_bom;
 use purlin_client::ProducerRecord;
 use purlin_records::typed::Part;
-use purlin_schema::schema::{Allowance, Dialect};
+use purlin_schema::{Allowance, Dialect};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;

@@ -11,7 +11,7 @@ use crate::produce::{Key, Target};
 use crate::{BODY_BYTES_MAX, BodyStream, Call, Error, Response, json, streamed};
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt as _, StreamExt as _, stream};
-use purlin_security::security::access::{Operation, Resource};
+use purlin_security::access::{Operation, Resource};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 

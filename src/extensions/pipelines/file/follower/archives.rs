@@ -2,11 +2,11 @@
 
 use super::discover::Scan;
 use super::{Follower, History};
-use crate::connect::file::archive::{self, Archive};
-use crate::connect::file::found::Found;
-use crate::connect::file::names::{self, Entry};
-use crate::connect::file::position::{Mark, Position};
-use crate::connect::file::tail::Stamp;
+use crate::file::archive::{self, Archive};
+use crate::file::found::Found;
+use crate::file::names::{self, Entry};
+use crate::file::position::{Mark, Position};
+use crate::file::tail::Stamp;
 use crate::limits::connect as limits;
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeSet;

@@ -1,12 +1,12 @@
 //! Truncation, and the copies that `copytruncate` and `renamecopy` make of followed files.
 
 use super::{Follower, History, at_end};
-use crate::connect::error::Error;
-use crate::connect::file::failure;
-use crate::connect::file::found::Found;
-use crate::connect::file::names::{self, Entry};
-use crate::connect::file::position::{self, FileId, Mark};
-use crate::connect::file::tail::Stamp;
+use crate::error::Error;
+use crate::file::failure;
+use crate::file::found::Found;
+use crate::file::names::{self, Entry};
+use crate::file::position::{self, FileId, Mark};
+use crate::file::tail::Stamp;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;

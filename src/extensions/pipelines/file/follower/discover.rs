@@ -1,11 +1,11 @@
 //! Finds the files to follow, and gives each its stored position.
 
 use super::{Follower, LISTINGS_MAX};
-use crate::connect::error::Error;
-use crate::connect::file::found::{Found, Handle};
-use crate::connect::file::names::{self, Entry};
-use crate::connect::file::position::{FileId, Position};
-use crate::connect::file::{directory_of, failure};
+use crate::error::Error;
+use crate::file::found::{Found, Handle};
+use crate::file::names::{self, Entry};
+use crate::file::position::{FileId, Position};
+use crate::file::{directory_of, failure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;

@@ -5,13 +5,13 @@
 //! append to it.
 
 use super::Follower;
-use crate::connect::error::Error;
-use crate::connect::file::failure;
-use crate::connect::file::found::Found;
-use crate::connect::file::lineage::Times;
-use crate::connect::file::names::{self, Entry};
-use crate::connect::file::position::{self, FileId, Mark, Position};
-use crate::connect::file::tail::Tail;
+use crate::error::Error;
+use crate::file::failure;
+use crate::file::found::Found;
+use crate::file::lineage::Times;
+use crate::file::names::{self, Entry};
+use crate::file::position::{self, FileId, Mark, Position};
+use crate::file::tail::Tail;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;

@@ -1,9 +1,9 @@
 //! Says which files were not sent to their end: in the status, and to a run that is meant to end.
 
-use crate::connect::connector::Rest;
-use crate::connect::file::rows::{HELD, Remainder};
-use crate::connect::file::tail::{Framing, Tail};
-use crate::connect::report::Report;
+use crate::connector::Rest;
+use crate::file::rows::{HELD, Remainder};
+use crate::file::tail::{Framing, Tail};
+use crate::report::Report;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

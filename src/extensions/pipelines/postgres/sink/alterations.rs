@@ -1,13 +1,13 @@
 //! Stops where a table still has columns or a key that its source no longer has, and says how to alter it.
 
 use super::changes::{Cell, Change};
-use crate::connect::columns::Alteration;
-use crate::connect::error::Error;
-use crate::connect::events::Object;
-use crate::connect::postgres::catalog::{Table, list, quote};
-use crate::connect::postgres::database::OrCannot;
-use crate::connect::postgres::values::{Kind, numeric_size};
-use crate::connect::record::Record;
+use crate::columns::Alteration;
+use crate::error::Error;
+use crate::events::Object;
+use crate::postgres::catalog::{Table, list, quote};
+use crate::postgres::database::OrCannot;
+use crate::postgres::values::{Kind, numeric_size};
+use crate::record::Record;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;

@@ -3,12 +3,12 @@
 //! Names in a record only select among the configured tables and their columns.
 
 use super::debezium::Producer;
-use crate::connect::events::{
+use crate::events::{
     self, Arrival, DELETED, Dialect, Event, Key, Name, Object, Place, Scales, StandIns,
 };
-use crate::connect::postgres::catalog::{Table, list};
-use crate::connect::postgres::values::Documents;
-use crate::connect::record::{Origin, Record};
+use crate::postgres::catalog::{Table, list};
+use crate::postgres::values::Documents;
+use crate::record::{Origin, Record};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 
@@ -439,9 +439,9 @@ fn fill_from_key<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::mutations;
-    use crate::connect::postgres::catalog::Column;
-    use crate::connect::postgres::values::Format;
+    use crate::mutations;
+    use crate::postgres::catalog::Column;
+    use crate::postgres::values::Format;
     use tokio_postgres::types::Type;
 
     #[test]

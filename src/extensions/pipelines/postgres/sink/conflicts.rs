@@ -1,8 +1,8 @@
 //! The errors for changes that the sink could not apply in full, although their records are good.
 
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::{Table, list, quote};
-use crate::connect::record::Origin;
+use crate::error::Error;
+use crate::postgres::catalog::{Table, list, quote};
+use crate::record::Origin;
 
 pub(super) fn identity(table: &Table, origin: &Origin) -> Error {
     let clause = |index: usize| {

@@ -3,10 +3,10 @@
 //! An event without a schema names neither a unit nor a scale. Those follow from the source column, for
 //! which the target column stands in. A value that suggests another source column is refused.
 
-use crate::connect::events::string;
-use crate::connect::postgres::catalog::Column;
-use crate::connect::postgres::values::{Kind, numeric_size};
+use crate::events::string;
 use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
+use crate::postgres::catalog::Column;
+use crate::postgres::values::{Kind, numeric_size};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bigdecimal::num_bigint::BigInt;

@@ -4,10 +4,10 @@
 
 use super::blames_data;
 use super::changes::{Action, Cell, Change, Decoder};
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::{Table, list};
-use crate::connect::postgres::database::OrCannot;
-use crate::connect::record::{KeyHistory, Record};
+use crate::error::Error;
+use crate::postgres::catalog::{Table, list};
+use crate::postgres::database::OrCannot;
+use crate::record::{KeyHistory, Record};
 use tokio_postgres::Client;
 
 /// Of one table in one write. A single row with another key is evidence enough.

@@ -13,15 +13,15 @@ mod state;
 
 use super::catalog::{self, Column, Table};
 use super::database::{Connection, Database, OrCannot};
-use crate::connect::connector::{
+use crate::connector::{
     Advance, Bookmark, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
 };
-use crate::connect::error::Error;
-use crate::connect::events::{self, Dialect, Scales};
-use crate::connect::record::Record;
-use crate::connect::run::sample;
-use crate::connect::settings::Settings;
+use crate::error::Error;
+use crate::events::{self, Dialect, Scales};
 use crate::limits::postgres as limits;
+use crate::record::Record;
+use crate::run::sample;
+use crate::settings::Settings;
 use changes::{Action, Change, Decoder, Mode};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use plan::Conflict;

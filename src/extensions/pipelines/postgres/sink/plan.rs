@@ -9,7 +9,7 @@
 //! An update sets neither the key nor an identity column. Queries afterwards find where that has mattered.
 
 use super::changes::{Action, Cell, Change};
-use crate::connect::postgres::catalog::{Table, list, quote};
+use crate::postgres::catalog::{Table, list, quote};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::HashMap;
 

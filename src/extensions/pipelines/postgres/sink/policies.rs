@@ -3,9 +3,9 @@
 //! An `UPDATE` or `DELETE` of a hidden row succeeds without effect, and no query tells that from a row
 //! that does not exist. So the policies themselves must show that they hide nothing.
 
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::Table;
-use crate::connect::postgres::database::OrCannot;
+use crate::error::Error;
+use crate::postgres::catalog::Table;
+use crate::postgres::database::OrCannot;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 

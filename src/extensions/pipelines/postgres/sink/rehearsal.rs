@@ -1,13 +1,12 @@
 //! Tries a sample for `check`. It writes nothing, so it meets types, but no constraint or trigger.
 
-use super::blames_data;
 use super::changes::{Cell, Decoder};
-use super::{keys, state};
-use crate::connect::error::Error;
-use crate::connect::events::Truncations;
-use crate::connect::postgres::catalog::list;
-use crate::connect::postgres::database::OrCannot;
-use crate::connect::record::Record;
+use super::{blames_data, keys, state};
+use crate::error::Error;
+use crate::events::Truncations;
+use crate::postgres::catalog::list;
+use crate::postgres::database::OrCannot;
+use crate::record::Record;
 use futures::future::join_all;
 use tokio_postgres::Client;
 

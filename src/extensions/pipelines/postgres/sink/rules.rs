@@ -5,9 +5,9 @@
 //! are applied in order, and the sink stops where the copy could come to differ.
 
 use super::changes::{Action, Change};
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::Table;
-use crate::connect::postgres::database::OrCannot;
+use crate::error::Error;
+use crate::postgres::catalog::Table;
+use crate::postgres::database::OrCannot;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 

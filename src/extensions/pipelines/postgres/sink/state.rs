@@ -1,13 +1,13 @@
 //! The sink's own tables: its offsets, and the source and [`Truncations`] of each table.
 
 use super::changes::{Action, Change};
-use crate::connect::connector::{Advance, Basis, Bookmark, Partition, StoredTopics};
-use crate::connect::error::Error;
-use crate::connect::events::{Scales, Tombstones, Truncations, advance_truncations};
-use crate::connect::postgres::catalog::Table;
-use crate::connect::postgres::database::OrCannot;
-use crate::connect::record::{Origin, Record};
-use crate::types::{Offset, TopicId};
+use crate::connector::{Advance, Basis, Bookmark, Partition, StoredTopics};
+use crate::error::Error;
+use crate::events::{Scales, Tombstones, Truncations, advance_truncations};
+use crate::postgres::catalog::Table;
+use crate::postgres::database::OrCannot;
+use crate::record::{Origin, Record};
+use purlin_base::types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use tokio_postgres::types::{PgLsn, ToSql};

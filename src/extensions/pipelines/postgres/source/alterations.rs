@@ -7,16 +7,16 @@ use super::definition::Definition;
 use super::doubts::{Changes, Doubts};
 use super::position::Lsn;
 use super::witness::Write;
-use crate::connect::columns::{Alteration, Description};
-use crate::connect::connector::{PositionChanges, Positions};
-use crate::connect::error::Error;
+use crate::columns::{Alteration, Description};
+use crate::connector::{PositionChanges, Positions};
+use crate::error::Error;
 use pg_walstream::ColumnInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// With `schema.table`, the key of a stored entry. Each has its own, since they seldom change.
-pub(in crate::connect) const DEFINITION_PREFIX: &str = "table:";
+pub(crate) const DEFINITION_PREFIX: &str = "table:";
 
 /// The setting `on_alter`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

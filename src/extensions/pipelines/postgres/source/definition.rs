@@ -4,10 +4,10 @@
 //! published rows wrong. The stream's own descriptions reveal one that was undone between readings.
 
 use super::tree::Tree;
-use crate::connect::columns::{ColumnType, Description, SourceColumn};
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::{self, Table};
-use crate::connect::postgres::database::OrCannot;
+use crate::columns::{ColumnType, Description, SourceColumn};
+use crate::error::Error;
+use crate::postgres::catalog::{self, Table};
+use crate::postgres::database::OrCannot;
 use pg_walstream::ColumnInfo;
 use purlin_base::ordered::SortDyn as _;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Identifies a row without storing its values. The source and the server compute the same digest.
 
-use crate::connect::postgres::catalog::{Table, quote};
+use crate::postgres::catalog::{Table, quote};
 use aws_lc_rs::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 

@@ -1,15 +1,15 @@
 //! Change events in Debezium's JSON envelope. A schema's id may precede it.
 
 use super::position::{Lsn, Sequence};
-use crate::connect::columns::{
+use crate::columns::{
     Alteration, COPY_HEADER, Description, GONE_HEADER, Neighbour, Repetition, SUPERSEDED_HEADER,
 };
-use crate::connect::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER, truncation_key};
-use crate::connect::postgres::values::{self, Format, Kind};
-use crate::connect::record::{Origin, Record};
-use crate::protocol::records::Header;
+use crate::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER, truncation_key};
+use crate::postgres::values::{self, Format, Kind};
+use crate::record::{Origin, Record};
 use bytes::Bytes;
 use pg_walstream::ColumnData;
+use purlin_base::protocol::records::Header;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::ops::Range;

@@ -3,7 +3,7 @@
 //! Rows are sorted by a digest of all their values, which the source can also compute for a row in the
 //! stream. Equal rows stand for each other, so a count tells how many of the last one the topic has.
 
-use crate::connect::postgres::catalog::{Table, quote};
+use crate::postgres::catalog::{Table, quote};
 use aws_lc_rs::digest::{Context, SHA256};
 use pg_walstream::ColumnData;
 

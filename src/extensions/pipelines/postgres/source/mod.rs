@@ -31,19 +31,18 @@ mod walsender;
 mod witness;
 mod writers;
 
-pub(in crate::connect) use alterations::DEFINITION_PREFIX;
-pub(in crate::connect) use position::captured_tables;
+pub(crate) use alterations::DEFINITION_PREFIX;
+pub(crate) use position::captured_tables;
 
 use super::catalog::{self, Table, quote};
 use super::database::{Connection, Database, OrCannot, Task};
-use crate::connect::captures::{Captures, Requests};
-use crate::connect::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
-use crate::connect::error::Error;
-use crate::connect::pipeline::topic_part;
-use crate::connect::record::Record;
-use crate::connect::settings::Settings;
-use crate::env::clock::{Clock, SystemClock};
+use crate::captures::{Captures, Requests};
+use crate::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
+use crate::error::Error;
 use crate::limits::postgres as limits;
+use crate::pipeline::topic_part;
+use crate::record::Record;
+use crate::settings::Settings;
 use alterations::{Alterations, OnAlter};
 use digest::Salt;
 use events::{Events, Identity};
@@ -51,6 +50,7 @@ use omissions::Omissions;
 use pg_walstream::ColumnData;
 use position::{Copying, Gap, Known, Lsn, Position};
 use probe::Probe;
+use purlin_base::env::clock::{Clock, SystemClock};
 use purlin_base::ordered::SortDyn as _;
 use replication::Feed;
 use scope::Scope;
@@ -729,7 +729,7 @@ fn default_slot(pipeline: &str) -> String {
 }
 
 fn random_name() -> String {
-    crate::env::rng::id_bytes().iter().take(6).map(|byte| format!("{byte:02x}")).collect()
+    purlin_base::env::rng::id_bytes().iter().take(6).map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The texts of a row at `places`, which are not NULL.

@@ -1,9 +1,9 @@
 //! Stops a source whose tables show rows or columns that PostgreSQL does not publish under their names.
 
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::Table;
-use crate::connect::postgres::database::OrCannot;
-use crate::connect::settings::Settings;
+use crate::error::Error;
+use crate::postgres::catalog::Table;
+use crate::postgres::database::OrCannot;
+use crate::settings::Settings;
 use tokio_postgres::Client;
 
 /// What the user has agreed to leave out.

@@ -5,9 +5,9 @@
 
 use super::alterations::Alterations;
 use super::seal::Seal;
-use crate::connect::connector::{PositionChanges, Positions};
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::Table;
+use crate::connector::{PositionChanges, Positions};
+use crate::error::Error;
+use crate::postgres::catalog::Table;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -267,7 +267,7 @@ impl Position {
 }
 
 /// Returns the tables whose rows a source has published. It is `None` for another kind of source.
-pub(in crate::connect) fn captured_tables(positions: &Positions) -> Option<Vec<String>> {
+pub(crate) fn captured_tables(positions: &Positions) -> Option<Vec<String>> {
     let position = Position::stored(positions).ok()??;
     let is_captured = |(label, known): &(&String, &Known)| {
         position.has_started(known.table) || position.alterations.is_stale(label)

@@ -7,7 +7,7 @@
 use super::digest::Salt;
 use super::doubts::{Changes, Departure, Doubts};
 use super::writers::{Writers, precedes};
-use crate::connect::postgres::catalog::{Table, list};
+use crate::postgres::catalog::{Table, list};
 use std::ops::RangeInclusive;
 use tokio_postgres::{Client, Error};
 

@@ -4,10 +4,10 @@
 
 use super::position::{Lsn, Position};
 use super::walsender::WalSender;
-use crate::connect::connector::Positions;
-use crate::connect::error::Error;
-use crate::connect::postgres::database::{Database, Task};
+use crate::connector::Positions;
+use crate::error::Error;
 use crate::limits::postgres as limits;
+use crate::postgres::database::{Database, Task};
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;

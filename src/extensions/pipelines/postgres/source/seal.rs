@@ -3,11 +3,11 @@
 //!
 //! The secret is the server's system identifier, which takes a database login to learn.
 
-use crate::env::rng;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::pbkdf2;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use purlin_base::env::rng;
 use std::num::NonZeroU32;
 
 /// The identifier is a time in microseconds and a process id, so a guess must be costly.

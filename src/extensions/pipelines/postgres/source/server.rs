@@ -1,10 +1,10 @@
 //! What the source needs on the server: settings, usable tables, a publication and a slot.
 
 use super::position::{Known, Lsn, Terms};
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::{Table, list, quote};
-use crate::connect::postgres::database::OrCannot;
+use crate::error::Error;
 use crate::limits::postgres as limits;
+use crate::postgres::catalog::{Table, list, quote};
+use crate::postgres::database::OrCannot;
 use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::types::PgLsn;

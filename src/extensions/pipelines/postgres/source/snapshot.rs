@@ -8,11 +8,11 @@ use super::position::{Copying, Lsn, Position, Sequence};
 use super::provenance::Provenance;
 use super::scope::Scope;
 use super::{probe, replication};
-use crate::connect::columns::Repetition;
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::{Table, list, quote};
-use crate::connect::postgres::database::{Connection, Database, OrCannot};
+use crate::columns::Repetition;
+use crate::error::Error;
 use crate::limits::connect::BATCH_BYTES;
+use crate::postgres::catalog::{Table, list, quote};
+use crate::postgres::database::{Connection, Database, OrCannot};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use pg_walstream::ColumnData;
@@ -310,7 +310,7 @@ fn unescape(field: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::mutations;
+    use crate::mutations;
 
     #[test]
     fn a_mutated_copy_line_has_one_column_for_each_field() {

@@ -13,11 +13,11 @@ use super::position::{Copying, Lsn, Position, Sequence};
 use super::replication::Feed;
 use super::scope::Scope;
 use super::witness::Write;
-use crate::connect::columns::{ColumnType, Description, SourceColumn};
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::{self, Table, list, quote};
-use crate::connect::postgres::database::{Connection, OrCannot};
+use crate::columns::{ColumnType, Description, SourceColumn};
+use crate::error::Error;
 use crate::limits::connect::BATCH_BYTES;
+use crate::postgres::catalog::{self, Table, list, quote};
+use crate::postgres::database::{Connection, OrCannot};
 use bytes::{Buf, Bytes};
 use pg_walstream::{
     ColumnData, ColumnInfo, LogicalReplicationMessage as Message, LogicalReplicationParser,

@@ -1,11 +1,11 @@
 //! Registers the schemas of a source's events.
 
-use crate::connect::columns::Description;
-use crate::connect::connector::Context;
-use crate::connect::error::Error;
-use crate::connect::pipeline::{TABLE_PLACEHOLDER, topic_part};
-use crate::schema::{Format, Source};
-use crate::schema_client::{Config, Registry, optional};
+use crate::columns::Description;
+use crate::connector::Context;
+use crate::error::Error;
+use crate::pipeline::{TABLE_PLACEHOLDER, topic_part};
+use purlin_records::schema_client::{Config, Registry, optional};
+use purlin_schema::{Format, Source};
 
 /// The subjects of a pipeline's tables.
 pub(super) struct Subjects {

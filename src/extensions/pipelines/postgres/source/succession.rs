@@ -1,10 +1,10 @@
 //! Decides what becomes of the rows that sinks have from an earlier capture of a table. Pure.
 
 use super::position::{Known, Position};
-use crate::connect::captures::Past;
-use crate::connect::error::Error;
-use crate::connect::postgres::catalog::Table;
-use crate::connect::settings::Settings;
+use crate::captures::Past;
+use crate::error::Error;
+use crate::postgres::catalog::Table;
+use crate::settings::Settings;
 
 /// The setting `earlier_rows`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! A replication connection after its login: simple queries, and the stream of a slot.
 
 use super::position::Lsn;
-use crate::connect::error::Error;
-use crate::connect::postgres::database::{Database, SESSION_SETTINGS, refusal};
-use crate::connect::postgres::transport::Transport;
+use crate::error::Error;
 use crate::limits::postgres as limits;
+use crate::postgres::database::{Database, SESSION_SETTINGS, refusal};
+use crate::postgres::transport::Transport;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -68,7 +68,7 @@ impl WalSender {
 
     /// Confirms the WAL up to `lsn`, and asks for a keepalive, which tells how far the server has read.
     pub(super) async fn confirm(&mut self, Lsn(lsn): Lsn) -> Result<(), Error> {
-        let now_ms = crate::env::clock::Clock::now(&crate::env::clock::SystemClock).0;
+        let now_ms = purlin_base::env::clock::Clock::now(&purlin_base::env::clock::SystemClock).0;
         let mut body = vec![b'r'];
         // Written, flushed and applied.
         (0..3).for_each(|_| body.put_u64(lsn));
@@ -146,7 +146,7 @@ fn parse_row(mut body: Bytes) -> Option<Vec<Option<String>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::mutations;
+    use crate::mutations;
 
     #[test]
     fn a_mutated_message_is_rejected_incomplete_or_within_its_bytes() {

@@ -4,10 +4,10 @@ use super::super::growths::Growths;
 use super::super::reader::Offsets;
 use super::super::{best_effort, tombstones};
 use super::Export;
-use crate::connect::connector::Partition;
-use crate::connect::error::Error;
-use crate::connect::record::Record;
-use crate::types::Offset;
+use crate::connector::Partition;
+use crate::error::Error;
+use crate::record::Record;
+use purlin_base::types::Offset;
 use std::collections::VecDeque;
 
 impl Export<'_> {

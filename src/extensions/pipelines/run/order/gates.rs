@@ -1,6 +1,6 @@
 //! Which records must wait for which. Pure.
 
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use std::collections::BTreeMap;
 
 /// More steps between two partitions are merged in pairs, which only makes records wait longer.

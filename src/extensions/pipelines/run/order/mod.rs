@@ -22,10 +22,10 @@ mod topic;
 
 use super::Attempt;
 use super::reader::{Offsets, Reader};
-use crate::connect::connector::Sink;
-use crate::connect::error::Error;
-use crate::connect::pipeline::MovedKeys;
-use crate::connect::record::Record;
+use crate::connector::Sink;
+use crate::error::Error;
+use crate::pipeline::MovedKeys;
+use crate::record::Record;
 use scan::Scanner;
 use std::collections::{BTreeMap, VecDeque};
 use topic::TopicOrder;

@@ -7,10 +7,10 @@
 //!    in one writer's clock: a recorded addition of partitions, or a change event.
 
 use super::gates::Gates;
-use crate::client::partitioner::Partitioner;
-use crate::connect::events::Sequence;
-use crate::types::Offset;
+use crate::events::Sequence;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::Offset;
+use purlin_client_core::partitioner::Partitioner;
 use std::cmp::Ordering;
 use std::collections::HashMap;
 

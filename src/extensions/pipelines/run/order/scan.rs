@@ -11,11 +11,11 @@ use super::super::ahead::ReadAhead;
 use super::super::reader::Reader;
 use super::gates::Gates;
 use super::moves::{Identity, Moves, Rules, Runs, Sighting};
-use crate::client::partitioner::{Partitioner, murmur2};
-use crate::connect::error::Error;
-use crate::connect::events::{self, Action, is_raw_truncation_copy, table_of};
-use crate::connect::record::{Origin, Record};
-use crate::types::Offset;
+use crate::error::Error;
+use crate::events::{self, Action, is_raw_truncation_copy, table_of};
+use crate::record::{Origin, Record};
+use purlin_base::types::Offset;
+use purlin_client_core::partitioner::{Partitioner, murmur2};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 

@@ -9,13 +9,12 @@ mod worker;
 
 pub use worker::serve;
 
-use super::frame;
-use super::json;
 use super::process::{Ended, Process};
-use crate::client::consumer::ConsumerRecord;
+use super::{frame, json};
 use crate::limits::jq as limits;
 use crate::typed::Numbers;
 use bytes::Bytes;
+use purlin_client_core::consumer::ConsumerRecord;
 use shortcut::Shortcut;
 use std::collections::VecDeque;
 

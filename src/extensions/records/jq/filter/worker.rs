@@ -6,7 +6,6 @@
 
 use super::shortcut::Shortcut;
 use super::{Verdict, json};
-use crate::client::consumer::ConsumerRecord;
 use crate::jq::frame::{self, Fields};
 use crate::jq::numbers::{self, Reading, Subject};
 use crate::jq::program::{self, Compiled};
@@ -16,6 +15,7 @@ use crate::typed::Numbers;
 use bytes::Bytes;
 use jaq_json::{Map, Val};
 use purlin_base::encoding::without_bom;
+use purlin_client_core::consumer::ConsumerRecord;
 use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant};

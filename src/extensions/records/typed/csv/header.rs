@@ -4,9 +4,9 @@ use super::r_table::{self, Verdict};
 use super::sample::{Row, Sample, is_value};
 use super::table::{Column, Fault, Table};
 use super::{DELIMITERS, Options, line_ends};
-use crate::schema::is_same_name;
 use crate::typed::text::quoted;
 use purlin_base::encoding::{is_wide, without_bom};
+use purlin_schema::is_same_name;
 use std::collections::BTreeSet;
 
 /// The most columns for which advice lists names.

@@ -1,7 +1,7 @@
 //! What a user can say about a CSV file.
 
-use crate::schema::CellFormat;
 pub use encoding_rs::Encoding;
+use purlin_schema::CellFormat;
 
 #[derive(Debug, Clone, Default)]
 pub struct Options {

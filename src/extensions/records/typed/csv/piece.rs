@@ -1,7 +1,7 @@
 //! A piece of a file as UTF-8, and the way back to the file's own bytes.
 
-use crate::schema::Syntax;
 use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use purlin_schema::Syntax;
 use std::borrow::Cow;
 
 /// Stands for bytes that the encoding does not have. It is no part of any UTF-8.

@@ -3,11 +3,11 @@
 use super::header::Header;
 use super::rows::{Quoting, Rows, quoted_cells};
 use super::{DELIMITERS, Options};
-use crate::schema::DecimalMark;
 use crate::typed::text::quoted;
 use bytes::{BufMut, Bytes, BytesMut};
 use csv::ByteRecord;
 use purlin_base::encoding::without_bom;
+use purlin_schema::DecimalMark;
 
 const BUFFER_BYTES: usize = 8 * 1024;
 

@@ -1,7 +1,7 @@
 //! Rows do not depend on where a file is cut.
 
 use super::*;
-use crate::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 
 type Read = Vec<(u64, Result<Row, String>)>;
 
@@ -40,7 +40,7 @@ fn noise(random: &mut Seeded, length: u64) -> String {
 
 #[test]
 fn written_cells_come_back_wherever_the_file_is_cut() {
-    let seed = crate::seed::get(1);
+    let seed = purlin_base::testing::seed::get(1);
     let mut random = Seeded::new(seed);
     for round in 0..100 {
         let mut writer =
@@ -67,7 +67,7 @@ fn written_cells_come_back_wherever_the_file_is_cut() {
 
 #[test]
 fn any_text_is_read_alike_whole_and_in_pieces() {
-    let seed = crate::seed::get(1);
+    let seed = purlin_base::testing::seed::get(1);
     let mut random = Seeded::new(seed);
     for round in 0..400 {
         let text = ["x,y\n", ""][round % 2].to_owned() + &noise(&mut random, 30);
@@ -89,7 +89,7 @@ fn any_text_is_read_alike_whole_and_in_pieces() {
 
 #[test]
 fn any_bytes_are_read_without_a_panic() {
-    let seed = crate::seed::get(1);
+    let seed = purlin_base::testing::seed::get(1);
     let mut random = Seeded::new(seed);
     for round in 0..2_000 {
         let choices = b"\0\0\n\r,,\"a1\xd8\xdc\xff\xfe\x81\xef\xbb\xbf";

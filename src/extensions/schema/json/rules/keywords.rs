@@ -1,8 +1,8 @@
 //! The compatibility rules for keywords without subschemas: types, values, bounds and patterns.
 
-use crate::schema::compatibility::Findings;
-use crate::schema::error::cause;
-use crate::schema::json::graph::Node;
+use crate::compatibility::Findings;
+use crate::error::cause;
+use crate::json::graph::Node;
 use serde_json::Value;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

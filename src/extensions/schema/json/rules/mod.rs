@@ -7,8 +7,8 @@
 mod keywords;
 
 use super::graph::{FALSE, Graph, Node, NodeId, TRUE};
-use crate::schema::compatibility::{Findings, Policy};
-use crate::schema::error::quoted;
+use crate::compatibility::{Findings, Policy};
+use crate::error::quoted;
 use keywords::Types;
 use regex_lite::Regex;
 use serde_json::Value;

@@ -15,7 +15,7 @@ use grants::Grants;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::sync::Mutex;
-use purlin_connect::connect::{Error, Reply};
+use purlin_pipelines::{Error, Reply};
 use reqwest::StatusCode;
 use serde_json::{Map, Value, json};
 use session::{Response, Session};

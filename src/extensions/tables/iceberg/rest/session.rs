@@ -7,7 +7,7 @@ use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::HttpRequest;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::sync::Mutex;
-use purlin_connect::connect::{Error, Reply, Secret, http_client};
+use purlin_pipelines::{Error, Reply, Secret, http_client};
 use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap};
 use reqwest::{Client, Method, RequestBuilder, StatusCode};
 use serde_json::Value;
@@ -114,7 +114,7 @@ impl Session {
         if let Login::Sigv4 { service, region } = &settings.login {
             let unusable = |cause: String| Error::Fatal(format!("cannot use `sigv4`: {cause}"));
             let (credentials, default) =
-                purlin_storage::bucket::aws_credentials(instance_credentials).map_err(unusable)?;
+                purlin_bucket::aws_credentials(instance_credentials).map_err(unusable)?;
             let region =
                 region.clone().or(default).ok_or_else(|| unusable("set AWS_REGION".into()))?;
             signer = Some(Signer { credentials, service: service.clone(), region });

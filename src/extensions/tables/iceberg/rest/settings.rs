@@ -1,8 +1,8 @@
 //! The keys of a sink that name a REST catalog's table, and its login.
 
 use crate::store::parse_url;
-use purlin_connect::connect::http_client::Headers;
-use purlin_connect::connect::{Error, LiveSecret, Settings};
+use purlin_pipelines::http_client::Headers;
+use purlin_pipelines::{Error, LiveSecret, Settings};
 use std::path::PathBuf;
 use url::Url;
 

@@ -9,7 +9,7 @@ use super::{Table, manifest};
 use crate::commit::{Bug, Instance, Journal, PLANTED};
 use crate::store::Store;
 use purlin_base::testing::seed;
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::BTreeSet;

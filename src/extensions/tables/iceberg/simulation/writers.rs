@@ -13,7 +13,7 @@ use crate::iceberg::retention::COUNT_PROPERTY;
 use crate::iceberg::{Change, Outcome, Table};
 use crate::types::{Field, PartitionSpec, Schema, Type};
 use purlin_base::types::{Offset, TopicId};
-use purlin_connect::connect::{Advance, Error, Partition};
+use purlin_pipelines::{Advance, Error, Partition};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

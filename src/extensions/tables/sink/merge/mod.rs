@@ -10,7 +10,7 @@ use super::upsert::Upserts;
 use crate::files::{DataFile, FileWriter, Layout};
 use crate::iceberg::{Change, Neighbour, Outcome, Table};
 use plan::Candidate;
-use purlin_connect::connect::{Error, Report};
+use purlin_pipelines::{Error, Report};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,10 +5,10 @@ use crate::rows::Row;
 use crate::sink::mapper::{Format, Mapper};
 use crate::types::Type;
 use bytes::Bytes;
-use purlin_connect::connect::events::{
+use purlin_pipelines::events::{
     Action, DELETED, Object, Place, REMEDY, Scales, Tombstones, Truncations, advance_truncations,
 };
-use purlin_connect::connect::{KeyHistory, Origin, Record, WriteError};
+use purlin_pipelines::{KeyHistory, Origin, Record, WriteError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use crate::sink::stored_file::{StoredFile, deleted_rows, unreadable};
 use crate::store::Store;
 use crate::types::Transform;
 use purlin_base::ordered::{CollectTree as _, Tree as _};
-use purlin_connect::connect::Error;
+use purlin_pipelines::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

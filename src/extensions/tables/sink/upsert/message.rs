@@ -1,10 +1,10 @@
 //! Reads one record as a change to a table: a change event, a plain row or a tombstone.
 
 use crate::types::{Field, Schema, Type};
-use purlin_connect::connect::events::{
+use purlin_pipelines::events::{
     Action, Arrival, Dialect, Event, Key, Name, Object, Place, StandIns,
 };
-use purlin_connect::connect::{KeyHistory, Record};
+use purlin_pipelines::{KeyHistory, Record};
 use purlin_records::typed::Part;
 use std::borrow::Cow;
 

@@ -9,7 +9,7 @@ use crate::commit::Position;
 use crate::iceberg::{Neighbour, Table};
 use crate::sink::stored_file::{StoredFile, unreadable};
 use crate::types::{Field, Reserved, Schema};
-use purlin_connect::connect::{Advance, Error, Origin, Partition};
+use purlin_pipelines::{Advance, Error, Origin, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The writers of one table.

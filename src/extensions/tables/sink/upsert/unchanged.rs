@@ -10,8 +10,8 @@ use crate::sink::open_files::OpenFiles;
 use crate::sink::stored_file::{StoredFile, unreadable};
 use crate::types::{Reserved, Schema};
 use purlin_base::ordered::CollectTree as _;
-use purlin_connect::connect::Error;
-use purlin_connect::connect::events::Object;
+use purlin_pipelines::Error;
+use purlin_pipelines::events::Object;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A partial row, with the committed row that has its other values.

@@ -7,9 +7,9 @@ mod judge;
 mod redrive;
 mod world;
 
-use crate::env::rng::Seeded;
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 use redrive::Redrives;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ const SEEDS: u64 = 300;
 fn every_record_is_finished_once_whatever_goes_wrong() {
     let seconds = std::env::var("PURLIN_SIMULATION_SECONDS").ok();
     let soak = seconds.map(|text| Duration::from_secs(text.parse().expect("whole seconds")));
-    let (began, first) = (Instant::now(), crate::seed::get(1));
+    let (began, first) = (Instant::now(), purlin_base::testing::seed::get(1));
     let mut reached: BTreeMap<&str, u64> = RARE.iter().map(|name| (*name, 0)).collect();
     let mut runs = 0;
     while runs < SEEDS || soak.is_some_and(|soak| began.elapsed() < soak) {

@@ -3,9 +3,9 @@
 
 use super::judge::Verdict;
 use super::world::Defence;
-use crate::env::rng::Seeded;
-use crate::types::redrive::{Attempt, Done, Intent, Producer, Step};
-use crate::types::{Offset, ProducerEpoch, ProducerId};
+use purlin_admin_api::redrive::{Attempt, Done, Intent, Producer, Step};
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const RUNS_MAX: usize = 3;

@@ -2,8 +2,8 @@
 
 use super::runs::{Cause, Durability, Lock, Owner, State, Undo};
 use super::{SharePartition, overlap};
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 use std::ops::Range;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

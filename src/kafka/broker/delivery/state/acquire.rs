@@ -9,8 +9,8 @@ use super::{SharePartition, len, overlap};
 use crate::limits::delivery::{
     ACTIVE_RECORDS_MAX, READ_GAP_RECORDS_MAX, READY_RECORDS_SPARE, REPEAT_FETCHES_MAX,
 };
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 use std::ops::Range;
 
 /// A stored batch.

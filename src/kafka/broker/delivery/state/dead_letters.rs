@@ -10,8 +10,8 @@
 use super::SharePartition;
 use super::runs::{Cause, Durability, State};
 use super::waiting::{Class, Wait};
-use crate::types::mutant::Mutant;
-use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
 /// Where to search for letters that were written already.

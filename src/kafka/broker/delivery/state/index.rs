@@ -10,7 +10,7 @@ use super::runs::{Cause, Run, State, Turn};
 use super::scan::Seen;
 use super::waiting::Class;
 use super::{Policy, SharePartition, overlap};
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;

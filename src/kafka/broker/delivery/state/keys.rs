@@ -7,8 +7,8 @@
 
 use super::blocks::{Blocks, Entry};
 use super::runs::Turn;
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 use std::num::NonZeroU64;
 
 pub(crate) type KeyHash = NonZeroU64;

@@ -45,10 +45,10 @@ pub(crate) use runs::{Cause, Owner};
 pub(crate) use scan::{Round, Scan, Seen};
 
 use crate::limits::delivery::UNSTORED_RANGES_MAX;
-use crate::types::mutant::Mutant;
-use crate::types::{Offset, TimestampMs};
 use index::Index;
 use keys::Keys;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{Offset, TimestampMs};
 use runs::{Durability, Run, Runs, State, Turn};
 use std::ops::Range;
 use waiting::{Class, Time, Waiting};

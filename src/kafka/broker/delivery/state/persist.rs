@@ -7,9 +7,9 @@ use super::runs::{Cause, Durability, Lock, Owner, Run, Runs, State, Turn};
 use super::scan::Seen;
 use super::waiting::{Job, Time, Waiting};
 use super::{Policy, SharePartition, Totals, overlap};
-use crate::types::Offset;
-use crate::types::mutant::Mutant;
-use crate::types::receipts::Holder;
+use purlin_admin_api::receipts::Holder;
+use purlin_base::types::Offset;
+use purlin_base::types::mutant::Mutant;
 use std::ops::Range;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use super::runs::{Owner, State};
 use super::{AckError, AckKind, SharePartition};
-use crate::types::Offset;
-use crate::types::receipts::{Holder, Verb};
+use purlin_admin_api::receipts::{Holder, Verb};
+use purlin_base::types::Offset;
 use std::ops::Range;
 
 /// Applies to those of the offsets that the holder still has.

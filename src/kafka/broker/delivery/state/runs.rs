@@ -1,8 +1,8 @@
 //! The active records, as ranges of records in the same state.
 
 use super::keys::KeyHash;
-use crate::types::receipts::Holder;
-use crate::types::{Offset, TimestampMs};
+use purlin_admin_api::receipts::Holder;
+use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
 /// The retry time of a record that need not wait.

@@ -10,7 +10,7 @@ use crate::limits::delivery::{
     AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX, SCAN_RECORDS_MIN,
     VERIFIED_RECORDS_MAX,
 };
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
 /// The waiting jobs that a leader looks for in a compacted log.

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::limits::delivery::LETTER_KEY_WAIT_MS;
-use crate::types::receipts::{Holder, Verb};
-use crate::types::{PartitionIndex, TopicId};
 use AckKind::{Accept, Gap, Reject, Release, Renew};
+use purlin_admin_api::receipts::{Holder, Verb};
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ANN: Owner = Owner { member: 1, session: 1 };

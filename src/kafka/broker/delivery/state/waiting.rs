@@ -7,7 +7,7 @@ use super::blocks::{Blocks, Entry};
 use super::keys::KeyHash;
 use super::runs::{AT_ONCE, Cause, Run, State, Turn};
 use crate::limits::delivery::LETTER_KEY_WAIT_MS;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

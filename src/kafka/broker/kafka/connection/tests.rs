@@ -1,9 +1,9 @@
 //! Tests of the connection, over real sockets, with a service that does what the request says.
 
 use super::*;
-use crate::env::{shutdown, spawn};
 use crate::kafka::frame::FrameOptions;
 use crate::kafka::intake::Intake;
+use purlin_base::env::{shutdown, spawn};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::AsyncReadExt as _;
@@ -92,7 +92,11 @@ async fn setup_sharing(
 
 fn patient() -> FrameOptions {
     let long = Duration::from_secs(60);
-    FrameOptions { bytes_max: limits::REQUEST_BYTES_MAX, idle_max: long, stall_max: long }
+    FrameOptions {
+        bytes_max: purlin_base::limits::REQUEST_BYTES_MAX,
+        idle_max: long,
+        stall_max: long,
+    }
 }
 
 /// A frame for [`Scripted`], with the API key of Produce.
@@ -202,7 +206,7 @@ async fn only_produce_may_be_large() {
 #[tokio::test]
 async fn an_announced_frame_costs_nothing_until_its_bytes_come() {
     let mut setup = setup(Script::default(), patient()).await;
-    let length = i32::try_from(limits::REQUEST_BYTES_MAX).expect("fits");
+    let length = i32::try_from(purlin_base::limits::REQUEST_BYTES_MAX).expect("fits");
     let start = [&length.to_be_bytes()[..], &[0, 0, b'a', 0]].concat();
     setup.client.write_all(&start).await.expect("sent");
     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -305,7 +309,7 @@ fn a_stalled_request_holds_only_what_it_has_sent() {
         })
     };
     assert_eq!(held(), MIB + limits::quorum::FRAME_STEP_BYTES);
-    assert!(crate::types::mutant::Mutant::BudgetByAnnouncedLength.with(held) >= 90 * MIB);
+    assert!(purlin_base::types::mutant::Mutant::BudgetByAnnouncedLength.with(held) >= 90 * MIB);
 }
 
 #[tokio::test]

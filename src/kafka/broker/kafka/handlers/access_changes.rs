@@ -5,12 +5,11 @@ use std::sync::Arc;
 use super::resources::Refused;
 use crate::kafka::audit::Entry;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::limits::access::{
-    ACLS_MAX, CHANGES_PER_REQUEST_MAX, CREDENTIALS_MAX, MEMBERSHIPS_MAX, QUOTAS_MAX,
-};
-use crate::protocol::messages::delete_acls::DeleteAclsFilter;
-use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::security::access::{
+use crate::limits::access::{ACLS_MAX, CREDENTIALS_MAX, MEMBERSHIPS_MAX, QUOTAS_MAX};
+use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
+use purlin_base::protocol::messages::delete_acls::DeleteAclsFilter;
+use purlin_base::protocol::{ApiKey, ErrorCode, Str};
+use purlin_security::access::{
     Acl, AclFilter, Change, NameMatch, Operation, PatternType, Permission, ResourceType, Rules,
 };
 

@@ -1,12 +1,12 @@
 //! AddOffsetsToTxn: adds the partition that holds a group's offsets to a transaction.
 
 use super::transactions;
-use crate::coordinator::txn::{Operation, Producer};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::add_offsets_to_txn::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
 };
+use purlin_coordinator::txn::{Operation, Producer};
 
 const FENCED_SINCE: i16 = 2;
 

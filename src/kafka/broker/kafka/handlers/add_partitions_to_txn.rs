@@ -1,17 +1,16 @@
 //! AddPartitionsToTxn: adds all partitions of a transaction's request, or none.
 
-use super::transactions;
-use super::{common, groups, restore};
-use crate::coordinator::txn::{Operation, Producer, Response};
+use super::{common, groups, restore, transactions};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::add_partitions_to_txn::{
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 };
-use crate::types::TopicPartition;
-use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::TopicPartition;
+use purlin_coordinator::txn::{Operation, Producer, Response};
 use std::collections::BTreeSet;
 
 const FENCED_SINCE: i16 = 2;

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use super::access_changes::{check_count, commit, outcome};
 use super::resources::Refused;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ApiKey;
-use crate::protocol::messages::alter_client_quotas::{
+use purlin_base::protocol::ApiKey;
+use purlin_base::protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
 };
-use crate::security::access::{Change, Entity, Quota, QuotaKind};
+use purlin_security::access::{Change, Entity, Quota, QuotaKind};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -2,10 +2,10 @@
 
 use super::resources::{self, Asked};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::metadata::state::ConfigChange;
-use crate::protocol::messages::alter_configs::{
+use purlin_base::protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
+use purlin_metadata::state::ConfigChange;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

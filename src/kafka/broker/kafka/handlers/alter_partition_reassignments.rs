@@ -3,13 +3,13 @@
 
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::metadata::state::{AlterReassignments, Command, Reassignment, Response};
-use crate::protocol::messages::alter_partition_reassignments::{
+use purlin_admin_api::tags::PLANNED_TAG;
+use purlin_base::protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::tags::PLANNED_TAG;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_metadata::state::{AlterReassignments, Command, Reassignment, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -44,7 +44,7 @@ pub(in crate::kafka) async fn handle(
     AlterPartitionReassignmentsResponse { allow_replication_factor_change, ..response }
 }
 
-fn failed(error: &crate::metadata::Error) -> AlterPartitionReassignmentsResponse {
+fn failed(error: &purlin_metadata::Error) -> AlterPartitionReassignmentsResponse {
     AlterPartitionReassignmentsResponse {
         error_code: errors::metadata_code(error),
         error_message: Some(Str::from(error.to_string())),
@@ -86,9 +86,9 @@ fn rows(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::state::RefusalKind;
-    use crate::protocol::messages::alter_partition_reassignments::ReassignablePartition;
-    use crate::types::{NodeId, PartitionIndex};
+    use purlin_base::protocol::messages::alter_partition_reassignments::ReassignablePartition;
+    use purlin_base::types::{NodeId, PartitionIndex};
+    use purlin_metadata::state::RefusalKind;
 
     fn topic(name: &str, indexes: &[i32]) -> ReassignableTopic {
         let partition = |index: &i32| ReassignablePartition {

@@ -4,12 +4,12 @@
 //! directory is known. `kafka-reassign-partitions` asks when a plan names directories.
 
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_replica_log_dirs::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopic, AlterReplicaLogDirTopicResult,
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
 };
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
 
 use super::common;
 

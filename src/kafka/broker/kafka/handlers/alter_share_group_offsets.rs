@@ -1,16 +1,16 @@
 //! AlterShareGroupOffsets: sets the start offsets of an empty share group (KIP-932).
 
 use super::groups;
-use crate::coordinator::admission::Addition;
-use crate::coordinator::share::{Refusal, Reset};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_share_group_offsets::{
+use purlin_admin_api::tags::KEEPS_FINISHED_TAG;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredSharePartition,
     AlteredShareTopic,
 };
-use crate::types::TopicId;
-use crate::types::tags::KEEPS_FINISHED_TAG;
+use purlin_base::types::TopicId;
+use purlin_coordinator::admission::Addition;
+use purlin_coordinator::share::{Refusal, Reset};
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,

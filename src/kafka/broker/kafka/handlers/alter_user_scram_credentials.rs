@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use super::access_changes::{applied, check_count, commit, latest, outcome};
 use super::resources::Refused;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::alter_user_scram_credentials::{
+use purlin_admin_api::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
+use purlin_base::protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::security::access::{
+use purlin_base::protocol::{ApiKey, ErrorCode, Str};
+use purlin_security::access::{
     Change, Membership, Rules, ScramCredential, ScramMechanism, check_user_name,
 };
-use crate::types::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -2,13 +2,13 @@
 
 use crate::kafka::connection::Answer;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::api_versions::{
+use purlin_base::protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use crate::protocol::messages::{SERVED, ServedApi};
-use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::types::NodeId;
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::protocol::messages::{SERVED, ServedApi};
+use purlin_base::protocol::{ApiKey, ErrorCode, Str};
+use purlin_base::types::NodeId;
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 
 /// Clients since this version can read a supported feature whose lowest level is 0; older Java
 /// clients fail on it and lose the connection (KAFKA-17011).
@@ -128,8 +128,8 @@ fn is_software_name(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::header::decode_response;
     use bytes::{Bytes, BytesMut};
+    use purlin_base::protocol::header::decode_response;
 
     /// What librdkafka 2.0.2 asks of a broker before it enables a feature: API and the range of
     /// versions of which one must be advertised.
@@ -203,8 +203,8 @@ mod tests {
             cursors: None,
             connection: Default::default(),
             can_repeat: false,
-            session: std::sync::Arc::new(crate::security::access::Session {
-                principal: crate::security::access::Principal::anonymous(),
+            session: std::sync::Arc::new(purlin_security::access::Session {
+                principal: purlin_security::access::Principal::anonymous(),
                 address: [127, 0, 0, 1].into(),
                 listener: "PLAINTEXT".into(),
                 groups: Default::default(),

@@ -8,14 +8,14 @@ use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::coordinator::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
 use crate::kafka::context::Context;
 use crate::limits;
-use crate::metadata::Image;
-use crate::metadata::state::Topic;
-use crate::partition::{Appended, Partition};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{PartitionIndex, TopicId, TopicName, TopicPartition};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{PartitionIndex, TopicId, TopicName, TopicPartition};
+use purlin_coordinator::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
+use purlin_replication::partition::{Appended, Partition};
 
 /// Topics that belong to the cluster itself: clients may read them, not write them, and asking
 /// about them never creates them.
@@ -77,7 +77,7 @@ impl Traffic {
 
     pub(super) fn record(self, topic: &TopicName) {
         if self.records > 0 {
-            crate::metrics::produced(topic.as_str(), self.records, self.bytes);
+            purlin_base::metrics::produced(topic.as_str(), self.records, self.bytes);
         }
     }
 }

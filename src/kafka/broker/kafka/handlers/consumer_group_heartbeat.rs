@@ -1,11 +1,11 @@
 //! ConsumerGroupHeartbeat: a member of a consumer group joins, stays or leaves (KIP-848).
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -3,11 +3,11 @@
 use super::access_changes::{check_count, commit, outcome, require_authorizer};
 use super::resources::Refused;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ApiKey;
-use crate::protocol::messages::create_acls::{
+use purlin_base::protocol::ApiKey;
+use purlin_base::protocol::messages::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
-use crate::security::access::{Acl, Change};
+use purlin_security::access::{Acl, Change};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -7,12 +7,12 @@ use std::collections::HashMap;
 use super::{common, mutations};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::metadata::state::{Command, CreatePartitions, MorePartitions, Response};
-use crate::protocol::messages::create_partitions::{
+use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_metadata::state::{Command, CreatePartitions, MorePartitions, Response};
 
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 3;

@@ -1,24 +1,24 @@
 //! CreateTopics: new topics, answered once they can be written to (KIP-4, KIP-464, KIP-525).
 
-use crate::settings::broker::NUM_PARTITIONS;
 use purlin_base::ordered::CollectTree as _;
+use purlin_settings::broker::NUM_PARTITIONS;
 use std::collections::HashMap;
 
 use super::{common, mutations};
-use crate::env::rng;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::metadata::Image;
-use crate::metadata::state::configs::{ConfigEntry, ConfigLayers};
-use crate::metadata::state::{
-    Command, ConfigMap, CreateTopics, CreatedTopic, NewTopic, Refusal, Response,
-};
-use crate::protocol::messages::create_topics::{
+use purlin_base::env::rng;
+use purlin_base::protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
     CreateTopicsResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::TopicId;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::TopicId;
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::{ConfigEntry, ConfigLayers};
+use purlin_metadata::state::{
+    Command, ConfigMap, CreateTopics, CreatedTopic, NewTopic, Refusal, Response,
+};
 
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 6;

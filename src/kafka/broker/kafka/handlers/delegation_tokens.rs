@@ -4,12 +4,12 @@
 //! take a broker without these for one from before 1.1.
 
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::delegation_tokens::{
+use purlin_base::protocol::messages::delegation_tokens::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
-use crate::protocol::{ErrorCode, Request, Str};
+use purlin_base::protocol::{ErrorCode, Request, Str};
 
 /// A request about delegation tokens.
 pub(in crate::kafka) trait TokenRequest: Request {

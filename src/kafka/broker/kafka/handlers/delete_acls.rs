@@ -9,12 +9,12 @@ use super::access_changes::{
 };
 use super::resources::Refused;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::delete_acls::{
+use purlin_base::protocol::messages::delete_acls::{
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
     DeleteAclsResponse,
 };
-use crate::protocol::{ApiKey, Str};
-use crate::security::access::{Acl, Change};
+use purlin_base::protocol::{ApiKey, Str};
+use purlin_security::access::{Acl, Change};
 
 type Matches = Result<Vec<Arc<Acl>>, Refused>;
 

@@ -1,11 +1,11 @@
 //! DeleteGroups: groups without members are forgotten, with their offsets (KIP-229).
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::delete_groups::{
+use purlin_base::protocol::messages::delete_groups::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup,
 };
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -9,25 +9,25 @@ use tokio::time::{Instant, timeout_at};
 
 use super::common;
 use super::saving::{Shortfall, image_for_deletion};
-use crate::coordinator::roles::Role;
-use crate::env::spawn;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::view::View;
-use crate::limits::CONTROL_CALL_MS_MAX;
-use crate::metadata::Image;
-use crate::metadata::state::Refusal;
-use crate::metadata::state::bounds::{Advance, AdvanceBounds};
-use crate::partition::Partition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::delete_records::{
+use crate::tiering::Removal;
+use purlin_admin_api::tags::{REFUSAL_TAG, UNSAVED_TAG};
+use purlin_base::env::spawn;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopic, DeleteRecordsTopicResult,
 };
-use crate::tiering::Removal;
-use crate::types::bounds::LogBounds;
-use crate::types::tags::{REFUSAL_TAG, UNSAVED_TAG};
-use crate::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::types::bounds::LogBounds;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_coordinator::roles::Role;
+use purlin_metadata::Image;
+use purlin_metadata::limits::CONTROL_CALL_MS_MAX;
+use purlin_metadata::state::Refusal;
+use purlin_metadata::state::bounds::{Advance, AdvanceBounds};
+use purlin_replication::partition::Partition;
 
 /// Answers the request, once the records are gone from every replica that is alive.
 pub(in crate::kafka) async fn handle(

@@ -1,13 +1,13 @@
 //! DeleteShareGroupOffsets: removes an empty share group's state for some topics (KIP-932).
 
 use super::groups;
-use crate::coordinator::share::Refusal;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::delete_share_group_offsets::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic,
 };
-use crate::types::TopicId;
+use purlin_base::types::TopicId;
+use purlin_coordinator::share::Refusal;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,

@@ -1,20 +1,20 @@
 //! DeleteTopics, by name or by id (KIP-516).
 
-use crate::settings::broker::DELETE_TOPIC_ENABLE;
+use purlin_settings::broker::DELETE_TOPIC_ENABLE;
 use std::collections::BTreeMap;
 
 use super::saving::{Shortfall, image_for_deletion};
 use super::{common, mutations};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::metadata::Image;
-use crate::metadata::state::{Command, DeleteTopics, DeletedTopic, Response, Topic, TopicSelector};
-use crate::protocol::messages::delete_topics::{
+use crate::tiering::Removal;
+use purlin_admin_api::tags::UNSAVED_TAG;
+use purlin_base::protocol::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::tiering::Removal;
-use crate::types::tags::UNSAVED_TAG;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_metadata::Image;
+use purlin_metadata::state::{Command, DeleteTopics, DeletedTopic, Response, Topic, TopicSelector};
 
 /// First version that names topics by id, and gives them in a structure.
 const STATES_SINCE: i16 = 6;
@@ -207,7 +207,7 @@ fn row(result: DeletedTopic) -> DeletableTopicResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::TopicId;
+    use purlin_base::types::TopicId;
 
     #[test]
     fn trap_9_delete_name_or_id_exactly_one() {

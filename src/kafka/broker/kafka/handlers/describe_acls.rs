@@ -2,13 +2,13 @@
 
 use super::access_changes::{acl_filter, applied, outcome, require_authorizer, selects};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::Str;
-use crate::protocol::messages::delete_acls::DeleteAclsFilter;
-use crate::protocol::messages::describe_acls::{
+use purlin_admin_api::tags::SUBJECT_ACLS_TAG;
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::delete_acls::DeleteAclsFilter;
+use purlin_base::protocol::messages::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
-use crate::security::access::{Acl, AclFilter, Acls};
-use crate::types::tags::SUBJECT_ACLS_TAG;
+use purlin_security::access::{Acl, AclFilter, Acls};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use super::access_changes::{applied, outcome};
 use super::resources::Refused;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::Str;
-use crate::protocol::messages::describe_client_quotas::{
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData,
     EntryData, ValueData,
 };
-use crate::security::access::{Entity, EntityName, EntityType, Rules};
+use purlin_security::access::{Entity, EntityName, EntityType, Rules};
 
 const MATCH_NAME: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;

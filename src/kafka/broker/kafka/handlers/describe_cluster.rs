@@ -6,13 +6,13 @@
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
 use crate::kafka::view::{NodeAddress, View};
-use crate::metadata::state;
-use crate::protocol::messages::describe_cluster::{
+use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::NodeId;
-use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::NodeId;
+use purlin_metadata::state;
 
 use super::common;
 

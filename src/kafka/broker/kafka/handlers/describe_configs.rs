@@ -7,20 +7,19 @@ use super::resources::{self, Refused, Target, loggers, named};
 use crate::kafka::context::Context;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
-use crate::metadata::Image;
-use crate::metadata::state::Topic;
-use crate::metadata::state::configs::{
-    ConfigEntry, ConfigKind, ConfigResource, ConfigSource, ConfigSynonymValue, StaticConfigs,
-    canonical,
-};
-use crate::protocol::messages::describe_configs::{
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::settings;
-use crate::settings::broker::KEPT_SETTINGS;
-use crate::types::restore::{COPY_SYNCED_CONFIG, HIDDEN_CONFIGS, REPLICAS_TARGET_CONFIG};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::restore::{COPY_SYNCED_CONFIG, HIDDEN_CONFIGS, REPLICAS_TARGET_CONFIG};
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::configs::{
+    ConfigEntry, ConfigKind, ConfigResource, ConfigSource, ConfigSynonymValue, StaticConfigs,
+    canonical,
+};
+use purlin_settings::broker::KEPT_SETTINGS;
 use std::collections::HashMap;
 
 const OUTDATED: &str = "this node restarted without a quorum, so its configs may be outdated";
@@ -118,11 +117,13 @@ pub(super) fn resource_bytes(
             ConfigResource::Topic(name) if image.topic_by_name(name.as_str()).is_none() => {
                 return ROW_BYTES;
             }
-            ConfigResource::Topic(_) => (settings::TOPIC.len(), state.configs(&resource)),
-            _ => (settings::BROKER.len(), state.configs(&resource)),
+            ConfigResource::Topic(_) => (purlin_settings::TOPIC.len(), state.configs(&resource)),
+            _ => (purlin_settings::BROKER.len(), state.configs(&resource)),
         },
-        Ok(Target::Named(resource)) => (settings::GROUP.len(), state.named_configs(&resource)),
-        Ok(Target::Loggers) => (settings::BROKER.len(), None),
+        Ok(Target::Named(resource)) => {
+            (purlin_settings::GROUP.len(), state.named_configs(&resource))
+        }
+        Ok(Target::Loggers) => (purlin_settings::BROKER.len(), None),
         Err(_) => return ROW_BYTES,
     };
     let count = match asked.configuration_keys.as_ref().map_or(0, Vec::len) {

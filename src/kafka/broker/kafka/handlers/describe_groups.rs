@@ -1,11 +1,11 @@
 //! DescribeGroups: classic groups and their members.
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::describe_groups::{
+use purlin_base::protocol::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
 };
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

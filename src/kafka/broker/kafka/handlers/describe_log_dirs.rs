@@ -5,16 +5,16 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kafka::dispatch::{Broker, Call};
-use crate::metadata::Image;
-use crate::partition::Partition;
-use crate::protocol::messages::describe_log_dirs::{
+use purlin_admin_api::tags::TIER_USAGE_TAG;
+use purlin_admin_api::tier_usage::TierUsage;
+use purlin_base::protocol::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::TopicPartition;
-use crate::types::tags::TIER_USAGE_TAG;
-use crate::types::tier_usage::TierUsage;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::TopicPartition;
+use purlin_metadata::Image;
+use purlin_replication::partition::Partition;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

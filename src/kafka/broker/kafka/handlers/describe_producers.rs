@@ -1,18 +1,18 @@
 //! DescribeProducers: the producers that this node's replica of a partition remembers (KIP-664).
 
 use super::common;
-use crate::coordinator::roles::Role;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::log::ActiveProducer;
-use crate::metadata::Image;
-use crate::partition::Error;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_producers::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
-use crate::types::{Offset, PartitionIndex, TopicName};
+use purlin_base::types::{Offset, PartitionIndex, TopicName};
+use purlin_coordinator::roles::Role;
+use purlin_metadata::Image;
+use purlin_replication::partition::Error;
+use purlin_storage::ActiveProducer;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

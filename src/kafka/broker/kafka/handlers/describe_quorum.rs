@@ -4,13 +4,13 @@
 use super::common::CLUSTER_METADATA_TOPIC;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::metadata::{Image, Quorum, QuorumReplica};
-use crate::protocol::messages::describe_quorum::{
+use purlin_base::protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDescription,
     ReplicaState, TopicDescription,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{DirectoryId, NodeId, Offset, PartitionIndex};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{DirectoryId, NodeId, Offset, PartitionIndex};
+use purlin_metadata::{Image, Quorum, QuorumReplica};
 
 /// Name of the endpoint at which the members reach each other.
 const LISTENER: &str = "RPC";
@@ -124,7 +124,7 @@ fn node(image: &Image, node_id: NodeId) -> Option<Node> {
 mod tests {
     use super::*;
     use crate::kafka::testing::Cluster;
-    use crate::protocol::messages::describe_quorum::{PartitionData, TopicData};
+    use purlin_base::protocol::messages::describe_quorum::{PartitionData, TopicData};
 
     #[test]
     fn the_group_is_described_with_ends_times_and_endpoints() {

@@ -1,17 +1,17 @@
 //! DescribeShareGroupOffsets: start offsets and lag (KIP-932, KIP-1226).
 
 use super::groups::{self, Allowance};
-use crate::coordinator::share::Progress;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::metadata::Image;
-use crate::protocol::Str;
-use crate::protocol::messages::describe_share_group_offsets::{
+use purlin_base::limits::ARRAY_ENTRIES_MAX;
+use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsGroup,
     DescribedShareOffsets, DescribedSharePartition, DescribedShareTopic, FinishedRange,
 };
-use crate::types::{Offset, PartitionIndex, TopicId};
-use purlin_base::limits::ARRAY_ENTRIES_MAX;
-use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_coordinator::share::Progress;
+use purlin_metadata::Image;
 use std::collections::BTreeMap;
 
 pub(in crate::kafka) async fn handle(

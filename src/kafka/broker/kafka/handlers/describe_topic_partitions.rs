@@ -7,14 +7,14 @@ use super::common;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::view::View;
 use crate::limits;
-use crate::metadata::state::{Partition, Topic};
-use crate::protocol::messages::describe_topic_partitions::{
+use purlin_base::protocol::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource};
-use crate::types::{NodeId, PartitionIndex, TopicName};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, PartitionIndex, TopicName};
+use purlin_metadata::state::{Partition, Topic};
+use purlin_security::access::{Operation, Resource};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -1,12 +1,12 @@
 //! DescribeTransactions: the state of ids that this node coordinates (KIP-664).
 
 use super::groups::{self, Allowance};
-use crate::coordinator::txn::{Operation, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::describe_transactions::{
+use purlin_base::protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_coordinator::txn::{Operation, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

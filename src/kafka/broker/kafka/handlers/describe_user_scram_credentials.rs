@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use super::access_changes::applied;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::describe_user_scram_credentials::{
+use purlin_admin_api::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
+use purlin_base::protocol::messages::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 };
-use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::security::access::{MembershipList, Rules, ScramMechanism, audit};
-use crate::types::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
+use purlin_base::protocol::{ApiKey, ErrorCode, Str};
+use purlin_security::access::{MembershipList, Rules, ScramMechanism, audit};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::metadata::state::{Command, ElectLeaders, ElectionKind, ElectionResult, Response};
-use crate::protocol::messages::elect_leaders::{
+use purlin_base::protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::PartitionIndex;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::PartitionIndex;
+use purlin_metadata::state::{Command, ElectLeaders, ElectionKind, ElectionResult, Response};
 
 /// First version with kinds of elections; older ones mean the preferred replica.
 const KINDS_SINCE: i16 = 1;
@@ -64,7 +64,7 @@ fn failed(asked: Asked, error_code: ErrorCode, message: &str) -> ElectLeadersRes
 
 fn row(result: ElectionResult) -> (String, PartitionResult) {
     let refusal = result.outcome.err();
-    let code = |refusal: &crate::metadata::state::Refusal| errors::refusal_code(refusal.kind);
+    let code = |refusal: &purlin_metadata::state::Refusal| errors::refusal_code(refusal.kind);
     let row = PartitionResult {
         partition_id: result.partition,
         error_code: refusal.as_ref().map_or(ErrorCode::None, code),
@@ -91,7 +91,7 @@ fn respond(rows: impl Iterator<Item = (String, PartitionResult)>) -> ElectLeader
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::state::{Refusal, RefusalKind};
+    use purlin_metadata::state::{Refusal, RefusalKind};
 
     #[test]
     fn trap_9_tools_leader_election_codes() {

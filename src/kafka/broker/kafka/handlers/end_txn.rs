@@ -1,9 +1,9 @@
 //! EndTxn: answered once the decision is replicated. The markers follow.
 
 use super::transactions;
-use crate::coordinator::txn::{Operation, Producer};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use purlin_base::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use purlin_coordinator::txn::{Operation, Producer};
 
 const FENCED_SINCE: i16 = 2;
 const EPOCH_BUMP_SINCE: i16 = 5;

@@ -10,31 +10,29 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
-use crate::coordinator::roles::Role;
 use crate::kafka::budget::Lease;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::kafka::errors;
 use crate::kafka::fetch_session::{
     Answered, PartitionKey, Plan, Seen, SessionRequest, TopicRef, Wanted,
 };
 use crate::kafka::fetch_watch::Due;
 use crate::kafka::metrics::Metrics;
-use crate::kafka::read_only;
 use crate::kafka::view::NodeAddress;
+use crate::kafka::{errors, read_only};
 use crate::limits;
-use crate::log::Part;
-use crate::log::compact::occupied::Audience;
-use crate::partition::{ChangeCount, Isolation, Partition};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch::{
+use purlin_admin_api::tags::{COPIER_TAG, KNOWN_PARTITIONS_TAG};
+use purlin_base::protocol::messages::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, NodeEndpoint,
     PartitionData,
 };
-use crate::protocol::{Str, messages};
-use crate::security::access::QuotaKind;
-use crate::types::tags::{COPIER_TAG, KNOWN_PARTITIONS_TAG};
-use crate::types::{NodeId, Offset};
+use purlin_base::protocol::{ErrorCode, Str, messages};
+use purlin_base::types::{NodeId, Offset};
+use purlin_coordinator::roles::Role;
+use purlin_replication::partition::{ChangeCount, Isolation, Partition};
+use purlin_security::access::QuotaKind;
+use purlin_storage::Part;
+use purlin_storage::compact::occupied::Audience;
 
 mod nearby;
 mod pass;
@@ -402,10 +400,10 @@ fn respond(
 fn count_fetched(broker: &Broker, topic: &TopicRef, bytes: usize) {
     match topic {
         _ if bytes == 0 => {}
-        TopicRef::Name(name) => crate::metrics::fetched(name, bytes as u64),
+        TopicRef::Name(name) => purlin_base::metrics::fetched(name, bytes as u64),
         TopicRef::Id(id) => {
             if let Some(topic) = broker.context.metadata.image().topic_by_id(*id) {
-                crate::metrics::fetched(topic.name.as_str(), bytes as u64);
+                purlin_base::metrics::fetched(topic.name.as_str(), bytes as u64);
             }
         }
     }

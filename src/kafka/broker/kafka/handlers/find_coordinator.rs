@@ -7,17 +7,18 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use super::{common, transactions};
-use crate::coordinator::OFFSETS_TOPIC;
-use crate::coordinator::txn::TRANSACTIONS_TOPIC;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{NodeAddress, View};
-use crate::limits::{GROUP_TOPIC_WAIT_MS, METADATA_DOUBT_MS};
-use crate::protocol::messages::find_coordinator::{
+use crate::limits::GROUP_TOPIC_WAIT_MS;
+use purlin_base::protocol::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{NodeId, TopicName, TopicPartition};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, TopicName, TopicPartition};
+use purlin_coordinator::OFFSETS_TOPIC;
+use purlin_coordinator::txn::TRANSACTIONS_TOPIC;
+use purlin_metadata::limits::METADATA_DOUBT_MS;
 
 /// Kinds of keys: group, transactional id, share group (version 6 and later).
 const KEY_TYPES: std::ops::RangeInclusive<i8> = 0..=1;

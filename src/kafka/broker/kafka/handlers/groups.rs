@@ -1,15 +1,16 @@
 //! What the handlers of group APIs share: the way to the coordinator, and what its silence means.
 
-use crate::coordinator::admission::{Addition, REFUSAL};
-use crate::coordinator::share::Refusal;
-use crate::coordinator::{Caller, Error, Request, Response};
-use crate::env::rng;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::{errors, read_only};
-use crate::limits::{GROUP_ANSWER_BYTES_MAX, GROUPS_PER_TURN};
-use crate::protocol::schema::{Layout, Wire};
-use crate::protocol::{ErrorCode, Str, Writer};
-use crate::settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
+use crate::limits::GROUPS_PER_TURN;
+use purlin_base::env::rng;
+use purlin_base::protocol::schema::{Layout, Wire};
+use purlin_base::protocol::{ErrorCode, Str, Writer};
+use purlin_coordinator::admission::{Addition, REFUSAL};
+use purlin_coordinator::limits::GROUP_ANSWER_BYTES_MAX;
+use purlin_coordinator::share::Refusal;
+use purlin_coordinator::{Caller, Error, Request, Response};
+use purlin_settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
 
 /// Every operation that exists on a group, as bits (KIP-430): read, delete, describe, describe configs,
 /// alter configs. Without access control everything is allowed.

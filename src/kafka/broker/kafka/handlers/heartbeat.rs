@@ -1,9 +1,9 @@
 //! Heartbeat: a member of a classic group is alive.
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

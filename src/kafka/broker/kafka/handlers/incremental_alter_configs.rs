@@ -2,12 +2,12 @@
 
 use super::resources::{self, Asked, Refused};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::metadata::state::{ConfigChange, ConfigOp, ConfigOpKind};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::incremental_alter_configs::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
+use purlin_metadata::state::{ConfigChange, ConfigOp, ConfigOpKind};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

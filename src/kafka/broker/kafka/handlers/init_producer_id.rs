@@ -2,11 +2,13 @@
 //! (KIP-98, KIP-360).
 
 use super::transactions;
-use crate::coordinator::txn::{Operation, Producer};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use crate::types::{ProducerEpoch, ProducerId};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::init_producer_id::{
+    InitProducerIdRequest, InitProducerIdResponse,
+};
+use purlin_base::types::{ProducerEpoch, ProducerId};
+use purlin_coordinator::txn::{Operation, Producer};
 
 const FENCED_SINCE: i16 = 4;
 

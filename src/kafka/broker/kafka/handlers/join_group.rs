@@ -1,9 +1,9 @@
 //! JoinGroup: answered once the others have joined, too.
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

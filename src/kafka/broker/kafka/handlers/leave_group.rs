@@ -1,9 +1,9 @@
 //! LeaveGroup: members of a classic group leave.
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
+use purlin_base::protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

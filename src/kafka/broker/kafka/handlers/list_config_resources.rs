@@ -2,11 +2,11 @@
 
 use super::resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::metadata::state::configs::named::Named;
-use crate::protocol::messages::list_config_resources::{
+use purlin_base::protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_metadata::state::configs::named::Named;
 
 const KINDS: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 /// First version that asks for kinds.

@@ -1,10 +1,10 @@
 //! ListGroups: the groups that this node coordinates. Clients ask every node.
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use purlin_base::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

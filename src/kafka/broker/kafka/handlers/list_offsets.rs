@@ -7,20 +7,21 @@ use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
-use crate::coordinator::roles::Role;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::read_only::{self, Mode};
-use crate::limits::remote::{LOAD_WAIT_MS, LOOKUPS_MAX};
-use crate::metadata::Image;
-use crate::partition::{Isolation, ListedOffset, OffsetSpec};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::list_offsets::{
+use crate::limits::remote::LOOKUPS_MAX;
+use purlin_admin_api::tags::{HORIZON_TAG, TOMBSTONES_TAG};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
-use crate::types::tags::{HORIZON_TAG, TOMBSTONES_TAG};
-use crate::types::{NodeId, PartitionIndex};
+use purlin_base::types::{NodeId, PartitionIndex};
+use purlin_coordinator::roles::Role;
+use purlin_metadata::Image;
+use purlin_remote::limits::LOAD_WAIT_MS;
+use purlin_replication::partition::{Isolation, ListedOffset, OffsetSpec};
 
 /// The replica id of tools that compare replicas. Any replica responds, from its whole log.
 const DEBUGGING_REPLICA: NodeId = NodeId(-2);
@@ -174,7 +175,7 @@ fn first_version(spec: OffsetSpec) -> i16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition;
+    use purlin_replication::partition;
 
     #[test]
     fn trap_6_special_meaning_and_version() {

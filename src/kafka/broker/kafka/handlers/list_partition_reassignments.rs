@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kafka::dispatch::{Broker, Call};
-use crate::metadata::Image;
-use crate::metadata::state::Topic;
-use crate::protocol::Str;
-use crate::protocol::messages::list_partition_reassignments::{
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
 
 /// Answers the request. A partition that does not move, or does not exist, is left out.
 pub(in crate::kafka) async fn handle(

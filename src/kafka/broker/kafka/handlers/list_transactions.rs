@@ -1,15 +1,15 @@
 //! ListTransactions: the ids that this node coordinates (KIP-664).
 
-use crate::coordinator::group::Pattern;
-use crate::coordinator::txn::Filter;
-use crate::coordinator::txn::record::State;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::limits::GROUP_PATTERN_WORK_PER_STEP;
-use crate::protocol::messages::list_transactions::{
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
-use crate::protocol::{ErrorCode, Str};
-use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_coordinator::group::Pattern;
+use purlin_coordinator::limits::GROUP_PATTERN_WORK_PER_STEP;
+use purlin_coordinator::txn::Filter;
+use purlin_coordinator::txn::record::State;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -1,30 +1,29 @@
 //! Metadata: brokers, topics and who leads their partitions; and topics that come to be because
 //! somebody asked for them.
 
-use crate::env::sync::Mutex;
-use crate::settings::broker::{AUTO_CREATE_TOPICS_ENABLE, NUM_PARTITIONS};
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_settings::broker::{AUTO_CREATE_TOPICS_ENABLE, NUM_PARTITIONS};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::common::{self, CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use super::mutations;
-use crate::env::{rng, spawn};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
 use crate::kafka::view::View;
 use crate::limits;
-use crate::metadata;
-use crate::metadata::state::{Command, CreateTopics, NewTopic, Partition, Response, Topic};
-use crate::protocol::messages::metadata::{
+use purlin_admin_api::tags::NO_QUORUM_TAG;
+use purlin_base::env::{rng, spawn};
+use purlin_base::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource, Session, audit};
-use crate::types::tags::NO_QUORUM_TAG;
-use crate::types::{NodeId, PartitionIndex, TopicId, TopicName};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, PartitionIndex, TopicId, TopicName};
+use purlin_metadata::state::{Command, CreateTopics, NewTopic, Partition, Response, Topic};
+use purlin_security::access::{Operation, Resource, Session, audit};
 
 /// First version in which an empty list means "no topics" rather than "all".
 pub(super) const EMPTY_IS_NONE_SINCE: i16 = 1;
@@ -34,7 +33,8 @@ const TOPIC_IDS_SINCE: i16 = 12;
 const LISTENER_ERROR_SINCE: i16 = 6;
 
 /// How long an answer waits for news of a leader whose connections just broke.
-const DOUBT: Duration = Duration::from_millis(limits::METADATA_DOUBT_MS.unsigned_abs());
+const DOUBT: Duration =
+    Duration::from_millis(purlin_metadata::limits::METADATA_DOUBT_MS.unsigned_abs());
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -348,7 +348,7 @@ async fn create(broker: &Broker, names: &[TopicName], session: &Session, client_
         validate_only: false,
         now: context.clock.now(),
     });
-    let answer: Result<Response, metadata::Error> = context.metadata.propose(command).await;
+    let answer: Result<Response, purlin_metadata::Error> = context.metadata.propose(command).await;
     match answer {
         Ok(Response::CreateTopics(results)) => {
             for result in results {

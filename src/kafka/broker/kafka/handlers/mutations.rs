@@ -1,8 +1,8 @@
 //! The controller mutation quota: partitions created or deleted per second (KIP-599).
 
 use crate::kafka::dispatch::Call;
-use crate::limits::PARTITIONS_PER_TOPIC_MAX;
-use crate::security::access::QuotaKind;
+use purlin_metadata::limits::PARTITIONS_PER_TOPIC_MAX;
+use purlin_security::access::QuotaKind;
 
 pub(super) const EXCEEDED: &str = "controller_mutation_rate is exceeded; retry after the delay";
 

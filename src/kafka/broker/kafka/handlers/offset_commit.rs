@@ -1,13 +1,13 @@
 //! OffsetCommit: answered once the offsets are on the disks of all in-sync replicas.
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_commit::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartitionResult, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
     OffsetCommitTopicResult,
 };
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

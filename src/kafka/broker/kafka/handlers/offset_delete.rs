@@ -1,9 +1,9 @@
 //! OffsetDelete: offsets of a group are forgotten (KIP-496).
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+use purlin_base::protocol::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

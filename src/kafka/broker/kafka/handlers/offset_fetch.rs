@@ -2,17 +2,17 @@
 //! (KIP-709); coordinators know only the newer form.
 
 use super::groups::{self, Allowance};
-use crate::coordinator::{FetchOffsets, Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::limits::PARTITIONS_MAX;
-use crate::protocol::messages::offset_fetch::{
+use purlin_admin_api::lag::Detail;
+use purlin_admin_api::tags::POSITION_TAG;
+use purlin_base::limits::PARTITIONS_MAX;
+use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchGroupTopic, OffsetFetchGroupTopicResult,
     OffsetFetchPartitionResult, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopicResult,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::lag::Detail;
-use crate::types::tags::POSITION_TAG;
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_coordinator::{FetchOffsets, Request, Response};
 use std::sync::Arc;
 
 /// First version with several groups in one request.

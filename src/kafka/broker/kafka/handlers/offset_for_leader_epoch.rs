@@ -5,18 +5,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::common;
-use crate::coordinator::roles::Role;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::read_only::Mode;
 use crate::limits::remote::FETCH_WAIT_MS;
-use crate::metadata::Image;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_for_leader_epoch::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition, OffsetForLeaderTopicResult,
 };
-use crate::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_coordinator::roles::Role;
+use purlin_metadata::Image;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -12,7 +12,7 @@ mod verify;
 
 pub(in crate::kafka) use targets::Targets;
 
-use crate::log::{Incoming, Keys, yield_for};
+use purlin_storage::{Incoming, KeyError, Keys, batch_flushes, yield_for};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,30 +24,28 @@ use tokio::time::Instant;
 
 use super::common::Traffic;
 use super::restore;
-use crate::coordinator::roles::Role;
-use crate::env::repoll;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
-use crate::log::KeyError;
-use crate::log::batch_flushes;
-use crate::metadata::Image;
-use crate::partition::rejected::{Sent, Topic};
-use crate::partition::{self, Acks, Appended, Group, Written};
-use crate::protocol::messages::produce::{
+use parts::Parts;
+use purlin_admin_api::tags::{KEY_AGE_TAG, KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
+use purlin_base::env::repoll;
+use purlin_base::protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
 };
-use crate::protocol::records::{BatchHeader, Compression};
-use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, QuotaKind, Resource};
-use crate::types::tags::{KEY_AGE_TAG, KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
-use crate::types::version::Feature;
-use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
-use parts::Parts;
+use purlin_base::protocol::records::{BatchHeader, Compression};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::version::Feature;
+use purlin_base::types::{Offset, PartitionIndex, TopicId, TopicPartition};
+use purlin_coordinator::roles::Role;
+use purlin_metadata::Image;
+use purlin_replication::partition::rejected::{Sent, Topic};
+use purlin_replication::partition::{self, Acks, Appended, Group, Written};
+use purlin_security::access::{Operation, QuotaKind, Resource};
 use redirect::Redirect;
 use std::cmp::Ordering;
 use targets::Target;
@@ -124,7 +122,7 @@ pub(in crate::kafka) async fn handle(
                 );
             }
         });
-        let is_small = call.frame_bytes <= limits::SMALL_GROUP_BYTES_MAX;
+        let is_small = call.frame_bytes <= purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
         poll_fn(|context| {
             // One flush request for all partitions.
             let append = || batch_flushes(call.frame_bytes, || appends.as_mut().poll(context));

@@ -4,21 +4,21 @@
 //! [`Decoder`]'s turn. Invalid batches pass through too: the log rejects
 //! them with the same errors on every topic.
 
-use crate::env::usage;
 use crate::kafka::Decoder;
-use crate::limits::registry::BATCH_CPU_MS_MAX;
-use crate::settings::broker::RECORD_BYTES_UNLIMITED;
-use crate::settings::topic;
+use purlin_base::env::usage;
+use purlin_registry::limits::BATCH_CPU_MS_MAX;
+use purlin_settings::broker::RECORD_BYTES_UNLIMITED;
+use purlin_settings::topic;
 use std::time::Duration;
 
 use crate::kafka::errors::ProduceFailure;
-use crate::log::Incoming;
-use crate::metadata::state::configs::ConfigLayers;
-use crate::protocol::ErrorCode;
-use crate::protocol::records::{
+use bytes::Bytes;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{
     BatchError, BatchHeader, Compression, RawRecords, codec, unpack_records,
 };
-use bytes::Bytes;
+use purlin_metadata::state::configs::ConfigLayers;
+use purlin_storage::Incoming;
 use std::io;
 
 /// Decompressed size of a batch.

@@ -1,6 +1,6 @@
 //! Removes what a request names more than once, so that it is answered once.
 
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 

@@ -7,12 +7,13 @@ pub(super) mod named;
 
 use super::super::dispatch::{Broker, Call};
 use super::super::errors;
-use crate::metadata::state::Refusal;
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::configs::named::Named;
-use crate::metadata::state::{AlterConfigs, Command, ConfigAlteration, ConfigChange, Response};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{NodeId, TopicName};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, TopicName};
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_metadata::state::configs::named::Named;
+use purlin_metadata::state::{
+    AlterConfigs, Command, ConfigAlteration, ConfigChange, Refusal, Response,
+};
 use std::collections::HashMap;
 
 /// Kafka's number for topics.
@@ -56,8 +57,8 @@ impl From<Refusal> for Refused {
     }
 }
 
-impl From<crate::metadata::Error> for Refused {
-    fn from(error: crate::metadata::Error) -> Self {
+impl From<purlin_metadata::Error> for Refused {
+    fn from(error: purlin_metadata::Error) -> Self {
         Self { code: errors::metadata_code(&error), message: error.to_string() }
     }
 }

@@ -16,16 +16,16 @@ use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
 use crate::limits;
-use crate::metadata::Image;
-use crate::partition::{Appended, Partition};
-use crate::protocol::messages::produce::{
+use purlin_admin_api::tags::{ATTACH_TAG, RESTORE_TAG};
+use purlin_base::protocol::messages::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
-use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::security::access::{Operation, Resource, audit};
-use crate::types::tags::{ATTACH_TAG, RESTORE_TAG};
-use crate::types::tier::{ATTACH_MARKER, Attachment};
-use crate::types::{Offset, TopicName, TopicPartition};
+use purlin_base::protocol::{ApiKey, ErrorCode, Str};
+use purlin_base::types::tier::{ATTACH_MARKER, Attachment};
+use purlin_base::types::{Offset, TopicName, TopicPartition};
+use purlin_metadata::Image;
+use purlin_replication::partition::{Appended, Partition};
+use purlin_security::access::{Operation, Resource, audit};
 
 /// The rest of an accepted request. An attachment appends nothing.
 type Pending = BoxFuture<'static, Result<Option<Appended>, ProduceFailure>>;

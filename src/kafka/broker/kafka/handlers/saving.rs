@@ -3,13 +3,13 @@
 
 use crate::kafka::dispatch::Broker;
 use crate::kafka::errors;
-use crate::metadata::Image;
-use crate::metadata::state::bucket::Change;
-use crate::metadata::state::receipts::Receipts;
-use crate::protocol::ErrorCode;
 use crate::tiering::Removal;
-use crate::types::TopicId;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::TopicId;
+use purlin_metadata::Image;
+use purlin_metadata::state::bucket::Change;
+use purlin_metadata::state::receipts::Receipts;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,12 +5,12 @@ use super::share_fetch::request::{Acks, Refusal, Scope, admit};
 use crate::delivery::{Member, SessionRequest};
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::share_acknowledge::{
+use purlin_admin_api::tags::RECEIPT_TAG;
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareAcknowledgedPartition,
     ShareAcknowledgedTopic,
 };
-use crate::types::tags::RECEIPT_TAG;
-use purlin_base::ordered::CollectTree as _;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,

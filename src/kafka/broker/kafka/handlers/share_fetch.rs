@@ -14,12 +14,12 @@ use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::metrics::Metrics;
 use crate::limits::FETCH_WAIT_MS_MAX;
-use crate::protocol::messages::share_fetch::{
+use purlin_admin_api::receipts::FetchMode;
+use purlin_base::protocol::messages::share_fetch::{
     AcquiredRecords, ShareFetchRequest, ShareFetchResponse, ShareFetchedPartition,
     ShareFetchedTopic,
 };
-use crate::security::access::QuotaKind;
-use crate::types::receipts::FetchMode;
+use purlin_security::access::QuotaKind;
 
 mod acquire;
 pub(super) mod receipts;
@@ -166,7 +166,7 @@ fn respond(
         if !row.records.is_empty()
             && let Some(topic) = context.metadata.image().topic_by_id(id.0)
         {
-            crate::metrics::fetched(topic.name.as_str(), row.records.len() as u64);
+            purlin_base::metrics::fetched(topic.name.as_str(), row.records.len() as u64);
         }
         record_bytes += row.records.len();
         match response.responses.last_mut() {

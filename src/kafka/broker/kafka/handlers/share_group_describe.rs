@@ -1,12 +1,12 @@
 //! ShareGroupDescribe: share groups and their members (KIP-932).
 
 use super::groups;
-use crate::coordinator::share::Refusal;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::Str;
-use crate::protocol::messages::share_group_describe::{
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
+use purlin_coordinator::share::Refusal;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,

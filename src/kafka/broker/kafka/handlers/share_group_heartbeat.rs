@@ -2,7 +2,7 @@
 
 use super::groups;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::share_group_heartbeat::{
+use purlin_base::protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 

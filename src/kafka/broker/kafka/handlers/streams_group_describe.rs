@@ -1,12 +1,12 @@
 //! StreamsGroupDescribe: streams groups and their members (KIP-1071).
 
 use super::groups;
-use crate::coordinator::share::Refusal;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::Str;
-use crate::protocol::messages::streams_group_describe::{
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::streams_group_describe::{
     DescribedStreamsGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
+use purlin_coordinator::share::Refusal;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
@@ -15,7 +15,7 @@ pub(in crate::kafka) async fn handle(
 ) -> StreamsGroupDescribeResponse {
     let authorized_operations = groups::operations(request.include_authorized_operations);
     let describe = |name: Str| async move {
-        let group = crate::coordinator::streams::describe(
+        let group = purlin_coordinator::streams::describe(
             &broker.context.coordinators,
             &name,
             request.include_topology_description,

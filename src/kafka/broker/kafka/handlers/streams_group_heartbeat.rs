@@ -1,18 +1,18 @@
 //! StreamsGroupHeartbeat, and the creation of an application's internal topics (KIP-1071).
 
 use super::{common, create_topics, groups};
-use crate::coordinator::share::Refusal;
-use crate::coordinator::streams;
 use crate::kafka::audit::{self, Audited as _};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::metadata::state::configs::streams::StreamsSettings;
-use crate::protocol::messages::create_topics::{
+use purlin_base::protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use crate::protocol::messages::streams_group_heartbeat::{
+use purlin_base::protocol::messages::streams_group_heartbeat::{
     InternalTopic, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, Topology, status,
 };
-use crate::protocol::{ApiKey, ErrorCode};
+use purlin_base::protocol::{ApiKey, ErrorCode};
+use purlin_coordinator::share::Refusal;
+use purlin_coordinator::streams;
+use purlin_metadata::state::configs::streams::StreamsSettings;
 
 /// Later heartbeats create the rest.
 const TOPICS_PER_HEARTBEAT_MAX: usize = 50;

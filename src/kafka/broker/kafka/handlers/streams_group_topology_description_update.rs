@@ -1,12 +1,12 @@
 //! StreamsGroupTopologyDescriptionUpdate: keeps an application's processor graph with its group (KIP-1331).
 
 use super::groups;
-use crate::coordinator::streams;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::streams_group_topology_description_update::{
+use purlin_base::protocol::messages::streams_group_topology_description_update::{
     StreamsGroupTopologyDescriptionUpdateRequest as Request,
     StreamsGroupTopologyDescriptionUpdateResponse as Response,
 };
+use purlin_coordinator::streams;
 
 pub(in crate::kafka) async fn handle(broker: &Broker, call: &Call, request: Request) -> Response {
     let update = async {

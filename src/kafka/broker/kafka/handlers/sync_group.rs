@@ -1,9 +1,9 @@
 //! SyncGroup: answered once the leader has assigned.
 
 use super::groups;
-use crate::coordinator::{Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use purlin_coordinator::{Request, Response};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -1,13 +1,13 @@
 //! What the handlers of the transaction APIs share.
 
 use super::common;
-use crate::coordinator::transactions::Transactions;
-use crate::coordinator::txn::{Operation, Producer, Response, TRANSACTIONS_TOPIC};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only;
 use crate::limits::GROUP_TOPIC_WAIT_MS;
-use crate::limits::txn::ID_BYTES_MAX;
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_coordinator::limits::txn::ID_BYTES_MAX;
+use purlin_coordinator::transactions::Transactions;
+use purlin_coordinator::txn::{Operation, Producer, Response, TRANSACTIONS_TOPIC};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,18 +1,17 @@
 //! TxnOffsetCommit: stores offsets that take effect with the transaction's commit marker.
 
-use super::offset_commit;
-use super::transactions;
-use crate::coordinator::admission::Addition;
-use crate::coordinator::transactions::Writer;
-use crate::coordinator::txn::Producer;
+use super::{offset_commit, transactions};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::messages::offset_commit::{
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetCommitTopicResult,
 };
-use crate::protocol::messages::txn_offset_commit::{
+use purlin_base::protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
+use purlin_coordinator::admission::Addition;
+use purlin_coordinator::transactions::Writer;
+use purlin_coordinator::txn::Producer;
 use std::sync::Arc;
 
 const ABORTABLE_SINCE: i16 = 4;

@@ -2,11 +2,11 @@
 
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::metadata::state::{Command, Response, UnregisterBroker};
-use crate::protocol::messages::unregister_broker::{
+use purlin_base::protocol::messages::unregister_broker::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_metadata::state::{Command, Response, UnregisterBroker};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

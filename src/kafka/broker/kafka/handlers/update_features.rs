@@ -6,13 +6,13 @@ use super::api_versions::FIXED_FEATURES;
 use crate::delivery::author;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::metadata::Image;
-use crate::metadata::state::{Command, Response, UpdateFeatures};
-use crate::protocol::messages::update_features::{
+use purlin_base::protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_metadata::Image;
+use purlin_metadata::state::{Command, Response, UpdateFeatures};
 
 /// First version with kinds of changes in place of a flag.
 const KINDS_SINCE: i16 = 1;

@@ -3,13 +3,13 @@
 
 use super::{common, restore};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::partition::Marker;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::write_txn_markers::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
+use purlin_replication::partition::Marker;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

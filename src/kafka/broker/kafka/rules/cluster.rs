@@ -2,45 +2,45 @@
 
 use super::{Verdict, message};
 use crate::kafka::dispatch::Call;
-use crate::protocol::messages::alter_client_quotas::{
+use purlin_admin_api::tags::CREDENTIAL_TAG;
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryResult,
 };
-use crate::protocol::messages::alter_partition_reassignments::{
+use purlin_base::protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use crate::protocol::messages::alter_replica_log_dirs::{
+use purlin_base::protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
 };
-use crate::protocol::messages::alter_user_scram_credentials::{
+use purlin_base::protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult,
 };
-use crate::protocol::messages::create_acls::{
+use purlin_base::protocol::messages::create_acls::{
     AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
-use crate::protocol::messages::delete_acls::{
+use purlin_base::protocol::messages::delete_acls::{
     DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse,
 };
-use crate::protocol::messages::describe_cluster::{
+use purlin_base::protocol::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
 };
-use crate::protocol::messages::describe_user_scram_credentials::{
+use purlin_base::protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 };
-use crate::protocol::messages::elect_leaders::{
+use purlin_base::protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
-use crate::protocol::messages::list_partition_reassignments::{
+use purlin_base::protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource};
-use crate::types::tags::CREDENTIAL_TAG;
-use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_security::access::{Operation, Resource};
 use std::collections::BTreeSet;
 
 const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;

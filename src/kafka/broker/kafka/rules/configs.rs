@@ -3,12 +3,12 @@
 use super::{Verdict, message, take_refused};
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::resources::{GROUP, TOPIC};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_configs::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse, DescribeConfigsResult,
 };
-use crate::protocol::messages::{alter_configs, incremental_alter_configs};
-use crate::security::access::{Operation, Resource};
+use purlin_base::protocol::messages::{alter_configs, incremental_alter_configs};
+use purlin_security::access::{Operation, Resource};
 
 fn denial(call: &Call, operation: Operation, kind: i8, name: &str) -> Option<ErrorCode> {
     let (resource, code) = match kind {

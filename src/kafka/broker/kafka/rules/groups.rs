@@ -4,25 +4,25 @@ use super::{Verdict, message, take_refused};
 use crate::kafka::access::Access;
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::find_coordinator::{BATCHED_SINCE, NO_PORT, TRANSACTION};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::consumer_group_describe::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedConsumerGroup,
 };
-use crate::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
-use crate::protocol::messages::delete_groups::{
+use purlin_base::protocol::messages::delete_groups::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup,
 };
-use crate::protocol::messages::describe_groups::{
+use purlin_base::protocol::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
 };
-use crate::protocol::messages::find_coordinator::{
+use purlin_base::protocol::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use crate::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
-use crate::security::access::{Operation, Resource};
-use crate::types::NodeId;
+use purlin_base::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use purlin_base::types::NodeId;
+use purlin_security::access::{Operation, Resource};
 
 const DENIED: ErrorCode = ErrorCode::GroupAuthorizationFailed;
 

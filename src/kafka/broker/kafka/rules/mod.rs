@@ -14,7 +14,7 @@ pub(super) mod topics;
 pub(super) mod transactions;
 
 use super::dispatch::Call;
-use crate::protocol::{ErrorCode, Request, Str};
+use purlin_base::protocol::{ErrorCode, Request, Str};
 
 pub(super) type Rule<R> = fn(&Call, &mut R) -> Verdict<<R as Request>::Response>;
 
@@ -57,7 +57,7 @@ pub(super) fn per_topic_in_handler<R: Request>(_: &Call, _: &mut R) -> Verdict<R
 macro_rules! on_cluster {
     ($operation:ident) => {
         |call, _| {
-            use $crate::security::access::{Operation, Resource};
+            use purlin_security::access::{Operation, Resource};
             $crate::kafka::rules::require!(
                 call.access.may(Operation::$operation, Resource::CLUSTER),
                 ClusterAuthorizationFailed
@@ -70,7 +70,7 @@ macro_rules! on_cluster {
 macro_rules! member {
     () => {
         |call, request| {
-            use $crate::security::access::{Operation, Resource};
+            use purlin_security::access::{Operation, Resource};
             $crate::kafka::rules::require!(
                 call.access.may(Operation::Read, Resource::group(&request.group_id)),
                 GroupAuthorizationFailed
@@ -85,8 +85,8 @@ macro_rules! require {
         if $is_allowed {
             Verdict::Allow
         } else {
-            type Response = <R as $crate::protocol::Request>::Response;
-            let error_code = $crate::protocol::ErrorCode::$code;
+            type Response = <R as purlin_base::protocol::Request>::Response;
+            let error_code = purlin_base::protocol::ErrorCode::$code;
             Verdict::Refuse(Response { error_code, ..Default::default() })
         }
     };

@@ -6,18 +6,18 @@ use crate::kafka::access::Access;
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::offset_commit;
 use crate::kafka::handlers::offset_fetch::{BATCHED_SINCE, GROUP_ERROR_SINCE};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
-use crate::protocol::messages::offset_delete::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use purlin_base::protocol::messages::offset_delete::{
     OffsetDeletePartitionResult, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopicResult,
 };
-use crate::protocol::messages::offset_fetch::{
+use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchGroupTopicResult,
     OffsetFetchPartitionResult, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
     OffsetFetchTopicResult,
 };
-use crate::security::access::{Operation, Resource};
-use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_security::access::{Operation, Resource};
 
 const GROUP_DENIED: ErrorCode = ErrorCode::GroupAuthorizationFailed;
 

@@ -5,27 +5,27 @@ use super::{Verdict, message, take_refused};
 use crate::kafka::access::Access;
 use crate::kafka::audit::Audited;
 use crate::kafka::dispatch::Call;
-use crate::limits::access::CHANGES_PER_REQUEST_MAX;
-use crate::protocol::messages::alter_share_group_offsets::{
+use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
+use purlin_base::protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
     AlteredSharePartition, AlteredShareTopic,
 };
-use crate::protocol::messages::delete_share_group_offsets::{
+use purlin_base::protocol::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic,
 };
-use crate::protocol::messages::describe_share_group_offsets::{
+use purlin_base::protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsTopic,
     DescribedShareOffsets, DescribedSharePartition, DescribedShareTopic,
 };
-use crate::protocol::messages::share_group_describe::{
+use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
-use crate::protocol::messages::share_group_heartbeat::{
+use purlin_base::protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource};
-use crate::types::{Offset, PartitionIndex};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, PartitionIndex};
+use purlin_security::access::{Operation, Resource};
 
 const GROUP_DENIED: ErrorCode = ErrorCode::GroupAuthorizationFailed;
 const TOPIC_DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;

@@ -4,14 +4,14 @@ use super::groups::denies;
 use super::{Verdict, message, take_refused};
 use crate::kafka::access::Access;
 use crate::kafka::dispatch::Call;
-use crate::protocol::messages::streams_group_describe::{
+use purlin_base::protocol::messages::streams_group_describe::{
     DescribedStreamsGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
-use crate::protocol::messages::streams_group_heartbeat::{
+use purlin_base::protocol::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, Topology,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_security::access::{Operation, Resource};
 
 pub(in crate::kafka) fn heartbeat(
     call: &Call,

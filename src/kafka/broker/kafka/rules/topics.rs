@@ -3,32 +3,32 @@
 use super::{Verdict, message, take_refused};
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::delete_topics::selector;
-use crate::protocol::messages::create_partitions::{
+use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
-use crate::protocol::messages::create_topics::{
+use purlin_base::protocol::messages::create_topics::{
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
-use crate::protocol::messages::delete_records::{
+use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 };
-use crate::protocol::messages::delete_topics::{
+use purlin_base::protocol::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use crate::protocol::messages::describe_producers::{
+use purlin_base::protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
 };
-use crate::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use crate::protocol::messages::offset_for_leader_epoch::{
+use purlin_base::protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource};
-use crate::types::{Offset, TopicId, TopicName};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, TopicId, TopicName};
+use purlin_security::access::{Operation, Resource};
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 

@@ -3,32 +3,34 @@
 use super::{Verdict, groups, require, take_refused};
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::add_partitions_to_txn::{BATCHED_SINCE, is_barred};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::add_offsets_to_txn::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
 };
-use crate::protocol::messages::add_partitions_to_txn::{
+use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopicResult,
 };
-use crate::protocol::messages::describe_transactions::{
+use purlin_base::protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
 };
-use crate::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
-use crate::protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use crate::protocol::messages::list_transactions::{
+use purlin_base::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
+use purlin_base::protocol::messages::init_producer_id::{
+    InitProducerIdRequest, InitProducerIdResponse,
+};
+use purlin_base::protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse,
 };
-use crate::protocol::messages::txn_offset_commit::{
+use purlin_base::protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 };
-use crate::protocol::messages::write_txn_markers::{
+use purlin_base::protocol::messages::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopic,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use crate::security::access::{Operation, Resource};
-use crate::types::ProducerEpoch;
+use purlin_base::types::ProducerEpoch;
+use purlin_security::access::{Operation, Resource};
 
 const DENIED: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
 

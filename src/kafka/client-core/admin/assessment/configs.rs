@@ -1,12 +1,12 @@
 //! The configs that decide what a topic keeps, now and after a change.
 
 use super::{Assessor, COPY_DISABLE_CONFIG, SNAPSHOT_CONFIG};
-use crate::client::Error;
-use crate::client::admin::{ConfigChange, Resource};
-use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
+use crate::Error;
+use crate::admin::{ConfigChange, Resource};
+use crate::requests::{TOPIC_RESOURCE, describe_configs};
+use purlin_admin_api::losses::{self, Loss, Values};
+use purlin_admin_api::risks::PROTECTION_CONFIG;
 use purlin_base::types::restore::RESTORE_CONFIG;
-use purlin_messages::types::losses::{self, Loss, Values};
-use purlin_messages::types::risks::PROTECTION_CONFIG;
 use std::collections::BTreeMap;
 
 const TOPICS_PER_REQUEST: usize = 500;

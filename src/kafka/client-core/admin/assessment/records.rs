@@ -1,13 +1,13 @@
 //! How many records a change affects. Offsets have gaps, so only reading gives an exact number.
 
 use super::Assessor;
-use crate::client::StartAt;
-use crate::client::consumer::{Isolation, Lookup, tail};
+use crate::StartAt;
+use crate::consumer::{Isolation, Lookup, tail};
+use purlin_admin_api::losses::Loss;
+use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_base::types::{Offset, TimestampMs};
-use purlin_messages::types::losses::Loss;
-use purlin_messages::types::tier_usage::TierUsage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;

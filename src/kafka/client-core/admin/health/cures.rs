@@ -1,9 +1,9 @@
 //! What to do about each reason. A finding's cure is in the table of findings.
 
 use super::{Cause, Health};
+use purlin_admin_api::findings::{self, Code};
+use purlin_admin_api::health::Impact;
 use purlin_base::types::NodeId;
-use purlin_messages::types::findings::{self, Code};
-use purlin_messages::types::health::Impact;
 use serde::Serialize;
 
 /// The kind of a reason, with its cure.

@@ -1,9 +1,9 @@
 //! Facts and verdicts for tests.
 
 use super::*;
-use crate::client::Address;
-use crate::client::admin::{ClusterBroker, QuorumMember};
-use crate::client::cluster::TopicInfo;
+use crate::Address;
+use crate::admin::{ClusterBroker, QuorumMember};
+use crate::cluster::TopicInfo;
 use purlin_base::ordered::Tree as _;
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{LeaderEpoch, TopicId};

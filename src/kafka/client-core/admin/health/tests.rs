@@ -44,14 +44,14 @@ fn health_says_what_is_degraded_and_what_still_works() {
 
 #[test]
 fn a_replacement_is_promised_only_where_a_node_can_take_the_replicas() {
-    use purlin_messages::types::rebalance::{DownNode, Progress};
+    use purlin_admin_api::rebalance::{DownNode, Progress};
     let mut facts = facts(&[2], &[1, 3], 2);
     let (state, progress) = (DownState::Waiting, Progress::default());
     facts.healing.down.push(DownNode { node: NodeId(2), state, remaining_ms: Some(1), progress });
     let text = as_text(&judge(&facts));
     assert!(text.contains("h:9002; restart it") && !text.contains("is replaced"), "{text}");
 
-    let address = crate::client::Address::new("h", 9004);
+    let address = crate::Address::new("h", 9004);
     facts.cluster.brokers.push(ClusterBroker { id: NodeId(4), address, rack: None, fenced: false });
     let text = as_text(&judge(&facts));
     assert!(text.contains("h:9002; it is replaced if it stays down"), "{text}");
@@ -67,7 +67,7 @@ fn a_replica_that_is_being_added_is_not_missing() {
         let mut facts = facts(&[], isr, 2);
         let adding = adding.iter().copied().map(NodeId).collect();
         let removing = removing.iter().copied().map(NodeId).collect();
-        let way = crate::client::admin::Moving { adding, removing };
+        let way = crate::admin::Moving { adding, removing };
         facts.moves.add(BTreeMap::from([(("orders".to_owned(), 0), way)]));
         let health = judge(&facts);
         (health.status, health.under_replicated.len())

@@ -2,8 +2,8 @@
 
 use super::super::Admin;
 use super::Moving;
-use crate::client::Error;
-use crate::client::cluster::{PartitionInfo, Snapshot, TopicInfo};
+use crate::Error;
+use crate::cluster::{PartitionInfo, Snapshot, TopicInfo};
 use purlin_base::types::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! Rebalancing and pins: Purlin's own requests, in tagged fields of the reassignment APIs.
 
 use super::super::{Admin, check, moved};
-use crate::client::Error;
-use crate::client::requests::json;
+use crate::Error;
+use crate::requests::json;
+use purlin_admin_api::rebalance::{Order, Preview, Query, Reply, Status};
+use purlin_admin_api::tags::REBALANCE_TAG;
 use purlin_base::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use purlin_base::protocol::{ErrorCode, TaggedFields};
-use purlin_messages::types::rebalance::{Order, Preview, Query, Reply, Status};
-use purlin_messages::types::tags::REBALANCE_TAG;
 
 const SUBJECT: &str = "the request";
 

@@ -1,6 +1,6 @@
 //! Failures of a transactional producer, by what the application does next.
 
-use crate::client::Error;
+use crate::Error;
 
 /// A failed call of a [`TransactionalProducer`](super::TransactionalProducer).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -17,7 +17,7 @@ pub(super) use session::{Partitions, Session, Transaction};
 
 use super::accumulator::Identity;
 use super::{Delivery, Producer, ProducerOptions, ProducerRecord, Totals};
-use crate::client::{Cluster, Error};
+use crate::{Cluster, Error};
 use purlin_base::ordered::Tree;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{ProducerEpoch, ProducerId};
@@ -242,7 +242,7 @@ impl TransactionalProducer {
 
     /// Makes a partition refuse this producer's earlier epochs, by the marker of an empty
     /// transaction. Needs protocol version 1.
-    pub(in crate::client) async fn fence_partition(
+    pub(crate) async fn fence_partition(
         &mut self,
         topic: &str,
         partition: i32,
@@ -313,7 +313,7 @@ impl TransactionalProducer {
     }
 
     /// Continues under a new epoch, unless another producer has taken over (KIP-360).
-    pub(in crate::client) async fn raise_epoch(&mut self) -> Result<(), TransactionError> {
+    pub(crate) async fn raise_epoch(&mut self) -> Result<(), TransactionError> {
         match self.session.init(Some(self.identity)).await {
             Ok(identity) => {
                 self.identity = identity;

@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 /// Offsets of one group, for
 /// [`TransactionalProducer::send_offsets`](super::TransactionalProducer::send_offsets).
 ///
-/// A group member gets them from [`GroupConsumer::offsets`](crate::client::GroupConsumer::offsets),
+/// A group member gets them from [`GroupConsumer::offsets`](crate::GroupConsumer::offsets),
 /// which lets the coordinator reject a former owner of the partitions (KIP-447).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupOffsets {
     pub(super) group: String,
     /// Committed with each offset.
-    pub(in crate::client) metadata: String,
+    pub(crate) metadata: String,
     /// Member id and epoch.
-    pub(in crate::client) member: Option<(String, i32)>,
+    pub(crate) member: Option<(String, i32)>,
     pub(super) topics: BTreeMap<String, BTreeMap<i32, (Offset, LeaderEpoch)>>,
 }
 
@@ -30,7 +30,7 @@ impl GroupOffsets {
         self.set_with_epoch(topic, partition, (next, LeaderEpoch::NONE));
     }
 
-    pub(in crate::client) fn set_with_epoch(
+    pub(crate) fn set_with_epoch(
         &mut self,
         topic: &str,
         partition: i32,

@@ -1,9 +1,9 @@
 //! The requests of a transactional producer to its coordinators.
 
 use super::{GroupOffsets, TransactionOptions, TransactionVersion};
-use crate::client::group::coordinator::Coordinator;
-use crate::client::producer::accumulator::Identity;
-use crate::client::{Cluster, Error, requests};
+use crate::group::coordinator::Coordinator;
+use crate::producer::accumulator::Identity;
+use crate::{Cluster, Error, requests};
 use purlin_base::protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
@@ -28,21 +28,21 @@ const FEATURE: &str = "transaction.version";
 const ID_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Partitions by topic.
-pub(in crate::client::producer) type Partitions = BTreeMap<Arc<str>, BTreeSet<i32>>;
+pub(in crate::producer) type Partitions = BTreeMap<Arc<str>, BTreeSet<i32>>;
 
 /// The sender's view of the open transaction.
 #[derive(Debug, Default)]
-pub(in crate::client::producer) struct Transaction {
+pub(in crate::producer) struct Transaction {
     /// Partitions that the coordinator knows of. Version 1 writes to no others.
-    pub(in crate::client::producer) registered: Partitions,
+    pub(in crate::producer) registered: Partitions,
     /// The first failure. No batch is sent after it.
-    pub(in crate::client::producer) failure: Option<Error>,
+    pub(in crate::producer) failure: Option<Error>,
 }
 
 /// One transactional id, shared by the producer and its sender.
 #[derive(Debug)]
-pub(in crate::client::producer) struct Session {
-    pub(in crate::client::producer) version: TransactionVersion,
+pub(in crate::producer) struct Session {
+    pub(in crate::producer) version: TransactionVersion,
     coordinator: Coordinator,
     /// The coordinator of the group whose offsets were sent last.
     group: Mutex<Option<Arc<Coordinator>>>,
@@ -81,12 +81,12 @@ impl Session {
         })
     }
 
-    pub(in crate::client::producer) fn id(&self) -> Str {
+    pub(in crate::producer) fn id(&self) -> Str {
         self.coordinator.group.clone()
     }
 
     /// The newest Produce version to send: from 12 on, it selects protocol version 2.
-    pub(in crate::client::producer) fn produce_version_max(&self) -> i16 {
+    pub(in crate::producer) fn produce_version_max(&self) -> i16 {
         if self.version == TransactionVersion::V1 { 11 } else { i16::MAX }
     }
 
@@ -95,7 +95,7 @@ impl Session {
         if self.version == TransactionVersion::V1 { oldest..=4 } else { 5..=5 }
     }
 
-    pub(in crate::client::producer) fn spend_epoch(&self) {
+    pub(in crate::producer) fn spend_epoch(&self) {
         self.is_epoch_spent.store(true, Ordering::Relaxed);
     }
 
@@ -125,7 +125,7 @@ impl Session {
     }
 
     /// Registers partitions with the transaction, for protocol version 1.
-    pub(in crate::client::producer) async fn register(
+    pub(in crate::producer) async fn register(
         &self,
         identity: Identity,
         partitions: &Partitions,

@@ -3,20 +3,20 @@
 use super::member::{Member, protocols, requested_bytes};
 use super::state::Returned;
 use super::{State, classic_group};
-use crate::coordinator::group::api::{Caller, Response, Ticket};
-use crate::coordinator::group::record::{ClassicProtocol, Record};
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::timers::Timer;
-use crate::coordinator::group::{Group, Groups};
+use crate::group::api::{Caller, Response, Ticket};
+use crate::group::record::{ClassicProtocol, Record};
+use crate::group::step::Step;
+use crate::group::timers::Timer;
+use crate::group::{Group, Groups};
 use crate::limits::{
     GROUP_MEMBERS_BYTES_MAX, GROUP_MEMBERS_MAX, GROUP_NEW_MEMBER_JOIN_MS_MAX,
     GROUP_RETURN_BYTES_PER_MS, GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX,
 };
-use crate::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use purlin_base::protocol::{ErrorCode, Str};
 
 /// From this version on a member gets an id before it may join (KIP-394).
-pub(in crate::coordinator::group) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
+pub(in crate::group) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 
 /// From this version on a leader can be told to leave the assignment as it is (KIP-814).
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
@@ -25,7 +25,7 @@ const SKIP_ASSIGNMENT_FROM: i16 = 9;
 const MEMBER_ID_PREFIX_BYTES_MAX: usize = 32_000;
 
 /// A JoinGroup that fails.
-pub(in crate::coordinator::group) fn refused(member_id: &Str, error_code: ErrorCode) -> Response {
+pub(in crate::group) fn refused(member_id: &Str, error_code: ErrorCode) -> Response {
     Response::JoinGroup(JoinGroupResponse {
         error_code,
         member_id: member_id.clone(),
@@ -35,7 +35,7 @@ pub(in crate::coordinator::group) fn refused(member_id: &Str, error_code: ErrorC
 
 /// An id for a new member. It begins with the member's static name or with what the client calls
 /// itself: clients and operators rely on that.
-pub(in crate::coordinator::group) fn new_member_id(prefix: &str, fresh_id: &str) -> Str {
+pub(in crate::group) fn new_member_id(prefix: &str, fresh_id: &str) -> Str {
     let longest = MEMBER_ID_PREFIX_BYTES_MAX.min(prefix.len());
     let end = (0..=longest).rev().find(|end| prefix.is_char_boundary(*end)).unwrap_or(0);
     format!("{}-{fresh_id}", &prefix[..end]).into()
@@ -43,7 +43,7 @@ pub(in crate::coordinator::group) fn new_member_id(prefix: &str, fresh_id: &str)
 
 impl Groups {
     /// Answers JoinGroup; nothing when the answer has to wait for other members.
-    pub(in crate::coordinator::group) fn join_group(
+    pub(in crate::group) fn join_group(
         &mut self,
         step: &mut Step<'_>,
         ticket: Ticket,
@@ -74,7 +74,7 @@ impl Groups {
     }
 
     /// Answers JoinGroup for a group that is classic, or none yet. The request was checked.
-    pub(in crate::coordinator::group) fn join_classic_group(
+    pub(in crate::group) fn join_classic_group(
         &mut self,
         step: &mut Step<'_>,
         ticket: Ticket,

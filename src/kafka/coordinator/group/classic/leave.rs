@@ -1,13 +1,13 @@
 //! LeaveGroup: members go, or are sent away by an operator who knows their static names (KIP-345).
 
 use super::classic_group;
-use crate::coordinator::group::api::{Caller, Response};
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::{Group, Groups};
-use crate::protocol::messages::leave_group::{
+use crate::group::api::{Caller, Response};
+use crate::group::step::Step;
+use crate::group::{Group, Groups};
+use purlin_base::protocol::messages::leave_group::{
     LeaveGroupRequest, LeaveGroupResponse, LeavingMember, LeftMember,
 };
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 /// From this version on several members can leave at once, each with its own error.
@@ -15,7 +15,7 @@ const SEVERAL_FROM: i16 = 3;
 
 impl Groups {
     /// Answers LeaveGroup.
-    pub(in crate::coordinator::group) fn leave_group(
+    pub(in crate::group) fn leave_group(
         &mut self,
         step: &mut Step<'_>,
         caller: &Caller,

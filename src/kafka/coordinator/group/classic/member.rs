@@ -1,10 +1,10 @@
 //! One member of a classic group.
 
-use crate::coordinator::group::api::{Caller, Ticket};
-use crate::coordinator::group::record::{ClassicMemberValue, ClassicProtocol};
-use crate::protocol::Str;
-use crate::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
+use crate::group::api::{Caller, Ticket};
+use crate::group::record::{ClassicMemberValue, ClassicProtocol};
 use bytes::Bytes;
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
 use std::collections::BTreeSet;
 
 /// What a member costs beyond the bytes that it brings, about.
@@ -15,29 +15,29 @@ const PROTOCOL_BYTES: usize = 128;
 
 /// A member. Its id is the key that it is kept under.
 #[derive(Debug, Clone, Default)]
-pub(in crate::coordinator::group) struct Member {
+pub(in crate::group) struct Member {
     /// Its static name, if it has one.
-    pub(in crate::coordinator::group) instance: Option<Str>,
+    pub(in crate::group) instance: Option<Str>,
     /// What the client calls itself.
-    pub(in crate::coordinator::group) client_id: Str,
+    pub(in crate::group) client_id: Str,
     /// Where it connects from.
-    pub(in crate::coordinator::group) client_host: Str,
+    pub(in crate::group) client_host: Str,
     /// Milliseconds that it is given to join when the group rebalances.
-    pub(in crate::coordinator::group) rebalance_timeout_ms: i32,
+    pub(in crate::group) rebalance_timeout_ms: i32,
     /// Milliseconds without a heartbeat after which it is put out.
-    pub(in crate::coordinator::group) session_timeout_ms: i32,
+    pub(in crate::group) session_timeout_ms: i32,
     /// The protocols that it can work with, best first. After a failover only the chosen one, until
     /// the member joins again.
-    pub(in crate::coordinator::group) protocols: Vec<ClassicProtocol>,
+    pub(in crate::group) protocols: Vec<ClassicProtocol>,
     /// What it was assigned.
-    pub(in crate::coordinator::group) assignment: Bytes,
+    pub(in crate::group) assignment: Bytes,
     /// Its JoinGroup, while that waits for the new generation. Changed through the group, which
     /// counts those who wait.
-    pub(in crate::coordinator::group) join: Option<Ticket>,
+    pub(in crate::group) join: Option<Ticket>,
     /// Its SyncGroup, while that waits for the leader's assignment.
-    pub(in crate::coordinator::group) sync: Option<Ticket>,
+    pub(in crate::group) sync: Option<Ticket>,
     /// Whether it has not been in any generation yet.
-    pub(in crate::coordinator::group) is_new: bool,
+    pub(in crate::group) is_new: bool,
 }
 
 impl Member {

@@ -39,10 +39,10 @@ use super::record::ClassicGroupValue;
 use super::step::Step;
 use super::subscription::CONSUMER;
 use super::{Group, Groups};
-use crate::protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
-use crate::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::TimestampMs;
+use purlin_base::protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
+use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::TimestampMs;
 use std::collections::BTreeMap;
 
 /// From this version on an unknown group is an error (KIP-1043).

@@ -4,13 +4,13 @@ use super::join::refused;
 use super::member::Member;
 use super::state::FirstRebalance;
 use super::{State, classic_group};
-use crate::coordinator::group::Groups;
-use crate::coordinator::group::api::{Response, Ticket};
-use crate::coordinator::group::record::Record;
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::timers::Timer;
-use crate::protocol::messages::sync_group::SyncGroupResponse;
-use crate::protocol::{ErrorCode, Str};
+use crate::group::Groups;
+use crate::group::api::{Response, Ticket};
+use crate::group::record::Record;
+use crate::group::step::Step;
+use crate::group::timers::Timer;
+use purlin_base::protocol::messages::sync_group::SyncGroupResponse;
+use purlin_base::protocol::{ErrorCode, Str};
 
 /// The end of a member's session.
 fn session(group: &Str, member: &Str) -> Timer {
@@ -28,11 +28,7 @@ impl Groups {
     }
 
     /// Calls all members to join.
-    pub(in crate::coordinator::group) fn prepare_rebalance(
-        &mut self,
-        step: &mut Step<'_>,
-        name: &Str,
-    ) {
+    pub(in crate::group) fn prepare_rebalance(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         let waiting = group.take_syncs();
         let was_empty = group.state == State::Empty;
@@ -82,11 +78,7 @@ impl Groups {
     }
 
     /// The time to join is over.
-    pub(in crate::coordinator::group) fn classic_join_due(
-        &mut self,
-        step: &mut Step<'_>,
-        name: &Str,
-    ) {
+    pub(in crate::group) fn classic_join_due(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         if group.state == State::Stable {
             return self.store_returned(step, name);
@@ -137,11 +129,7 @@ impl Groups {
     }
 
     /// The time to sync is over. Whoever has not asked for its assignment is put out.
-    pub(in crate::coordinator::group) fn classic_sync_due(
-        &mut self,
-        step: &mut Step<'_>,
-        name: &Str,
-    ) {
+    pub(in crate::group) fn classic_sync_due(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         let missing = std::mem::take(&mut group.unsynced);
         if missing.is_empty() {
@@ -155,7 +143,7 @@ impl Groups {
     }
 
     /// A member was silent for too long.
-    pub(in crate::coordinator::group) fn classic_session_ended(
+    pub(in crate::group) fn classic_session_ended(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,
@@ -214,7 +202,7 @@ impl Groups {
     }
 
     /// A member is alive: its session begins anew.
-    pub(in crate::coordinator::group) fn refresh_classic_session(
+    pub(in crate::group) fn refresh_classic_session(
         &mut self,
         step: &Step<'_>,
         name: &str,

@@ -1,21 +1,21 @@
 //! What is known of one classic group, and the rules that need nothing else.
 
 use super::member::Member;
-use crate::coordinator::group::Topics;
-use crate::coordinator::group::api::Ticket;
-use crate::coordinator::group::record::{ClassicGroupValue, ClassicMemberValue, ClassicProtocol};
-use crate::coordinator::group::subscription::{CONSUMER, Subscription};
-use crate::protocol::messages::join_group::{JoinGroupMember, JoinGroupResponse};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::TimestampMs;
+use crate::group::Topics;
+use crate::group::api::Ticket;
+use crate::group::record::{ClassicGroupValue, ClassicMemberValue, ClassicProtocol};
+use crate::group::subscription::{CONSUMER, Subscription};
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::messages::join_group::{JoinGroupMember, JoinGroupResponse};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::TimestampMs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Where a group stands between two generations.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::coordinator::group) enum State {
+pub(in crate::group) enum State {
     /// There are no members.
     #[default]
     Empty,
@@ -29,7 +29,7 @@ pub(in crate::coordinator::group) enum State {
 
 impl State {
     /// The name that Kafka has for it.
-    pub(in crate::coordinator::group) fn name(self) -> &'static str {
+    pub(in crate::group) fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
             Self::PreparingRebalance => "PreparingRebalance",
@@ -64,21 +64,21 @@ pub(super) struct Returned {
 /// Invariants: every static name belongs to one member; all members share a protocol; a member that
 /// waits for an answer does so for one.
 #[derive(Debug, Default)]
-pub(in crate::coordinator::group) struct ClassicGroup {
+pub(in crate::group) struct ClassicGroup {
     /// Where it stands.
-    pub(in crate::coordinator::group) state: State,
+    pub(in crate::group) state: State,
     /// Since when.
-    pub(in crate::coordinator::group) state_time: TimestampMs,
+    pub(in crate::group) state_time: TimestampMs,
     /// What kind of group it is; nothing for a group that never had members.
-    pub(in crate::coordinator::group) protocol_type: Option<Str>,
+    pub(in crate::group) protocol_type: Option<Str>,
     /// The chosen protocol.
-    pub(in crate::coordinator::group) protocol: Option<Str>,
+    pub(in crate::group) protocol: Option<Str>,
     /// Counts the rebalances.
-    pub(in crate::coordinator::group) generation: i32,
+    pub(in crate::group) generation: i32,
     /// The member that assigns.
-    pub(in crate::coordinator::group) leader: Option<Str>,
+    pub(in crate::group) leader: Option<Str>,
     /// Whether a record says that the group exists.
-    pub(in crate::coordinator::group) is_stored: bool,
+    pub(in crate::group) is_stored: bool,
     /// The members by their ids.
     members: BTreeMap<Str, Member>,
     /// The ids of static members by their names.
@@ -105,7 +105,7 @@ pub(in crate::coordinator::group) struct ClassicGroup {
     /// Bytes of assignments.
     pub(super) assignments_bytes: usize,
     /// How much of both the shard has counted.
-    pub(in super::super) counted_bytes: usize,
+    pub(in crate::group) counted_bytes: usize,
     /// What was written last.
     #[cfg(test)]
     pub(super) written: Option<Box<ClassicGroupValue>>,
@@ -113,7 +113,7 @@ pub(in crate::coordinator::group) struct ClassicGroup {
 
 impl ClassicGroup {
     /// The members by their ids.
-    pub(in crate::coordinator::group) fn members(&self) -> &BTreeMap<Str, Member> {
+    pub(in crate::group) fn members(&self) -> &BTreeMap<Str, Member> {
         &self.members
     }
 
@@ -419,7 +419,7 @@ impl ClassicGroup {
 
     /// Whether members of the group read this topic, so that its offsets must stay. A group of
     /// consumers that we do not understand reads everything.
-    pub(in crate::coordinator::group) fn is_subscribed(&self, topic: &str) -> bool {
+    pub(in crate::group) fn is_subscribed(&self, topic: &str) -> bool {
         match &self.topics {
             Some(topics) => topics.binary_search(&hash(topic)).is_ok(),
             None => self.protocol_type.as_deref() == Some(CONSUMER),
@@ -427,7 +427,7 @@ impl ClassicGroup {
     }
 
     /// Whether there are no members.
-    pub(in crate::coordinator::group) fn is_empty(&self) -> bool {
+    pub(in crate::group) fn is_empty(&self) -> bool {
         self.state == State::Empty
     }
 

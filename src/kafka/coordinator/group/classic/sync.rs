@@ -1,18 +1,18 @@
 //! SyncGroup: the leader says who gets what, and everybody fetches it.
 
 use super::{ClassicGroup, State, classic_group};
-use crate::coordinator::group::api::{Caller, Response, Ticket};
-use crate::coordinator::group::record::Record;
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::timers::Timer;
-use crate::coordinator::group::{Group, Groups};
+use crate::group::api::{Caller, Response, Ticket};
+use crate::group::record::Record;
+use crate::group::step::Step;
+use crate::group::timers::Timer;
+use crate::group::{Group, Groups};
 use crate::limits::{GROUP_ASSIGNMENTS_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX};
-use crate::protocol::messages::sync_group::{
-    SyncGroupAssignment, SyncGroupRequest, SyncGroupResponse,
-};
-use crate::protocol::{ErrorCode, Str};
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::sync_group::{
+    SyncGroupAssignment, SyncGroupRequest, SyncGroupResponse,
+};
+use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 /// From this version on a member has to name the protocol that it goes by (KIP-559).
@@ -60,7 +60,7 @@ impl ClassicGroup {
 
 impl Groups {
     /// Answers SyncGroup; nothing when the answer has to wait for the leader.
-    pub(in crate::coordinator::group) fn sync_group(
+    pub(in crate::group) fn sync_group(
         &mut self,
         step: &mut Step<'_>,
         ticket: Ticket,

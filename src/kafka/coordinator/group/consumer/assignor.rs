@@ -13,8 +13,8 @@ pub(super) use range::range;
 pub(super) use uniform::uniform;
 
 use super::partitions::Partitions;
-use crate::protocol::Str;
-use crate::types::TopicId;
+use purlin_base::protocol::Str;
+use purlin_base::types::TopicId;
 
 /// Members and topics to bring together.
 #[derive(Debug, Default)]

@@ -8,24 +8,24 @@ use super::heartbeat::Entry;
 use super::member::{Member, State};
 use super::partitions::{Partition, Partitions};
 use super::state::ConsumerGroup;
-use crate::coordinator::group::api::{Caller, Response, Ticket};
-use crate::coordinator::group::classic::{MEMBER_ID_REQUIRED_FROM, new_member_id};
-use crate::coordinator::group::record::{
+use crate::group::api::{Caller, Response, Ticket};
+use crate::group::classic::{MEMBER_ID_REQUIRED_FROM, new_member_id};
+use crate::group::record::{
     ClassicGroupValue, ClassicMemberMetadata, ClassicProtocol, MemberValue, Record,
 };
-use crate::coordinator::group::step::{Step, Topics};
-use crate::coordinator::group::subscription::{self, Assignment, CONSUMER, Subscription};
-use crate::coordinator::group::timers::Timer;
-use crate::coordinator::group::{Group, Groups};
-use crate::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use crate::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
-use crate::protocol::messages::leave_group::{
-    LeaveGroupRequest, LeaveGroupResponse, LeavingMember, LeftMember,
-};
-use crate::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
-use crate::protocol::{ErrorCode, Str};
+use crate::group::step::{Step, Topics};
+use crate::group::subscription::{self, Assignment, CONSUMER, Subscription};
+use crate::group::timers::Timer;
+use crate::group::{Group, Groups};
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use purlin_base::protocol::messages::leave_group::{
+    LeaveGroupRequest, LeaveGroupResponse, LeavingMember, LeftMember,
+};
+use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeSet;
 
 /// From this version on several members leave at once.
@@ -42,7 +42,7 @@ struct Join {
 impl Groups {
     /// Answers JoinGroup for a group in which the broker assigns. The request was checked as far as
     /// that goes without the group.
-    pub(in crate::coordinator::group) fn join_consumer_group(
+    pub(in crate::group) fn join_consumer_group(
         &mut self,
         step: &mut Step<'_>,
         ticket: Ticket,
@@ -156,7 +156,7 @@ impl Groups {
     }
 
     /// Answers SyncGroup for a group in which the broker assigns.
-    pub(in crate::coordinator::group) fn sync_consumer_group(
+    pub(in crate::group) fn sync_consumer_group(
         &mut self,
         step: &mut Step<'_>,
         _ticket: Ticket,
@@ -217,7 +217,7 @@ impl Groups {
     }
 
     /// Answers Heartbeat for a group in which the broker assigns.
-    pub(in crate::coordinator::group) fn heartbeat_consumer_group(
+    pub(in crate::group) fn heartbeat_consumer_group(
         &mut self,
         step: &mut Step<'_>,
         _caller: &Caller,
@@ -258,7 +258,7 @@ impl Groups {
     }
 
     /// Answers LeaveGroup for a group in which the broker assigns.
-    pub(in crate::coordinator::group) fn leave_consumer_group(
+    pub(in crate::group) fn leave_consumer_group(
         &mut self,
         step: &mut Step<'_>,
         caller: &Caller,

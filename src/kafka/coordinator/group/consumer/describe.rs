@@ -2,19 +2,19 @@
 
 use super::member::Member;
 use super::partitions::{Partitions, by_topic};
-use crate::coordinator::group::api::Response;
-use crate::coordinator::group::step::{Step, Topics};
-use crate::coordinator::group::{Group, Groups, no_group};
-use crate::protocol::Str;
-use crate::protocol::messages::consumer_group_describe::{
+use crate::group::api::Response;
+use crate::group::step::{Step, Topics};
+use crate::group::{Group, Groups, no_group};
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::consumer_group_describe::{
     DescribedAssignment, DescribedConsumerGroup, DescribedConsumerGroupMember,
     DescribedTopicPartitions,
 };
-use purlin_base::ordered::CollectTree as _;
 
 impl Groups {
     /// Answers ConsumerGroupDescribe for one group.
-    pub(in crate::coordinator::group) fn describe_consumer_group(
+    pub(in crate::group) fn describe_consumer_group(
         &self,
         step: &Step<'_>,
         name: &Str,

@@ -7,18 +7,18 @@ use super::partitions::{Partitions, from_wire, to_wire};
 use super::pattern::Pattern;
 use super::reminders::Evidence;
 use super::state::ConsumerGroup;
-use crate::coordinator::group::api::{Caller, Response};
-use crate::coordinator::group::record::MemberValue;
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::{Group, GroupConfig, Groups};
+use crate::group::api::{Caller, Response};
+use crate::group::record::MemberValue;
+use crate::group::step::Step;
+use crate::group::{Group, GroupConfig, Groups};
 use crate::limits::{
     CONSUMER_BYTES_MAX, CONSUMER_GROUP_BYTES_MAX, GROUP_PATTERNS_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX,
 };
-use crate::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
 };
-use crate::protocol::{ErrorCode, Str};
-use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::{ErrorCode, Str};
 
 /// The epoch with which a member joins.
 const EPOCH_JOIN: i32 = 0;
@@ -48,7 +48,7 @@ pub(super) enum Entry {
 
 impl Groups {
     /// Answers ConsumerGroupHeartbeat.
-    pub(in crate::coordinator::group) fn consumer_group_heartbeat(
+    pub(in crate::group) fn consumer_group_heartbeat(
         &mut self,
         step: &mut Step<'_>,
         caller: &Caller,

@@ -1,9 +1,9 @@
 //! One member of a consumer group: what it wants, what it should have, what it has.
 
 use super::partitions::{Partition, Partitions, from_record, to_record};
-use crate::coordinator::group::record::{CurrentMemberValue, MemberValue, TopicPartitions};
-use crate::protocol::Str;
+use crate::group::record::{CurrentMemberValue, MemberValue, TopicPartitions};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
 use std::collections::BTreeMap;
 
 /// The epoch of a static member that is away and will be back.

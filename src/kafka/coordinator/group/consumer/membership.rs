@@ -5,14 +5,14 @@ use super::member::{Current, EPOCH_AWAY, Member, State};
 use super::partitions::Partitions;
 use super::reconcile::reconcile;
 use super::state::ConsumerGroup;
-use crate::coordinator::group::offsets::Claim;
-use crate::coordinator::group::record::{MemberValue, Record};
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::timers::Timer;
-use crate::coordinator::group::{Group, Groups};
-use crate::protocol::Str;
-use crate::types::TopicId;
+use crate::group::offsets::Claim;
+use crate::group::record::{MemberValue, Record};
+use crate::group::step::Step;
+use crate::group::timers::Timer;
+use crate::group::{Group, Groups};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
+use purlin_base::types::TopicId;
 use std::collections::BTreeSet;
 
 impl Groups {
@@ -145,7 +145,7 @@ impl Groups {
     }
 
     /// Keeps commits of older epochs from undoing the rewinds of this one.
-    pub(in crate::coordinator::group) fn note_consumer_rewinds(
+    pub(in crate::group) fn note_consumer_rewinds(
         &mut self,
         step: &mut Step<'_>,
         group: &Str,
@@ -253,7 +253,7 @@ impl Groups {
     }
 
     /// A member was silent for too long.
-    pub(in crate::coordinator::group) fn consumer_session_ended(
+    pub(in crate::group) fn consumer_session_ended(
         &mut self,
         step: &mut Step<'_>,
         group: &Str,
@@ -266,7 +266,7 @@ impl Groups {
 
     /// A member did not give up its partitions in time, or, if it speaks the classic protocol, did not
     /// join or sync in time.
-    pub(in crate::coordinator::group) fn consumer_rebalance_timed_out(
+    pub(in crate::group) fn consumer_rebalance_timed_out(
         &mut self,
         step: &mut Step<'_>,
         group: &Str,
@@ -279,7 +279,7 @@ impl Groups {
     }
 
     /// Gives the members of all consumer groups a new session.
-    pub(in crate::coordinator::group) fn start_consumer_timers(&mut self, step: &Step<'_>) {
+    pub(in crate::group) fn start_consumer_timers(&mut self, step: &Step<'_>) {
         let now_ms = step.now.monotonic_ms;
         for (name, group) in &self.groups {
             let Group::Consumer(group) = group else { continue };

@@ -11,19 +11,19 @@ use super::heartbeat::Refusal;
 use super::member::{Current, Member, State, wish_bytes};
 use super::partitions::Partitions;
 use super::state::ConsumerGroup;
-use crate::coordinator::group::classic::{ClassicGroup, Member as ClassicMember};
-use crate::coordinator::group::record::{
+use crate::group::classic::{ClassicGroup, Member as ClassicMember};
+use crate::group::record::{
     ClassicGroupValue, ClassicMemberMetadata, ClassicMemberValue, MemberValue, Record, TargetValue,
 };
-use crate::coordinator::group::step::{Step, Topics};
-use crate::coordinator::group::subscription::{Assignment, CONSUMER, Subscription};
-use crate::coordinator::group::timers::Timer;
-use crate::coordinator::group::{Group, Groups, Response};
+use crate::group::step::{Step, Topics};
+use crate::group::subscription::{Assignment, CONSUMER, Subscription};
+use crate::group::timers::Timer;
+use crate::group::{Group, Groups, Response};
 use crate::limits::{CONSUMER_BYTES_MAX, CONSUMER_GROUP_BYTES_MAX};
-use crate::protocol::messages::join_group::JoinGroupResponse;
-use crate::protocol::messages::sync_group::SyncGroupResponse;
-use crate::protocol::{ErrorCode, Str};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::messages::join_group::JoinGroupResponse;
+use purlin_base::protocol::messages::sync_group::SyncGroupResponse;
+use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 /// A classic member as it will be in the consumer group.
@@ -152,11 +152,7 @@ impl Groups {
     }
 
     /// Takes back all records of a consumer group, and its timers.
-    pub(in crate::coordinator::group) fn forget_consumer_group(
-        &mut self,
-        step: &mut Step<'_>,
-        name: &Str,
-    ) {
+    pub(in crate::group) fn forget_consumer_group(&mut self, step: &mut Step<'_>, name: &Str) {
         let Some(group) = self.consumer_group_mut(name) else { return };
         let members: Vec<Str> = group.members.keys().cloned().collect();
         let patterns: Vec<Str> = group.patterns.keys().cloned().collect();

@@ -1,9 +1,9 @@
 //! Sets of partitions, and their forms on the wire and in records.
 
-use crate::coordinator::group::record::TopicPartitions;
-use crate::protocol::messages::consumer_group_heartbeat::AssignedTopicPartitions;
-use crate::types::{PartitionIndex, TopicId};
+use crate::group::record::TopicPartitions;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::consumer_group_heartbeat::AssignedTopicPartitions;
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
 /// One partition of one incarnation of a topic.

@@ -3,16 +3,16 @@
 use super::Viewer;
 use super::pattern::Pattern;
 use super::state::ConsumerGroup;
-use crate::coordinator::group::record::{PatternValue, Record};
-use crate::coordinator::group::step::{Step, Topics};
-use crate::coordinator::group::timers::Timer;
-use crate::coordinator::group::{Group, Groups, TopicsChange};
+use crate::group::record::{PatternValue, Record};
+use crate::group::step::{Step, Topics};
+use crate::group::timers::Timer;
+use crate::group::{Group, Groups, TopicsChange};
 use crate::limits::{
     GROUP_PATTERN_DELAY_MS, GROUP_PATTERN_NAMES_BYTES_MAX, GROUP_PATTERN_PAUSE_MS,
     GROUP_PATTERN_WORK_PER_STEP,
 };
-use crate::protocol::Str;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
 use std::collections::BTreeSet;
 
 /// The work of compiling a pattern, for each byte of its text and each of its states.
@@ -108,11 +108,7 @@ impl ConsumerGroup {
 
 impl Groups {
     /// Looks up again what the group's patterns stand for: a part of it, when there are many topics.
-    pub(in crate::coordinator::group) fn refresh_patterns(
-        &mut self,
-        step: &mut Step<'_>,
-        name: &Str,
-    ) {
+    pub(in crate::group) fn refresh_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
         if self.look_up_patterns(step, name) {
             self.bump_epoch(step, name);
         }
@@ -188,7 +184,7 @@ impl Groups {
 
     /// Takes note of topics that came, went or grew: groups that read them are assigned anew with the
     /// next heartbeat, and patterns are looked up soon.
-    pub(in crate::coordinator::group) fn consumer_topics_changed(
+    pub(in crate::group) fn consumer_topics_changed(
         &mut self,
         step: &mut Step<'_>,
         change: &TopicsChange,

@@ -4,8 +4,8 @@
 
 use super::member::{Current, State};
 use super::partitions::{Partition, Partitions};
-use crate::types::mutant::Mutant;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::mutant::Mutant;
 
 /// What a member has after it was heard of.
 ///

@@ -3,8 +3,8 @@
 //! The protocol expects a full heartbeat after a lost response. But librdkafka sends a heartbeat that
 //! timed out again as it was, also to a new coordinator, and would then never learn of the change.
 
-use crate::coordinator::group::free_if_empty;
-use crate::protocol::Str;
+use crate::group::free_if_empty;
+use purlin_base::protocol::Str;
 use std::collections::BTreeMap;
 
 /// What one heartbeat shows of a member's assignment.

@@ -9,23 +9,22 @@ use super::member::{Current, Member, State, wish_bytes};
 use super::partitions::{Partition, Partitions, from_record};
 use super::patterns::Scan;
 use super::reminders::Reminders;
-use crate::coordinator::group::Groups;
-use crate::coordinator::group::offsets::Claim;
-use crate::coordinator::group::record::{
+use crate::group::offsets::Claim;
+use crate::group::record::{
     ConsumerGroupValue, CurrentMemberValue, MemberValue, PatternValue, TargetMemberValue,
     TargetValue,
 };
-use crate::coordinator::group::{Group, Topic, free_if_empty, record};
-use crate::coordinator::sizes::Size;
-use crate::protocol::{ErrorCode, Str};
-use crate::types::TimestampMs;
-use crate::types::mutant::Mutant;
+use crate::group::{Group, Groups, Topic, free_if_empty, record};
+use crate::sizes::Size;
 use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::TimestampMs;
+use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeMap;
 
 /// A consumer group.
 #[derive(Debug)]
-pub(in crate::coordinator::group) struct ConsumerGroup {
+pub(in crate::group) struct ConsumerGroup {
     /// Counts the changes of members, subscriptions and topics.
     pub(super) epoch: i32,
     /// Stands for the topics that the group reads, as they were at [`Self::epoch`].
@@ -95,12 +94,12 @@ fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, u32>, key: &K, is_more: bool) 
 
 impl ConsumerGroup {
     /// A description lists each partition as held, and as a target.
-    pub(in crate::coordinator::group) fn described_size(&self) -> Size {
+    pub(in crate::group) fn described_size(&self) -> Size {
         Size { rows: self.members.len() + 2 * self.holders.len(), bytes: self.bytes }
     }
 
     /// Members of the new protocol need version 9 of OffsetCommit, which knows their errors.
-    pub(in crate::coordinator::group) fn check_commit_version(
+    pub(in crate::group) fn check_commit_version(
         &self,
         version: i16,
         id: &str,
@@ -116,7 +115,7 @@ impl ConsumerGroup {
     /// Whether this member may commit these offsets now.
     ///
     /// Without a member and an epoch, offsets may be set as long as nobody is in the group.
-    pub(in crate::coordinator::group) fn check_commit(
+    pub(in crate::group) fn check_commit(
         &self,
         id: &str,
         claim: &Claim<'_>,
@@ -133,16 +132,12 @@ impl ConsumerGroup {
     }
 
     /// Whether a member that says who it is may fetch offsets now.
-    pub(in crate::coordinator::group) fn check_fetch(
-        &self,
-        member: &str,
-        epoch: i32,
-    ) -> Result<(), ErrorCode> {
+    pub(in crate::group) fn check_fetch(&self, member: &str, epoch: i32) -> Result<(), ErrorCode> {
         self.members.get(member).ok_or(ErrorCode::UnknownMemberId)?.check_epoch(epoch)
     }
 
     /// Whether members of the group read this topic, so that its offsets must stay.
-    pub(in crate::coordinator::group) fn is_subscribed(&self, topic: &str) -> bool {
+    pub(in crate::group) fn is_subscribed(&self, topic: &str) -> bool {
         self.topics.contains_key(topic)
             || self.patterns.values().any(|pattern| {
                 pattern.topics.binary_search_by(|name| name.as_str().cmp(topic)).is_ok()
@@ -152,17 +147,17 @@ impl ConsumerGroup {
     /// Since when nobody reads those topics that no member wants: since the group is empty. As long as
     /// there are members, nobody knows (`TimestampMs::NONE`), and an offset is kept for its time after
     /// it was committed, as in Kafka.
-    pub(in crate::coordinator::group) fn unread_since(&self) -> Option<TimestampMs> {
+    pub(in crate::group) fn unread_since(&self) -> Option<TimestampMs> {
         Some(if self.is_empty() { self.target_time } else { TimestampMs::NONE })
     }
 
     /// Whether there are no members.
-    pub(in crate::coordinator::group) fn is_empty(&self) -> bool {
+    pub(in crate::group) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
     /// The name of the group's state, as Kafka has it.
-    pub(in crate::coordinator::group) fn state_name(&self) -> &'static str {
+    pub(in crate::group) fn state_name(&self) -> &'static str {
         if self.members.is_empty() {
             "Empty"
         } else if self.epoch > self.target_epoch {
@@ -245,7 +240,7 @@ impl ConsumerGroup {
 
     /// All that has to survive a failover, as text.
     #[cfg(test)]
-    pub(in crate::coordinator::group) fn stored(&self) -> Option<String> {
+    pub(in crate::group) fn stored(&self) -> Option<String> {
         let Self { epoch, metadata_hash, target_epoch, target_time, members, patterns, .. } = self;
         let Self { statics, holders, topics, bytes, .. } = self;
         Some(format!(
@@ -286,7 +281,7 @@ impl Groups {
     }
 
     /// Applies a record of a group's epoch.
-    pub(in crate::coordinator::group) fn replay_consumer_group(
+    pub(in crate::group) fn replay_consumer_group(
         &mut self,
         name: Str,
         value: Option<ConsumerGroupValue>,
@@ -305,7 +300,7 @@ impl Groups {
     }
 
     /// Applies a record of a member.
-    pub(in crate::coordinator::group) fn replay_consumer_member(
+    pub(in crate::group) fn replay_consumer_member(
         &mut self,
         group: Str,
         member: Str,
@@ -320,11 +315,7 @@ impl Groups {
     }
 
     /// Applies a record of a target's epoch.
-    pub(in crate::coordinator::group) fn replay_target(
-        &mut self,
-        group: Str,
-        value: Option<TargetValue>,
-    ) {
+    pub(in crate::group) fn replay_target(&mut self, group: Str, value: Option<TargetValue>) {
         if let Some(group) = self.replayed_group(&group, value.is_some()) {
             let value = value.unwrap_or_default();
             group.target_epoch = value.epoch;
@@ -333,7 +324,7 @@ impl Groups {
     }
 
     /// Applies a record of what a member should have.
-    pub(in crate::coordinator::group) fn replay_target_member(
+    pub(in crate::group) fn replay_target_member(
         &mut self,
         group: Str,
         member: Str,
@@ -345,7 +336,7 @@ impl Groups {
     }
 
     /// Applies a record of what a member has.
-    pub(in crate::coordinator::group) fn replay_current_member(
+    pub(in crate::group) fn replay_current_member(
         &mut self,
         group: Str,
         member: Str,
@@ -357,7 +348,7 @@ impl Groups {
     }
 
     /// Applies a record of a pattern.
-    pub(in crate::coordinator::group) fn replay_pattern(
+    pub(in crate::group) fn replay_pattern(
         &mut self,
         group: Str,
         pattern: Str,

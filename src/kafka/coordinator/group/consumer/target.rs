@@ -3,14 +3,14 @@
 use super::assignor::{Candidate, Problem, range, uniform};
 use super::partitions::{Partitions, to_record};
 use super::state::ConsumerGroup;
-use crate::coordinator::group::record::{
+use crate::group::record::{
     ConsumerGroupValue, MemberValue, Record, TargetMemberValue, TargetValue,
 };
-use crate::coordinator::group::step::{Step, Topic, Topics};
-use crate::coordinator::group::{GroupConfig, Groups};
-use crate::protocol::Str;
-use crate::types::hash::fnv1a;
+use crate::group::step::{Step, Topic, Topics};
+use crate::group::{GroupConfig, Groups};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
+use purlin_base::types::hash::fnv1a;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl ConsumerGroup {

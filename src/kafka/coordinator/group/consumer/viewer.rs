@@ -2,10 +2,10 @@
 //!
 //! Viewers are not stored. After a failover, the next heartbeats supply them again.
 
-use crate::coordinator::group::Groups;
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::timers::Timer;
-use crate::protocol::Str;
+use crate::group::Groups;
+use crate::group::step::Step;
+use crate::group::timers::Timer;
+use purlin_base::protocol::Str;
 use std::fmt;
 use std::sync::Arc;
 

@@ -8,15 +8,15 @@
 //! - After such a rewind, the partition counts as held since that epoch, which refuses older commits.
 
 use super::{Offsets, may_be_same};
-use crate::coordinator::group::record::OffsetKey;
-use crate::coordinator::group::step::Topic;
-use crate::protocol::messages::offset_commit::OffsetCommitRequest;
-use crate::types::PartitionIndex;
+use crate::group::record::OffsetKey;
+use crate::group::step::Topic;
+use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
+use purlin_base::types::PartitionIndex;
 use std::cmp::Ordering;
 
 /// A commit's epoch, and those of its partitions that exist.
 #[derive(Debug)]
-pub(in crate::coordinator::group) struct Claim<'a> {
+pub(in crate::group) struct Claim<'a> {
     epoch: i32,
     is_transactional: bool,
     rows: Vec<Row<'a>>,
@@ -55,13 +55,13 @@ impl<'a> Claim<'a> {
         Self { epoch: request.generation_id_or_member_epoch, is_transactional, rows }
     }
 
-    pub(in crate::coordinator::group) fn epoch(&self) -> i32 {
+    pub(in crate::group) fn epoch(&self) -> i32 {
         self.epoch
     }
 
     /// Whether a member that is at `member_epoch` may make this commit. `held_since` gives the epoch
     /// in which it got a partition, if it still holds it.
-    pub(in crate::coordinator::group) fn is_valid(
+    pub(in crate::group) fn is_valid(
         &self,
         member_epoch: i32,
         is_revoking: bool,
@@ -85,9 +85,7 @@ impl<'a> Claim<'a> {
     }
 
     /// The partitions whose offsets the commit moves back.
-    pub(in crate::coordinator::group) fn rewinds(
-        &self,
-    ) -> impl Iterator<Item = (&'a Topic, PartitionIndex)> {
+    pub(in crate::group) fn rewinds(&self) -> impl Iterator<Item = (&'a Topic, PartitionIndex)> {
         self.rows.iter().filter(|row| row.is_rewind).map(|row| (row.topic, row.partition))
     }
 }

@@ -4,17 +4,17 @@ use super::mirrored::{Author, arriving_offset};
 use super::recreated::Committer;
 use super::store::OFFSET_BYTES;
 use super::{Claim, OffsetKey, OffsetValue, may_be_same, no_topic};
-use crate::coordinator::group::api::Response;
-use crate::coordinator::group::record::Record;
-use crate::coordinator::group::step::{Step, Topic};
-use crate::coordinator::group::{Group, Groups};
+use crate::group::api::Response;
+use crate::group::record::Record;
+use crate::group::step::{Step, Topic};
+use crate::group::{Group, Groups};
 use crate::limits::{GROUP_COMMIT_BYTES_MAX, GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
-use crate::protocol::messages::offset_commit::{
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitPartitionResult, OffsetCommitRequest, OffsetCommitResponse,
     OffsetCommitTopic, OffsetCommitTopicResult,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, ProducerId, TimestampMs};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, ProducerId, TimestampMs};
 
 /// The first version whose topics are named by id.
 const BY_ID_FROM: i16 = 10;
@@ -27,7 +27,7 @@ const TXN_BY_ID_FROM: i16 = 6;
 
 impl Groups {
     /// Answers OffsetCommit or, for a transaction, TxnOffsetCommit.
-    pub(in crate::coordinator::group) fn commit_offsets(
+    pub(in crate::group) fn commit_offsets(
         &mut self,
         step: &mut Step<'_>,
         version: i16,

@@ -1,24 +1,24 @@
 //! OffsetDelete, and the offsets of a group that is deleted.
 
 use super::{OffsetKey, no_topic};
-use crate::coordinator::group::api::Response;
-use crate::coordinator::group::record::Record;
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::{Group, Groups, no_group};
+use crate::group::api::Response;
+use crate::group::record::Record;
+use crate::group::step::Step;
+use crate::group::{Group, Groups, no_group};
 use crate::limits::GROUP_COMMIT_BYTES_MAX;
-use crate::protocol::messages::offset_delete::{
+use purlin_base::protocol::messages::offset_delete::{
     OffsetDeletePartition, OffsetDeletePartitionResult, OffsetDeleteRequest, OffsetDeleteResponse,
     OffsetDeleteTopic, OffsetDeleteTopicResult,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::PartitionIndex;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::PartitionIndex;
 
 /// Bytes of a record that takes an offset back, at most, besides its names.
 const RECORD_BYTES: usize = 32;
 
 impl Groups {
     /// Answers OffsetDelete.
-    pub(in crate::coordinator::group) fn delete_offsets(
+    pub(in crate::group) fn delete_offsets(
         &mut self,
         step: &mut Step<'_>,
         request: &OffsetDeleteRequest,
@@ -74,11 +74,7 @@ impl Groups {
 
     /// Takes back the offsets of a group that is being deleted. Gives whether that was all; if not,
     /// the rest is left to another step.
-    pub(in crate::coordinator::group) fn forget_offsets(
-        &mut self,
-        step: &mut Step<'_>,
-        group: &Str,
-    ) -> bool {
+    pub(in crate::group) fn forget_offsets(&mut self, step: &mut Step<'_>, group: &Str) -> bool {
         while !step.is_full() {
             let Some((topic, partition)) = self.first_offset(group) else { return true };
             self.forget_offset(step, group, &topic, partition);

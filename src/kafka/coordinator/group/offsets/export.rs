@@ -3,12 +3,12 @@
 use super::store::OFFSET_BYTES;
 use super::{Group, Groups};
 use crate::limits::backup::CATALOG_PAGE_BYTES;
-use crate::protocol::Str;
-use crate::types::positions::{CommittedOffset, OffsetsCursor, OffsetsPage};
+use purlin_admin_api::positions::{CommittedOffset, OffsetsCursor, OffsetsPage};
+use purlin_base::protocol::Str;
 
 impl Groups {
     /// Leaves out the offsets of open transactions.
-    pub(in crate::coordinator) fn export(&self, from: &OffsetsCursor) -> OffsetsPage {
+    pub(crate) fn export(&self, from: &OffsetsCursor) -> OffsetsPage {
         let (mut page, mut bytes) = (OffsetsPage::default(), 0);
         let resume = from.after.as_ref().map(|(topic, partition)| (Str::from(topic), *partition));
         for (name, state) in self.groups.range::<Str, _>(Str::from(&from.group)..) {

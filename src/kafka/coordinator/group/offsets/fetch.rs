@@ -4,26 +4,27 @@
 
 use super::store::Committed;
 use super::{may_be_same, no_topic};
-use crate::coordinator::group::api::{Caller, FetchOffsets, Response};
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::{Group, Groups};
-use crate::coordinator::sizes::Size;
-use crate::limits::{GROUP_FETCH_BYTES_MAX, PARTITIONS_MAX};
-use crate::protocol::messages::offset_fetch::{
+use crate::group::api::{Caller, FetchOffsets, Response};
+use crate::group::step::Step;
+use crate::group::{Group, Groups};
+use crate::limits::GROUP_FETCH_BYTES_MAX;
+use crate::sizes::Size;
+use purlin_admin_api::lag::Detail;
+use purlin_admin_api::tags::POSITION_TAG;
+use purlin_base::limits::PARTITIONS_MAX;
+use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchGroupTopic, OffsetFetchGroupTopicResult,
     OffsetFetchPartitionResult,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::lag::Detail;
-use crate::types::tags::POSITION_TAG;
-use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
 
 /// The first version whose topics are named by id.
 const BY_ID_FROM: i16 = 10;
 
 impl Groups {
     /// Answers OffsetFetch for one group.
-    pub(in crate::coordinator::group) fn fetch_offsets(
+    pub(in crate::group) fn fetch_offsets(
         &self,
         step: &Step<'_>,
         caller: &Caller,
@@ -52,13 +53,13 @@ impl Groups {
     }
 
     /// About what a response with all offsets of the group holds.
-    pub(in crate::coordinator) fn offsets_size(&self, group: &str) -> Size {
+    pub(crate) fn offsets_size(&self, group: &str) -> Size {
         let offsets = self.offsets.store.of_group(group, None);
         offsets.map(|(_, _, committed)| Size { rows: 1, bytes: committed.metadata_bytes() }).sum()
     }
 
     /// The bytes of metadata that the group has committed for these partitions.
-    pub(in crate::coordinator) fn metadata_bytes(
+    pub(crate) fn metadata_bytes(
         &self,
         group: &str,
         topic: &str,

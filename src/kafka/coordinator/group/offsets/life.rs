@@ -4,14 +4,14 @@
 //! `PURLIN_TEST_SEED` lives another one.
 
 use super::tests::{all, commit, send};
-use crate::coordinator::group::testing::Script;
-use crate::coordinator::group::{GroupConfig, Request, Topics};
-use crate::env::rng::Seeded;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_delete::{
+use crate::group::testing::Script;
+use crate::group::{GroupConfig, Request, Topics};
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::offset_delete::{
     OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteTopic,
 };
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
 use std::collections::BTreeMap;
 
 const GROUPS: [&str; 4] = ["", "a", "a\0", "b"];
@@ -163,7 +163,7 @@ impl Life {
 
 #[test]
 fn acknowledged_commits_never_regress() {
-    for seed in crate::seed::range(0..60) {
+    for seed in purlin_base::testing::seed::range(0..60) {
         println!("PURLIN_TEST_SEED={seed}");
         let config = GroupConfig {
             offsets_retention_ms: RETENTION_MS,

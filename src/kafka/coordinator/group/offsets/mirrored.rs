@@ -3,14 +3,14 @@
 use super::super::record::{OffsetKey, OffsetValue, Record};
 use super::super::step::{Step, Topic};
 use super::super::{Effects, Group, Groups, Now, Topics};
-use crate::coordinator::group::handover::{Origin, RECENT_MS};
+use crate::group::handover::{Origin, RECENT_MS};
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
-use crate::protocol::messages::offset_commit::OffsetCommitPartition;
-use crate::protocol::{ErrorCode, Str};
-use crate::types::positions::CommittedOffset;
-use crate::types::tags::MIRROR_TAG;
-use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_admin_api::positions::CommittedOffset;
+use purlin_admin_api::tags::MIRROR_TAG;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::offset_commit::OffsetCommitPartition;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -72,7 +72,7 @@ pub(super) fn arriving_offset(
 
 impl super::Offsets {
     /// The cut-over partitions in which nobody has committed here.
-    pub(in crate::coordinator::group) fn unclaimed(
+    pub(in crate::group) fn unclaimed(
         &self,
         topics: &dyn Topics,
         group: &Str,
@@ -84,7 +84,7 @@ impl super::Offsets {
             .collect_tree()
     }
 
-    pub(in crate::coordinator::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
+    pub(in crate::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
         let origins = self.store.of_group(group, None).map(|(_, _, it)| match it.author() {
             Author::Client => Origin::Local,
             _ if !step.topics.is_cut_over(it.topic_id()) => Origin::Local,
@@ -114,7 +114,7 @@ impl super::Offsets {
 }
 
 impl Groups {
-    pub(in crate::coordinator) fn copy_offsets(
+    pub(crate) fn copy_offsets(
         &mut self,
         now: Now,
         topics: &dyn Topics,

@@ -40,16 +40,16 @@ mod unread;
 
 pub(super) use claim::Claim;
 pub use mirrored::{CopyMode, GroupType};
-pub(in crate::coordinator) use recreated::OF_DELETED_TOPIC;
+pub(crate) use recreated::OF_DELETED_TOPIC;
 pub use unread::{TopicOffsets, Unread};
 
 use super::record::{OffsetKey, OffsetValue};
 use super::{Group, Groups};
-use crate::coordinator::admission::Shortage;
-use crate::protocol::messages::offset_commit::OffsetCommitPartition;
-use crate::protocol::{ErrorCode, Str};
-use crate::types::mutant::Mutant;
-use crate::types::{Offset, ProducerId, TopicId};
+use crate::admission::Shortage;
+use purlin_base::protocol::messages::offset_commit::OffsetCommitPartition;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{Offset, ProducerId, TopicId};
 use store::Store;
 
 /// The committed offsets of one shard.
@@ -121,7 +121,7 @@ impl Groups {
     }
 
     /// Applies an offset record that is part of a transaction.
-    pub(in crate::coordinator) fn replay_pending_offset(
+    pub(crate) fn replay_pending_offset(
         &mut self,
         producer_id: ProducerId,
         key: OffsetKey,
@@ -132,7 +132,7 @@ impl Groups {
     }
 
     /// Applies a transaction marker.
-    pub(in crate::coordinator) fn replay_marker(&mut self, producer_id: ProducerId, commit: bool) {
+    pub(crate) fn replay_marker(&mut self, producer_id: ProducerId, commit: bool) {
         let commit = commit || Mutant::AbortedOffsetsApplied.is_active();
         for (key, value) in self.offsets.pending.complete(producer_id, commit) {
             self.offsets.store.set(&key, &value);

@@ -4,9 +4,9 @@
 //! order of the markers. Compaction keeps the same one.
 
 use super::store::OFFSET_BYTES;
-use crate::coordinator::group::record::{OffsetKey, OffsetValue};
-use crate::protocol::Str;
-use crate::types::{PartitionIndex, ProducerId};
+use crate::group::record::{OffsetKey, OffsetValue};
+use purlin_base::protocol::Str;
+use purlin_base::types::{PartitionIndex, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The pending offsets of one shard.

@@ -9,16 +9,16 @@
 
 use super::store::Committed;
 use super::{OffsetKey, OffsetValue, Offsets, may_be_same};
-use crate::coordinator::group::record::Record;
-use crate::coordinator::group::step::{Now, Step};
-use crate::coordinator::group::{Effects, Groups, Topics};
-use crate::protocol::messages::offset_commit::OffsetCommitTopicResult;
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::group::record::Record;
+use crate::group::step::{Now, Step};
+use crate::group::{Effects, Groups, Topics};
+use purlin_base::protocol::messages::offset_commit::OffsetCommitTopicResult;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 /// The refusal of a position in a deleted topic, unless the client needs another to recover.
-pub(in crate::coordinator) const OF_DELETED_TOPIC: ErrorCode = ErrorCode::FencedLeaderEpoch;
+pub(crate) const OF_DELETED_TOPIC: ErrorCode = ErrorCode::FencedLeaderEpoch;
 
 /// How long a member may go on with records of a deleted topic: the default `max.poll.interval.ms`.
 const KEPT_MS: i64 = 300_000;
@@ -152,7 +152,7 @@ impl Groups {
     }
 
     /// Does [`Self::start_at_zero`] for the rows of a transaction that got [`OF_DELETED_TOPIC`].
-    pub(in crate::coordinator) fn start_refused(
+    pub(crate) fn start_refused(
         &mut self,
         now: Now,
         topics: &dyn Topics,
@@ -177,9 +177,9 @@ impl Groups {
 mod tests {
     use super::super::tests::{all, commit, send};
     use super::*;
-    use crate::coordinator::group::testing::Script;
-    use crate::coordinator::group::{Request, Response};
-    use crate::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+    use crate::group::testing::Script;
+    use crate::group::{Request, Response};
+    use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 
     /// Commits, as the member with that epoch if there is one. Returns the group's offset.
     fn committed(script: &mut Script, member: Option<i32>, offset: i64, epoch: i32) -> i64 {
@@ -234,7 +234,7 @@ mod tests {
         let rejoins = [(member(1), 50), (member(1), 55), (member(2), 60)];
         let aborts = [50, 50, 60].map(|offset| (Committer::Transaction, offset));
         let key = OffsetKey { group: "g".into(), topic: "t".into(), partition: PartitionIndex(0) };
-        let now = Now { monotonic_ms: 0, time: crate::types::TimestampMs(0) };
+        let now = Now { monotonic_ms: 0, time: purlin_base::types::TimestampMs(0) };
         for commits in [rejoins, aborts] {
             let last = LastPosition { offset: Offset(40), until_ms: KEPT_MS, refused: None };
             let mut recreated = Recreated([(("g".into(), "t".into(), key.partition), last)].into());

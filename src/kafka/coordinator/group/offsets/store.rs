@@ -8,9 +8,9 @@
 
 use super::mirrored::Author;
 use super::unread::Unread;
-use crate::coordinator::group::record::{OffsetKey, OffsetValue};
-use crate::protocol::Str;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::group::record::{OffsetKey, OffsetValue};
+use purlin_base::protocol::Str;
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,14 +10,14 @@
 
 use super::may_be_same;
 use super::store::Committed;
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::timers::Timer;
-use crate::coordinator::group::{Group, Groups};
+use crate::group::step::Step;
+use crate::group::timers::Timer;
+use crate::group::{Group, Groups};
 use crate::limits::{GROUP_SWEEP_OFFSETS_PER_STEP, GROUP_SWEEP_PAUSE_MS};
-use crate::protocol::Str;
-use crate::types::point::PIPELINE_GROUP_PREFIX;
-use crate::types::{PartitionIndex, TimestampMs, TopicId};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
+use purlin_base::types::point::PIPELINE_GROUP_PREFIX;
+use purlin_base::types::{PartitionIndex, TimestampMs, TopicId};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -49,25 +49,21 @@ struct Sweep {
 
 impl Groups {
     /// Keeps offsets for at least `retention_ms_min`, or indefinitely while `is_suspended`.
-    pub(in crate::coordinator) fn limit_offset_expiry(
-        &mut self,
-        retention_ms_min: i64,
-        is_suspended: bool,
-    ) {
+    pub(crate) fn limit_offset_expiry(&mut self, retention_ms_min: i64, is_suspended: bool) {
         self.offsets.sweeps.retention_ms_min = retention_ms_min;
         self.offsets.sweeps.is_expiry_suspended = is_suspended;
     }
 
     /// Looks for expired offsets from now on: not at once, as members need time to come back to a
     /// cluster that was down.
-    pub(in crate::coordinator::group) fn start_offset_expiry(&mut self, step: &Step<'_>) {
+    pub(in crate::group) fn start_offset_expiry(&mut self, step: &Step<'_>) {
         let due_ms = step.now.monotonic_ms.saturating_add(self.config.offsets_retention_check_ms);
         self.offsets.sweeps.expiry_due_ms = due_ms;
         self.timers.set(Timer::OffsetExpiry, due_ms);
     }
 
     /// Forgets the offsets of topics that were deleted.
-    pub(in crate::coordinator::group) fn forget_deleted_topics(
+    pub(in crate::group) fn forget_deleted_topics(
         &mut self,
         step: &mut Step<'_>,
         deleted: &BTreeSet<(Str, TopicId)>,
@@ -80,7 +76,7 @@ impl Groups {
     }
 
     /// Forgets the offsets of topics that were deleted while nobody coordinated this shard.
-    pub(in crate::coordinator::group) fn forget_vanished_topics(&mut self, step: &mut Step<'_>) {
+    pub(in crate::group) fn forget_vanished_topics(&mut self, step: &mut Step<'_>) {
         self.want_sweep(step, BTreeSet::new());
     }
 
@@ -91,7 +87,7 @@ impl Groups {
     }
 
     /// Goes on with the sweep that is under way, or begins the next one.
-    pub(in crate::coordinator::group) fn expire_offsets(&mut self, step: &mut Step<'_>) {
+    pub(in crate::group) fn expire_offsets(&mut self, step: &mut Step<'_>) {
         let now_ms = step.now.monotonic_ms;
         let check_ms = self.config.offsets_retention_check_ms;
         let sweeps = &mut self.offsets.sweeps;

@@ -1,21 +1,21 @@
 //! Scripts about offsets.
 
-use crate::coordinator::group::record::{OffsetKey, OffsetValue, Record};
-use crate::coordinator::group::testing::Script;
-use crate::coordinator::group::{FetchOffsets, GroupConfig, Request, Response};
+use crate::group::record::{OffsetKey, OffsetValue, Record};
+use crate::group::testing::Script;
+use crate::group::{FetchOffsets, GroupConfig, Request, Response};
 use crate::limits::GROUP_SWEEP_OFFSETS_PER_STEP;
-use crate::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use crate::protocol::messages::offset_commit::{
+use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
-use crate::protocol::messages::offset_delete::{
+use purlin_base::protocol::messages::offset_delete::{
     OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteTopic,
 };
-use crate::protocol::messages::offset_fetch::{
+use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchGroupTopic,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 
@@ -49,7 +49,7 @@ pub(super) fn send(
 }
 
 /// Commits one offset, given with its topic and partition, as a member.
-pub(in crate::coordinator::group) fn commit_as(
+pub(in crate::group) fn commit_as(
     script: &mut Script,
     version: i16,
     member: &str,
@@ -73,10 +73,7 @@ fn ask(script: &mut Script, version: i16, group: OffsetFetchGroup) -> OffsetFetc
 }
 
 /// All offsets of a group, by topic and partition.
-pub(in crate::coordinator::group) fn all(
-    script: &mut Script,
-    group: &str,
-) -> Vec<(String, i32, i64)> {
+pub(in crate::group) fn all(script: &mut Script, group: &str) -> Vec<(String, i32, i64)> {
     let group = OffsetFetchGroup { group_id: group.into(), topics: None, ..Default::default() };
     let result = ask(script, 8, group);
     assert_eq!(result.error_code, ErrorCode::None);
@@ -340,7 +337,7 @@ fn offsets_without_topic_id_go_with_the_name() {
     assert_eq!(fetch(&mut script, "t", 0).0, 3);
     script.topics.delete("t");
     assert_ne!(script.topics.create("t", 2), old);
-    script.tell(&crate::coordinator::group::TopicsChange {
+    script.tell(&crate::group::TopicsChange {
         changed: [Str::from("t")].into(),
         deleted: [(Str::from("t"), old)].into(),
     });

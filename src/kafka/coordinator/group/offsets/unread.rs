@@ -6,9 +6,9 @@
 use super::super::record::OffsetValue;
 use super::super::{Group, Groups};
 use super::mirrored::Author;
-use crate::protocol::Str;
-use crate::types::tags::POSITION_TAG;
-use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_admin_api::tags::POSITION_TAG;
+use purlin_base::protocol::Str;
+use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 /// What earlier commits of one partition have counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,11 +89,7 @@ pub struct TopicOffsets {
 
 impl Groups {
     /// Appends whole topics to `all`, and takes their partitions off `budget`, while that lasts.
-    pub(in crate::coordinator) fn list_offsets(
-        &self,
-        all: &mut Vec<TopicOffsets>,
-        budget: &mut usize,
-    ) {
+    pub(crate) fn list_offsets(&self, all: &mut Vec<TopicOffsets>, budget: &mut usize) {
         for (group, topic, partition, committed) in self.offsets.store.rows() {
             if committed.offset < Offset::ZERO {
                 continue;

@@ -1,9 +1,9 @@
 //! The layouts of keys and values, field by field, as in Kafka's schemas for the group coordinator.
 
-use crate::protocol::Str;
-use crate::protocol::schema::{request, schema};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use bytes::Bytes;
+use purlin_base::protocol::Str;
+use purlin_base::protocol::schema::{request, schema};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
 /// Which version of a value is written, and up to which one is read.
 pub(super) trait Written {

@@ -19,11 +19,11 @@ pub use layout::{
     TargetMemberValue, TargetValue, TopicPartitions,
 };
 
-use crate::protocol::primitives::DecodeError;
-use crate::protocol::{Message, Reader, Str, Writer};
-use crate::types::PartitionIndex;
 use bytes::Bytes;
 use layout::{GroupKey, GroupMemberKey, GroupPatternKey, OffsetKeyLayout};
+use purlin_base::protocol::primitives::DecodeError;
+use purlin_base::protocol::{Message, Reader, Str, Writer};
+use purlin_base::types::PartitionIndex;
 
 /// Whose offset it is.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,9 +2,9 @@
 
 use super::layout::{GroupKey, GroupMemberKey, Written};
 use super::{Encoded, TargetMemberValue, TargetValue, TopicPartitions, read, value, versioned};
-use crate::protocol::schema::{request, schema};
-use crate::protocol::{DecodeError, Message, Reader, Str};
 use bytes::Bytes;
+use purlin_base::protocol::schema::{request, schema};
+use purlin_base::protocol::{DecodeError, Message, Reader, Str};
 
 const MEMBER: i16 = 10;
 const GROUP: i16 = 11;

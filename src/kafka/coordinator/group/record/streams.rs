@@ -2,11 +2,13 @@
 
 use super::layout::{GroupKey, GroupMemberKey, Written};
 use super::{Encoded, TargetValue, read, value};
-use crate::protocol::messages::streams_group_heartbeat::{KeyValue, Subtopology, UserEndpoint};
-use crate::protocol::schema::{request, schema};
-use crate::protocol::{DecodeError, Message, Reader, Str};
-use crate::types::PartitionIndex;
 use bytes::Bytes;
+use purlin_base::protocol::messages::streams_group_heartbeat::{
+    KeyValue, Subtopology, UserEndpoint,
+};
+use purlin_base::protocol::schema::{request, schema};
+use purlin_base::protocol::{DecodeError, Message, Reader, Str};
+use purlin_base::types::PartitionIndex;
 
 const GROUP: i16 = 17;
 const MEMBER: i16 = 19;

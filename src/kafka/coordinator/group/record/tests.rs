@@ -4,9 +4,9 @@
 
 use super::layout::Written;
 use super::*;
-use crate::protocol::sample::Tape;
-use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use proptest::prelude::*;
+use purlin_base::protocol::sample::Tape;
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
 const TOPIC: TopicId = TopicId([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
 
@@ -215,7 +215,7 @@ fn any_record(kind: u8, tape: &[u8]) -> Record {
 }
 
 proptest! {
-    #![proptest_config(crate::seed::proptest!(256))]
+    #![proptest_config(purlin_base::testing::seed::proptest!(256))]
 
     #[test]
     fn records_come_back_as_they_were(

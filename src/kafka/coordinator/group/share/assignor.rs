@@ -3,8 +3,8 @@
 //! Topics with the same subscribers form one pool. Within a pool, the members' partition counts
 //! differ by at most one, and members keep their partitions as far as that allows.
 
-use crate::types::{PartitionIndex, TopicId};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member's partitions.

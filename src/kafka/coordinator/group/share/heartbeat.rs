@@ -3,30 +3,31 @@
 use super::assignor::{Assignment, Subscribed, assign};
 use super::state::{ShareGroup, by_topic, member_bytes, to_stored};
 use super::{MemberLimits, Refusal, ShareResponse};
-use crate::coordinator::group::record::share::{
+use crate::group::record::share::{
     ShareCurrentValue, ShareGroupValue, ShareMemberValue, ShareRecord,
 };
-use crate::coordinator::group::record::{TargetMemberValue, TargetValue};
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::timers::Timer;
-use crate::coordinator::group::{Caller, Groups, Topics};
+use crate::group::record::{TargetMemberValue, TargetValue};
+use crate::group::step::Step;
+use crate::group::timers::Timer;
+use crate::group::{Caller, Groups, Topics};
+use crate::limits::GROUP_SHARD_MEMBERS_BYTES_MAX;
 use crate::limits::share::{
     ASSIGNMENT_REPEAT_MS, GROUP_BYTES_MAX, HELPER_HEARTBEAT_MS, MEMBER_BYTES_MAX,
     MEMBER_ID_CHARS_MAX,
 };
-use crate::limits::{GROUP_NAME_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX};
-use crate::protocol::messages::consumer_group_heartbeat::{
+use purlin_admin_api::receipts::MEMBER_SESSION_MS;
+use purlin_admin_api::tags::RECEIPT_TAG;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, MemberAssignment,
 };
-use crate::protocol::messages::share_group_heartbeat::{
+use purlin_base::protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::hash::fnv1a;
-use crate::types::receipts::MEMBER_SESSION_MS;
-use crate::types::tags::RECEIPT_TAG;
-use crate::types::{PartitionIndex, TopicId};
-use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::hash::fnv1a;
+use purlin_base::types::{PartitionIndex, TopicId};
+use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
 const EPOCH_JOIN: i32 = 0;
@@ -108,7 +109,7 @@ impl Groups {
     }
 
     /// Removes a member that left, or whose session ended.
-    pub(in crate::coordinator::group) fn remove_share_member(
+    pub(in crate::group) fn remove_share_member(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,

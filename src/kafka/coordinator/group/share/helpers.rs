@@ -4,10 +4,10 @@
 //! idle. So a member gets a further node only while that has a backlog.
 
 use super::assignor::Assignment;
-use crate::coordinator::group::{Topic, Topics};
+use crate::group::{Topic, Topics};
 use crate::limits::share::SHARED_PARTITIONS_MAX;
-use crate::types::PartitionIndex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::PartitionIndex;
 use std::collections::BTreeSet;
 
 /// Adds to a member's own partitions. Returns whether it still lacks some.

@@ -18,20 +18,20 @@ use super::timers::Timer;
 use super::{Caller, Effects, Group, Groups, Now, Topics};
 use crate::limits::GROUPS_PER_SHARD_MAX;
 use crate::limits::share::HOLD_MS_MAX;
-use crate::protocol::messages::share_group_describe::{
+use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareGroup, DescribedShareMember, ShareAssignedTopic, ShareAssignment,
 };
-use crate::protocol::messages::share_group_heartbeat::{
+use purlin_base::protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::TopicId;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::TopicId;
 use state::{Member, by_topic};
 
 /// A request about one share group.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "the large variant is the common one")]
-pub(in crate::coordinator) enum ShareRequest {
+pub(crate) enum ShareRequest {
     Heartbeat {
         caller: Caller,
         request: ShareGroupHeartbeatRequest,
@@ -51,15 +51,15 @@ pub(in crate::coordinator) enum ShareRequest {
 
 /// The settings of a group that concern its membership.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::coordinator) struct MemberLimits {
-    pub(in crate::coordinator) session_timeout_ms: i32,
-    pub(in crate::coordinator) heartbeat_interval_ms: i32,
-    pub(in crate::coordinator) assignment_interval_ms: i32,
-    pub(in crate::coordinator) members_max: usize,
+pub(crate) struct MemberLimits {
+    pub(crate) session_timeout_ms: i32,
+    pub(crate) heartbeat_interval_ms: i32,
+    pub(crate) assignment_interval_ms: i32,
+    pub(crate) members_max: usize,
 }
 
 #[derive(Debug)]
-pub(in crate::coordinator) enum ShareResponse {
+pub(crate) enum ShareResponse {
     /// The state of `topics` must be initialised before the response is sent.
     Heartbeat {
         response: ShareGroupHeartbeatResponse,
@@ -73,7 +73,7 @@ pub(in crate::coordinator) enum ShareResponse {
 type Refusal = (ErrorCode, String);
 
 impl Groups {
-    pub(in crate::coordinator) fn handle_share(
+    pub(crate) fn handle_share(
         &mut self,
         now: Now,
         topics: &dyn Topics,
@@ -99,7 +99,7 @@ impl Groups {
         (step.into_effects(), response.unwrap_or_else(refused))
     }
 
-    pub(in crate::coordinator) fn is_share_group(&self, name: &str) -> bool {
+    pub(crate) fn is_share_group(&self, name: &str) -> bool {
         self.share_group(name).is_some()
     }
 

@@ -1,22 +1,21 @@
 //! A share group's stored membership, and the replay that alone changes it.
 
 use super::assignor::Assignment;
-use crate::coordinator::group::free_if_empty;
-use crate::coordinator::group::record::TopicPartitions;
-use crate::coordinator::group::record::share::{ShareMemberValue, ShareRecord};
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::{Group, Groups};
-use crate::coordinator::sizes::Size;
-use crate::protocol::Str;
-use crate::types::{PartitionIndex, TopicId};
+use crate::group::record::TopicPartitions;
+use crate::group::record::share::{ShareMemberValue, ShareRecord};
+use crate::group::step::Step;
+use crate::group::{Group, Groups, free_if_empty};
+use crate::sizes::Size;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
 /// Bytes that a name takes besides its text: in memory, and in the records of an assignment.
 const NAME_BYTES: usize = 64;
 
 #[derive(Debug, Default)]
-pub(in crate::coordinator::group) struct ShareGroup {
+pub(in crate::group) struct ShareGroup {
     pub(super) epoch: i32,
     /// Of the subscribed topics' ids and partition counts, when the epoch was raised.
     pub(super) topics_hash: i64,
@@ -75,12 +74,12 @@ impl Member {
 }
 
 impl ShareGroup {
-    pub(in crate::coordinator::group) fn described_size(&self) -> Size {
+    pub(in crate::group) fn described_size(&self) -> Size {
         let rows = self.members.values().map(|member| 1 + member.assigned.len()).sum();
         Size { rows, bytes: self.bytes }
     }
 
-    pub(in crate::coordinator::group) fn state_name(&self) -> &'static str {
+    pub(in crate::group) fn state_name(&self) -> &'static str {
         if self.members.is_empty() { "Empty" } else { "Stable" }
     }
 
@@ -134,7 +133,7 @@ impl Groups {
 
     /// Applies a record. After compaction they come in any order, so each value creates its group
     /// and its member. Any tombstone of a member removes it.
-    pub(in crate::coordinator) fn replay_share(&mut self, name: &Str, record: ShareRecord) {
+    pub(crate) fn replay_share(&mut self, name: &Str, record: ShareRecord) {
         if record.has_value() && self.share_group(name).is_none() {
             self.replay_classic_group(name.clone(), None);
             self.groups.insert(name.detach(), Group::Share(ShareGroup::default()));

@@ -2,12 +2,12 @@
 
 use super::assignor::Assignment;
 use super::{MemberLimits, ShareRequest, ShareResponse};
-use crate::coordinator::group::Caller;
-use crate::coordinator::group::testing::Script;
+use crate::group::Caller;
+use crate::group::testing::Script;
 use crate::limits::share::ASSIGNMENT_REPEAT_MS;
-use crate::protocol::Str;
-use crate::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
-use crate::types::PartitionIndex;
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
+use purlin_base::types::PartitionIndex;
 
 /// Returns the member's epoch, and the number of its partitions if the response has them.
 fn beat(

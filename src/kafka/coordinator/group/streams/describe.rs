@@ -3,19 +3,19 @@
 use super::group::StreamsGroup;
 use super::member::Member;
 use super::tasks::{Role, Tasks, to_wire};
-use crate::metadata::state::configs::streams::ASSIGNOR;
-use crate::protocol::messages::streams_group_describe::{
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::streams_group_describe::{
     DescribedStreamsGroup, DescribedStreamsMember, DescribedSubtopology, DescribedTopology,
     TaskAssignment,
 };
-use crate::protocol::messages::streams_group_heartbeat::{
+use purlin_base::protocol::messages::streams_group_heartbeat::{
     EndpointPartitions, NamedPartitions, Subtopology,
 };
-use crate::protocol::messages::streams_group_topology_description_update::Graph;
-use crate::protocol::schema::{Layout, Wire as _};
-use crate::protocol::{Message as _, Reader, Str, Writer};
-use crate::types::hash::fnv1a;
-use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::streams_group_topology_description_update::Graph;
+use purlin_base::protocol::schema::{Layout, Wire as _};
+use purlin_base::protocol::{Message as _, Reader, Str, Writer};
+use purlin_base::types::hash::fnv1a;
+use purlin_metadata::state::configs::streams::ASSIGNOR;
 use std::collections::BTreeSet;
 
 const GRAPH_NOT_REQUESTED: i8 = 0;

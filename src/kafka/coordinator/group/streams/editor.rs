@@ -5,17 +5,15 @@ use super::group::StreamsGroup;
 use super::limits::{REVIEW_DELAY_MS, STANDBYS_MAX, TAGS_MAX};
 use super::member::{Current, EPOCH_AWAY, EPOCH_JOIN};
 use super::tasks::{Role, Task, Tasks, to_stored};
-use crate::coordinator::group::offsets::Claim;
-use crate::coordinator::group::record::TargetValue;
-use crate::coordinator::group::record::streams::{
-    GroupValue, MemberValue, StreamsRecord, TasksValue,
-};
-use crate::coordinator::group::step::Step;
-use crate::coordinator::group::timers::{Timer, Timers};
-use crate::metadata::state::configs::streams::StreamsSettings;
-use crate::protocol::Str;
-use crate::types::PartitionIndex;
-use crate::types::hash::fnv1a;
+use crate::group::offsets::Claim;
+use crate::group::record::TargetValue;
+use crate::group::record::streams::{GroupValue, MemberValue, StreamsRecord, TasksValue};
+use crate::group::step::Step;
+use crate::group::timers::{Timer, Timers};
+use purlin_base::protocol::Str;
+use purlin_base::types::PartitionIndex;
+use purlin_base::types::hash::fnv1a;
+use purlin_metadata::state::configs::streams::StreamsSettings;
 
 pub(super) struct Editor<'a, 's> {
     pub(super) group: &'a mut StreamsGroup,

@@ -4,21 +4,21 @@ use super::limits::OFFSETS_MAX;
 use super::member::{Current, Member};
 use super::tasks::{Role, Task, from_stored};
 use super::topology::Layout;
-use crate::coordinator::group::offsets::Claim;
-use crate::coordinator::group::record::TargetValue;
-use crate::coordinator::group::record::streams::{GroupValue, StreamsRecord};
-use crate::coordinator::group::{Topic, Topics, free_if_empty};
-use crate::protocol::messages::streams_group_heartbeat::{
+use crate::group::offsets::Claim;
+use crate::group::record::TargetValue;
+use crate::group::record::streams::{GroupValue, StreamsRecord};
+use crate::group::{Topic, Topics, free_if_empty};
+use bytes::Bytes;
+use purlin_base::protocol::messages::streams_group_heartbeat::{
     EndpointPartitions, Subtopology, TaskOffset, Topology,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::hash::fnv1a;
-use crate::types::{PartitionIndex, TimestampMs};
-use bytes::Bytes;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::hash::fnv1a;
+use purlin_base::types::{PartitionIndex, TimestampMs};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
-pub(in crate::coordinator::group) struct StreamsGroup {
+pub(in crate::group) struct StreamsGroup {
     pub(super) head: GroupValue,
     pub(super) target: TargetValue,
     /// Its subtopologies are in [`order`].
@@ -45,15 +45,15 @@ pub(super) fn order(id: &Str) -> (usize, &str) {
 }
 
 impl StreamsGroup {
-    pub(in crate::coordinator::group) fn is_empty(&self) -> bool {
+    pub(in crate::group) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    pub(in crate::coordinator::group) fn bytes(&self) -> usize {
+    pub(in crate::group) fn bytes(&self) -> usize {
         self.topology_bytes + self.members_bytes + self.graph.as_ref().map_or(0, Bytes::len)
     }
 
-    pub(in crate::coordinator::group) fn state_name(&self) -> &'static str {
+    pub(in crate::group) fn state_name(&self) -> &'static str {
         if self.is_empty() {
             "Empty"
         } else if self.layout.problem().is_some() {
@@ -67,11 +67,11 @@ impl StreamsGroup {
         }
     }
 
-    pub(in crate::coordinator::group) fn unread_since(&self) -> TimestampMs {
+    pub(in crate::group) fn unread_since(&self) -> TimestampMs {
         if self.is_empty() { self.target.time } else { TimestampMs::NONE }
     }
 
-    pub(in crate::coordinator::group) fn is_subscribed(&self, topic: &str) -> bool {
+    pub(in crate::group) fn is_subscribed(&self, topic: &str) -> bool {
         !self.is_empty() && self.reader_of(topic).is_some()
     }
 
@@ -84,16 +84,12 @@ impl StreamsGroup {
         parts.get(parts.binary_search_by(|it| order(&it.subtopology_id).cmp(&order(id))).ok()?)
     }
 
-    pub(in crate::coordinator::group) fn check_epoch(
-        &self,
-        id: &str,
-        epoch: i32,
-    ) -> Result<(), ErrorCode> {
+    pub(in crate::group) fn check_epoch(&self, id: &str, epoch: i32) -> Result<(), ErrorCode> {
         let member = self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?;
         if member.current.epoch == epoch { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
     }
 
-    pub(in crate::coordinator::group) fn check_commit(
+    pub(in crate::group) fn check_commit(
         &self,
         id: &str,
         claim: &Claim<'_>,
@@ -194,7 +190,7 @@ impl StreamsGroup {
     }
 
     #[cfg(test)]
-    pub(in crate::coordinator::group) fn stored(&self) -> String {
+    pub(in crate::group) fn stored(&self) -> String {
         format!(
             "{:?}",
             (&self.head, &self.target, &self.topology, &self.graph, &self.members, self.bytes())

@@ -10,21 +10,21 @@ use super::member::{EPOCH_AWAY, EPOCH_JOIN};
 use super::tasks::{Role, Tasks, from_wire, to_wire};
 use super::topology::{self, condition};
 use super::{StreamsResponse, describe};
-use crate::coordinator::group::Caller;
-use crate::coordinator::group::record::streams::{MemberValue, StreamsRecord, TopologyValue};
-use crate::coordinator::share::Refusal;
-use crate::metadata::state::configs::streams::StreamsSettings;
-use crate::protocol::messages::streams_group_heartbeat::{
+use crate::group::Caller;
+use crate::group::record::streams::{MemberValue, StreamsRecord, TopologyValue};
+use crate::share::Refusal;
+use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::messages::streams_group_heartbeat::{
     Status, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, status,
 };
-use crate::protocol::{ErrorCode, Str};
-use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_metadata::state::configs::streams::StreamsSettings;
 
 const TAGS_STATUS_SINCE: i16 = 1;
 
 /// A request that is valid in itself.
 #[derive(Debug)]
-pub(in crate::coordinator) struct Heartbeat {
+pub(crate) struct Heartbeat {
     caller: Caller,
     request: StreamsGroupHeartbeatRequest,
     settings: StreamsSettings,
@@ -88,7 +88,7 @@ fn fault(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
 }
 
 impl Heartbeat {
-    pub(in crate::coordinator) fn new(
+    pub(crate) fn new(
         caller: Caller,
         mut request: StreamsGroupHeartbeatRequest,
         settings: StreamsSettings,

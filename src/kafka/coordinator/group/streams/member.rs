@@ -2,8 +2,8 @@
 
 use super::limits::TASK_BYTES;
 use super::tasks::{Role, Task, Tasks, from_stored, to_stored};
-use crate::coordinator::group::record::streams::{CurrentValue, MemberValue};
-use crate::protocol::messages::streams_group_heartbeat::TaskOffset;
+use crate::group::record::streams::{CurrentValue, MemberValue};
+use purlin_base::protocol::messages::streams_group_heartbeat::TaskOffset;
 
 pub(super) const EPOCH_JOIN: i32 = 0;
 /// A static member has stopped, and keeps its tasks.

@@ -22,32 +22,32 @@ mod tests;
 mod topology;
 
 pub(super) use group::StreamsGroup;
-pub(in crate::coordinator) use heartbeat::Heartbeat;
+pub(crate) use heartbeat::Heartbeat;
 pub use limits::QUICK_HEARTBEAT_MS;
 
 use super::offsets::Claim;
 use super::record::streams::StreamsRecord;
 use super::step::Step;
 use super::{Effects, Group, Groups, Now, Topics};
-use crate::coordinator::share::Refusal;
 use crate::limits::{GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
-use crate::protocol::messages::streams_group_describe::DescribedStreamsGroup;
-use crate::protocol::messages::streams_group_heartbeat::{
-    InternalTopic, StreamsGroupHeartbeatResponse,
-};
-use crate::protocol::{DecodeError, ErrorCode, Str};
+use crate::share::Refusal;
 use bytes::Bytes;
 use editor::Editor;
+use purlin_base::protocol::messages::streams_group_describe::DescribedStreamsGroup;
+use purlin_base::protocol::messages::streams_group_heartbeat::{
+    InternalTopic, StreamsGroupHeartbeatResponse,
+};
+use purlin_base::protocol::{DecodeError, ErrorCode, Str};
 
 #[derive(Debug)]
-pub(in crate::coordinator) enum StreamsRequest {
+pub(crate) enum StreamsRequest {
     Heartbeat(Box<Heartbeat>),
     Describe { with_graph: bool },
     SetGraph { member: Str, topology_epoch: i32, graph: Bytes },
 }
 
 #[derive(Debug)]
-pub(in crate::coordinator) enum StreamsResponse {
+pub(crate) enum StreamsResponse {
     /// With the topics to create.
     Heartbeat(StreamsGroupHeartbeatResponse, Vec<InternalTopic>),
     Described(DescribedStreamsGroup),
@@ -55,7 +55,7 @@ pub(in crate::coordinator) enum StreamsResponse {
 }
 
 impl Groups {
-    pub(in crate::coordinator) fn handle_streams(
+    pub(crate) fn handle_streams(
         &mut self,
         now: Now,
         topics: &dyn Topics,
@@ -178,7 +178,7 @@ impl Groups {
     }
 
     /// Skips records of other kinds.
-    pub(in crate::coordinator) fn replay_streams(
+    pub(crate) fn replay_streams(
         &mut self,
         key: Bytes,
         value: Option<Bytes>,

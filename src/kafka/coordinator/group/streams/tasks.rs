@@ -1,10 +1,10 @@
 //! Sets of tasks, and their forms on the wire and in records.
 
-use crate::coordinator::group::record::streams::StoredTasks;
-use crate::protocol::Str;
-use crate::protocol::messages::streams_group_heartbeat::TaskIds;
-use crate::types::PartitionIndex;
+use crate::group::record::streams::StoredTasks;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::streams_group_heartbeat::TaskIds;
+use purlin_base::types::PartitionIndex;
 use std::collections::BTreeMap;
 
 /// A subtopology and a partition.

@@ -6,13 +6,13 @@ use super::super::{Caller, Request, Response};
 use super::assignor::{Candidate, assign};
 use super::tasks::{Role, Task, Tasks, from_wire, to_wire};
 use super::*;
-use crate::env::rng::Seeded;
-use crate::metadata::state::configs::streams::StreamsSettings;
-use crate::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
-use crate::protocol::messages::streams_group_heartbeat::{
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
+use purlin_base::protocol::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, Subtopology, Topology,
 };
-use crate::types::PartitionIndex;
+use purlin_base::types::PartitionIndex;
+use purlin_metadata::state::configs::streams::StreamsSettings;
 use std::collections::BTreeSet;
 
 #[derive(Default)]
@@ -419,7 +419,7 @@ fn is_spread(threads: &[(String, Tasks)], prefix: &str) -> bool {
 
 #[test]
 fn each_stage_is_spread_over_instances_and_threads_as_they_come_and_go() {
-    for seed in crate::seed::range(0..200) {
+    for seed in purlin_base::testing::seed::range(0..200) {
         let mut random = Seeded::new(seed);
         let stages = [(); 2]
             .map(|()| (0..random.below(4)).map(|_| 1 + random.below(9) as i32).collect::<Vec<_>>());

@@ -1,13 +1,13 @@
 //! Checks a topology, and derives its tasks and internal topics from the partitions of its sources.
 
 use super::limits::{ID_BYTES_MAX, PARTITIONS_MAX, SUBTOPOLOGIES_MAX, TASKS_MAX, TOPICS_MAX};
-use crate::coordinator::group::Topics;
-use crate::protocol::Str;
-use crate::protocol::messages::streams_group_heartbeat::{
+use crate::group::Topics;
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::streams_group_heartbeat::{
     CopartitionGroup, InternalTopic, Status, Subtopology, Topology, status,
 };
-use crate::types::TopicName;
-use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::TopicName;
 use std::collections::{BTreeMap, BTreeSet};
 
 type Counts = BTreeMap<Str, i32>;

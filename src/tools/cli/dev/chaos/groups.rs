@@ -5,22 +5,20 @@
 
 use super::met::Met;
 use super::{CLIENT_ID, report_for_clients};
-use crate::cli::output::printable;
-use crate::client::admin::{Admin, GroupInfo};
-use crate::client::group::coordinator::Coordinator;
-use crate::client::{Cluster, Error, requests};
-use crate::env::rng::{self, Seeded};
-use crate::protocol::messages::{
-    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
-    join_group::{JoinGroupProtocol, JoinGroupRequest},
-    leave_group::{LeaveGroupRequest, LeavingMember},
-    share_group_heartbeat::ShareGroupHeartbeatRequest,
-    streams_group_heartbeat::StreamsGroupHeartbeatRequest,
-    sync_group::SyncGroupRequest,
-};
-use crate::protocol::{ErrorCode, Request, Str, Writer};
+use crate::output::printable;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use purlin_base::env::rng::{self, Seeded};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
+use purlin_base::protocol::messages::leave_group::{LeaveGroupRequest, LeavingMember};
+use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
+use purlin_base::protocol::messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
+use purlin_base::protocol::messages::sync_group::SyncGroupRequest;
+use purlin_base::protocol::{ErrorCode, Request, Str, Writer};
+use purlin_client_core::admin::{Admin, GroupInfo};
+use purlin_client_core::group::coordinator::Coordinator;
+use purlin_client_core::{Cluster, Error, requests};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;

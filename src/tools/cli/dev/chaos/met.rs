@@ -1,9 +1,9 @@
 //! What the application has met, by the responses and connections that the nodes report.
 
 use super::{report, report_for_clients};
-use crate::cli::failure::warn;
-use crate::cli::output::printable;
-use crate::cli::text::counted;
+use crate::failure::warn;
+use crate::output::printable;
+use crate::text::counted;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
@@ -12,14 +12,14 @@ use tokio::sync::watch;
 const MEMBERS_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::cli::dev) struct Member {
+pub(in crate::dev) struct Member {
     pub(super) group: String,
     pub(super) id: String,
 }
 
 /// Something that happened to one of the application's connections.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cli::dev) enum Event {
+pub(in crate::dev) enum Event {
     Connected,
     Disconnected {
         by_stop: bool,
@@ -120,20 +120,20 @@ impl Tally {
 
 /// A handle to the tally.
 #[derive(Clone)]
-pub(in crate::cli::dev) struct Met(watch::Sender<Tally>);
+pub(in crate::dev) struct Met(watch::Sender<Tally>);
 
 impl Met {
-    pub(in crate::cli::dev) fn new() -> Self {
+    pub(in crate::dev) fn new() -> Self {
         Self(watch::Sender::new(Tally::default()))
     }
 
     /// Nodes count from 1.
-    pub(in crate::cli::dev) fn record(&self, node: usize, event: Event) {
+    pub(in crate::dev) fn record(&self, node: usize, event: Event) {
         self.0.send_modify(|it| it.record(node, event));
     }
 
     /// A node was killed while the application had so many connections to it.
-    pub(in crate::cli::dev) fn add_broken(&self, connections: usize) {
+    pub(in crate::dev) fn add_broken(&self, connections: usize) {
         self.0.send_modify(|it| it.broken += connections);
     }
 
@@ -151,7 +151,7 @@ impl Met {
     }
 
     /// The APIs of which a response was lost.
-    pub(in crate::cli::dev) fn lost_apis(&self) -> Vec<String> {
+    pub(in crate::dev) fn lost_apis(&self) -> Vec<String> {
         self.0.borrow().lost.keys().cloned().collect()
     }
 
@@ -181,7 +181,7 @@ impl Met {
         self.0.send_modify(|tally| members.iter().for_each(|it| _ = tally.members.remove(it)));
     }
 
-    pub(in crate::cli::dev) fn summarise(&self) {
+    pub(in crate::dev) fn summarise(&self) {
         self.begin();
         let tally = self.0.borrow();
         report(&tally.summary());

@@ -9,10 +9,10 @@ pub(super) use met::{Event, Met};
 pub(super) use tap::NodeTap;
 
 use super::nodes::Nodes;
-use crate::cli::failure::Failure;
-use crate::client::Error;
-use crate::client::admin::{Admin, Move};
-use crate::env::rng::Seeded;
+use crate::failure::Failure;
+use purlin_base::env::rng::Seeded;
+use purlin_client_core::Error;
+use purlin_client_core::admin::{Admin, Move};
 use std::convert::Infallible;
 use std::io::Write as _;
 use std::time::Duration;

@@ -2,23 +2,29 @@
 
 use super::CLIENT_ID;
 use super::met::{Event, Member};
-use crate::cli::dev::serve::Report;
-use crate::env::rng::Seeded;
-use crate::env::shutdown::Shutdown;
-use crate::env::sync::Mutex;
-use crate::node::throwaway::{Interest, Tap, TappedConnection};
-use crate::protocol::header::{decode_request, decode_response};
-use crate::protocol::messages::{
-    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest, end_txn::EndTxnRequest,
-    fetch::FetchRequest, heartbeat::HeartbeatRequest, offset_commit::OffsetCommitRequest,
-    produce::ProduceRequest, share_acknowledge::ShareAcknowledgeRequest,
-    share_fetch::ShareFetchRequest, share_group_heartbeat::ShareGroupHeartbeatRequest,
-    streams_group_heartbeat::StreamsGroupHeartbeatRequest, sync_group::SyncGroupRequest,
-    txn_offset_commit::TxnOffsetCommitRequest,
-};
-use crate::protocol::{ApiKey, ErrorCode, Message as _, Reader, Request, RequestHeader, Writer};
+use crate::dev::serve::Report;
 use bytes::Bytes;
+use purlin_base::env::rng::Seeded;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::header::{decode_request, decode_response};
+use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use purlin_base::protocol::messages::end_txn::EndTxnRequest;
+use purlin_base::protocol::messages::fetch::FetchRequest;
+use purlin_base::protocol::messages::heartbeat::HeartbeatRequest;
+use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::messages::share_acknowledge::ShareAcknowledgeRequest;
+use purlin_base::protocol::messages::share_fetch::ShareFetchRequest;
+use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
+use purlin_base::protocol::messages::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
+use purlin_base::protocol::messages::sync_group::SyncGroupRequest;
+use purlin_base::protocol::messages::txn_offset_commit::TxnOffsetCommitRequest;
+use purlin_base::protocol::{
+    ApiKey, ErrorCode, Message as _, Reader, Request, RequestHeader, Writer,
+};
+use purlin_node::throwaway::{Interest, Tap, TappedConnection};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -47,7 +53,7 @@ const DISPLACED: [ErrorCode; 3] =
     [ErrorCode::RebalanceInProgress, ErrorCode::UnknownMemberId, ErrorCode::FencedMemberEpoch];
 
 #[derive(Debug)]
-pub(in crate::cli::dev) struct NodeTap(Mutex<Schedule>);
+pub(in crate::dev) struct NodeTap(Mutex<Schedule>);
 
 #[derive(Debug)]
 struct Schedule {
@@ -70,7 +76,7 @@ impl Schedule {
 impl NodeTap {
     /// `lost` names the APIs of which the application has lost a response. Of the others, the first is lost,
     /// so that the shortest command meets a fault, however late it begins.
-    pub(in crate::cli::dev) fn new(seed: u64, lost: &[String]) -> Self {
+    pub(in crate::dev) fn new(seed: u64, lost: &[String]) -> Self {
         let mut schedule =
             Schedule { random: Seeded::new(seed), due: [Instant::now(); LOSABLE.len()] };
         for (slot, api) in LOSABLE.iter().enumerate() {

@@ -2,11 +2,11 @@
 //! and where it gets no answer.
 
 use super::{name, poll, steps, words};
-use crate::cli::failure::Failure;
-use crate::client::{Admin, Error};
-use crate::metadata::state::stop_cost::{Absence, Answer, Question, StopCost, Target};
-use crate::protocol::ErrorCode;
-use crate::types::NodeId;
+use crate::failure::Failure;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::NodeId;
+use purlin_client_core::{Admin, Error};
+use purlin_metadata::state::stop_cost::{Absence, Answer, Question, StopCost, Target};
 use std::time::{Duration, Instant};
 
 /// Covers the last moments of a node that has just started.
@@ -16,7 +16,7 @@ const DOUBT_MAX: Duration = Duration::from_secs(20);
 
 /// The flag that overrides the check.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(in crate::cli) struct Force {
+pub(crate) struct Force {
     /// Skip the check that the cluster can spare the node
     #[arg(long)]
     force: bool,
@@ -24,7 +24,7 @@ pub(in crate::cli) struct Force {
 
 /// How a command checks that the cluster can spare nodes.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::cli) struct Guard {
+pub(crate) struct Guard {
     is_on: bool,
     patience: Duration,
     /// Whether the command itself waits for the moves that are under way.
@@ -38,25 +38,20 @@ impl From<Force> for Guard {
 }
 
 impl Guard {
-    pub(in crate::cli) const ON: Self =
-        Self { is_on: true, patience: PATIENCE, awaits_moves: false };
-    pub(in crate::cli) const OFF: Self = Self { is_on: false, ..Self::ON };
+    pub(crate) const ON: Self = Self { is_on: true, patience: PATIENCE, awaits_moves: false };
+    pub(crate) const OFF: Self = Self { is_on: false, ..Self::ON };
 
-    pub(in crate::cli) fn with_patience(self, patience: Duration) -> Self {
+    pub(crate) fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
 
     /// For a removal, which must be able to resume while its own moves go on.
-    pub(in crate::cli) fn awaiting_moves(self) -> Self {
+    pub(crate) fn awaiting_moves(self) -> Self {
         Self { awaits_moves: true, ..self }
     }
 
     /// Fails if the cluster can spare these nodes better later, or if that cannot be told.
-    pub(in crate::cli) async fn require(
-        self,
-        admin: &Admin,
-        nodes: &[NodeId],
-    ) -> Result<(), Failure> {
+    pub(crate) async fn require(self, admin: &Admin, nodes: &[NodeId]) -> Result<(), Failure> {
         if !self.is_on {
             return Ok(());
         }
@@ -72,7 +67,7 @@ impl Guard {
 
     /// The refusal that is due if another node went into maintenance since [`Self::require`].
     /// Of two commands that mark nodes at once, at least the later one finds it, or gets no answer.
-    pub(in crate::cli) async fn rival(self, admin: &Admin, node: NodeId) -> Option<Failure> {
+    pub(crate) async fn rival(self, admin: &Admin, node: NodeId) -> Option<Failure> {
         if !self.is_on {
             return None;
         }
@@ -165,7 +160,7 @@ fn refusal(target: &Target, cost: &StopCost) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::state::stop_cost::{Cost, Harm};
+    use purlin_metadata::state::stop_cost::{Cost, Harm};
 
     fn cost(waits_for: &[Absence]) -> StopCost {
         let cost = Cost {

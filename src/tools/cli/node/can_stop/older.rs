@@ -2,15 +2,14 @@
 //!
 //! The facts come from Kafka's requests, so they cover only the topics that the user may describe.
 
-use crate::client::admin::Moving;
-use crate::client::admin::QuorumInfo;
-use crate::client::cluster::PartitionInfo;
-use crate::client::{Admin, Error};
-use crate::metadata::state::stop_cost::{Absence, Answer, Question, Roster, Stop};
-use crate::metadata::state::{LeaderRecoveryState, Partition};
-use crate::metadata::stop_check::{Description, RollCall};
-use crate::types::{NodeId, PartitionEpoch};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::{NodeId, PartitionEpoch};
+use purlin_client_core::admin::{Moving, QuorumInfo};
+use purlin_client_core::cluster::PartitionInfo;
+use purlin_client_core::{Admin, Error};
+use purlin_metadata::state::stop_cost::{Absence, Answer, Question, Roster, Stop};
+use purlin_metadata::state::{LeaderRecoveryState, Partition};
+use purlin_metadata::stop_check::{Description, RollCall};
 
 pub(super) async fn answer(admin: &Admin, question: &Question) -> Result<Answer, Error> {
     // First, so that Apache Kafka and a user without rights get an error, and no doubt about the quorum.

@@ -3,12 +3,13 @@
 //! Only keyed lines and JSON lines are text. Other input is sent byte for byte.
 
 use super::Shape;
-use crate::client::ProducerRecord;
-use crate::terminal::failure::warn;
-use crate::terminal::framing::Framing;
-use crate::terminal::text::{counted, unit_mistaken_for_ms};
+use crate::framing::Framing;
 use bytes::Bytes;
 use purlin_base::encoding::{is_wide, without_bom};
+use purlin_client_core::ProducerRecord;
+use purlin_records::time::unit_mistaken_for_ms;
+use purlin_terminal::failure::warn;
+use purlin_terminal::text::counted;
 use std::sync::Arc;
 
 /// The state of one input. Each kind of warning is given once.

@@ -2,9 +2,9 @@
 
 use super::lines::Lines;
 use super::{Input, Pass, Place, Stop};
-use crate::terminal::failure::Failure;
-use crate::terminal::framing::Frame;
-use crate::typed::csv::{self, Reader, Row};
+use crate::framing::Frame;
+use purlin_records::typed::csv::{self, Reader, Row};
+use purlin_terminal::failure::Failure;
 use std::cell::RefCell;
 
 pub(super) fn read(

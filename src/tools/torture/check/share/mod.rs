@@ -1,15 +1,15 @@
 //! Judges the entries of the workload `share`.
 
-pub(in crate::torture) mod events;
+pub(crate) mod events;
 mod judge;
 
 use super::state::marks;
 use super::{Anomaly, Verdict};
-use crate::torture::history::Op;
+use crate::history::Op;
 use judge::{History, Kind};
 
 /// The name of a mark whose text is an [`events::Event`].
-pub(in crate::torture) const SHARE: &str = "share";
+pub(crate) const SHARE: &str = "share";
 
 /// Rare states that are listed even if a run never reaches them.
 pub(super) const EXPECTED: [&str; 10] = [

@@ -1,10 +1,10 @@
 //! The same by librdkafka.
 
 use super::{DELIVERY_MS_MAX, Seen, Trouble};
-use crate::client::StartAt;
-use crate::env::spawn;
-use crate::torture::history::{Key, LogOffset};
-use crate::torture::workload::{PATIENCE_MS, World};
+use crate::history::{Key, LogOffset};
+use crate::workload::{PATIENCE_MS, World};
+use purlin_base::env::spawn;
+use purlin_client_core::StartAt;
 use rdkafka::client::ClientContext;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{Consumer as _, ConsumerContext, StreamConsumer};
@@ -43,7 +43,7 @@ fn config(world: &World) -> ClientConfig {
     config
 }
 
-pub(in crate::torture::workload) struct Sender(FutureProducer<Silent>);
+pub(in crate::workload) struct Sender(FutureProducer<Silent>);
 
 impl Sender {
     pub(super) fn start(world: &World) -> Result<Self, Trouble> {
@@ -74,7 +74,7 @@ pub(super) async fn outcome(delivery: DeliveryFuture) -> Result<LogOffset, Troub
     }
 }
 
-pub(in crate::torture::workload) struct Reader {
+pub(in crate::workload) struct Reader {
     consumer: Option<StreamConsumer<Silent>>,
     /// Whether the last read brought something: there may be more.
     flows: bool,

@@ -6,9 +6,9 @@ mod librdkafka;
 
 use super::queue::{consumer_options, take};
 use super::{World, producer_options};
-use crate::client::producer::Delivery;
-use crate::client::{Consumer, Producer, ProducerOptions, ProducerRecord, StartAt};
-use crate::torture::history::{Key, LogOffset, Value};
+use crate::history::{Key, LogOffset, Value};
+use purlin_client_core::producer::Delivery;
+use purlin_client_core::{Consumer, Producer, ProducerOptions, ProducerRecord, StartAt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! An HTTP client behind a load balancer that gives each request to the next node. If the run has
 //! a real proxy, every second request goes through that.
 
-use crate::client::{self, Security};
-use crate::env::rng::Seeded;
-use crate::env::sync::Mutex;
+use purlin_base::env::rng::Seeded;
+use purlin_base::env::sync::Mutex;
+use purlin_client_core::Security;
 use reqwest::{Certificate, Method, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ const RESPONSE_MAX: Duration = Duration::from_secs(5);
 const ABANDON_MS_MAX: u64 = 60;
 
 #[derive(Debug, Clone, thiserror::Error)]
-pub(in crate::torture) enum Failure {
+pub(crate) enum Failure {
     /// 429 or 503. The request may have taken effect.
     #[error("{0}")]
     Retriable(String),
@@ -39,14 +39,14 @@ impl From<reqwest::Error> for Failure {
     }
 }
 
-impl From<client::Error> for Failure {
-    fn from(error: client::Error) -> Self {
+impl From<purlin_client_core::Error> for Failure {
+    fn from(error: purlin_client_core::Error) -> Self {
         Self::Retriable(error.to_string())
     }
 }
 
 #[derive(Debug)]
-pub(in crate::torture) struct Client {
+pub(crate) struct Client {
     urls: Vec<String>,
     proxy: Option<String>,
     turn: AtomicUsize,
@@ -55,11 +55,7 @@ pub(in crate::torture) struct Client {
 }
 
 impl Client {
-    pub(in crate::torture) fn new(
-        mut urls: Vec<String>,
-        proxy: Option<String>,
-        security: &Security,
-    ) -> Self {
+    pub(crate) fn new(mut urls: Vec<String>, proxy: Option<String>, security: &Security) -> Self {
         let login = property(security, "sasl.username").zip(property(security, "sasl.password"));
         if let Some(proxy) = &proxy {
             urls = urls.into_iter().flat_map(|node| [proxy.clone(), node]).collect();
@@ -69,12 +65,12 @@ impl Client {
     }
 
     /// Adopts the CAs of a rotation.
-    pub(in crate::torture) fn trust(&self, security: &Security) {
+    pub(crate) fn trust(&self, security: &Security) {
         *self.connections.lock() = pool(security);
     }
 
     /// Sends a request to `/v1/PATH` at the next node that accepts a connection.
-    pub(in crate::torture) async fn open(
+    pub(crate) async fn open(
         &self,
         method: Method,
         path: &str,
@@ -119,7 +115,7 @@ impl Client {
     }
 
     /// As [`Self::open`], for a response in JSON.
-    pub(in crate::torture) async fn call(
+    pub(crate) async fn call(
         &self,
         method: Method,
         path: &str,

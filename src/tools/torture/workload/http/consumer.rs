@@ -9,14 +9,14 @@
 
 use super::growing::{Growing, Progress, advance, rows};
 use super::{Failure, REST, rest_after};
-use crate::client::Admin;
-use crate::env::rng::Seeded;
-use crate::torture::check::http::{Event, Offsets, Row};
-use crate::torture::check::injection;
-use crate::types::Offset;
+use crate::check::http::{Event, Offsets, Row};
+use crate::check::injection;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::Offset;
+use purlin_client_core::Admin;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 use std::sync::Arc;

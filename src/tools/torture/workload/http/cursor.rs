@@ -2,7 +2,7 @@
 
 use super::client::{abandon_some, parse};
 use super::{Client, Failure};
-use crate::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::Value;
 use std::time::Duration;

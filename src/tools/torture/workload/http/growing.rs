@@ -5,11 +5,11 @@
 use super::client::abandon_some;
 use super::cursor::{Cursor, Mode};
 use super::{Failure, Http, REST, STALL_MAX, World, rest_after};
-use crate::env::rng::Seeded;
-use crate::env::sync::Mutex;
-use crate::torture::check::http::{Event, HTTP, Offsets, Row};
-use crate::torture::check::{REACHED, UNREADABLE};
-use crate::torture::history::Process;
+use crate::check::http::{Event, HTTP, Offsets, Row};
+use crate::check::{REACHED, UNREADABLE};
+use crate::history::Process;
+use purlin_base::env::rng::Seeded;
+use purlin_base::env::sync::Mutex;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -8,17 +8,17 @@ mod growing;
 mod reader;
 mod writer;
 
-pub(in crate::torture) use client::{Client, Failure};
+pub(crate) use client::{Client, Failure};
 
 use super::{REST, World};
-use crate::env::spawn;
-use crate::env::sync::Mutex;
-use crate::torture::check::REACHED;
-use crate::torture::check::routine::Event;
-use crate::torture::history::{Key, LogOffset};
+use crate::check::REACHED;
+use crate::check::routine::Event;
+use crate::history::{Key, LogOffset};
 use consumer::Consumer;
 use cursor::Mode;
 use growing::Growing;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
 use reader::Reader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,14 +33,14 @@ const STALL_MAX: Duration = Duration::from_secs(120);
 
 /// What the HTTP processes of a run share.
 #[derive(Debug)]
-pub(in crate::torture) struct Http {
+pub(crate) struct Http {
     pub(super) client: Client,
     /// The highest offset that a writer was told, which every reader must reach.
     written: Mutex<BTreeMap<Key, LogOffset>>,
 }
 
 impl Http {
-    pub(in crate::torture) fn new(client: Client) -> Arc<Self> {
+    pub(crate) fn new(client: Client) -> Arc<Self> {
         Arc::new(Self { client, written: Mutex::default() })
     }
 

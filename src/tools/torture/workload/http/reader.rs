@@ -2,10 +2,10 @@
 
 use super::cursor::{Cursor, Mode};
 use super::{Failure, Http, REST, STALL_MAX, World, note_wait, rest_after};
-use crate::torture::check::UNREADABLE;
-use crate::torture::history::{Action, Assign, Key, Kind, LogOffset, Step};
-use crate::torture::workload::driver::Seen;
-use crate::torture::workload::queue::value_of;
+use crate::check::UNREADABLE;
+use crate::history::{Action, Assign, Key, Kind, LogOffset, Step};
+use crate::workload::driver::Seen;
+use crate::workload::queue::value_of;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use super::client::abandon_some;
 use super::{Failure, Http, World, note_wait, rest_after};
-use crate::env::rng::Seeded;
-use crate::torture::check::REACHED;
-use crate::torture::history::{Action, Key, Kind, LogOffset, Step, Value};
+use crate::check::REACHED;
+use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
+use purlin_base::env::rng::Seeded;
 use reqwest::Method;
 use serde_json::json;
 use std::sync::Arc;

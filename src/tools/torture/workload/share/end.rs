@@ -2,16 +2,16 @@
 
 use super::super::{REST, patiently};
 use super::{PARTITIONS, Run, number};
-use crate::client::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
-use crate::client::{Admin, Consumer, ConsumerOptions, Error, StartAt};
-use crate::torture::check::UNREADABLE;
-use crate::torture::check::share::events::{At, Event};
+use crate::check::UNREADABLE;
+use crate::check::share::events::{At, Event};
 use futures::future::try_join;
+use purlin_client_core::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
+use purlin_client_core::{Admin, Consumer, ConsumerOptions, Error, StartAt};
 use std::time::{Duration, Instant};
 
 impl Run {
     /// `patience` bounds the time without progress, so that a slow machine raises no alarm.
-    pub(in crate::torture) async fn finish(self, patience: Duration) {
+    pub(crate) async fn finish(self, patience: Duration) {
         let members = futures::future::join(self.work_calmly(), self.work_calmly());
         let drained = tokio::select! {
             drained = self.drain(patience) => drained,

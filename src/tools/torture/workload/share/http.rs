@@ -3,9 +3,9 @@
 use super::super::REST;
 use super::super::http::{Failure, Http, note_wait, rest_after};
 use super::Run;
-use crate::env::rng::Seeded;
-use crate::torture::check::share::events::{Ack, At, Event, Job, Session};
-use crate::torture::history::Process;
+use crate::check::share::events::{Ack, At, Event, Job, Session};
+use crate::history::Process;
+use purlin_base::env::rng::Seeded;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -2,13 +2,13 @@
 
 use super::super::REST;
 use super::Run;
-use crate::client::share::{AckKind, Acknowledgement};
-use crate::client::{ShareConsumer, ShareOptions, ShareRecord};
-use crate::env::rng::Seeded;
-use crate::protocol::ErrorCode;
-use crate::torture::check::share::events::{Ack, At, Event, Session};
-use crate::torture::history::Process;
+use crate::check::share::events::{Ack, At, Event, Session};
+use crate::history::Process;
+use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::share::{AckKind, Acknowledgement};
+use purlin_client_core::{ShareConsumer, ShareOptions, ShareRecord};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

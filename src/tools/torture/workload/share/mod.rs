@@ -10,15 +10,15 @@ mod writers;
 
 use super::tier::{LATEST, LOCAL_START, Leader};
 use super::{KEEPS_ALL, REST, World};
-use crate::client::admin::ConfigChange;
-use crate::client::consumer::ConsumerRecord;
-use crate::client::{Admin, Cluster, Error, requests};
-use crate::env::rng::Seeded;
-use crate::env::spawn;
-use crate::protocol::ErrorCode;
-use crate::torture::check::REACHED;
-use crate::torture::check::share::SHARE;
-use crate::torture::check::share::events::{Ack, Event, Job, Queue};
+use crate::check::REACHED;
+use crate::check::share::SHARE;
+use crate::check::share::events::{Ack, Event, Job, Queue};
+use purlin_base::env::rng::Seeded;
+use purlin_base::env::spawn;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::admin::ConfigChange;
+use purlin_client_core::consumer::ConsumerRecord;
+use purlin_client_core::{Admin, Cluster, Error, requests};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -40,7 +40,7 @@ const WATCH_EVERY: Duration = Duration::from_millis(300);
 pub(super) const SHORT_LOCKS: &str = "group.share.min.record.lock.duration.ms=1000";
 
 /// Settings of every node: short locks and sessions, and internal topics that roll and compact.
-pub(in crate::torture) const NODE_SETTINGS: [&str; 8] = [
+pub(crate) const NODE_SETTINGS: [&str; 8] = [
     SHORT_LOCKS,
     "group.share.min.heartbeat.interval.ms=1000",
     "group.share.heartbeat.interval.ms=1000",
@@ -53,7 +53,7 @@ pub(in crate::torture) const NODE_SETTINGS: [&str; 8] = [
 
 /// What the processes of the workload share.
 #[derive(Debug)]
-pub(in crate::torture) struct Share {
+pub(crate) struct Share {
     queues: Vec<Queue>,
     begun: Instant,
     ids: AtomicU64,
@@ -65,7 +65,7 @@ pub(in crate::torture) struct Share {
 impl Share {
     /// The first queue always has key order, and the second never. Neither is compacted, which
     /// excuses missing records.
-    pub(in crate::torture) fn draw(seed: u64) -> Arc<Self> {
+    pub(crate) fn draw(seed: u64) -> Arc<Self> {
         let mut chance = Seeded::new(seed.rotate_left(17));
         let queue = |number| Queue {
             number,
@@ -88,7 +88,7 @@ impl Share {
     }
 
     /// For people.
-    pub(in crate::torture) fn describe(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
         self.queues.iter().map(|queue| format!("share: {queue:?}"))
     }
 
@@ -99,7 +99,7 @@ impl Share {
 
 /// One queue in its run.
 #[derive(Debug, Clone)]
-pub(in crate::torture) struct Run {
+pub(crate) struct Run {
     world: Arc<World>,
     share: Arc<Share>,
     queue: Queue,
@@ -107,7 +107,7 @@ pub(in crate::torture) struct Run {
 
 impl Run {
     /// Empty if the run lacks this workload.
-    pub(in crate::torture) fn all(world: &Arc<World>) -> Vec<Self> {
+    pub(crate) fn all(world: &Arc<World>) -> Vec<Self> {
         let Some(share) = &world.load.share else { return Vec::new() };
         let run = |&queue| Self { world: world.clone(), share: share.clone(), queue };
         share.queues.iter().map(run).collect()

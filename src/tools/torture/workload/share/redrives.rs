@@ -1,7 +1,7 @@
 //! An operator who redrives dead letters, and is often interrupted.
 
 use super::Run;
-use crate::client::redrive::{DeadLetters, Options, Stopped};
+use purlin_client_core::redrive::{DeadLetters, Options, Stopped};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};

@@ -1,13 +1,12 @@
 //! Takes backups under load, restores each snapshot into a new node, and reads it there.
 
 use super::super::{cluster_options, share};
-use super::expiry;
 use super::readers::bounds;
 use super::scan::Replica;
-use super::{Role, Run, Topic};
-use crate::client::{Address, Admin, Cluster};
-use crate::torture::check::{BAD_BACKUP, DOUBT, Event, Reading, Source};
-use crate::types::TopicId;
+use super::{Role, Run, Topic, expiry};
+use crate::check::{BAD_BACKUP, DOUBT, Event, Reading, Source};
+use purlin_base::types::TopicId;
+use purlin_client_core::{Address, Admin, Cluster};
 use serde::Deserialize;
 use std::error::Error;
 use std::fs;
@@ -44,7 +43,7 @@ pub(super) type Failure = Box<dyn Error + Send + Sync>;
 
 pub(super) async fn connect_to_target(
     address: Address,
-) -> Result<Arc<Cluster>, crate::client::Error> {
+) -> Result<Arc<Cluster>, purlin_client_core::Error> {
     let mut options = cluster_options(vec![address], "torture-state");
     // No fault touches this node, so only a busy machine delays it.
     (options.request_timeout_ms, options.first_timeout_ms) = (60_000, 60_000);

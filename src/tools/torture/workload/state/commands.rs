@@ -1,10 +1,10 @@
 //! Runs `purlin` commands, and the single node that backups are restored into.
 
-use crate::client::Address;
-use crate::torture::nemesis::Running;
-use crate::torture::{network, s3};
-use crate::types::NodeId;
+use crate::nemesis::Running;
+use crate::{network, s3};
 use purlin_base::development::bug_variables;
+use purlin_base::types::NodeId;
+use purlin_client_core::Address;
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ const BACKUP: &str = "backup";
 const WORK: &str = "restored";
 
 /// The workload's directories among the results.
-pub(in crate::torture) const FOLDERS: [&str; 2] = [BACKUP, WORK];
+pub(crate) const FOLDERS: [&str; 2] = [BACKUP, WORK];
 
 /// How long a command, or the start of a node, may take.
 const COMMAND_MAX: Duration = Duration::from_secs(120);
@@ -28,34 +28,34 @@ const SHOWN_MAX: usize = 1_500;
 
 /// What the workload needs to know of the site.
 #[derive(Debug, Clone)]
-pub(in crate::torture) struct Tools {
-    pub(in crate::torture) binary: PathBuf,
-    pub(in crate::torture) folder: PathBuf,
-    pub(in crate::torture) bootstrap: String,
-    pub(in crate::torture) command_config: Option<PathBuf>,
-    pub(in crate::torture) mutant: Option<String>,
-    pub(in crate::torture) nodes: Vec<NodeId>,
-    pub(in crate::torture) bucket: Option<Arc<s3::Server>>,
+pub(crate) struct Tools {
+    pub(crate) binary: PathBuf,
+    pub(crate) folder: PathBuf,
+    pub(crate) bootstrap: String,
+    pub(crate) command_config: Option<PathBuf>,
+    pub(crate) mutant: Option<String>,
+    pub(crate) nodes: Vec<NodeId>,
+    pub(crate) bucket: Option<Arc<s3::Server>>,
     /// The node that composed faults give faulty storage.
-    pub(in crate::torture) victim: NodeId,
-    pub(in crate::torture) is_mirrored: bool,
+    pub(crate) victim: NodeId,
+    pub(crate) is_mirrored: bool,
 }
 
 /// A command that has ended.
 #[derive(Debug, Default)]
-pub(in crate::torture) struct Done {
+pub(crate) struct Done {
     /// `None` if it was killed, or did not start.
-    pub(in crate::torture) code: Option<i32>,
-    pub(in crate::torture) stdout: String,
-    pub(in crate::torture) stderr: String,
+    pub(crate) code: Option<i32>,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
 }
 
 impl Done {
-    pub(in crate::torture) fn json(&self) -> Option<serde_json::Value> {
+    pub(crate) fn json(&self) -> Option<serde_json::Value> {
         serde_json::from_str(&self.stdout).ok()
     }
 
-    pub(in crate::torture) fn said(&self) -> String {
+    pub(crate) fn said(&self) -> String {
         let words = self.stderr.split_whitespace().chain(self.stdout.split_whitespace());
         words.collect::<Vec<_>>().join(" ").chars().take(SHOWN_MAX).collect()
     }
@@ -108,7 +108,7 @@ impl Tools {
     }
 
     /// Runs a command against the cluster under test, and kills it after `limit`.
-    pub(in crate::torture) async fn on_cluster(
+    pub(crate) async fn on_cluster(
         &self,
         name: &str,
         words: &[&str],

@@ -16,18 +16,18 @@ mod swarm;
 mod tiers;
 mod writers;
 
-pub(in crate::torture) use commands::{FOLDERS, Tools};
-pub(in crate::torture) use swarm::Swarm;
+pub(crate) use commands::{FOLDERS, Tools};
+pub(crate) use swarm::Swarm;
 
 use super::{REST, World};
-use crate::client::admin::NewTopic;
-use crate::client::{Admin, Error};
-use crate::env::rng::Seeded;
-use crate::env::spawn;
-use crate::env::sync::{Mutex, MutexGuard};
-use crate::settings::topic::REMOTE_SNAPSHOT_ENABLE;
-use crate::torture::check::{Event, Place, REACHED, STATE, UNREADABLE};
-use crate::types::{NodeId, TopicId};
+use crate::check::{Event, Place, REACHED, STATE, UNREADABLE};
+use purlin_base::env::rng::Seeded;
+use purlin_base::env::spawn;
+use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::types::{NodeId, TopicId};
+use purlin_client_core::admin::NewTopic;
+use purlin_client_core::{Admin, Error};
+use purlin_settings::topic::REMOTE_SNAPSHOT_ENABLE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -83,7 +83,7 @@ impl Topic {
 
 /// What the processes of the workload share.
 #[derive(Debug)]
-pub(in crate::torture) struct State {
+pub(crate) struct State {
     swarm: Swarm,
     tools: Tools,
     /// The next id of a write, a transaction or an offset commit.
@@ -110,21 +110,21 @@ struct Known {
 }
 
 impl State {
-    pub(in crate::torture) fn new(swarm: Swarm, tools: Tools) -> Arc<Self> {
+    pub(crate) fn new(swarm: Swarm, tools: Tools) -> Arc<Self> {
         Arc::new(Self { swarm, tools, ids: AtomicU64::new(1), known: Mutex::default() })
     }
 }
 
 /// The workload in its run.
 #[derive(Debug, Clone)]
-pub(in crate::torture) struct Run {
+pub(crate) struct Run {
     world: Arc<World>,
     state: Arc<State>,
 }
 
 impl Run {
     /// `None` if the run lacks this workload.
-    pub(in crate::torture) fn of(world: &Arc<World>) -> Option<Self> {
+    pub(crate) fn of(world: &Arc<World>) -> Option<Self> {
         Some(Self { world: Arc::clone(world), state: world.load.state.clone()? })
     }
 
@@ -218,7 +218,7 @@ impl Run {
     }
 
     /// After the load: reads every replica and group, audits, and restores a last backup.
-    pub(in crate::torture) async fn finish(&self, patience: Duration) {
+    pub(crate) async fn finish(&self, patience: Duration) {
         if !self.write_everywhere(Instant::now() + patience).await {
             let what = "a partition of the workload State accepts no writes after all faults";
             self.world.recorder.fault(UNREADABLE, what, true);
@@ -240,7 +240,7 @@ impl Run {
     }
 
     /// How long it takes until a tombstone that is written now has expired.
-    pub(in crate::torture) fn expiry(&self) -> Duration {
+    pub(crate) fn expiry(&self) -> Duration {
         let swarm = &self.state.swarm;
         Duration::from_millis(swarm.delete_retention_ms + 3 * swarm.segment_ms + 2_000)
     }

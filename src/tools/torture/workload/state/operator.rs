@@ -2,14 +2,14 @@
 
 use super::readers::bounds;
 use super::{PARTITIONS, Role, Run, Topic};
-use crate::client::admin::Move;
-use crate::client::{Admin, Error};
-use crate::env::rng::Seeded;
-use crate::protocol::ErrorCode;
-use crate::torture::check::{AUDIT_ALARM, Event, UNHEALTHY};
-use crate::torture::nemesis::take;
-use crate::types::{NodeId, Offset};
+use crate::check::{AUDIT_ALARM, Event, UNHEALTHY};
+use crate::nemesis::take;
+use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::Tree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{NodeId, Offset};
+use purlin_client_core::admin::Move;
+use purlin_client_core::{Admin, Error};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,7 @@ impl Run {
 
     /// Deletes up to half of the first partition of two topics. The others keep their history.
     /// True if both deletions were acknowledged.
-    pub(in crate::torture) async fn delete_records(&self, chance: &mut Seeded) -> bool {
+    pub(crate) async fn delete_records(&self, chance: &mut Seeded) -> bool {
         let mut are_deleted = true;
         for topic in [Role::Log, Role::Mixed].into_iter().filter_map(|role| self.topic(role)) {
             let count = |held: u64| held / 2 - chance.below(held / 2 + 1);
@@ -90,7 +90,7 @@ impl Run {
     }
 
     /// Later moves go to `new` instead of `old`.
-    pub(in crate::torture) fn replace_node(&self, old: NodeId, new: NodeId) {
+    pub(crate) fn replace_node(&self, old: NodeId, new: NodeId) {
         self.known().replaced.push((old, new));
     }
 

@@ -2,7 +2,7 @@
 
 use super::backups::{Failure, Manifest, SavedPartition, SavedTopic, connect_to_target};
 use super::{Role, Run};
-use crate::torture::check::{BAD_BACKUP, DOUBT};
+use crate::check::{BAD_BACKUP, DOUBT};
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
 use serde::Deserialize;

@@ -5,13 +5,13 @@ use super::backups::Failure;
 use super::readers::bounds;
 use super::standby::Standby;
 use super::{Feature, Role, Run};
-use crate::client::admin::{ConfigChange, Resource};
-use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
-use crate::client::{Admin, Cluster};
-use crate::settings::topic::DELETION_PROTECTION;
-use crate::torture::check::{Event, Place};
-use crate::torture::workload::{REST, patiently};
-use crate::types::version;
+use crate::check::{Event, Place};
+use crate::workload::{REST, patiently};
+use purlin_base::types::version;
+use purlin_client_core::admin::{ConfigChange, Resource};
+use purlin_client_core::requests::{TOPIC_RESOURCE, describe_configs};
+use purlin_client_core::{Admin, Cluster};
+use purlin_settings::topic::DELETION_PROTECTION;
 use std::time::{Duration, Instant};
 
 /// How much later than another copy's leader this one's may follow a deletion.

@@ -4,12 +4,12 @@ use super::super::tier::{LOCAL_START, Leader};
 use super::super::{REST, patiently};
 use super::scan::{Replica, Scan};
 use super::{PARTITIONS, Role, Run, Topic};
-use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::client::{Admin, Cluster, Error};
-use crate::protocol::ErrorCode;
-use crate::torture::check::{CORRUPT_READ, Event, Place, Reading, Source};
+use crate::check::{CORRUPT_READ, Event, Place, Reading, Source};
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
+use purlin_client_core::{Admin, Cluster, Error};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -46,10 +46,7 @@ impl Run {
     }
 
     /// Reads every replica of a healthy cluster. The error names one that stays unreadable.
-    pub(in crate::torture) async fn read_all_replicas(
-        &self,
-        patience: Duration,
-    ) -> Result<(), String> {
+    pub(crate) async fn read_all_replicas(&self, patience: Duration) -> Result<(), String> {
         self.read_patiently(self.lasting_topics(), false, Instant::now() + patience).await
     }
 

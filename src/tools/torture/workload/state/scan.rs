@@ -1,18 +1,18 @@
 //! Reads one replica as a `read_committed` consumer would, if that replica were the leader.
 
 use super::Topic;
-use crate::client::connection::Connection;
-use crate::client::consumer::Isolation;
-use crate::client::{Cluster, Error, requests};
-use crate::limits::DECOMPRESSED_BYTES_MAX;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch::PartitionData;
-use crate::protocol::records::{
+use crate::check::Row;
+use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::fetch::PartitionData;
+use purlin_base::protocol::records::{
     BatchError, BatchHeader, BatchIter, ControlKind, ControlRecord, Record, decode_records,
 };
-use crate::torture::check::Row;
-use crate::types::{LeaderEpoch, NodeId, Offset};
-use purlin_base::ordered::SortDyn as _;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_client_core::connection::Connection;
+use purlin_client_core::consumer::Isolation;
+use purlin_client_core::{Cluster, Error, requests};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

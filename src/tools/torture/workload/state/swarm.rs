@@ -3,7 +3,7 @@
 //! Features hide each other's bugs: deleted records take the evidence with them, and a moved
 //! replica is a fresh copy. So each run leaves some of them out.
 
-use crate::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 
 /// The chance of each feature, in percent.
 const CHANCE: u64 = 75;
@@ -23,17 +23,17 @@ pub(super) enum Feature {
 
 /// The choices of one run.
 #[derive(Debug, Clone)]
-pub(in crate::torture) struct Swarm {
+pub(crate) struct Swarm {
     features: Vec<Feature>,
     pub(super) segment_bytes: u64,
     pub(super) segment_ms: u64,
-    pub(in crate::torture) delete_retention_ms: u64,
+    pub(crate) delete_retention_ms: u64,
     /// Keys of a partition that are written often at one time.
     pub(super) hot_keys: u64,
 }
 
 impl Swarm {
-    pub(in crate::torture) fn draw(seed: u64) -> Self {
+    pub(crate) fn draw(seed: u64) -> Self {
         let mut chance = Seeded::new(!seed);
         let mut features = vec![
             Feature::Tombstones,
@@ -60,7 +60,7 @@ impl Swarm {
     }
 
     /// Settings of every node. Topics inherit the first three, so that one node can differ.
-    pub(in crate::torture) fn node_settings(&self) -> Vec<String> {
+    pub(crate) fn node_settings(&self) -> Vec<String> {
         let fixed = [
             "log.retention.ms=-1",
             "log.cleanup.policy=delete",
@@ -76,7 +76,7 @@ impl Swarm {
     }
 
     /// For people.
-    pub(in crate::torture) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let Self { features, segment_bytes, segment_ms, delete_retention_ms, hot_keys } = self;
         format!(
             "state: {features:?}, {hot_keys} hot keys, segment.bytes={segment_bytes}, \

@@ -4,11 +4,11 @@ use super::super::tier::{FIRST_PENDING, LAST_TIERED, LOCAL_START, LOG_START, Lea
 use super::readers::bounds;
 use super::scan::Replica;
 use super::{PARTITIONS, Role, Run, Topic};
-use crate::client::admin::{ConfigChange, Resource};
-use crate::client::{Cluster, Error};
-use crate::env::rng::Seeded;
-use crate::torture::check::{CORRUPT_READ, Event, Reading, Source, TierOffsets};
-use crate::torture::nemesis::take;
+use crate::check::{CORRUPT_READ, Event, Reading, Source, TierOffsets};
+use crate::nemesis::take;
+use purlin_base::env::rng::Seeded;
+use purlin_client_core::admin::{ConfigChange, Resource};
+use purlin_client_core::{Cluster, Error};
 
 /// Look-ups by time after each uncommitted read.
 const SEEKS: usize = 4;

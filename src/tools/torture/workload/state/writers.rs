@@ -3,17 +3,17 @@
 use super::super::driver::DELIVERY_MS_MAX;
 use super::super::{PATIENCE_MS, REST, producer_options, txn};
 use super::{Feature, PARTITIONS, Role, Run, Topic};
-use crate::client::producer::{Delivery, TransactionVersion};
-use crate::client::{
+use crate::check::{Event, Place};
+use bytes::Bytes;
+use purlin_base::env::rng::Seeded;
+use purlin_base::ordered::Tree as _;
+use purlin_base::protocol::records::Header;
+use purlin_base::types::Offset;
+use purlin_client_core::producer::{Delivery, TransactionVersion};
+use purlin_client_core::{
     Admin, Error, GroupOffsets, Producer, ProducerOptions, ProducerRecord, TransactionError,
     TransactionalProducer,
 };
-use crate::env::rng::Seeded;
-use crate::protocol::records::Header;
-use crate::torture::check::{Event, Place};
-use crate::types::Offset;
-use bytes::Bytes;
-use purlin_base::ordered::Tree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -132,12 +132,12 @@ impl Run {
     }
 
     /// Keeps the writers quiet for so long, from now on.
-    pub(in crate::torture) fn pause_writers(&self, ms: i64) {
+    pub(crate) fn pause_writers(&self, ms: i64) {
         self.known().paused_until = self.now() + ms;
     }
 
     /// A producer that is connected to every leader.
-    pub(in crate::torture) async fn connected_producer(&self) -> Option<Producer> {
+    pub(crate) async fn connected_producer(&self) -> Option<Producer> {
         let producer = self.producer(DELIVERY_MS_MAX).await.ok()?;
         let mut chance = self.chance();
         for topic in self.lasting_topics() {
@@ -147,7 +147,7 @@ impl Run {
     }
 
     /// Sends several batches to every partition, and waits for no response.
-    pub(in crate::torture) async fn write_blindly(&self, producer: &Producer) {
+    pub(crate) async fn write_blindly(&self, producer: &Producer) {
         let mut chance = self.chance();
         for _ in 0..4 {
             for topic in self.lasting_topics() {
@@ -194,7 +194,7 @@ impl Run {
     }
 
     /// Writes to every partition until each has acknowledged a record. False if `until` comes first.
-    pub(in crate::torture) async fn write_everywhere(&self, until: Instant) -> bool {
+    pub(crate) async fn write_everywhere(&self, until: Instant) -> bool {
         let mut chance = self.chance();
         let mut left = self.lasting_topics();
         while let Some(topic) = left.last() {

@@ -1,9 +1,9 @@
 //! A group offset that transactions count up. In the history it is a register.
 
-use crate::client::{Admin, Error, GroupOffsets};
-use crate::torture::history::{Action, Key, Kind, Process, Register};
-use crate::torture::workload::World;
-use crate::types::Offset;
+use crate::history::{Action, Key, Kind, Process, Register};
+use crate::workload::World;
+use purlin_base::types::Offset;
+use purlin_client_core::{Admin, Error, GroupOffsets};
 
 /// The register's "node" for reads without `require_stable`, which may lag but never go back.
 const LAGGING: i32 = 0;

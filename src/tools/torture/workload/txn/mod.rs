@@ -10,11 +10,11 @@ mod process;
 
 use super::driver::DELIVERY_MS_MAX;
 use super::{REST, World, producer_options};
-use crate::client::producer::TransactionVersion;
-use crate::client::{Error, ProducerOptions, TransactionOptions, TransactionalProducer};
-use crate::torture::history::Kind;
+use crate::history::Kind;
 use counter::Counter;
 use process::{Client, Outcome};
+use purlin_client_core::producer::TransactionVersion;
+use purlin_client_core::{Error, ProducerOptions, TransactionOptions, TransactionalProducer};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

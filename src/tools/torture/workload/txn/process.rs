@@ -1,16 +1,16 @@
 //! One process of the `txn` workload: a transactional producer and a `read_committed` consumer.
 
 use super::{SLOTS, Slot, TIME_OUT_EVERY, TIMEOUT};
-use crate::client::producer::TransactionVersion;
-use crate::client::{Consumer, Error, StartAt, TransactionError, TransactionalProducer};
-use crate::env::rng::Seeded;
-use crate::torture::check::UNFENCED;
-use crate::torture::history::{Action, Assign, Key, Kind, Process, Step};
-use crate::torture::workload::World;
-use crate::torture::workload::applications::record;
-use crate::torture::workload::driver::Seen;
-use crate::torture::workload::queue::{consumer_options, take};
-use crate::types::Offset;
+use crate::check::UNFENCED;
+use crate::history::{Action, Assign, Key, Kind, Process, Step};
+use crate::workload::World;
+use crate::workload::applications::record;
+use crate::workload::driver::Seen;
+use crate::workload::queue::{consumer_options, take};
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::Offset;
+use purlin_client_core::producer::TransactionVersion;
+use purlin_client_core::{Consumer, Error, StartAt, TransactionError, TransactionalProducer};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

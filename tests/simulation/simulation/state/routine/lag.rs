@@ -12,9 +12,9 @@ use bytes::Bytes;
 use purlin_base::env::disk::Disk as _;
 use purlin_base::protocol::records::{BatchIter, decode_records};
 use purlin_base::types::NodeId;
-use purlin_net::rpc::replica::{FetchRequest, FetchResponse};
-use purlin_server::limits::STOP_MS_MAX;
-use purlin_storage::log::read_small;
+use purlin_node::limits::STOP_MS_MAX;
+use purlin_rpc::replica::{FetchRequest, FetchResponse};
+use purlin_storage::read_small;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 

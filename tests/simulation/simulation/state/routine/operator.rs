@@ -12,9 +12,9 @@ use super::promise::Promise;
 use purlin_base::env::clock::ManualClock;
 use purlin_base::types::invariant::Invariant;
 use purlin_base::types::{NodeId, TopicName};
-use purlin_metadata::metadata::state::configs::{ConfigResource, DRAIN};
-use purlin_metadata::metadata::state::plan::{Layout, LayoutPartition, plan_removal};
-use purlin_metadata::metadata::state::{
+use purlin_metadata::state::configs::{ConfigResource, DRAIN};
+use purlin_metadata::state::plan::{Layout, LayoutPartition, plan_removal};
+use purlin_metadata::state::{
     AlterConfigs, AlterReassignments, Command, ConfigAlteration, ConfigChange, ConfigOp,
     ConfigOpKind, Reassignment, UnregisterBroker,
 };

@@ -3,7 +3,7 @@
 use super::super::super::Sim;
 use super::super::port::Place;
 use purlin_base::types::NodeId;
-use purlin_metadata::metadata::state::{Partition, State};
+use purlin_metadata::state::{Partition, State};
 
 /// A topic's replication factor and `min.insync.replicas`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! What a node of the model stores: a vote, a log, and the marks beside them.
 
-use crate::metadata::raft::clean_stop::CleanStop;
-use crate::metadata::raft::divergence::{History, Starts};
-use crate::metadata::raft::rules::{self, Seat, Voters};
-use crate::metadata::raft::types::{LogId, Vote, node_id};
-use crate::types::{BrokerEpoch, IncarnationId, NodeId};
+use crate::raft::clean_stop::CleanStop;
+use crate::raft::divergence::{History, Starts};
+use crate::raft::rules::{self, Seat, Voters};
+use crate::raft::types::{LogId, Vote, node_id};
+use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 

@@ -4,12 +4,12 @@ use super::disk::{Fact, SLOTS, Set};
 use super::judge::{Invariant, Rare};
 use super::replication::Delivery;
 use super::world::{Node, Role, World};
-use crate::metadata::raft::calls::VoteResponse;
-use crate::metadata::raft::hearing::{Learner, Responses, TermSkip};
-use crate::metadata::raft::rules::{self, Candidate, Report, Survey, Trust, Verdict};
-use crate::metadata::raft::transfer::Release;
-use crate::metadata::raft::types::Vote;
-use crate::metadata::raft::{progress, survey};
+use crate::raft::calls::VoteResponse;
+use crate::raft::hearing::{Learner, Responses, TermSkip};
+use crate::raft::rules::{self, Candidate, Report, Survey, Trust, Verdict};
+use crate::raft::transfer::Release;
+use crate::raft::types::Vote;
+use crate::raft::{progress, survey};
 use std::time::Duration;
 
 impl World {

@@ -5,9 +5,9 @@
 use super::disk::{Brokers, Disk, Entry, Fact, SLOTS, Set, broker_epoch, last_members};
 use super::world::{Role, World};
 use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
-use crate::metadata::raft::divergence::Witness;
-use crate::metadata::raft::hearing::Audience;
-use crate::metadata::raft::types::Vote;
+use crate::raft::divergence::Witness;
+use crate::raft::hearing::Audience;
+use crate::raft::types::Vote;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,12 +14,12 @@ mod search;
 mod votes;
 mod world;
 
-use crate::metadata::raft::hearing::Audience;
-use crate::types::mutant::Mutant;
-use crate::types::version::MetadataVersion;
+use crate::raft::hearing::Audience;
 use action::Action;
 use disk::Set;
 use judge::{Rare, Violation};
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::version::MetadataVersion;
 use search::{Trace, Walks};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -107,7 +107,7 @@ fn every_rare_state_is_reached() {
 #[test]
 fn the_voters_keep_their_invariants() {
     const SHORT_WALKS: u32 = 300;
-    let seed = crate::seed::get(1);
+    let seed = purlin_base::testing::seed::get(1);
     let seconds: Option<u64> =
         setting("PURLIN_VOTERS_SECONDS").map(|text| text.parse().expect("seconds"));
     let mut shapes = shapes();

@@ -3,10 +3,10 @@
 use super::disk::{Brokers, Entry, Fact, Members, Set, last_members};
 use super::judge::{Invariant, Rare};
 use super::world::{Node, Role, World};
-use crate::metadata::raft::divergence::Starts;
-use crate::metadata::raft::rules::Intake;
-use crate::metadata::raft::types::{LogId, Vote};
-use crate::metadata::raft::{hearing, progress};
+use crate::raft::divergence::Starts;
+use crate::raft::rules::Intake;
+use crate::raft::types::{LogId, Vote};
+use crate::raft::{hearing, progress};
 
 /// What becomes of one append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::action::{Action, Kind};
 use super::disk::last_members;
 use super::judge::{Rare, Violation, holds};
 use super::world::{Role, Shape, World};
-use crate::metadata::raft::types::Vote;
+use crate::raft::types::Vote;
 use stateright::{Checker as _, Model, Property};
 use std::collections::BTreeMap;
 

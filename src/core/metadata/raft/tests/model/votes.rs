@@ -8,17 +8,18 @@ use super::super::Dice;
 use super::action::{Action, Kind};
 use super::disk::{Fact, Members, SLOTS, Set, last_members};
 use super::world::{Role, Shape, World};
-use crate::limits::{BROKER_SESSION_TIMEOUT_MS, MEMBERSHIP_LAG_ENTRIES_MAX};
-use crate::metadata::controller::membership::succession::{self, Wanted};
-use crate::metadata::controller::membership::{self, Change, Member, Node, View, vote_move};
-use crate::metadata::liveness::{Patience, Silence};
-use crate::metadata::raft::Peer;
-use crate::metadata::raft::hearing::Audience;
-use crate::metadata::raft::transfer;
-use crate::metadata::state::configs::voters;
-use crate::metadata::state::tests::{Script, versions::upgraded};
-use crate::types::mutant::Mutant;
-use crate::types::version::MetadataVersion;
+use crate::controller::membership::succession::{self, Wanted};
+use crate::controller::membership::{self, Change, Member, Node, View, vote_move};
+use crate::limits::MEMBERSHIP_LAG_ENTRIES_MAX;
+use crate::liveness::{Patience, Silence};
+use crate::raft::hearing::Audience;
+use crate::raft::{Peer, transfer};
+use crate::state::configs::voters;
+use crate::state::tests::Script;
+use crate::state::tests::versions::upgraded;
+use purlin_base::types::mutant::Mutant;
+use purlin_base::types::version::MetadataVersion;
+use purlin_settings::limits::BROKER_SESSION_TIMEOUT_MS;
 use std::collections::BTreeSet;
 
 const NODES: Set = Set::first(5);
@@ -574,7 +575,7 @@ fn traces_break_a_rule_on_the_controllers_role_only_with_their_bug() {
 fn the_votes_keep_their_rules_in_random_histories() {
     const WALKS: u32 = 200;
     const STEPS: usize = 50;
-    let seed = crate::seed::get(1);
+    let seed = purlin_base::testing::seed::get(1);
     let mut dice = Dice(seed);
     let mut replacements = 0;
     for _ in 0..WALKS {

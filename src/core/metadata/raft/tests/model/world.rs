@@ -2,14 +2,14 @@
 
 use super::disk::{Disk, Entry, Fact, Members, SLOTS, Set, broker_epoch};
 use super::judge::{Judge, Rare};
-use crate::metadata::raft::clean_stop::CleanStop;
-use crate::metadata::raft::divergence::{self, Witness};
-use crate::metadata::raft::hearing::Audience;
-use crate::metadata::raft::progress::Progress;
-use crate::metadata::raft::rules::{self, Standing, Trust};
-use crate::metadata::raft::types::{LogId, Vote, node_id};
-use crate::types::version::MetadataVersion;
-use crate::types::{BrokerEpoch, TimestampMs};
+use crate::raft::clean_stop::CleanStop;
+use crate::raft::divergence::{self, Witness};
+use crate::raft::hearing::Audience;
+use crate::raft::progress::Progress;
+use crate::raft::rules::{self, Standing, Trust};
+use crate::raft::types::{LogId, Vote, node_id};
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{BrokerEpoch, TimestampMs};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 

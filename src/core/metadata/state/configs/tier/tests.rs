@@ -3,7 +3,7 @@
 use super::super::super::tests::{Script, versions::upgraded};
 use super::super::StaticConfigs;
 use super::*;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 
 fn map(words: &str) -> ConfigMap {
     let pairs = words.split(' ').filter_map(|word| word.split_once('='));

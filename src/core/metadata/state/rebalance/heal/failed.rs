@@ -1,8 +1,8 @@
 //! Decides which offline replicas of running nodes are replaced. A new controller counts afresh.
 
 use super::timers::timeout_ms;
-use crate::metadata::state::State;
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use crate::state::State;
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) type Replica = (TopicId, PartitionIndex, NodeId);

@@ -22,9 +22,9 @@ use super::disks::Disk;
 use super::plan::Sizes;
 use super::run::Move;
 use crate::limits::rebalance::SHED_PAUSE_MS;
-use crate::types::NodeId;
-use crate::types::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
 use moves::Planner;
+use purlin_admin_api::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
+use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 use spread::Spreader;
 use std::collections::BTreeMap;
@@ -33,9 +33,9 @@ use timers::Timers;
 
 /// The replicated state. The order of variants and fields here is the stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in super::super) struct Healing {
+pub(in crate::state) struct Healing {
     /// See [`super::super::migration`].
-    pub(in super::super) on_by_default: bool,
+    pub(in crate::state) on_by_default: bool,
     absences: BTreeMap<NodeId, Downtime>,
     pub(super) disks: BTreeMap<NodeId, Disk>,
 }
@@ -99,7 +99,7 @@ impl State {
 }
 
 /// Call when a node is removed.
-pub(in super::super) fn forget(state: &mut State, id: NodeId) {
+pub(in crate::state) fn forget(state: &mut State, id: NodeId) {
     let healing = Arc::make_mut(&mut state.healing);
     healing.absences.remove(&id);
     healing.disks.remove(&id);

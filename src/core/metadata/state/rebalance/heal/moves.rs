@@ -6,9 +6,9 @@ use super::super::plan::Sizes;
 use super::super::run::Move;
 use super::failed::Replica;
 use crate::limits::rebalance::{BLOCKED_EXAMPLES_MAX, COPIES_PER_NODE_MAX, MOVES_MAX};
-use crate::types::rebalance::{Blocked, Obstacle, Progress};
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_admin_api::rebalance::{Blocked, Obstacle, Progress};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,10 +8,10 @@ use super::super::super::State;
 use super::super::racks::Racks;
 use super::moves::{self, Delay, Place, Planner};
 use crate::limits::rebalance::{RACK_SETTLE_MS, RACK_SETTLE_MS_MAX};
-use crate::types::rebalance::{Obstacle, Phase, Progress};
-use crate::types::version::Feature;
-use crate::types::{BrokerEpoch, NodeId};
+use purlin_admin_api::rebalance::{Obstacle, Phase, Progress};
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::version::Feature;
+use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The controller's memory of the repair of racks, for one term.

@@ -8,11 +8,11 @@ use super::super::super::configs::ConfigResource;
 use super::super::super::{State, migration, succession};
 use super::Downtime;
 use crate::limits::rebalance::{DOWN_CHECKPOINTS, NODE_TIMEOUT_MS_MIN, SETTLE_MS_MAX};
-use crate::settings::Only;
-use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
-use crate::types::NodeId;
-use crate::types::rebalance::DownState;
+use purlin_admin_api::rebalance::DownState;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
+use purlin_settings::Only;
+use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The timeout of one node or of the cluster, unless replacement is off.

@@ -3,8 +3,8 @@
 use super::Counted as _;
 use super::replicas::Board;
 use crate::limits::rebalance::{BYTES_TOLERANCE_MIN, BYTES_TOLERANCE_PERCENT};
-use crate::types::NodeId;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 
 /// An exchange must narrow the gap between two nodes by at least 1/N of the bytes that it copies.

@@ -2,11 +2,11 @@
 
 use super::{Counted, Item, LayoutBroker, Tally, usable};
 use crate::limits::rebalance::ROUNDS_MAX;
-use crate::types::NodeId;
+use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The replicas of each item, reordered so that leaders are even.
-pub(in crate::metadata::state) fn balance_leaders(
+pub(in crate::state) fn balance_leaders(
     brokers: &[LayoutBroker],
     items: &[Item],
 ) -> Vec<Vec<NodeId>> {

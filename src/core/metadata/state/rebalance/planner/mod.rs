@@ -11,23 +11,23 @@ mod replicas;
 
 use super::super::plan::LayoutBroker;
 use crate::limits::rebalance::ROUNDS_MAX;
-use crate::types::NodeId;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-pub(in super::super) use leaders::balance_leaders;
+pub(in crate::state) use leaders::balance_leaders;
 
 /// One partition.
 #[derive(Debug, Clone)]
-pub(in super::super) struct Item {
+pub(in crate::state) struct Item {
     /// Topics are numbered from zero.
-    pub(in super::super) topic: usize,
+    pub(in crate::state) topic: usize,
     /// The preferred leader is first.
-    pub(in super::super) replicas: Vec<NodeId>,
-    pub(in super::super) leader: Option<NodeId>,
-    pub(in super::super) bytes: u64,
+    pub(in crate::state) replicas: Vec<NodeId>,
+    pub(in crate::state) leader: Option<NodeId>,
+    pub(in crate::state) bytes: u64,
     /// It adds to its nodes' load, but must not change.
-    pub(in super::super) fixed: bool,
+    pub(in crate::state) fixed: bool,
 }
 
 /// What the nodes' disks can take.

@@ -2,8 +2,8 @@
 
 use super::{Capacity, Counted, Item, LayoutBroker, Tally, usable};
 use crate::limits::rebalance::{BYTES_SEARCH_MAX, CANDIDATES_MAX};
-use crate::types::NodeId;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A layout while it is being balanced.

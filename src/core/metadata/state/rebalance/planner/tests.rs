@@ -1,7 +1,7 @@
 //! Properties of the planner on seeded random clusters, and examples with exact move counts.
 
 use super::*;
-use crate::metadata::state::record::fingerprint;
+use crate::state::record::fingerprint;
 
 const GB: u64 = 1_000_000_000;
 
@@ -111,7 +111,7 @@ fn racks(brokers: &[LayoutBroker], replicas: &[NodeId]) -> usize {
 
 #[test]
 fn any_layout_ends_even_per_topic_and_overall_and_then_stays() {
-    for seed in crate::seed::range(0..400) {
+    for seed in purlin_base::testing::seed::range(0..400) {
         let rng = &mut Seeded::new(seed);
         let old = pick(rng, 1, 6);
         let (nodes, items) = (old + pick(rng, 0, 4), random_items(rng, old));
@@ -132,7 +132,7 @@ fn any_layout_ends_even_per_topic_and_overall_and_then_stays() {
 
 #[test]
 fn racks_pins_and_unusable_nodes_are_respected() {
-    for seed in crate::seed::range(0..400) {
+    for seed in purlin_base::testing::seed::range(0..400) {
         let rng = &mut Seeded::new(seed);
         let old = pick(rng, 2, 7);
         let mut items = random_items(rng, old);
@@ -166,7 +166,7 @@ fn racks_pins_and_unusable_nodes_are_respected() {
 #[test]
 fn growing_an_even_cluster_copies_little_more_than_the_new_nodes_must_get() {
     let (mut needed, mut copied) = (0, 0);
-    for seed in crate::seed::range(0..200) {
+    for seed in purlin_base::testing::seed::range(0..200) {
         let rng = &mut Seeded::new(seed);
         let old = pick(rng, 1, 6);
         let (nodes, items) = (old + pick(rng, 1, 4), random_items(rng, old));
@@ -217,7 +217,7 @@ fn large_partitions_are_exchanged_for_small_ones() {
 
 #[test]
 fn bytes_end_within_the_tolerance_if_partitions_are_small_enough() {
-    for seed in crate::seed::range(0..50) {
+    for seed in purlin_base::testing::seed::range(0..50) {
         let rng = &mut Seeded::new(seed);
         let mut items: Vec<Item> = (0..4).flat_map(|number| topic(number, 30, 2, 3)).collect();
         for item in &mut items {
@@ -262,7 +262,7 @@ fn replicas_and_bytes_follow_the_sizes_of_the_disks_and_leaders_stay_even() {
 
 #[test]
 fn on_unequal_disks_a_second_plan_copies_nothing_and_no_limit_is_exceeded() {
-    for seed in crate::seed::range(0..300) {
+    for seed in purlin_base::testing::seed::range(0..300) {
         let rng = &mut Seeded::new(seed);
         let old = pick(rng, 2, 6);
         let (nodes, items) = (old + pick(rng, 0, 3), random_items(rng, old));

@@ -9,10 +9,10 @@ use super::super::super::stop_cost::{Cost, Harm, Roster, Stop};
 use super::super::super::sweep::shared_config;
 use super::Racks;
 use crate::limits::rebalance::BLOCKED_EXAMPLES_MAX;
-use crate::types::NodeId;
-use crate::types::findings as codes;
-use crate::types::health::Finding;
-use crate::types::rebalance::{DownState, HealingStatus, Progress};
+use purlin_admin_api::findings as codes;
+use purlin_admin_api::health::Finding;
+use purlin_admin_api::rebalance::{DownState, HealingStatus, Progress};
+use purlin_base::types::NodeId;
 
 /// Fewer racks cannot all hold a minority of the voters.
 const RACKS_MIN: usize = 3;

@@ -7,10 +7,10 @@ use super::super::super::{AdmitNode, succession};
 use super::super::{Disk, Heal, Healer, is_rebuilding};
 use super::*;
 use crate::limits::rebalance::SHED_PAUSE_MS;
-use crate::settings::broker::{
+use purlin_admin_api::rebalance::{DownNode, DownState, Obstacle, Progress};
+use purlin_settings::broker::{
     CORDONED_LOG_DIRS, MAINTENANCE, REBALANCE_NODE_TIMEOUT_MS, REBALANCE_SOFT_PINS_ENABLE,
 };
-use crate::types::rebalance::{DownNode, DownState, Obstacle, Progress};
 use std::collections::BTreeSet;
 
 /// The default node timeout.
@@ -423,7 +423,7 @@ fn a_rebalance_fills_disks_in_proportion_and_evens_out_nodes_that_share_a_full_o
 
 #[test]
 fn random_deaths_returns_joins_and_failovers_end_whole_and_keep_every_holder() {
-    for seed in crate::seed::range(0..12) {
+    for seed in purlin_base::testing::seed::range(0..12) {
         let mut draws = 0_u64;
         let mut below = |bound: usize| {
             draws += 1;

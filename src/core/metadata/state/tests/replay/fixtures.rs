@@ -3,11 +3,11 @@
 //! The types here spell out the released layouts, so they do not change with the Raft library.
 
 use super::{Records, records_of, upgrade_folder};
-use crate::metadata::state::proposal::Proposal;
-use crate::metadata::state::{Delta, State, codec};
-use crate::protocol::records::{BatchHeader, decode_records};
-use crate::types::{ClusterId, NodeId};
+use crate::state::proposal::Proposal;
+use crate::state::{Delta, State, codec};
 use bytes::{Buf as _, Bytes};
+use purlin_base::protocol::records::{BatchHeader, decode_records};
+use purlin_base::types::{ClusterId, NodeId};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

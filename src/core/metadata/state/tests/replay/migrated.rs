@@ -1,10 +1,10 @@
 //! The state at the end of each frozen log migrates, whole.
 
 use super::{Records, logs, records_of, unrecordable};
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::record::{self, Loader};
-use crate::metadata::state::{Broker, Command, Delta, State, apply, features, migration};
-use crate::types::version::MetadataVersion;
+use crate::state::configs::ConfigResource;
+use crate::state::record::{self, Loader};
+use crate::state::{Broker, Command, Delta, State, apply, features, migration};
+use purlin_base::types::version::MetadataVersion;
 use std::sync::Arc;
 
 /// Calls `check` with the name and the last state of every log that needs migration.

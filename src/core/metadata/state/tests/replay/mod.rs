@@ -13,12 +13,12 @@ mod recorder;
 mod rules;
 mod walk;
 
-use crate::metadata::state::proposal::Proposal;
-use crate::metadata::state::record::{self, Loader};
-use crate::metadata::state::{Delta, Refusal, Response, State, codec};
-use crate::protocol::records::Compression;
-use crate::protocol::records::codec::{compress, decompress};
-use crate::types::version::MetadataVersion;
+use crate::state::proposal::Proposal;
+use crate::state::record::{self, Loader};
+use crate::state::{Delta, Refusal, Response, State, codec};
+use purlin_base::protocol::records::Compression;
+use purlin_base::protocol::records::codec::{compress, decompress};
+use purlin_base::types::version::MetadataVersion;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;

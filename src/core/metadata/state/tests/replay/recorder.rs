@@ -2,21 +2,21 @@
 
 use super::super::{admission, create_topics, registration};
 use super::{FORMAT, Item, Log, RELEASED, records_of};
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::handover::{self, Clearance};
-use crate::metadata::state::proposal::{Extension, Proposal};
-use crate::metadata::state::rebalance;
-use crate::metadata::state::recovery::Risk;
-use crate::metadata::state::validated::{self, AddedTopic};
-use crate::metadata::state::{
+use crate::state::configs::ConfigResource;
+use crate::state::handover::{self, Clearance};
+use crate::state::proposal::{Extension, Proposal};
+use crate::state::recovery::Risk;
+use crate::state::validated::{self, AddedTopic};
+use crate::state::{
     AdmitNode, AllocateProducerIds, AlterConfigs, AlterPartitions, AlterReassignments,
     ChangeFencing, Command, ConfigAlteration, ConfigChange, ConfigMap, ConfigOp, ConfigOpKind,
     CreatePartitions, CreateTopics, DeleteTopics, Delta, ElectLeaders, ElectionKind, FencingChange,
     IsrChange, LeaderRecoveryState, MorePartitions, NewTopic, Partition, Reassignment,
     RegisterBroker, Response, State, Topic, TopicSelector, codec, features, growth, mirror,
+    rebalance,
 };
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
-use crate::types::{
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicId, TopicName,
 };
 use serde::Serialize;

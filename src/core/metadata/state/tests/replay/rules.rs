@@ -5,11 +5,11 @@
 
 use super::recorder::{Place, Recorder, nodes, topic_resource};
 use super::{Log, records_of};
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::mirror::Step;
-use crate::metadata::state::recovery::Risk;
-use crate::metadata::state::{ConfigMap, ElectionKind, Response, forced, rebalance};
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use crate::state::configs::ConfigResource;
+use crate::state::mirror::Step;
+use crate::state::recovery::Risk;
+use crate::state::{ConfigMap, ElectionKind, Response, forced, rebalance};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
 const FIRST: PartitionIndex = PartitionIndex(0);

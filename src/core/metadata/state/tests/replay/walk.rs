@@ -2,18 +2,18 @@
 
 use super::Log;
 use super::recorder::{Place, Recorder, from_fields, nodes, topic_resource};
-use crate::env::rng::Seeded;
-use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::configs::named::Named;
-use crate::metadata::state::links::LeaderMove;
-use crate::metadata::state::mirror::Step;
-use crate::metadata::state::proposal::Extension;
-use crate::metadata::state::rebalance::Change;
-use crate::metadata::state::recovery::Risk;
-use crate::metadata::state::{Command, ConfigMap, ElectionKind, ReplicasFailed, bucket};
-use crate::types::rebalance::Work;
-use crate::types::{NodeId, Offset, PartitionIndex};
+use crate::state::bounds::{Advance, AdvanceBounds, Bound};
+use crate::state::configs::ConfigResource;
+use crate::state::configs::named::Named;
+use crate::state::links::LeaderMove;
+use crate::state::mirror::Step;
+use crate::state::proposal::Extension;
+use crate::state::rebalance::Change;
+use crate::state::recovery::Risk;
+use crate::state::{Command, ConfigMap, ElectionKind, ReplicasFailed, bucket};
+use purlin_admin_api::rebalance::Work;
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::{NodeId, Offset, PartitionIndex};
 
 const TOPICS: [&str; 3] = ["a", "b", "__consumer_offsets"];
 

@@ -1,11 +1,11 @@
 //! What a search looks for, apart from its jq filter.
 
-use crate::client::consumer::ConsumerRecord;
-use crate::console::error::Error;
-use crate::console::fields::Fields;
+use crate::error::Error;
+use crate::fields::Fields;
 use crate::limits::console::SEARCH_TEXT_BYTES_MAX;
-use crate::typed::NumberFormat;
-use crate::typed::text::unescaped;
+use purlin_client_core::consumer::ConsumerRecord;
+use purlin_records::typed::NumberFormat;
+use purlin_records::typed::text::unescaped;
 use serde_json::Value;
 
 /// A record must satisfy all that are given.

@@ -1,15 +1,14 @@
 //! The request of a search.
 
 use super::criteria::Criteria;
-use crate::client::StartAt;
-use crate::client::consumer::Isolation;
-use crate::console::api::records::decode;
-use crate::console::api::records::{Cursor, parse_cursor};
-use crate::console::error::Error;
-use crate::console::fields::Fields;
+use crate::api::records::{Cursor, decode, parse_cursor};
+use crate::error::Error;
+use crate::fields::Fields;
 use crate::limits::console::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
-use crate::typed::NumberFormats;
-use crate::types::{Offset, TimestampMs};
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_client_core::StartAt;
+use purlin_client_core::consumer::Isolation;
+use purlin_records::typed::NumberFormats;
 use serde_json::Value;
 
 pub(super) struct Query {

@@ -2,16 +2,16 @@
 
 use super::criteria::Criteria;
 use super::query::Query;
-use crate::client::consumer::{ConsumerRecord, Lookup};
-use crate::client::{Cluster, Consumer, ConsumerOptions, StartAt};
-use crate::console::api::records::decode::Decoding;
-use crate::console::api::records::{Cursor, format_cursor, shown};
-use crate::console::error::Error;
-use crate::jq::{self, Filter};
+use crate::api::records::decode::Decoding;
+use crate::api::records::{Cursor, format_cursor, shown};
+use crate::error::Error;
 use crate::limits::console as limits;
-use crate::limits::jq::CHUNK_BYTES;
-use crate::typed::Numbers;
-use crate::types::Offset;
+use purlin_base::types::Offset;
+use purlin_client_core::consumer::{ConsumerRecord, Lookup};
+use purlin_client_core::{Cluster, Consumer, ConsumerOptions, StartAt};
+use purlin_records::jq::{self, Filter};
+use purlin_records::limits::jq::CHUNK_BYTES;
+use purlin_records::typed::Numbers;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -5,12 +5,12 @@
 
 use super::expression::{Expression, Needle, Step};
 use super::value::{Kind, Value};
-use crate::client::consumer::ConsumerRecord;
 use crate::jq::filter::json;
 use crate::jq::numbers::may_order_wrongly;
 use crate::limits::jq::{SHORTCUT_DEPTH_MAX, SHORTCUT_SCANS_MAX, SHORTCUT_STEP_BYTES};
 use crate::typed::Numbers;
 use purlin_base::encoding::without_bom;
+use purlin_client_core::consumer::ConsumerRecord;
 use std::cell::Cell;
 use std::cmp::Ordering;
 

@@ -11,11 +11,11 @@ mod tests;
 mod value;
 
 use super::record_bytes;
-use crate::client::consumer::ConsumerRecord;
 use crate::limits::jq::SHORTCUT_RECORD_BYTES_MAX;
 use crate::typed::Numbers;
 use evaluate::Evaluation;
 use expression::Expression;
+use purlin_client_core::consumer::ConsumerRecord;
 use serde::{Deserialize, Serialize};
 use value::Value;
 

@@ -1,14 +1,14 @@
 //! The shortcut against the plain evaluation of the same filters.
 
 use super::Shortcut;
-use crate::client::consumer::ConsumerRecord;
-use crate::env::rng::Seeded;
 use crate::jq::filter::worker;
 use crate::jq::{frame, program};
-use crate::protocol::records::{Header, TimestampKind};
 use crate::typed::Numbers;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::records::{Header, TimestampKind};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_client_core::consumer::ConsumerRecord;
 
 const VALUES: &str = r#"null true false 0 -0 7 -7 7.0 70e-1 0.1 -0.0 1e999 9007199254740993
     9223372036854775807 -9223372036854775808 99999999999999999999 "" "7" "07" "1e1" "x" "X" "\u0078"
@@ -70,7 +70,7 @@ fn jq_neither_matches_nor_fails_on_a_rejected_record() {
         let object = [b" { \"a\" : ", value, b", \"b\": [ ", value, b" , 1 ] }"].concat();
         records.extend([record(value, Some(&object)), record(&object, Some(value))]);
     }
-    let seed = crate::seed::get(1);
+    let seed = purlin_base::testing::seed::get(1);
     let (mut random, mut rejected) = (Seeded::new(seed), 0);
     for round in 0..1_000 {
         let root = pick(&mut random, ROOTS.split(' '));

@@ -2,8 +2,8 @@
 
 use super::{Ticket, Verdict, World};
 use crate::delivery::state::{ReceiptAck, Redemption};
-use crate::types::Offset;
-use crate::types::receipts::{Holder, Verb};
+use purlin_admin_api::receipts::{Holder, Verb};
+use purlin_base::types::Offset;
 
 #[derive(Clone, Copy)]
 pub(super) struct Receipt {

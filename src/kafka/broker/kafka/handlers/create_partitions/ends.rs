@@ -4,16 +4,16 @@
 //! fails, readers ignore the entry, and the next one replaces it.
 
 use crate::kafka::context::Context;
-use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::{
-    AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind, MorePartitions,
-    Response, State, Topic,
-};
-use crate::types::former_ends::{ENDS_CONFIG, FormerEnds};
-use crate::types::{NodeId, Offset, TopicPartition};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
+use purlin_base::types::former_ends::{ENDS_CONFIG, FormerEnds};
+use purlin_base::types::{NodeId, Offset, TopicPartition};
+use purlin_metadata::state::configs::ConfigResource;
+use purlin_metadata::state::{
+    AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind, MorePartitions,
+    Response, State, Topic,
+};
 use std::collections::BTreeMap;
 
 /// Topics whose ends are recorded at a time.

@@ -1,15 +1,15 @@
 //! Broker configs whose value in force can differ from the configured one. The configured value
 //! stays visible among the synonyms.
 
-use crate::coordinator::txn::TRANSACTIONS_TOPIC;
-use crate::coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
-use crate::env::descriptors::Shares;
 use crate::kafka::context::Context;
-use crate::limits::GROUP_MEMBERS_MAX;
-use crate::metadata::Image;
-use crate::metadata::state::configs::{ConfigEntry, ConfigSource, voters};
-use crate::settings::broker::names;
-use crate::settings::topic::{MIN_INSYNC_REPLICAS, SEGMENT_BYTES};
+use purlin_base::env::descriptors::Shares;
+use purlin_coordinator::limits::GROUP_MEMBERS_MAX;
+use purlin_coordinator::txn::TRANSACTIONS_TOPIC;
+use purlin_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::{ConfigEntry, ConfigSource, voters};
+use purlin_settings::broker::names;
+use purlin_settings::topic::{MIN_INSYNC_REPLICAS, SEGMENT_BYTES};
 
 /// Replaces the entry's value with the one that the node uses.
 pub(super) fn correct(context: &Context, image: &Image, entry: &mut ConfigEntry) {

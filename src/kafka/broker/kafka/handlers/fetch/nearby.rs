@@ -10,12 +10,12 @@
 //!   resets its offset.
 //! - A consumer that has come back stays for a while, because the leader may not know why it did.
 
-use crate::env::sync::Mutex;
 use crate::kafka::fetch_session::PartitionKey;
 use crate::kafka::view::View;
-use crate::metadata::state::Partition;
-use crate::types::{LeaderEpoch, NodeId};
 use ahash::HashMap;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{LeaderEpoch, NodeId};
+use purlin_metadata::state::Partition;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -81,11 +81,11 @@ mod tests {
     use super::*;
     use crate::kafka::fetch_session::TopicRef;
     use crate::kafka::testing::{Cluster, partition};
-    use crate::metadata::state::configs::ConfigResource;
-    use crate::metadata::state::{
+    use purlin_base::types::PartitionIndex;
+    use purlin_metadata::state::configs::ConfigResource;
+    use purlin_metadata::state::{
         AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind, Response,
     };
-    use crate::types::PartitionIndex;
 
     const FOLLOWER: NodeId = NodeId(2);
 
@@ -130,7 +130,7 @@ mod tests {
 
         for (value, is_wanted) in [("true", false), ("false", true)] {
             let op = ConfigOp {
-                name: crate::metadata::state::configs::DRAIN.to_owned(),
+                name: purlin_metadata::state::configs::DRAIN.to_owned(),
                 kind: ConfigOpKind::Set,
                 value: Some(value.to_owned()),
             };

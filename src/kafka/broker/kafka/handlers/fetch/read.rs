@@ -1,8 +1,8 @@
 //! Reads the partitions of a fetch, within its limits.
 
-use crate::log::compact::occupied::Audience;
-use crate::log::{BatchLimit, Outgoing};
 use purlin_base::ordered::CollectTree as _;
+use purlin_storage::compact::occupied::Audience;
+use purlin_storage::{BatchLimit, Outgoing};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -18,19 +18,18 @@ use crate::kafka::fetch_watch::{Basis, Watch};
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
-use crate::metadata::Image;
-use crate::metadata::state;
-use crate::partition::{
-    Error, Isolation, Offsets, Partition, ReadAnswer, ReadRequest, Reads, Records,
-};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
-use crate::protocol::records::{BatchHeader, Compression};
-use crate::security::access::{Operation, Resource};
-use crate::types::version::Feature;
-use crate::types::{NodeId, Offset, TopicPartition};
+use purlin_base::protocol::records::{BatchHeader, Compression};
+use purlin_base::types::version::Feature;
+use purlin_base::types::{NodeId, Offset, TopicPartition};
+use purlin_metadata::{Image, state};
+use purlin_replication::partition::{
+    Error, Isolation, Offsets, Partition, ReadAnswer, ReadRequest, Reads, Records,
+};
+use purlin_security::access::{Operation, Resource};
 
 /// First version that may be sent zstd (KIP-110).
 const ZSTD_SINCE: i16 = 10;
@@ -157,7 +156,7 @@ impl Reader<'_> {
             .map(|((_, wanted), _)| usize::try_from(wanted.bytes_max).unwrap_or(0))
             .reduce(usize::saturating_add)?;
         // A batch that is larger than all limits is returned alone, so one batch is paid for.
-        let mut least = limits::BATCH_BYTES_MAX_DEFAULT as usize;
+        let mut least = purlin_storage::limits::BATCH_BYTES_MAX_DEFAULT as usize;
         let budget = &self.broker.hooks.pools.responses;
         let mut lease = budget.try_take_some(asked.min(limits.bytes_max).max(least), least);
         if lease.is_none() {

@@ -3,10 +3,10 @@
 //! Invariant: a stored part keeps the whole buffer in memory, so the tail cache is charged for the rest.
 
 use crate::limits::{PRODUCE_DIVIDED_BYTES_MAX, PRODUCE_PART_BYTES_MIN, PRODUCE_PARTS_MAX};
-use crate::log::{Incoming, WalBounds};
-use crate::partition::Partition;
-use crate::protocol::messages::produce::TopicProduceData;
 use bytes::{Buf as _, Bytes};
+use purlin_base::protocol::messages::produce::TopicProduceData;
+use purlin_replication::partition::Partition;
+use purlin_storage::{Incoming, WalBounds};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -87,7 +87,7 @@ impl Drop for Parts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::messages::produce::PartitionProduceData;
+    use purlin_base::protocol::messages::produce::PartitionProduceData;
 
     #[test]
     fn java_batches_stay_in_their_request_unless_one_would_hold_too_much() {

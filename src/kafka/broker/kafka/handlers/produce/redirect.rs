@@ -4,9 +4,9 @@
 
 use super::{Row, TopicRows};
 use crate::kafka::dispatch::Broker;
-use crate::metadata::Handle;
-use crate::protocol::ErrorCode;
-use crate::types::{LeaderEpoch, TopicPartition};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{LeaderEpoch, TopicPartition};
+use purlin_metadata::Handle;
 use tokio::time::{Instant, timeout_at};
 
 /// A refused write to a partition that is being handed over.

@@ -1,13 +1,12 @@
 //! Rejects batches whose records lack a registered schema, on the topics that ask for it.
 
-use crate::kafka::Decoder;
-use crate::kafka::Rejection;
 use crate::kafka::dispatch::Broker;
 use crate::kafka::errors::ProduceFailure;
-use crate::log::RecordError;
-use crate::metadata::state::configs::validation::Validation;
-use crate::protocol::ErrorCode;
-use crate::types::TopicPartition;
+use crate::kafka::{Decoder, Rejection};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::TopicPartition;
+use purlin_metadata::state::configs::validation::Validation;
+use purlin_storage::RecordError;
 
 pub(super) async fn validate(
     broker: &Broker,

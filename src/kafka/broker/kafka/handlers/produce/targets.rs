@@ -4,21 +4,21 @@
 //! A refusal is never kept, so that each one is audited.
 
 use super::TOPIC_IDS_SINCE;
-use crate::coordinator::{SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
-use crate::env::sync::Mutex;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::ProduceFailure;
 use crate::kafka::handlers::recompress::Storing;
 use crate::kafka::handlers::{common, restore};
 use crate::kafka::read_only;
 use crate::limits::PRODUCE_TARGETS_MAX;
-use crate::metadata::Image;
-use crate::metadata::state::configs::validation::Validation;
-use crate::partition::Partition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::produce::TopicProduceData;
-use crate::security::access::{Operation, Resource};
-use crate::types::{PartitionIndex, TopicId, TopicName};
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::produce::TopicProduceData;
+use purlin_base::types::{PartitionIndex, TopicId, TopicName};
+use purlin_coordinator::{SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::validation::Validation;
+use purlin_replication::partition::Partition;
+use purlin_security::access::{Operation, Resource};
 use std::sync::Arc;
 
 /// A topic that the sender may write to, if it exists.

@@ -2,19 +2,19 @@
 //! (KIP-890).
 
 use super::targets::Target;
-use crate::coordinator::transactions::{LIMIT_REACHED, Writer};
-use crate::coordinator::txn::Producer;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::handlers::{common, transactions};
-use crate::metadata::Image;
-use crate::partition::late::{Late, have_same_records};
-use crate::partition::{Partition, TxnGuard};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::produce::ProduceRequest;
-use crate::protocol::records::BatchHeader;
-use crate::types::{PartitionIndex, TopicName, TopicPartition};
 use bytes::Bytes;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::records::BatchHeader;
+use purlin_base::types::{PartitionIndex, TopicName, TopicPartition};
+use purlin_coordinator::transactions::{LIMIT_REACHED, Writer};
+use purlin_coordinator::txn::Producer;
+use purlin_metadata::Image;
+use purlin_replication::partition::late::{Late, have_same_records};
+use purlin_replication::partition::{Partition, TxnGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

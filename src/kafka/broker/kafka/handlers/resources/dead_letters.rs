@@ -3,10 +3,10 @@
 use super::Refused;
 use crate::delivery::author::Author;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::metadata::state::ConfigChange;
-use crate::metadata::state::configs::share::DeadLetters;
-use crate::protocol::ErrorCode;
-use crate::settings::group::DEAD_LETTER_TOPIC;
+use purlin_base::protocol::ErrorCode;
+use purlin_metadata::state::ConfigChange;
+use purlin_metadata::state::configs::share::DeadLetters;
+use purlin_settings::group::DEAD_LETTER_TOPIC;
 
 /// The author to store. A change that sends letters or copies to a new place needs the rights for
 /// that. Setting the same topic again takes the letters over, if the caller has them.

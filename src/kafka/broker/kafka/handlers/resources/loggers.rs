@@ -1,10 +1,10 @@
 //! Describes and alters this node's log levels (KIP-412). Changes last until the node stops.
 
 use super::Refused;
-use crate::env::loggers::{self, LEVELS, ROOT};
-use crate::metadata::state::{ConfigChange, ConfigOp, ConfigOpKind};
-use crate::protocol::messages::describe_configs::DescribeConfigsResourceResult;
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::env::loggers::{self, LEVELS, ROOT};
+use purlin_base::protocol::messages::describe_configs::DescribeConfigsResourceResult;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_metadata::state::{ConfigChange, ConfigOp, ConfigOpKind};
 
 /// Kafka's number for the source of these configs.
 const SOURCE_BROKER_LOGGER: i8 = 6;

@@ -3,15 +3,15 @@
 use super::Refused;
 use crate::kafka::context::Context;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::metadata::Image;
-use crate::metadata::state::configs::named::{self, Named};
-use crate::metadata::state::configs::{ConfigSource, canonical};
-use crate::metadata::state::{ConfigChange, ConfigMap, RefusalKind};
-use crate::protocol::Str;
-use crate::protocol::messages::describe_configs::{
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
-use crate::settings::Setting;
+use purlin_metadata::Image;
+use purlin_metadata::state::configs::named::{self, Named};
+use purlin_metadata::state::configs::{ConfigSource, canonical};
+use purlin_metadata::state::{ConfigChange, ConfigMap, RefusalKind};
+use purlin_settings::Setting;
 
 /// Kafka's numbers for the sources of these configs.
 const SOURCE_CLIENT_METRICS: i8 = 7;
@@ -69,7 +69,7 @@ fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), Refused> {
         return Ok(());
     }
     let message = "this user may configure no more groups; delete unused configs".to_owned();
-    Err(Refused { code: crate::protocol::ErrorCode::PolicyViolation, message })
+    Err(Refused { code: purlin_base::protocol::ErrorCode::PolicyViolation, message })
 }
 
 /// Applies the changes, and returns one outcome for each.

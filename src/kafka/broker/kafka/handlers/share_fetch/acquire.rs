@@ -1,6 +1,6 @@
 //! Acquires records from the partitions of a session, at once or as soon as there are some.
 
-use crate::log::BatchLimit;
+use purlin_storage::BatchLimit;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::request::{Refusal, Scope};
 use crate::delivery::{Error, Limits, PartitionId, Queue, Taken, Waiting};
-use crate::env::spawn;
 use crate::kafka::budget::Lease;
-use crate::limits::BATCH_BYTES_MAX_DEFAULT;
 use crate::limits::delivery::{MEMORY_WAIT_MS, RETRY_MS, STORE_WAIT_MS, WATCH_TURN_MS};
-use crate::types::receipts::FetchMode;
+use purlin_admin_api::receipts::FetchMode;
+use purlin_base::env::spawn;
+use purlin_storage::limits::BATCH_BYTES_MAX_DEFAULT;
 
 /// How a fetch relates to the records that it finds.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -12,10 +12,10 @@ use super::request::{Acks, Refusal, Scope};
 use crate::delivery::state::{ReceiptAck, Redemption};
 use crate::delivery::{Error, PartitionId};
 use crate::limits::delivery::STORE_WAIT_MS;
-use crate::protocol::TaggedFields;
-use crate::protocol::messages::share_fetch::AcknowledgementBatch;
-use crate::types::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
-use crate::types::tags::RECEIPT_TAG;
+use purlin_admin_api::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
+use purlin_admin_api::tags::RECEIPT_TAG;
+use purlin_base::protocol::TaggedFields;
+use purlin_base::protocol::messages::share_fetch::AcknowledgementBatch;
 
 /// `None` for a request in a share session. The tag of a ShareAcknowledge is empty.
 pub(in crate::kafka::handlers) fn mode(tags: &TaggedFields) -> Result<Option<FetchMode>, Refusal> {

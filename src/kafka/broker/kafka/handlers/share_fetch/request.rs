@@ -8,21 +8,21 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use crate::coordinator::share::Key;
 use crate::delivery::state::{Ack, AckError, AckKind};
 use crate::delivery::{self, Delivery, Member, PartitionId, Queue, SessionError};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::view::{LeaderHint, View};
-use crate::limits::GROUP_NAME_BYTES_MAX;
 use crate::limits::delivery::{
     ACK_RANGES_MAX, MEMBER_ID_CHARS_MAX, SESSION_PARTITIONS_MAX, STORE_WAIT_MS,
 };
-use crate::protocol::messages::share_fetch::{
+use purlin_base::protocol::messages::share_fetch::{
     AcknowledgementBatch, ShareLeader, ShareNodeEndpoint,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource};
-use crate::types::{Offset, TopicPartition};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, TopicPartition};
+use purlin_coordinator::share::Key;
+use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
+use purlin_security::access::{Operation, Resource};
 
 /// The acknowledgements of a request. Every partition that it names has an entry.
 pub(in crate::kafka::handlers) type Acks = BTreeMap<PartitionId, Vec<AcknowledgementBatch>>;

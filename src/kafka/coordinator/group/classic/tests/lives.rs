@@ -2,8 +2,8 @@
 //! lose their coordinator. Whatever happens, what must hold holds.
 
 use super::*;
-use crate::coordinator::group::timers::Timer;
-use crate::env::rng::Seeded;
+use crate::group::timers::Timer;
+use purlin_base::env::rng::Seeded;
 use std::collections::{BTreeMap, BTreeSet};
 
 const PARTITIONS: usize = 7;
@@ -43,7 +43,7 @@ struct Life {
 /// Repeat one with `PURLIN_TEST_SEED=N cargo test --lib classic::tests::lives`.
 #[test]
 fn whatever_members_do_a_generation_agrees_and_nobody_waits_for_ever() {
-    let seeds = crate::seed::range(0..120);
+    let seeds = purlin_base::testing::seed::range(0..120);
     let mut assigned = 0;
     for seed in seeds.clone() {
         let lived = std::panic::catch_unwind(|| live(seed, 400));

@@ -1,7 +1,7 @@
 //! Describing, listing and deleting.
 
 use super::*;
-use crate::protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
+use purlin_base::protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
 
 fn list(room: &mut Room, states: &[&str], types: &[&str]) -> Vec<ListedGroup> {
     let filter = |names: &[&str]| names.iter().map(|name| Str::from(*name)).collect();

@@ -9,23 +9,23 @@ mod static_members;
 mod timing;
 
 use super::ClassicGroup;
-use crate::coordinator::group::api::{Caller, Request, Response, Ticket};
-use crate::coordinator::group::subscription::Subscription;
-use crate::coordinator::group::testing::Script;
-use crate::coordinator::group::{Group, GroupConfig};
-use crate::protocol::messages::describe_groups::DescribedGroup;
-use crate::protocol::messages::heartbeat::HeartbeatRequest;
-use crate::protocol::messages::join_group::{
+use crate::group::api::{Caller, Request, Response, Ticket};
+use crate::group::subscription::Subscription;
+use crate::group::testing::Script;
+use crate::group::{Group, GroupConfig};
+use bytes::Bytes;
+use purlin_base::protocol::messages::describe_groups::DescribedGroup;
+use purlin_base::protocol::messages::heartbeat::HeartbeatRequest;
+use purlin_base::protocol::messages::join_group::{
     JoinGroupProtocol, JoinGroupRequest, JoinGroupResponse,
 };
-use crate::protocol::messages::leave_group::{
+use purlin_base::protocol::messages::leave_group::{
     LeaveGroupRequest, LeaveGroupResponse, LeavingMember,
 };
-use crate::protocol::messages::sync_group::{
+use purlin_base::protocol::messages::sync_group::{
     SyncGroupAssignment, SyncGroupRequest, SyncGroupResponse,
 };
-use crate::protocol::{ErrorCode, Str};
-use bytes::Bytes;
+use purlin_base::protocol::{ErrorCode, Str};
 
 const SESSION_MS: i32 = 10_000;
 const REBALANCE_MS: i32 = 60_000;

@@ -4,11 +4,11 @@
 //! that restarts gets what it had.
 
 use super::Problem;
-use crate::coordinator::group::consumer::partitions::Partitions;
-use crate::types::PartitionIndex;
+use crate::group::consumer::partitions::Partitions;
+use purlin_base::types::PartitionIndex;
 
 /// What each member should have.
-pub(in crate::coordinator::group::consumer) fn range(problem: &Problem<'_>) -> Vec<Partitions> {
+pub(in crate::group::consumer) fn range(problem: &Problem<'_>) -> Vec<Partitions> {
     let mut rank: Vec<usize> = (0..problem.members.len()).collect();
     rank.sort_unstable_by_key(|member| {
         let candidate = &problem.members[*member];

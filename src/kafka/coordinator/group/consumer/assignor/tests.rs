@@ -1,9 +1,9 @@
 //! Both assignors, by examples and by properties.
 
 use super::*;
-use crate::coordinator::group::consumer::partitions::Partition;
-use crate::types::PartitionIndex;
+use crate::group::consumer::partitions::Partition;
 use proptest::prelude::*;
+use purlin_base::types::PartitionIndex;
 use std::collections::BTreeMap;
 
 fn topic(number: usize) -> TopicId {
@@ -129,7 +129,7 @@ fn large_groups_are_assigned_quickly() {
 }
 
 proptest! {
-    #![proptest_config(crate::seed::proptest!(256))]
+    #![proptest_config(purlin_base::testing::seed::proptest!(256))]
 
     /// With whatever members, topics and histories: complete, and balanced where it can be.
     #[test]

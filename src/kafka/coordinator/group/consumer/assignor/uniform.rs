@@ -2,9 +2,9 @@
 //! or take one, and keep what they have as far as that allows.
 
 use super::Problem;
-use crate::coordinator::group::consumer::partitions::Partitions;
-use crate::types::PartitionIndex;
+use crate::group::consumer::partitions::Partitions;
 use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::PartitionIndex;
 use std::collections::BTreeSet;
 
 /// Rounds of balancing. One is enough when all members want the same; Kafka stops after as many.
@@ -17,7 +17,7 @@ const BALANCED_PARTITIONS_MAX: usize = 4_000_000;
 const NOBODY: u32 = u32::MAX;
 
 /// What each member should have.
-pub(in crate::coordinator::group::consumer) fn uniform(problem: &Problem<'_>) -> Vec<Partitions> {
+pub(in crate::group::consumer) fn uniform(problem: &Problem<'_>) -> Vec<Partitions> {
     let mut balance = Balance::new(problem);
     // Those with the most partitions for each subscriber first: others can level them out.
     let sizes: Vec<usize> = problem.members_by_class().iter().map(Vec::len).collect();

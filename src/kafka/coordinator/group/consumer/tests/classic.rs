@@ -2,14 +2,14 @@
 //! cooperatively, and has in its hands what it was given and has not given up.
 
 use super::*;
-use crate::coordinator::group::api::{Caller, Ticket};
-use crate::coordinator::group::subscription::{Assignment, CONSUMER, Partitions, Subscription};
-use crate::protocol::messages::heartbeat::HeartbeatRequest;
-use crate::protocol::messages::join_group::{
+use crate::group::api::{Caller, Ticket};
+use crate::group::subscription::{Assignment, CONSUMER, Partitions, Subscription};
+use purlin_base::protocol::messages::heartbeat::HeartbeatRequest;
+use purlin_base::protocol::messages::join_group::{
     JoinGroupProtocol, JoinGroupRequest, JoinGroupResponse,
 };
-use crate::protocol::messages::leave_group::{LeaveGroupRequest, LeavingMember};
-use crate::protocol::messages::sync_group::{SyncGroupAssignment, SyncGroupRequest};
+use purlin_base::protocol::messages::leave_group::{LeaveGroupRequest, LeavingMember};
+use purlin_base::protocol::messages::sync_group::{SyncGroupAssignment, SyncGroupRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A partition by the name of its topic.
@@ -269,7 +269,7 @@ fn assign(script: &Script, response: &JoinGroupResponse) -> Vec<SyncGroupAssignm
     let mut shares = vec![BTreeSet::new(); subscriptions.len()];
     let mut next = 0;
     for name in topics {
-        let Some(topic) = crate::coordinator::group::Topics::by_name(&script.topics, name) else {
+        let Some(topic) = crate::group::Topics::by_name(&script.topics, name) else {
             continue;
         };
         for index in 0..topic.partition_count {

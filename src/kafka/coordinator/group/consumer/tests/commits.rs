@@ -1,9 +1,9 @@
 //! Commits that cross a change of their member's epoch (KIP-1251).
 
 use super::*;
-use crate::coordinator::group::offsets::tests::{all, commit_as};
-use crate::coordinator::group::record::{OffsetKey, OffsetValue, Record};
-use crate::types::{Offset, ProducerId};
+use crate::group::offsets::tests::{all, commit_as};
+use crate::group::record::{OffsetKey, OffsetValue, Record};
+use purlin_base::types::{Offset, ProducerId};
 
 const OK: ErrorCode = ErrorCode::None;
 const STALE: ErrorCode = ErrorCode::StaleMemberEpoch;

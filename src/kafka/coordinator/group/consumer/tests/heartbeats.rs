@@ -1,8 +1,8 @@
 //! Heartbeats of the new protocol, one by one.
 
 use super::*;
-use crate::coordinator::group::offsets::tests::commit_as;
-use crate::coordinator::group::{Group, GroupConfig};
+use crate::group::offsets::tests::commit_as;
+use crate::group::{Group, GroupConfig};
 
 /// A member joins, gets everything, shares it with a second one, and gets it back.
 #[test]

@@ -6,8 +6,8 @@
 use super::classic::Classic;
 use super::reading::{Reader, Reading};
 use super::*;
-use crate::coordinator::group::{Group, Topics};
-use crate::env::rng::Seeded;
+use crate::group::{Group, Topics};
+use purlin_base::env::rng::Seeded;
 use std::collections::{BTreeMap, BTreeSet};
 
 type Named = (Str, PartitionIndex);
@@ -285,7 +285,7 @@ fn live_all(seeds: std::ops::Range<u64>, has_classic: bool) -> usize {
         println!("seed {seed}");
         World::live(seed, has_classic)
     };
-    crate::seed::range(seeds).map(live).sum()
+    purlin_base::testing::seed::range(seeds).map(live).sum()
 }
 
 #[test]

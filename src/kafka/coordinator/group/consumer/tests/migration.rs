@@ -2,9 +2,9 @@
 
 use super::classic::Classic;
 use super::*;
-use crate::coordinator::group::GroupConfig;
-use crate::coordinator::group::subscription::{CONSUMER, Subscription};
-use crate::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
+use crate::group::GroupConfig;
+use crate::group::subscription::{CONSUMER, Subscription};
+use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
 
 /// The group's type as ListGroups has it.
 fn type_of(script: &mut Script) -> String {
@@ -106,7 +106,7 @@ fn a_late_classic_heartbeat_leaves_the_epoch_of_an_empty_group() {
     script.beat(join("n", &["t"]));
     script.beat(beat("n", -1));
     let epoch = script.describe().group_epoch;
-    let late = crate::protocol::messages::heartbeat::HeartbeatRequest {
+    let late = purlin_base::protocol::messages::heartbeat::HeartbeatRequest {
         group_id: "g".into(),
         member_id: "gone".into(),
         ..Default::default()

@@ -10,13 +10,13 @@ mod reading;
 
 use super::super::testing::Script;
 use super::super::{Request, Response};
-use crate::protocol::messages::consumer_group_describe::DescribedConsumerGroup;
-use crate::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::protocol::messages::consumer_group_describe::DescribedConsumerGroup;
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     MemberAssignment,
 };
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{PartitionIndex, TopicId};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{PartitionIndex, TopicId};
 
 /// A heartbeat that says nothing new.
 fn beat(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {

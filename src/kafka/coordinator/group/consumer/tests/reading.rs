@@ -3,12 +3,12 @@
 //! never goes back.
 
 use super::*;
-use crate::coordinator::group::offsets::tests::all;
-use crate::env::rng::Seeded;
-use crate::protocol::messages::offset_commit::{
+use crate::group::offsets::tests::all;
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Who commits, as it knows itself.

@@ -3,9 +3,9 @@
 use super::super::super::rack_findings;
 use super::*;
 use crate::limits::rebalance::{RACK_SETTLE_MS, RACK_SETTLE_MS_MAX};
-use crate::types::health::{Finding, Impact};
-use crate::types::rebalance::HealingStatus;
-use crate::types::version::Feature;
+use purlin_admin_api::health::{Finding, Impact};
+use purlin_admin_api::rebalance::HealingStatus;
+use purlin_base::types::version::Feature;
 
 /// One voter in each rack of "aabbcc".
 const VOTERS: [i32; 3] = [1, 3, 5];
