@@ -10,7 +10,7 @@ pub(super) use guard::Guard;
 use super::health::{self, Conditions};
 use super::metrics;
 use super::running::Services;
-use crate::limits::trust::{ADMIN_HANDSHAKE_MS_MAX, ADMIN_REQUEST_BYTES_MAX, ADMIN_SILENCE_MS_MAX};
+use crate::limits::trust::ADMIN_SILENCE_MS_MAX;
 use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
@@ -32,6 +32,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
+
+/// How long a TLS handshake on the admin port may take.
+const ADMIN_HANDSHAKE_MS_MAX: u64 = 5_000;
+/// Bytes of a request's line and headers on a secure admin port.
+const ADMIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 /// How long the data runtime may take to run an empty task before the node counts as stuck.
 const LIVELINESS_MAX: Duration = Duration::from_secs(5);

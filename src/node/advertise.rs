@@ -2,7 +2,6 @@
 
 use super::Error;
 use super::running::Services;
-use crate::limits::ADVERTISED_CHECK_MS_MAX;
 use purlin_admin_api::findings::ADDRESS_SHARED;
 use purlin_admin_api::health::Finding;
 use purlin_base::env::platform;
@@ -15,6 +14,9 @@ use purlin_settings::config::{HostPort, NodeConfig};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
+
+/// How long the check of the advertised address waits for a connection.
+const ADVERTISED_CHECK_MS_MAX: u64 = 3_000;
 
 /// Milliseconds that a joining node waits for another to respond at its own advertised rpc address.
 const TAKEN_ADDRESS_CHECK_MS_MAX: u64 = 1_000;

@@ -5,7 +5,6 @@
 //! each turn.
 
 use super::running::Services;
-use crate::limits::audit::{COMPACTION_PAUSE_MS_MAX, OVERDUE_PAUSE_MS_MAX};
 use purlin_base::env::rate::Limiter;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::memory::Pool;
@@ -21,6 +20,11 @@ use purlin_storage::compact::Compacted;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// Milliseconds that the cleaner waits for an audit, which runs at full speed meanwhile.
+pub(crate) const COMPACTION_PAUSE_MS_MAX: i64 = 3_600_000;
+/// The same once `max.compaction.lag.ms` has passed.
+const OVERDUE_PAUSE_MS_MAX: i64 = 60_000;
 
 /// How long the cleaner sleeps at most before it looks whether the node stops.
 const NAP_MAX: Duration = Duration::from_millis(20);

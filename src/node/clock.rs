@@ -8,9 +8,7 @@
 //! time of a majority. Without one, it stamps with the latest clock, and expires by the earliest.
 
 use super::broker::Broker;
-use crate::limits::audit::{
-    CLOCK_ALONE_MS, CLOCK_CALL_MS, CLOCK_CHECK_MS, CLOCK_READING_MS_MAX, CLOCK_REFRESH_MS,
-};
+use crate::limits::audit::CLOCK_CALL_MS;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use purlin_base::env::clock::Clock;
@@ -27,6 +25,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
+
+/// Milliseconds between two attempts to read the clocks that are due.
+const CLOCK_CHECK_MS: u64 = 1_000;
+/// Age in milliseconds at which another node's clock is read again.
+const CLOCK_REFRESH_MS: i64 = 5_000;
+/// Age in milliseconds at which the reading of an unreachable node's clock is dropped.
+const CLOCK_READING_MS_MAX: i64 = 3_600_000;
+/// Milliseconds without any reading after which health reports that, or, if all other nodes are
+/// fenced, the node trusts its own clock.
+const CLOCK_ALONE_MS: i64 = 30_000;
 
 const NO_ORIGIN: i64 = i64::MIN;
 

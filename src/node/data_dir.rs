@@ -24,7 +24,6 @@ pub(super) mod generation;
 pub(super) mod reserve;
 
 use super::Error;
-use crate::limits::DIR_LOCK_MS_MAX;
 use purlin_base::env::disk::{Disk, OpenMode, RealDisk};
 use purlin_base::env::lock::{self, FileLock, LockOutcome};
 use purlin_base::env::{privacy, rng};
@@ -39,6 +38,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// How long a start waits for the lock of its data directory, in milliseconds.
+const DIR_LOCK_MS_MAX: u64 = 2_000;
 
 /// Kafka's name for the identity file.
 const META_PROPERTIES: &str = "meta.properties";

@@ -2,7 +2,6 @@
 
 use super::reconcile::{Fetchers, Reconciler};
 use super::running::Services;
-use crate::limits::audit::DEFAULTS_CHECK_MS;
 use purlin_base::env::pulse;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_metadata::limits::CONTROL_RETRY_MS;
@@ -12,6 +11,9 @@ use purlin_metadata::{Command, Image};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
+
+/// Milliseconds between two checks whether a node's published defaults are current.
+const DEFAULTS_CHECK_MS: u64 = 1_000;
 
 /// The command to propose, unless `image` has this node's current defaults.
 pub(super) fn publication<F: Fetchers>(

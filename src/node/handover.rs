@@ -2,7 +2,7 @@
 //! of its own [`StopSequence`].
 
 use super::running::Services;
-use crate::limits::{LEAVE_MS_MAX, STOP_MS_MAX};
+use crate::limits::STOP_MS_MAX;
 use purlin_base::env::spawn;
 use purlin_base::types::NodeId;
 use purlin_broker::kafka::ClientSockets;
@@ -16,6 +16,9 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+
+/// How long a stopping node waits until others lead what it led.
+const LEAVE_MS_MAX: u64 = 10_000;
 
 const REDIRECT_MAX: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(1);

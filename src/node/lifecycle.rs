@@ -15,7 +15,7 @@ use purlin_base::env::sync::Mutex;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{ClusterId, NodeId};
 use purlin_broker::kafka::ClientSockets;
-use purlin_broker::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX, LOOK_MS};
+use purlin_broker::limits::remote::{FLUSH_MS_MAX, LOOK_MS};
 use purlin_storage::checkpoint;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,6 +27,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+/// How long it keeps voting at least, for the uploads of nodes that stop with it.
+const FLUSH_LINGER_MS: u64 = 2_000;
 
 /// A background task; `None` as its result means that it panicked.
 pub(super) type Task = JoinHandle<Option<()>>;

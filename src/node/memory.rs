@@ -6,7 +6,6 @@
 use super::health::partitions::listing;
 use super::maintenance::sleep;
 use super::running::Services;
-use crate::limits::MEMORY_GROWTH_BYTES_MAX;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::env::shutdown::Shutdown;
@@ -19,6 +18,9 @@ use purlin_base::types::text::printable;
 use purlin_coordinator::admission::Shortage;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// Bytes by which a node may grow before it looks for free memory to give back.
+const MEMORY_GROWTH_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -3,7 +3,6 @@
 
 use super::reconcile::WatermarkFile;
 use super::running::Services;
-use crate::limits::links::LEASELESS_WAIT_MS_MAX;
 use futures::future::join_all;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, spawn};
@@ -20,6 +19,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::sleep;
+
+/// Milliseconds that a write may wait for followers once the node's lease has ended.
+const LEASELESS_WAIT_MS_MAX: i64 = 300;
 
 /// Milliseconds between two probes of the other nodes while no controller responds.
 const PROBE_INTERVAL_MS: u64 = 500;

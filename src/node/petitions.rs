@@ -10,7 +10,6 @@
 use super::broker::Broker;
 use super::counts::Counts;
 use super::evidence::{self, Evidence};
-use crate::limits::ISR_CHANGES_PER_COMMAND_MAX;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
@@ -24,6 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
+
+/// ISR changes and storage failures that go to the controller in one command.
+const ISR_CHANGES_PER_COMMAND_MAX: usize = 10_000;
 
 /// How long one batch may take before its fate counts as unknown.
 const ANSWER: Duration = Duration::from_secs(3);

@@ -2,13 +2,17 @@
 //!
 //! The new replicas copy at `follower.replication.throttled.rate`, like any that are far behind.
 
-use crate::limits::recovery::{REPLENISH_MOVES_MAX, REPLENISH_MS};
 use purlin_base::env::pulse;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::NodeId;
 use purlin_metadata::Command;
 use purlin_metadata::state::{AlterReassignments, replenish};
 use std::time::Duration;
+
+/// Interval at which the controller raises replication factors to their targets.
+const REPLENISH_MS: u64 = 1_000;
+/// It starts no more reassignments while this many partitions are moving.
+const REPLENISH_MOVES_MAX: usize = 1_000;
 
 pub(super) async fn run(node: NodeId, metadata: purlin_metadata::Handle, mut shutdown: Shutdown) {
     let replenishing = async {

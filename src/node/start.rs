@@ -23,10 +23,6 @@ use super::{
     Error, advertise, changes, cleaner, defaults, discovery, founding, health, lag, outage,
     petitions, registry, replenish, version,
 };
-use crate::limits::{
-    CONTROL_BLOCKING_THREADS_MAX, CONTROL_THREADS, DATA_BLOCKING_THREADS_MAX, DATA_THREADS_MAX,
-    FLUSH_THREADS,
-};
 use purlin_base::env::clock::{Clock, SystemClock};
 use purlin_base::env::descriptors::{self, Shares};
 use purlin_base::env::disk::{Disk, RealDisk};
@@ -65,6 +61,20 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
+
+/// Threads of the data runtime, which serves clients: one per core, up to this.
+const DATA_THREADS_MAX: usize = 16;
+/// Threads of the data runtime that may wait for a disk at once: cold reads, look-ups by time.
+const DATA_BLOCKING_THREADS_MAX: usize = 16;
+/// Threads of the control runtime, which serves metadata, other nodes and probes.
+const CONTROL_THREADS: usize = 2;
+/// Threads of the control runtime that may wait for a disk at once.
+const CONTROL_BLOCKING_THREADS_MAX: usize = 8;
+/// How long such a thread waits for more work. Periodic jobs go to the threads in turn, so with a long
+/// wait all those of a burst would stay, each with its stack and its cache of free memory.
+const BLOCKING_THREAD_IDLE_MS: u64 = 1_500;
+/// Threads that sync for all logs of the node.
+const FLUSH_THREADS: usize = 4;
 
 /// Starts a node, and returns once it is ready. Without a quorum it waits indefinitely, and serves
 /// reads meanwhile. The `ready` line is left to the caller
@@ -277,7 +287,7 @@ fn runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtim
         .thread_name(name)
         .worker_threads(threads)
         .max_blocking_threads(blocking_threads)
-        .thread_keep_alive(Duration::from_millis(crate::limits::BLOCKING_THREAD_IDLE_MS))
+        .thread_keep_alive(Duration::from_millis(BLOCKING_THREAD_IDLE_MS))
         .enable_all()
         .build()
         .map_err(|error| Error::System { what: "a runtime's threads", error })

@@ -204,7 +204,10 @@ fn the_limits_that_apply_reads_are_the_released_ones() {
         (1_000, 100_000)
     );
     assert_eq!(
-        (purlin_base::limits::CONFIG_VALUE_BYTES_MAX, limits::FEATURES_MAX),
+        (
+            purlin_base::limits::CONFIG_VALUE_BYTES_MAX,
+            purlin_metadata::state::features::FEATURES_MAX
+        ),
         (16_384, 1_000)
     );
 }

@@ -41,8 +41,8 @@ use purlin_coordinator::group::{
 };
 use purlin_coordinator::txn::record::Record as TxnRecord;
 pub use purlin_node::fuzz::{sasl, security_settings};
-use purlin_rpc::frame::FrameReader;
-use purlin_rpc::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_AHEAD_MAX};
+use purlin_rpc::frame::{FrameReader, RPC_FRAME_BYTES_AHEAD_MAX};
+use purlin_rpc::limits::RPC_BULK_FRAME_BYTES_MAX;
 use purlin_rpc::{Payload, handshake, replica};
 use std::sync::Arc;
 

@@ -7,6 +7,14 @@
 pub mod access;
 pub mod login;
 pub(crate) mod metrics;
+use crate::limits::REQUEST_BYTES_MAX;
+
+/// Batches of earlier producers that a leader describes to a new replica.
+pub const SEED_BATCHES_MAX: usize = 20_000;
+/// A batch header that claims more bytes than this is corrupt: no request could have carried it.
+pub const STORED_BATCH_BYTES_MAX: usize = 2 * purlin_base::limits::REQUEST_BYTES_MAX;
+/// Bytes of one record batch, as sent (Kafka's default of `max.message.bytes`).
+pub const BATCH_BYTES_MAX_DEFAULT: i32 = 1_048_588;
 
 /// Bytes of one request frame on the client port (Kafka's `socket.request.max.bytes`).
 pub const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
@@ -17,21 +25,12 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Entries of one array in a request (Kafka 4.4's own bound).
 pub const ARRAY_ENTRIES_MAX: usize = 1_000_000;
 
-/// Unknown tagged fields kept per structure (Kafka 4.4's own bound).
-pub const TAGGED_FIELDS_MAX: usize = 10_000;
-
 /// Memory that the arrays of one decoded frame may take, whatever its size.
 pub const DECODED_BYTES_FREE: usize = 1024 * 1024;
 
 /// Further memory that the arrays of one decoded frame may take, for each byte of the frame. An
 /// array of empty texts takes two bytes an entry on the wire and some eighty here.
 pub const DECODED_BYTES_PER_FRAME_BYTE: usize = 16;
-
-/// Buffer that compressed records are unpacked through, piece by piece.
-pub const UNPACK_BUFFER_BYTES: usize = 16 * 1024;
-
-/// Largest window of a Zstandard frame, as a power of two: 128 MiB, what its highest level uses.
-pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// Files of segments that are not written to, kept open per data directory. The segment that is
 /// written to holds one more per partition.

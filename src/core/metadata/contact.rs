@@ -4,8 +4,10 @@
 //! without its having heard of it. It is judged by the time at which it asked, not by that of the
 //! answer: the controller counts its session from the question at the earliest.
 
-use crate::limits::quorum::CONTROLLER_SESSION_CUT_MS_MAX;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+/// Milliseconds by which the controller's own session is shorter than the others, at most.
+const CONTROLLER_SESSION_CUT_MS_MAX: u64 = 300;
 
 /// Nothing was heard yet.
 const NEVER: i64 = -1;

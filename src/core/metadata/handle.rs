@@ -32,6 +32,9 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
+/// How long a node that has diverged tries to tell the controller, before it gives up its start.
+const DIVERGENCE_REPORT_MS_MAX: u64 = 30_000;
+
 /// The metadata group, as seen from this node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Handle(Arc<Inner>);
@@ -194,7 +197,7 @@ impl Handle {
     pub fn report_divergence(&self) -> futures::future::BoxFuture<'_, bool> {
         Box::pin(async move {
             let call = ControlCall::Diverged(self.0.proposer.node_id);
-            let within = Duration::from_millis(crate::limits::quorum::DIVERGENCE_REPORT_MS_MAX);
+            let within = Duration::from_millis(DIVERGENCE_REPORT_MS_MAX);
             self.0.voter.divergence().is_some() && self.0.asker.ask(call, within).await.is_ok()
         })
     }

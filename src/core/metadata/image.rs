@@ -4,7 +4,6 @@ use super::state::configs::{
     ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults, tier,
 };
 use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, record};
-use crate::limits::METADATA_DEPARTED_LISTED_MS;
 use purlin_base::env::spawn;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::pauses::{PartitionPauses, Pauses};
@@ -14,6 +13,12 @@ use purlin_base::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicName, 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+
+/// Milliseconds for which clients are still told the address of a broker that has just been fenced.
+/// librdkafka (2.12) gives up the thread of a broker that Metadata no longer lists; when that
+/// answer is the one that also moves its partitions to others, they lose their way between the two
+/// threads, and stand still until its next look around, a second later.
+const METADATA_DEPARTED_LISTED_MS: u64 = 3_000;
 
 /// The applied metadata at one Raft index, and who the controller is. Making one costs a few
 /// reference counts.

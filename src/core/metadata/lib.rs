@@ -53,6 +53,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Leases after which a metadata write is overdue, and a heartbeat or survey is abandoned.
+const OVERDUE_LEASES: u32 = 5;
+
 /// What goes wrong between a proposal and its answer, or at the start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -131,7 +134,7 @@ impl RaftTiming {
 
     /// When a write, or a call that needs no write, has taken too long.
     fn overdue(self) -> Duration {
-        self.lease() * crate::limits::quorum::OVERDUE_LEASES
+        self.lease() * OVERDUE_LEASES
     }
 }
 

@@ -27,23 +27,11 @@ pub const TOPICS_MAX: usize = 100_000;
 /// Partitions of one topic.
 pub const PARTITIONS_PER_TOPIC_MAX: usize = 50_000;
 
-/// Finalized features.
-pub const FEATURES_MAX: usize = 1_000;
-
 /// Proposals of this node that may wait for their answers at once.
 pub const METADATA_PROPOSALS_MAX: usize = 256;
 
 /// How long a proposal waits for its answer, in milliseconds.
 pub const METADATA_PROPOSAL_TIMEOUT_MS: u64 = 30_000;
-
-/// Writes that may wait for the Raft log's thread.
-pub const METADATA_LOG_QUEUE_MAX: usize = 64;
-
-/// Milliseconds for which clients are still told the address of a broker that has just been fenced.
-/// librdkafka (2.12) gives up the thread of a broker that Metadata no longer lists; when that
-/// answer is the one that also moves its partitions to others, they lose their way between the two
-/// threads, and stand still until its next look around, a second later.
-pub const METADATA_DEPARTED_LISTED_MS: u64 = 3_000;
 
 /// Milliseconds for which a Metadata request waits for news of a leader whose connections just
 /// broke. The controller needs about 10 to find out; a client that is told too early what is no
@@ -55,12 +43,6 @@ pub const METADATA_QUORUM_LOOK_MS: u64 = 250;
 
 /// Milliseconds between two tries of a metadata write that found the disk full.
 pub const METADATA_DISK_FULL_RETRY_MS: u64 = 200;
-
-/// Applied batches that may wait for the state store's thread.
-pub const METADATA_STORE_QUEUE_MAX: usize = 64;
-
-/// Bytes that the state store may cache.
-pub const METADATA_STORE_CACHE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Raft entries between two snapshots.
 pub const METADATA_SNAPSHOT_ENTRIES: u64 = 4_096;
@@ -74,9 +56,6 @@ pub const METADATA_SNAPSHOTS_KEPT: usize = 3;
 /// Bytes of the largest snapshot.
 pub const METADATA_SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// Bytes of Raft entries that are read at once.
-pub const METADATA_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
-
 /// Shortest and longest election time of a Raft member, in milliseconds. The longest is also its
 /// lease, and silence costs lease and election time together.
 pub const RAFT_ELECTION_MS_MIN: u64 = 200;
@@ -84,9 +63,6 @@ pub const RAFT_ELECTION_MS_MIN: u64 = 200;
 /// How long one append between members may take, however often the engine asks for it anew, in
 /// milliseconds: the largest entry over a slow network.
 pub const RAFT_APPEND_MS_MAX: u64 = 30_000;
-
-/// Pause before a member that could not be reached is called again, in milliseconds.
-pub const RAFT_BACKOFF_MS: u64 = 100;
 
 /// Bytes of one piece of a snapshot on its way to another member.
 pub const RAFT_SNAPSHOT_PIECE_BYTES: usize = 1024 * 1024;
@@ -98,14 +74,6 @@ pub const RAFT_SNAPSHOT_PIECE_MS_MAX: u64 = 30_000;
 /// Milliseconds after which a half-received snapshot that nobody goes on with is dropped.
 pub const RAFT_SNAPSHOT_IDLE_MS: u64 = 60_000;
 
-/// Milliseconds that such an election waits beyond the lease: clocks' grain, and members that
-/// heard of the leader a little later.
-pub const RAFT_HASTE_MARGIN_MS: u64 = 20;
-
-/// Milliseconds between the elections of two members that lost the same leader: what one takes, with
-/// the votes on disk.
-pub const RAFT_HASTE_STAGGER_MS: u64 = 100;
-
 /// How long the controller may take over one call other than a proposal, in milliseconds.
 pub const CONTROL_CALL_MS_MAX: u64 = 2_000;
 
@@ -115,20 +83,8 @@ pub const CONTROL_RETRY_MS: u64 = 20;
 /// Calls that may wait for the controller's task.
 pub const CONTROLLER_QUEUE_MAX: usize = 4_096;
 
-/// Milliseconds between two looks at the membership of the Raft group.
-pub const MEMBERSHIP_CHECK_MS: u64 = 200;
-
 /// How long one change of the membership may take, in milliseconds.
 pub const MEMBERSHIP_CHANGE_MS_MAX: u64 = 10_000;
-
-/// Entries that a learner may lack when it is made a voter.
-pub const MEMBERSHIP_LAG_ENTRIES_MAX: u64 = 128;
-
-/// Preferred leaders that are elected by one command.
-pub const LEADER_REBALANCE_PARTITIONS_MAX: usize = 1_000;
-
-/// Producer ids that a broker takes at a time (Kafka's own block).
-pub const PRODUCER_ID_BLOCK: i32 = 1_000;
 
 /// How long the start waits for the metadata group to take this node in.
 pub const REGISTRATION_MS_MAX: u64 = 60_000;

@@ -4,7 +4,7 @@
 //! and response are a big-endian `u16` length and a [`Payload`].
 
 use super::{Error, Payload, dial, tls};
-use crate::limits::trust::{EXCHANGE_MS_MAX, JOIN_REQUEST_BYTES_MAX, KEYRING_BYTES_MAX};
+use crate::limits::trust::KEYRING_BYTES_MAX;
 use purlin_base::env::spawn;
 use purlin_base::metrics;
 use purlin_base::types::NodeId;
@@ -25,6 +25,11 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::server::TlsStream;
+
+/// Bytes of a request to join: all that is read from an unauthenticated peer after TLS.
+const JOIN_REQUEST_BYTES_MAX: usize = 256;
+/// How long a join or a CA update may take, including the connection.
+const EXCHANGE_MS_MAX: u64 = 5_000;
 
 #[derive(Serialize, Deserialize)]
 enum JoinResponse {

@@ -19,9 +19,6 @@
 //! - A large frame has one buffer of its own; its payload's bytes are slices of it. The buffer is
 //!   used again when the last slice is dropped, as long as the connection is busy.
 
-use crate::limits::{
-    RPC_FRAME_BYTES_AHEAD_MAX, RPC_IOVECS_MAX, RPC_KEPT_BUFFER_BYTES_MAX, RPC_READ_CHUNK_BYTES,
-};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use purlin_base::env::buffers::Buffers;
 use std::collections::VecDeque;
@@ -30,6 +27,16 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+
+/// Bytes that are read at once of small frames between nodes; larger frames get a buffer each.
+const RPC_READ_CHUNK_BYTES: usize = 16 * 1024;
+/// Bytes that the buffer of a large frame grows by at most beyond what has arrived, until more than
+/// that has arrived.
+pub const RPC_FRAME_BYTES_AHEAD_MAX: usize = 1024 * 1024;
+/// Bytes of buffers that a busy connection between nodes keeps, to fill them again.
+const RPC_KEPT_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Pieces that are handed to the socket at once.
+const RPC_IOVECS_MAX: usize = 64;
 
 /// Bytes of a frame before its head, the length included.
 const HEADER_BYTES: usize = 22;

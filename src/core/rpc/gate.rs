@@ -3,7 +3,6 @@
 use super::exchange;
 use super::handshake::{Identity, Refusal, read_hello, write_answer};
 use super::tls::{self, Socket};
-use crate::limits::trust::HANDSHAKES_PER_ADDRESS_PER_S_MAX;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::NodeId;
 use purlin_security::login::Throttle;
@@ -16,6 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
+
+/// TLS handshakes that one address may begin on the rpc port per second.
+const HANDSHAKES_PER_ADDRESS_PER_S_MAX: u32 = 200;
 
 /// A connection that may say hello, with the identity in its certificate if it uses TLS.
 pub(super) type Passed = (Socket, Option<Subject>);

@@ -21,23 +21,9 @@ pub const RPC_HELLO_BYTES_MAX: usize = 1024;
 pub const RPC_ADDRESS_BYTES_MAX: usize = 300;
 /// Bytes of the reason of a refusal between nodes.
 pub const RPC_REASON_BYTES_MAX: usize = 500;
-/// Bytes that are read at once of small frames between nodes; larger frames get a buffer each.
-pub const RPC_READ_CHUNK_BYTES: usize = 16 * 1024;
-/// Bytes that the buffer of a large frame grows by at most beyond what has arrived, until more than
-/// that has arrived.
-pub const RPC_FRAME_BYTES_AHEAD_MAX: usize = 1024 * 1024;
-/// Bytes of buffers that a busy connection between nodes keeps, to fill them again.
-pub const RPC_KEPT_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Record bytes of one partition that are copied out of a much larger frame, rather than keeping the
-/// frame alive.
-pub const RPC_COPIED_RECORD_BYTES_MAX: usize = 16 * 1024;
 /// Record bytes of a small group, whose cost is mostly wake-ups. A larger one is bulk traffic, whose
 /// transfers, flushes and reads should overlap.
 pub const SMALL_GROUP_BYTES_MAX: usize = 64 * 1024;
-/// Bytes that may wait on a connection between nodes before no further message is queued.
-pub const RPC_WRITE_QUEUE_BYTES_MAX: usize = 256 * 1024;
-/// Pieces that are handed to the socket at once.
-pub const RPC_IOVECS_MAX: usize = 64;
 /// Connections from one address: all nodes of a local cluster share theirs.
 pub const RPC_CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
 /// Connections from other nodes that have not said yet who they are.
@@ -66,10 +52,6 @@ pub const RPC_PING_MS: u64 = 500;
 pub const RPC_SILENCE_MS_MAX: u64 = 3_000;
 /// A connection on which nothing was taken for so long, although something waits, is closed.
 pub const RPC_WRITE_STALL_MS_MAX: u64 = 5_000;
-/// News of lost connections that a reader may leave unread.
-pub const RPC_EVENTS_MAX: usize = 1_024;
-/// Warnings about strangers on the rpc port are at least so far apart, in milliseconds.
-pub const RPC_STRANGER_WARNING_MS: u64 = 10_000;
 /// How long a joining node asks its seeds before it gives up.
 pub const JOIN_MS_MAX: u64 = 15_000;
 const _: () = assert!(RPC_PING_MS * 3 <= RPC_SILENCE_MS_MAX);

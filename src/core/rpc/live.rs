@@ -7,7 +7,6 @@ use super::handshake::Class;
 use super::protocol::Protocol;
 use super::transport::End;
 use super::turnstile::Turnstile;
-use crate::limits::RPC_EVENTS_MAX;
 use purlin_base::env::budget::Budget;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{IncarnationId, NodeId};
@@ -15,6 +14,9 @@ use purlin_security::trust::Trust;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::broadcast;
+
+/// News of lost connections that a reader may leave unread.
+const RPC_EVENTS_MAX: usize = 1_024;
 
 /// A connection with another node ended, by its hand or by the network, not by ours.
 #[derive(Debug, Clone, PartialEq, Eq)]

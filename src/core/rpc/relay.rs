@@ -24,9 +24,7 @@ use super::pool::SlotsOf;
 use super::service::{ClusterRequest, ClusterResponse};
 use super::{Declined, Own, dial};
 use crate::limits::RPC_ADDRESS_BYTES_MAX;
-use crate::limits::links::{
-    RELAY_BUFFER_BYTES, RELAY_SILENCE_MS, RELAYS_MAX, TICKET_MS, TICKETS_MAX,
-};
+use crate::limits::links::RELAYS_MAX;
 use futures::future::BoxFuture;
 use purlin_base::env::rng;
 use purlin_base::env::sync::Mutex;
@@ -39,6 +37,15 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
+
+/// Tickets for relayed connections that were issued and not used yet.
+const TICKETS_MAX: usize = 1_024;
+/// Milliseconds for which a ticket is valid.
+const TICKET_MS: u64 = 3_000;
+/// Bytes that a relayed connection buffers in each direction.
+const RELAY_BUFFER_BYTES: usize = 64 * 1024;
+/// Milliseconds without progress after which a relayed connection is closed. Both ends ping.
+const RELAY_SILENCE_MS: u64 = 10_000;
 
 /// Its first byte begins neither a hello nor TLS.
 const MAGIC: [u8; 4] = *b"\xF7PRL";

@@ -11,10 +11,14 @@
 //! socket to the follower's log, without a copy.
 
 use super::{Error, Payload};
-use crate::limits::{RPC_COPIED_RECORD_BYTES_MAX, SMALL_GROUP_BYTES_MAX};
+use crate::limits::SMALL_GROUP_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
+
+/// Record bytes of one partition that are copied out of a much larger frame, rather than keeping the
+/// frame alive.
+const RPC_COPIED_RECORD_BYTES_MAX: usize = 16 * 1024;
 
 /// A follower's request for everything new in the partitions that it copies from one leader node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,7 +20,6 @@ use super::{
 use crate::limits::{
     JOIN_MS_MAX, RPC_CALLS_PER_CONNECTION_MAX, RPC_CONNECTIONS_PER_ADDRESS_MAX,
     RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX, RPC_HANDSHAKES_PER_ADDRESS_MAX,
-    RPC_STRANGER_WARNING_MS,
 };
 use futures::{FutureExt as _, StreamExt as _};
 use purlin_base::env::shutdown::Shutdown;
@@ -39,6 +38,9 @@ use tarpc::{ClientMessage, Request, Response};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime;
 use tokio::time::{Instant, timeout_at};
+
+/// Warnings about strangers on the rpc port are at least so far apart, in milliseconds.
+const RPC_STRANGER_WARNING_MS: u64 = 10_000;
 
 /// Answers other nodes on the rpc port.
 #[derive(Debug)]

@@ -9,9 +9,7 @@
 use super::frame::{Frame, FrameReader, FrameWriter, Kind};
 use super::service::{Incoming, Outgoing};
 use super::turnstile::Turnstile;
-use crate::limits::{
-    RPC_PING_MS, RPC_SILENCE_MS_MAX, RPC_WRITE_QUEUE_BYTES_MAX, RPC_WRITE_STALL_MS_MAX,
-};
+use crate::limits::{RPC_PING_MS, RPC_SILENCE_MS_MAX, RPC_WRITE_STALL_MS_MAX};
 use futures::{Sink, Stream};
 use std::convert::Infallible;
 use std::io;
@@ -23,6 +21,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep};
+
+/// Bytes that may wait on a connection between nodes before no further message is queued.
+const RPC_WRITE_QUEUE_BYTES_MAX: usize = 256 * 1024;
 
 /// That a connection ended, and why. Shared by the transport and whoever started it.
 #[derive(Debug, Clone, Default)]

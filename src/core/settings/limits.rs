@@ -30,9 +30,6 @@ pub const LEADER_REBALANCE_INTERVAL_S: u64 = 300;
 /// others out.
 pub const CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT: usize = 8_000;
 
-/// Bytes that are read of a settings file.
-pub const SETTINGS_FILE_BYTES_MAX: u64 = 1024 * 1024;
-
 const _: () = assert!(FETCH_BYTES_MAX < REQUEST_BYTES_MAX);
 const _: () = assert!(CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT < CLIENT_CONNECTIONS_MAX_DEFAULT);
 const _: () = assert!(RAFT_ELECTION_MS_MAX < BROKER_SESSION_TIMEOUT_MS);

@@ -28,6 +28,9 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+/// Bytes that count as a small batch, where the question is whether anything can be appended at all.
+const SMALL_BATCH_BYTES: usize = 4 * 1024;
+
 /// A batch that is about to be written.
 struct Planned {
     header: BatchHeader,
@@ -192,7 +195,7 @@ impl Log {
     /// # Errors
     /// [`AppendError::DiskFull`].
     pub fn check_room(&self, origin: Origin) -> Result<(), AppendError> {
-        let admitted = self.dir.shared.space.admit(limits::SMALL_BATCH_BYTES, origin);
+        let admitted = self.dir.shared.space.admit(SMALL_BATCH_BYTES, origin);
         admitted.map_err(AppendError::DiskFull)
     }
 

@@ -9,6 +9,9 @@ use purlin_base::env::spawn;
 use std::io;
 use std::sync::Arc;
 
+/// Index entries of one segment held back, to be written together.
+const INDEX_PENDING_ENTRIES_MAX: usize = 64;
+
 /// The entries of an index. Those in the file come before those that wait.
 #[derive(Debug)]
 pub(super) struct Column<E> {
@@ -62,7 +65,7 @@ impl<E: Entry> Column<E> {
     pub(super) fn append(&mut self, files: &SegmentFiles, entry: E) {
         self.last = Some(entry);
         self.waiting.push(entry);
-        if self.waiting.len() >= limits::INDEX_PENDING_ENTRIES_MAX {
+        if self.waiting.len() >= INDEX_PENDING_ENTRIES_MAX {
             spawn::in_place(|| self.write_waiting(files));
         }
     }

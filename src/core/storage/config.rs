@@ -56,7 +56,7 @@ impl Default for LogConfig {
             index_bytes_max: 10 * 1024 * 1024,
             retention_ms: 7 * 24 * 3_600_000,
             retention_bytes: -1,
-            message_bytes_max: limits::BATCH_BYTES_MAX_DEFAULT.unsigned_abs(),
+            message_bytes_max: purlin_base::limits::BATCH_BYTES_MAX_DEFAULT.unsigned_abs(),
             timestamp_kind: TimestampKind::CreateTime,
             timestamp_before_ms_max: i64::MAX,
             timestamp_after_ms_max: 3_600_000,

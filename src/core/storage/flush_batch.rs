@@ -5,10 +5,12 @@
 
 use super::flush::Group;
 use super::flusher::{FlushTarget, Flusher};
-use crate::limits::wal::FLUSH_BATCH_BYTES_MAX;
 use purlin_base::env::wakeups;
 use std::cell::RefCell;
 use std::sync::Arc;
+
+/// A request of at most this size appends to all its partitions before it asks for a flush.
+const FLUSH_BATCH_BYTES_MAX: usize = 512 * 1024;
 
 struct Request {
     flusher: Flusher,

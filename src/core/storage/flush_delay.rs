@@ -3,9 +3,13 @@
 //! A commit also waits for the followers, which need a round trip more than the leader. The delay
 //! is found by feedback: it grows, unless nothing came to share the sync and the leader was last.
 
-use crate::limits::wal::{FLUSH_DELAY_CUT_MICROS, FLUSH_DELAY_GROWTH_MICROS, FLUSH_DELAY_MICROS};
+use crate::limits::wal::FLUSH_DELAY_MICROS;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+
+/// The steps of that delay. With their ratio, at most one sync in five delays a commit in vain.
+const FLUSH_DELAY_GROWTH_MICROS: u64 = 30;
+const FLUSH_DELAY_CUT_MICROS: u64 = 120;
 
 #[derive(Debug, Default)]
 pub(super) struct FlushDelay {

@@ -12,13 +12,15 @@
 //! - So does what one reader reads, while others read the same log elsewhere.
 //! - What is remembered is bounded, however small the pieces are.
 
-use crate::limits::wal::CACHED_AFTER_READ_BYTES;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::Offset;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Bytes of a log that are written through the page cache after a read from its files.
+const CACHED_AFTER_READ_BYTES: u64 = 256 * 1024 * 1024;
 
 /// The least that a piece counts for, so that there are not too many.
 const PIECE_BYTES_LEAST: u64 = 16 * 1024;

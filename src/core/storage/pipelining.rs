@@ -6,9 +6,13 @@
 //!
 //! Pure: `T` is an instant.
 
-use crate::limits::wal::{PIPELINED_BATCHES_MAX, PIPELINED_WAIT, STREAM_FLUSH_BYTES};
+use crate::limits::wal::{PIPELINED_WAIT, STREAM_FLUSH_BYTES};
 use std::ops::Add;
 use std::time::Duration;
+
+/// The batches of one producer that a sync of the write-ahead log waits for, and for how long. The
+/// Java producer has no more in flight.
+const PIPELINED_BATCHES_MAX: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct Pipelining<T> {

@@ -13,9 +13,7 @@ use super::room::is_room;
 use super::segment_files::SegmentFiles;
 use super::segments::Segments;
 use super::walk::{End, Extent, Item, Walker};
-use crate::limits::storage::{
-    CORRUPT_BATCH_OFFSETS_MAX, QUARANTINE_BYTES_MAX, QUARANTINE_FILES_MAX,
-};
+use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
@@ -25,6 +23,11 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// Bytes in a node's quarantine. The first bytes of a larger range are kept.
+const QUARANTINE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Files in a node's quarantine.
+const QUARANTINE_FILES_MAX: usize = 4096;
 
 /// Why bytes were quarantined, from the mildest reason to the gravest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

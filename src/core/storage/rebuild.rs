@@ -24,6 +24,9 @@ use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+/// Bytes before a producer snapshot that are looked through to fill the producers' windows again.
+const PRODUCER_WINDOW_SCAN_BYTES: u64 = 1024 * 1024;
+
 /// The state that a log derives from its batches: producers, and the transaction indexes.
 pub(super) struct Derived<'a> {
     pub(super) dir: &'a LogDir,
@@ -210,7 +213,7 @@ impl Derived<'_> {
 
     /// A snapshot keeps one batch per producer. The others of each window lie shortly before it.
     fn fill_windows(&mut self, upto: Offset) -> Result<(), Error> {
-        let mut left = limits::PRODUCER_WINDOW_SCAN_BYTES;
+        let mut left = PRODUCER_WINDOW_SCAN_BYTES;
         let mut place = self.segments.partition_point(|segment| segment.base() < upto);
         while left > 0 && place > 0 {
             place -= 1;

@@ -12,9 +12,11 @@ use super::recover::unless_full;
 use super::segment::Segment;
 use super::segments::Segments;
 use super::walk::{End, Item, Walker};
-use crate::limits::storage::EPOCH_ROWS_CHECKED_MAX;
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{LeaderEpoch, Offset};
+
+/// Newest rows of an unverified leader epoch checkpoint that are compared with the batches.
+const EPOCH_ROWS_CHECKED_MAX: usize = 16;
 
 impl Recovery {
     /// Loads the epochs, and returns the offset below which they are right: `upto` or more.

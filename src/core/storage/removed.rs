@@ -7,13 +7,19 @@
 //!
 //! Invariant: nobody reads a file any more that is cut here.
 
-use crate::limits::{REMOVED_FILES_WAITING_MAX, REMOVED_PIECE_BYTES, REMOVED_PIECE_PAUSE_MS};
 use purlin_base::env::chores::Chores;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Bytes by which a removed file is cut at a time: syncs wait for as long as that takes.
+pub(crate) const REMOVED_PIECE_BYTES: u64 = 16 * 1024 * 1024;
+/// Milliseconds between two such cuts, in which syncs go on.
+const REMOVED_PIECE_PAUSE_MS: u64 = 1;
+/// Removed files that wait to be cut; they are open, and their room is not free yet.
+const REMOVED_FILES_WAITING_MAX: usize = 64;
 
 /// The removed files of a data directory that are still open.
 #[derive(Debug)]

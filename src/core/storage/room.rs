@@ -15,11 +15,14 @@ use super::append::is_full;
 use super::error::{Error, is_descriptor_shortage};
 use super::scan::{Scanner, Step};
 use super::segment::Segment;
-use crate::limits::{SCAN_BUFFER_BYTES, SEGMENT_AHEAD_BYTES_MAX, SEGMENT_AHEAD_BYTES_MIN};
+use crate::limits::{SCAN_BUFFER_BYTES, SEGMENT_AHEAD_BYTES_MAX};
 use purlin_base::env::disk::DiskFile;
 use purlin_base::limits::SEGMENT_ROOM_BYTES_MAX;
 use purlin_base::types::Offset;
 use std::io;
+
+/// Bytes of a segment from which on the file system sets blocks aside for it.
+const SEGMENT_AHEAD_BYTES_MIN: u64 = 1024 * 1024;
 
 /// Appends like the last one for which room is worth its while.
 const APPENDS_MIN: u64 = 4;

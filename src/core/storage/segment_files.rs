@@ -6,7 +6,6 @@ use super::page_window::{Access, Readers, Span};
 use super::shared::Shared;
 use super::stage::StagedFile;
 use super::unreadable::BadBlocks;
-use crate::limits::wal::SCRUB_KEEPS_CACHE_MS;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -16,6 +15,9 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
+
+/// The scrub leaves a segment in the page cache for this long after a write or read.
+const SCRUB_KEEPS_CACHE_MS: i64 = 3_600_000;
 
 /// The pages that Linux handles as one are this large at most, on the machines that we know.
 const FOLIO_BYTES_MAX: u64 = 2 * 1024 * 1024;

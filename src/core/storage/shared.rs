@@ -30,6 +30,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
 
+/// Bytes of buffers for reads from the disk that are kept to be filled again.
+const READ_BUFFER_BYTES_KEPT_MAX: usize = 16 * 1024 * 1024;
+/// Bytes that are read before anybody asks for them, per data directory, over all partitions.
+const READ_AHEAD_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// The bounds of [`Shared`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedBounds {
@@ -138,7 +143,7 @@ impl Shared {
         budget: MemoryBudget,
     ) -> Arc<Self> {
         let half = budget.share(Pool::DISK_READS) / 2;
-        let ahead_bytes_max = limits::READ_AHEAD_BYTES_MAX.min(half);
+        let ahead_bytes_max = READ_AHEAD_BYTES_MAX.min(half);
         Arc::new(Self {
             open_files: OpenFiles::new(bounds.open_files_max),
             tails: TailBudget::new(bounds.tail_bytes_max),
@@ -153,7 +158,7 @@ impl Shared {
             layout: OnceLock::new(),
             space: Space::new(disk, data_dir, bounds.reserve_bytes),
             removed: RemovedFiles::new(),
-            buffers: Buffers::new(limits::READ_BUFFER_BYTES_KEPT_MAX.min(half)),
+            buffers: Buffers::new(READ_BUFFER_BYTES_KEPT_MAX.min(half)),
             ahead_bytes: Arc::new(Semaphore::new(ahead_bytes_max)),
             ahead_bytes_max,
             job_memory: JobMemory::new(budget),

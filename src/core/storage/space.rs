@@ -12,6 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+/// Bytes that may be appended before the room on the disk is looked at again.
+const DISK_RECHECK_BYTES: u64 = 16 * 1024 * 1024;
+/// Usable disk space from which small appends to closed files need no reservation. It covers the
+/// write stage, and a block for each log.
+const UNRESERVED_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
+
 /// The part of the room that may be set aside at a time: others may do so before the disk is asked again.
 const SET_ASIDE_DIVISOR: u64 = 16;
 
@@ -89,7 +95,7 @@ impl Space {
         };
         let usable = space.available_bytes.saturating_sub(self.reserve_bytes);
         self.usable_bytes.store(usable, Ordering::Relaxed);
-        let grant = usable.saturating_sub(bytes as u64).min(limits::DISK_RECHECK_BYTES);
+        let grant = usable.saturating_sub(bytes as u64).min(DISK_RECHECK_BYTES);
         self.granted.store(i64::try_from(grant).unwrap_or(i64::MAX), Ordering::Relaxed);
         let enough = match origin {
             Origin::Client | Origin::Coordinator | Origin::Replica => bytes as u64 <= usable,
@@ -131,7 +137,7 @@ impl Space {
 
     /// Whether all that the write stage can hold would hardly matter to the disk.
     pub(super) fn is_ample(&self) -> bool {
-        self.usable_bytes.load(Ordering::Relaxed) >= limits::wal::UNRESERVED_SPACE_BYTES_MIN
+        self.usable_bytes.load(Ordering::Relaxed) >= UNRESERVED_SPACE_BYTES_MIN
     }
 
     /// Whether there is so much room that `bytes` of it can be set aside. The disk is then asked before the

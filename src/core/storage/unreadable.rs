@@ -7,7 +7,6 @@
 
 use super::error::is_shortage;
 use super::read_only::{ReadOnly, View};
-use crate::limits::storage::{BAD_BLOCK_BYTES, BAD_RANGES_MAX, READ_ERROR_LOGS_MAX};
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::sync::Mutex;
 use std::collections::BTreeSet;
@@ -16,6 +15,13 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The unit in which a failed read is repeated: Linux fails whole pages.
+const BAD_BLOCK_BYTES: u64 = 4096;
+/// Unreadable ranges that are remembered for one file. Further ones widen the last.
+const BAD_RANGES_MAX: usize = 64;
+/// Logs whose read errors are remembered for health.
+const READ_ERROR_LOGS_MAX: usize = 1024;
 
 /// The directories in which a read has failed since the node started.
 #[derive(Debug, Default)]

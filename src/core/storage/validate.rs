@@ -13,6 +13,16 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::retention::RetentionTime;
 use purlin_base::types::{Offset, TimestampMs};
 
+/// Refused records that are reported one by one, for one batch.
+const RECORD_ERRORS_MAX: usize = 1_000;
+/// A larger batch is validated before its partition is locked, as is any compressed one.
+const LOCKED_VALIDATION_BYTES_MAX: usize = 16 * 1024;
+/// A compressed batch of at most this size is first validated on its async worker.
+const QUICK_VALIDATION_BYTES_MAX: usize = 32 * 1024;
+/// That attempt ends at this much output, or at this many times the batch's size, as lz4 does.
+const QUICK_OUTPUT_BYTES_MAX: usize = 512 * 1024;
+const QUICK_RATIO_MAX: usize = 255;
+
 /// What the checks learned about a batch.
 #[derive(Debug, Clone)]
 pub(super) struct Checked {
@@ -113,7 +123,7 @@ impl Incoming {
 
     /// Whether validation takes long enough to be done without the log's lock.
     pub fn is_expensive(&self) -> bool {
-        self.batch.len() > limits::wal::LOCKED_VALIDATION_BYTES_MAX
+        self.batch.len() > LOCKED_VALIDATION_BYTES_MAX
             || self.header().is_ok_and(|header| header.compression() != Ok(Compression::None))
     }
 
@@ -128,7 +138,7 @@ impl Incoming {
             Ok(Compression::Gzip | Compression::Zstd) => true,
             // These expand at most 255 times.
             Ok(Compression::Snappy | Compression::Lz4) => {
-                header.total_bytes() > limits::wal::LOCKED_VALIDATION_BYTES_MAX
+                header.total_bytes() > LOCKED_VALIDATION_BYTES_MAX
             }
             _ => false,
         }
@@ -371,7 +381,7 @@ impl Findings {
 
     fn refuse(&mut self, index: usize, message: String) {
         self.error_count += 1;
-        if self.errors.len() < limits::RECORD_ERRORS_MAX {
+        if self.errors.len() < RECORD_ERRORS_MAX {
             let index = i32::try_from(index).unwrap_or(i32::MAX);
             self.errors.push(RecordError { index, message });
         }

@@ -3,19 +3,26 @@
 use super::format::Chunk;
 use super::store::Files;
 use super::{Error, Store};
-use crate::limits::{BUCKET_CHUNK_BYTES, BUCKET_READ_BYTES, CHUNK_BYTES, CHUNK_MS, READ_BYTES};
+use crate::limits::{CHUNK_BYTES, READ_BYTES};
 use bytes::{Bytes, BytesMut};
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::{rng, spawn};
+use purlin_base::limits::STORED_BATCH_BYTES_MAX;
 use purlin_base::protocol::records::{BatchError, BatchHeader};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use purlin_bucket::Bucket;
 use purlin_records::copying::{self, Selection};
-use purlin_storage::limits::storage::STORED_BATCH_BYTES_MAX;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// In a bucket, a chunk is closed at this size. It waits in memory, and is sent in one request.
+const BUCKET_CHUNK_BYTES: u64 = 16 * 1024 * 1024;
+/// Bytes that are read from a chunk in a bucket at a time.
+const BUCKET_READ_BYTES: usize = 8 * 1024 * 1024;
+/// A chunk file is also closed at this age, so that a slow backup can resume.
+const CHUNK_MS: u64 = 10_000;
 
 #[derive(Debug)]
 enum Sink {

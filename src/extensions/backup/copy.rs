@@ -6,12 +6,19 @@ use super::gaps::{Gaps, Origin};
 use super::source::{Batches, Fetched, Source, Tail};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, Store};
-use crate::limits::{BURST_BYTES, CATCH_UP_ROUNDS, COPY_ATTEMPTS, REQUEST_BYTES};
+use crate::limits::REQUEST_BYTES;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::records::BatchError;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_records::copying::select;
+
+/// How often one copy of a partition reads on to a newer high watermark.
+const CATCH_UP_ROUNDS: u32 = 20;
+/// How often one pass copies a partition whose tombstones or markers expire meanwhile.
+const COPY_ATTEMPTS: u32 = 5;
+/// Bytes that a partition may read ahead of the rate limit to outrun compaction.
+const BURST_BYTES: usize = 64 * 1024 * 1024;
 
 /// What a run added for one partition.
 #[derive(Debug, Default)]

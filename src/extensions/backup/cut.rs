@@ -9,7 +9,7 @@ use super::inventory::{INVENTORY, Kind};
 use super::key_bytes::{self, KeyBytes};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, TopicFilter, kept};
-use crate::limits::{CUT_ATTEMPTS, REDRIVE_PAUSE, REDRIVE_WAIT};
+use crate::limits::{REDRIVE_PAUSE, REDRIVE_WAIT};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::TimestampMs;
@@ -21,6 +21,9 @@ use purlin_settings::topic::names;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
+
+/// How often a backup lists the topics while new ones keep appearing.
+const CUT_ATTEMPTS: u32 = 3;
 
 /// Not saved, because they name brokers or moves of the source.
 pub(super) const THROTTLE_KEYS: [&str; 3] = [

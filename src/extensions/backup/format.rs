@@ -5,7 +5,6 @@
 use super::access::{self, Access};
 use super::key_bytes::KeyBytes;
 use super::{Error, schemas};
-use crate::limits::OFFSET_MAX;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicName};
 use purlin_client_core::bulk::{
@@ -15,6 +14,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+
+/// Largest offset in a backup. It bounds the empty batches that fill a gap to 32 MB.
+const OFFSET_MAX: i64 = 1 << 50;
 
 const MAGIC: &str = "purlin-backup";
 const VERSION: u32 = 1;

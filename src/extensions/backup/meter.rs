@@ -1,7 +1,9 @@
 //! Progress and warnings of one command.
 
-use crate::limits::WARNINGS_MAX;
 use std::cell::{Cell, RefCell};
+
+/// Warnings that one command reports.
+const WARNINGS_MAX: usize = 100;
 
 /// How far the current phase is.
 #[derive(Debug, Clone, Copy, Default)]

@@ -3,9 +3,12 @@
 //! Entries are the registry's own export format, and are opaque here.
 
 use super::{Error, Session};
-use crate::limits::{REQUEST_BYTES, SCHEMA_ENTRIES_PER_REQUEST};
+use crate::limits::REQUEST_BYTES;
 use purlin_records::schema_client::{self as schemas, Registry};
 use serde_json::Value;
+
+/// Entries of the schema registry in one import request.
+const SCHEMA_ENTRIES_PER_REQUEST: usize = 1_000;
 
 /// The entry in a manifest's `requires`.
 pub(super) const EXTENSION: &str = "schemas";

@@ -2,7 +2,6 @@
 
 use super::Session;
 use super::format::Topic;
-use crate::limits::{COLD_FETCH_WAIT_MS, TOPIC_MISSES};
 use bytes::Bytes;
 use purlin_admin_api::tags::HORIZON_TAG;
 use purlin_base::protocol::messages::offset_for_leader_epoch::{
@@ -14,6 +13,11 @@ use purlin_base::types::restore::may_be_same_topic;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use purlin_client_core::bulk::{Bound, check, offset_of, omitted};
 use purlin_client_core::{Error, requests};
+
+/// Consecutive metadata responses without a topic after which it counts as deleted.
+const TOPIC_MISSES: u32 = 3;
+/// How long a fetch waits for the broker to download remote records, before it is repeated.
+const COLD_FETCH_WAIT_MS: i32 = 500;
 
 /// The leader epoch of the last saved batch, and the offset after it.
 pub(super) type Tail = (LeaderEpoch, Offset);

@@ -4,7 +4,6 @@ use super::copy::{Copied, Copier, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
 use super::transactions::warn_unless_atomic;
 use super::{Error, Meter, Session, Store, TopicFilter, cut, identity};
-use crate::limits::{CHECKPOINT_MS, PASSES};
 use futures::future::LocalBoxFuture;
 use purlin_base::env::rng;
 use purlin_base::ordered::CollectTree as _;
@@ -14,6 +13,11 @@ use serde::Serialize;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+
+/// Shortest time between two checkpoints of a running backup.
+const CHECKPOINT_MS: u64 = 500;
+/// How often a backup reads new end offsets for all partitions, when compaction overtakes it.
+const PASSES: u32 = 3;
 
 /// How to take a backup.
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 
 use super::format::Snapshot;
 use super::{Meter, Session};
-use crate::limits::{ATOMIC_CUT_MS, COMMIT_WAIT_MS};
+use crate::limits::COMMIT_WAIT_MS;
 use purlin_admin_api::queues::REDRIVE_PREFIX;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_transactions::DescribeTransactionsRequest;
@@ -16,6 +16,9 @@ use purlin_client_core::Error;
 use purlin_client_core::bulk::{PARTITIONS_PER_REQUEST, check};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+
+/// How long a backup looks for a moment in which no transaction commits.
+const ATOMIC_CUT_MS: u64 = 5_000;
 
 pub(super) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 

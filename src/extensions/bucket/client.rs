@@ -2,10 +2,14 @@
 
 use super::credentials::{CloudStore, ConnectOptions, Settings};
 use super::{BucketUrl, redacted};
-use crate::limits::{BULK_DELETE_FAILURES_MAX, KEY_FILES_CHECK_MS};
 use object_store::ObjectStore;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// After this many bulk deletes in a row have failed where single ones worked, no more are sent.
+const BULK_DELETE_FAILURES_MAX: u32 = 3;
+/// Shortest time between two readings of the files that hold keys.
+const KEY_FILES_CHECK_MS: u64 = 1_000;
 
 pub(super) struct Client {
     store: Arc<dyn ObjectStore>,

@@ -3,7 +3,7 @@
 //! Without credentials, `object_store` asks the cloud's metadata service. So they are checked here.
 
 use super::location::{BucketUrl, Provider};
-use crate::limits::{BACKOFF_MS_MAX, CONNECT_MS, REQUEST_MS, SECRET_FILE_BYTES_MAX};
+use crate::limits::{BACKOFF_MS_MAX, REQUEST_MS};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
@@ -15,6 +15,11 @@ use std::io::{self, Read as _};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// How long a connection may take to open.
+const CONNECT_MS: u64 = 5_000;
+/// Largest file that holds a key.
+const SECRET_FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The names that Azure's own tools use, with those of `object_store`.
 const ALIASES: [(&str, &str); 2] = [

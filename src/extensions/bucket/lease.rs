@@ -4,7 +4,6 @@
 //! can thus lose it, and must call [`Lease::is_held`] before each step that needs it.
 
 use super::{Bucket, Version};
-use crate::limits::{LEASE_BYTES_MAX, LEASE_MS, LEASE_RENEW_MS};
 use bytes::Bytes;
 use purlin_base::env::{rng, spawn};
 use purlin_base::types::TopicId;
@@ -12,6 +11,13 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
+
+/// Time between two renewals of a lease.
+const LEASE_RENEW_MS: u64 = 2_000;
+/// A lease that does not change for this long may be taken over.
+pub(crate) const LEASE_MS: u64 = 15_000;
+/// Largest lease object that is read.
+const LEASE_BYTES_MAX: u64 = 1024;
 
 const FREE: &[u8] = b"free\n";
 

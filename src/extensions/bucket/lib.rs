@@ -24,7 +24,6 @@ pub use location::Location;
 pub use location::url_scheme;
 pub use multipart::Multipart;
 
-use crate::limits::{ERROR_CHARS_MAX, HEDGE_BYTES_PER_MS, HEDGE_MS};
 use bytes::Bytes;
 use client::Client;
 use futures::stream::{self, BoxStream};
@@ -43,6 +42,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Characters of a store's error that are shown.
+const ERROR_CHARS_MAX: usize = 500;
+/// A PUT without a response is sent once more after this time, besides the time for its bytes.
+const HEDGE_MS: u64 = 12_000;
+/// The slowest upload that is not sent twice.
+const HEDGE_BYTES_PER_MS: u64 = 200;
 
 /// Changes whenever an object's content does.
 #[derive(Debug, Clone, PartialEq)]

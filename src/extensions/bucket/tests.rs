@@ -4,7 +4,7 @@ use super::credentials::Settings;
 use super::faulty::{Fault, SECRET, Server};
 use super::location::Provider;
 use super::{Lease, Location};
-use crate::limits::LEASE_MS;
+use crate::lease::LEASE_MS;
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::time::Instant;

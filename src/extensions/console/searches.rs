@@ -4,7 +4,7 @@
 //! freed fetch buffers of each new thread.
 
 use super::error::Error;
-use crate::limits::console::{NODE_WAIT_MS, SEARCH_NICENESS, SEARCHES_MAX};
+use crate::limits::console::{NODE_WAIT_MS, SEARCHES_MAX};
 use futures::{FutureExt as _, StreamExt as _};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
@@ -13,6 +13,9 @@ use purlin_base::env::turns::{Turn, Turns};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::sync::mpsc;
+
+/// How much nicer than the node's other threads theirs is.
+const SEARCH_NICENESS: i32 = 10;
 
 pub(super) struct Searches {
     turns: Turns,

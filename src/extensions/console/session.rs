@@ -4,7 +4,7 @@ use super::cached::Cached;
 use super::error::Error;
 use super::survey::{self, Disks};
 use super::{Local, login};
-use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX, SIZES_AGE_MS};
+use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX};
 use purlin_base::env::sync::Mutex;
 use purlin_client_core::admin::Moves;
 use purlin_client_core::admin::health::Facts;
@@ -17,6 +17,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
+
+/// The same for replica sizes, which cost more to collect.
+const SIZES_AGE_MS: u64 = 4_000;
 
 /// A user's client, and what it last learned.
 pub(super) struct Session {

@@ -5,9 +5,7 @@ use super::error::Error;
 use super::searches::Searches;
 use super::session::Sessions;
 use super::{Host, api};
-use crate::limits::console::{
-    METADATA_AGE_MS, RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS,
-};
+use crate::limits::console::{METADATA_AGE_MS, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS};
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{FutureExt as _, StreamExt as _};
@@ -21,6 +19,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+
+/// Record requests served at once. One user may have all but one.
+const RECORD_READS_MAX: usize = 4;
 
 /// The state that requests share.
 pub(super) struct Console {

@@ -9,7 +9,7 @@ use super::{
     status, verify,
 };
 use crate::limits::{
-    COMMAND_TIMEOUT, MIRRORS_MAX, NAME_BYTES_MAX, ROUND_INTERVAL, SETTINGS_BYTES_MAX, STALL_TIMEOUT,
+    COMMAND_TIMEOUT, NAME_BYTES_MAX, ROUND_INTERVAL, SETTINGS_BYTES_MAX, STALL_TIMEOUT,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -23,6 +23,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
+
+/// Mirrors of a cluster. Each has a thread on the nodes that lead its partitions.
+const MIRRORS_MAX: usize = 32;
 
 /// Both the request and the reply are JSON.
 pub(crate) fn serve(

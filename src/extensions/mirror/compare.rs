@@ -6,7 +6,7 @@
 use super::batches::{self, Digest};
 use super::source::{Source, same_topic};
 use super::{Error, Result, Task, fail, logs, pace};
-use crate::limits::{STALL_TIMEOUT, UNMATCHED_KEYS_MAX};
+use crate::limits::STALL_TIMEOUT;
 use bytes::Bytes;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::types::{NodeId, Offset, ProducerId};
@@ -22,6 +22,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
+
+/// Keys that a comparison holds. With more, it reads the partition in several passes.
+const UNMATCHED_KEYS_MAX: usize = 200_000;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Difference {

@@ -10,12 +10,14 @@
 //! Invariant: only `Copy` appends, or learns the source's log start.
 
 use super::batches;
-use crate::limits::GAP_MAX;
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchError, BatchHeader};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use purlin_metadata::state::mirror::Checkpoint;
 use purlin_records::copying::{Rewriter, select};
+
+/// Offsets that a copy can pass at once. Every 2^31 of them take a segment until the log start follows.
+const GAP_MAX: i64 = 1 << 44;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {

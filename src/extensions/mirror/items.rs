@@ -4,12 +4,15 @@
 //! not be listed.
 
 use super::api::{State, TopicRow};
-use crate::limits::{FAILING_MS, ITEMS_MAX};
+use crate::limits::FAILING_MS;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::text::shell_word;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+/// Items that a reply lists, beside the equal ones that it only counts.
+const ITEMS_MAX: usize = 1_000;
 
 /// The lag from which a topic counts as behind.
 const BEHIND_SECONDS: f64 = 2.0;

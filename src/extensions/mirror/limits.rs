@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-/// Mirrors of a cluster. Each has a thread on the nodes that lead its partitions.
-pub(crate) const MIRRORS_MAX: usize = 32;
 pub(crate) const NAME_BYTES_MAX: usize = 100;
 pub(crate) const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes of a fetch response, unless its first batch is larger.
 pub(crate) const FETCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(crate) const PARTITION_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) const FETCH_WAIT_MS: i32 = 500;
-/// Offsets that a copy can pass at once. Every 2^31 of them take a segment until the log start follows.
-pub(crate) const GAP_MAX: i64 = 1 << 44;
 /// Rows of a metadata entry or a coordinator's step.
 pub(crate) const ROWS_MAX: usize = 200;
 pub(crate) const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
@@ -28,12 +24,5 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// Commands that connect to a source, and verifications, on a node at a time.
 pub(crate) const JOBS_MAX: usize = 4;
-/// Keys that a comparison holds. With more, it reads the partition in several passes.
-pub(crate) const UNMATCHED_KEYS_MAX: usize = 200_000;
-pub(crate) const DIFFERENCES_MAX: usize = 20;
 /// The lag from which health reports a failing copy, and a working one.
 pub(crate) const FAILING_MS: i64 = 10_000;
-pub(crate) const LAGGING_MS: i64 = 60_000;
-pub(crate) const SKIP_REPORT_MS: i64 = 24 * 3_600_000;
-/// Items that a reply lists, beside the equal ones that it only counts.
-pub(crate) const ITEMS_MAX: usize = 1_000;

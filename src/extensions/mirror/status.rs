@@ -3,7 +3,7 @@
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::peers::{self, Call};
 use super::{Node, Result, Task, readiness};
-use crate::limits::{FAILING_MS, FETCH_WAIT_MS, LAGGING_MS, ROWS_MAX, SKIP_REPORT_MS};
+use crate::limits::{FAILING_MS, FETCH_WAIT_MS, ROWS_MAX};
 use futures::future::join_all;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{LeaderEpoch, PartitionIndex, TimestampMs};
@@ -15,6 +15,9 @@ use purlin_metadata::state::mirror::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+const LAGGING_MS: i64 = 60_000;
+const SKIP_REPORT_MS: i64 = 24 * 3_600_000;
 
 /// One partition, as its copier sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use super::items::Names;
 use super::peers::{self, Call};
 use super::source::{Source, same_topic};
 use super::{Result, Task, compare, fail, logs, on_thread, status};
-use crate::limits::{DIFFERENCES_MAX, JOBS_MAX, STALL_TIMEOUT};
+use crate::limits::{JOBS_MAX, STALL_TIMEOUT};
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use purlin_base::env::spawn;
@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+
+const DIFFERENCES_MAX: usize = 20;
 
 const CONCURRENCY: usize = 4;
 

@@ -22,6 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// How long records are collected for one commit, unless `commit_interval` is set.
+const COMMIT_INTERVAL_MS_DEFAULT: u64 = 100;
+
 /// The result of a connector's asynchronous method.
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
@@ -159,7 +162,7 @@ pub struct CommitInterval {
 impl CommitInterval {
     /// For a sink whose commits are cheap.
     pub const SHORT: Self = Self {
-        default: Duration::from_millis(limits::COMMIT_INTERVAL_MS_DEFAULT),
+        default: Duration::from_millis(COMMIT_INTERVAL_MS_DEFAULT),
         min: Duration::from_millis(1),
         max: Duration::from_millis(limits::COMMIT_INTERVAL_MS_MAX),
     };

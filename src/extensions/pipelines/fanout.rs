@@ -18,6 +18,13 @@ use futures::future::{BoxFuture, try_join_all};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// Tables of one pipeline that are opened at once.
+const FANOUT_REQUESTS_MAX: usize = 8;
+/// Tables of one pipeline that commit at once. Each encodes its files meanwhile.
+const FANOUT_COMMITS_MAX: usize = 4;
+/// Bytes of records for all tables of a pipeline that force a commit.
+const FANOUT_PENDING_BYTES_MAX: usize = 128 << 20;
+
 /// Stands for a topic's whole name, where [`TABLE_PLACEHOLDER`] stands for its last part.
 const TOPIC_PLACEHOLDER: &str = "{topic}";
 
@@ -166,7 +173,7 @@ impl SinkConnector for Fanout {
     fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
         Box::pin(async move {
             let mut outlets = Vec::new();
-            for branches in Vec::from_iter(&self.0).chunks(limits::FANOUT_REQUESTS_MAX) {
+            for branches in Vec::from_iter(&self.0).chunks(FANOUT_REQUESTS_MAX) {
                 let opening =
                     branches.iter().map(|(topic, branch)| Outlet::open(topic, branch, context));
                 outlets.extend(try_join_all(Vec::from_iter(opening)).await?);
@@ -339,7 +346,7 @@ impl Sink for Outlets {
     }
 
     fn wants_commit(&self) -> bool {
-        self.bytes >= limits::FANOUT_PENDING_BYTES_MAX
+        self.bytes >= FANOUT_PENDING_BYTES_MAX
             || self.outlets.iter().any(|outlet| outlet.sink.wants_commit())
     }
 
@@ -347,7 +354,7 @@ impl Sink for Outlets {
         Box::pin(async move {
             let mut written = Vec::from_iter(&mut self.outlets);
             written.retain(|outlet| !outlet.advances.is_empty());
-            for outlets in written.chunks_mut(limits::FANOUT_COMMITS_MAX) {
+            for outlets in written.chunks_mut(FANOUT_COMMITS_MAX) {
                 try_join_all(Vec::from_iter(outlets.iter_mut().map(|outlet| outlet.commit())))
                     .await?;
             }

@@ -19,6 +19,11 @@ use purlin_records::time;
 use std::path::Path;
 use std::time::Duration;
 
+/// Key, value and headers of one record, unless `max_record_bytes` is set.
+const RECORD_BYTES_DEFAULT: usize = 1024 * 1024;
+/// Dead letters in a row of a keyed sink, unless `max_consecutive` is set.
+const KEYED_BAD_RUN_DEFAULT: u64 = 100;
+
 /// In a sink's topic, this stands for the table that a record came from.
 pub(super) const TABLE_PLACEHOLDER: &str = "{table}";
 
@@ -193,8 +198,7 @@ impl Pipeline {
             dead_letter,
             bad_run_max: bad_run_max.flatten(),
             route,
-            record_bytes_max: record_bytes_max
-                .map_or(limits::RECORD_BYTES_DEFAULT, |bytes| bytes as usize),
+            record_bytes_max: record_bytes_max.map_or(RECORD_BYTES_DEFAULT, |bytes| bytes as usize),
             commit_interval,
         })
     }
@@ -406,7 +410,7 @@ fn parse_dead_letter(
     }
     // A keyed copy that skips a run of changes differs from its source.
     let is_keyed = matches!(route, Route::Export(_, sink) if sink.is_keyed());
-    Ok((topic, run_max.or(is_keyed.then_some(limits::KEYED_BAD_RUN_DEFAULT))))
+    Ok((topic, run_max.or(is_keyed.then_some(KEYED_BAD_RUN_DEFAULT))))
 }
 
 fn check_topic(settings: &Settings<'_>, key: &str, topic: &str) -> Result<(), Error> {

@@ -8,6 +8,7 @@ use super::error::Error;
 use super::report::Status;
 use super::topics;
 use crate::limits::connect as limits;
+use crate::limits::connect::TRANSACTION_MS;
 use bytes::Bytes;
 use purlin_base::types::point::PIPELINE_GROUP_PREFIX;
 use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
@@ -18,6 +19,9 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// How long a dead instance's transaction may keep the stored positions from being read.
+const LOAD_MS_MAX: u64 = TRANSACTION_MS + 30_000;
 
 /// The topic's name.
 pub const STATE_TOPIC: &str = purlin_base::types::point::PIPELINES_TOPIC;
@@ -264,7 +268,7 @@ async fn read(
         consumer.stop_at(STATE_TOPIC, partition, end);
     }
     let mut found: BTreeMap<String, Stored> = BTreeMap::new();
-    let wait = Duration::from_millis(limits::LOAD_MS_MAX);
+    let wait = Duration::from_millis(LOAD_MS_MAX);
     let blocked = |_| {
         Error::Outage(format!("an open transaction blocks {STATE_TOPIC}; see `purlin txn list`"))
     };

@@ -48,7 +48,7 @@ pub(super) async fn find(cluster: &Arc<Cluster>, name: &str) -> Result<Option<To
         name: Arc::from(name),
         partitions: info.partitions.len(),
         batch_bytes_max: batch_bytes_max
-            .unwrap_or(purlin_storage::limits::BATCH_BYTES_MAX_DEFAULT as usize),
+            .unwrap_or(purlin_base::limits::BATCH_BYTES_MAX_DEFAULT as usize),
         is_compacted: policy.is_some_and(|policy| policy.contains("compact")),
         expires: policy.map(|policy| policy.contains("delete")),
         retention: Retention::of(&configs),

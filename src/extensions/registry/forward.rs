@@ -4,7 +4,7 @@ use super::Registry;
 use super::access::Caller;
 use super::route::Needs;
 use super::validation::{Found, Lookup};
-use crate::limits::{CALLS_MAX, CATCH_UP_MS_MAX, REQUEST_MS_MAX, RETRY_MS};
+use crate::limits::{CALLS_MAX, REQUEST_MS_MAX, RETRY_MS};
 use futures::future::BoxFuture;
 use purlin_admin_api::registry::Request;
 use purlin_base::env::spawn;
@@ -18,6 +18,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
+
+/// The check that this node's metadata is current, while it lacks the topic.
+const CATCH_UP_MS_MAX: u64 = 2_000;
 
 /// A call to the leader. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]

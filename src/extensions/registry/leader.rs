@@ -4,7 +4,7 @@ use super::access::Rights;
 use super::forward::{Answer, Call};
 use super::route::{Needs, Op, Route};
 use super::{Registry, to_json, validation};
-use crate::limits::{COMPUTATIONS_MAX, RESPONSE_BYTES_MAX, SUBJECT_LOCKS};
+use crate::limits::{COMPUTATIONS_MAX, RESPONSE_BYTES_MAX};
 use purlin_base::encoding::text_without_bom;
 use purlin_base::env::spawn;
 use purlin_base::env::turns::Turns;
@@ -16,6 +16,9 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
+
+/// Registrations under subjects with the same hash take turns.
+const SUBJECT_LOCKS: usize = 64;
 
 /// Bounds the slow work of a node.
 #[derive(Debug)]

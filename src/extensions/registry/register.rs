@@ -4,7 +4,7 @@ use super::forward::timed_out;
 use super::leader::{Bundle, Task, from_json};
 use super::read::{Item, no_schema};
 use super::route::Op;
-use crate::limits::{ANNOTATION_BYTES_MAX, MESSAGES_MAX};
+use crate::limits::MESSAGES_MAX;
 use purlin_coordinator::limits::registry::STORE_BYTES_MAX;
 use purlin_coordinator::schemas::subject::{Name, context_of, qualify};
 use purlin_coordinator::schemas::{
@@ -19,6 +19,9 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio::time::Instant;
+
+/// `metadata` and `ruleSet` of one schema.
+const ANNOTATION_BYTES_MAX: usize = 256 * 1024;
 
 /// A request's body. Clients write null, 0 and -1 for what they leave out.
 #[derive(Deserialize)]

@@ -1,7 +1,6 @@
 //! Metrics and health findings.
 
 use super::Registry;
-use crate::limits::FAILURE_SHOWN_MS;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::env::sync::Mutex;
@@ -11,6 +10,9 @@ use purlin_coordinator::schemas::{Error, code};
 use purlin_metadata::state::configs::validation::Validation;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+
+/// How long a failed request keeps the health finding, unless another one succeeds.
+const FAILURE_SHOWN_MS: u64 = 30_000;
 
 const REQUEST_OUTCOMES: [&str; 3] = ["ok", "client_error", "server_error"];
 const BATCH_OUTCOMES: [&str; 3] = ["accepted", "rejected", "postponed"];

@@ -5,11 +5,13 @@
 
 use super::leader::{Task, from_json};
 use super::to_json;
-use crate::limits::EXPORT_PAGE_BYTES;
 use purlin_coordinator::limits::registry::ENTRIES_PER_STEP_MAX;
 use purlin_coordinator::schemas::{Change, Entry, Error, Outcome, code};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+
+/// A page of an export ends once it has this many bytes.
+const EXPORT_PAGE_BYTES: usize = 1024 * 1024;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Page {

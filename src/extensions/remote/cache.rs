@@ -7,10 +7,7 @@
 //!   and do not evict each other's downloads.
 
 use super::Error;
-use crate::limits::{
-    CACHE_HOLD_MS, CACHE_IDLE_MS, CACHED_BYTES_MIN, DOWNLOADS_MAX, FAILURE_MS, LOAD_WAIT_MS,
-    LOADS_MAX, ROOM_WAIT_MS, SLICE_IDLE_MS,
-};
+use crate::limits::{LOAD_WAIT_MS, SLICE_IDLE_MS};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::TopicId;
 use purlin_base::types::tier::ObjectId;
@@ -19,6 +16,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
+
+/// Downloads in flight, for each of the two caches.
+const DOWNLOADS_MAX: usize = 64;
+/// Downloads in flight or waiting, for each of the two caches.
+const LOADS_MAX: usize = 16 * 1024;
+/// What a cached item counts for at least.
+const CACHED_BYTES_MIN: u64 = 1024;
+/// How long a downloaded block waits for its reader before another may replace it.
+const CACHE_HOLD_MS: u64 = 5_000;
+/// How long an unused block stays cached.
+const CACHE_IDLE_MS: u64 = 30_000;
+/// How long a download waits for memory before its reader has to ask again.
+const ROOM_WAIT_MS: u64 = 1_000;
+/// How long a failed download is reported before it is tried again.
+const FAILURE_MS: u64 = 1_000;
 
 /// The reading topic, the object, the position in it, and for a slice its position in the block.
 pub(super) type Key = (TopicId, ObjectId, u32, Option<u32>);

@@ -5,12 +5,14 @@
 
 use super::format::{self, head_id};
 use super::{Error, Home, Store};
-use crate::limits::HEAD_READS_MAX;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::tier::Head;
 use purlin_base::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
 use std::collections::BTreeMap;
+
+/// Heads that a restore reads at once.
+const HEAD_READS_MAX: usize = 32;
 
 /// Listings of one partition, while a live cluster keeps replacing its head.
 const ATTEMPTS: usize = 8;

@@ -8,7 +8,6 @@
 use super::block::Summary;
 use super::format::{self, Entry, Home, Unfinished};
 use super::key_spans::KeySpans;
-use crate::limits::{EPOCHS_MAX, PAGE_ENTRIES};
 use bytes::Bytes;
 use purlin_base::types::restore::RESTORED_PRODUCER_MIN;
 use purlin_base::types::tier::{ObjectId, Pointer};
@@ -16,6 +15,11 @@ use purlin_base::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
+
+/// Entries of an index page.
+pub(crate) const PAGE_ENTRIES: usize = 128;
+/// Leader epochs that a manifest remembers.
+const EPOCHS_MAX: usize = 256;
 
 /// A manifest, or an index page, which has only entries. The order of fields is the format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,9 +8,7 @@ use super::cache::{Cache, Key, Load};
 use super::readers::{Mark, Readers};
 use super::store::Usage;
 use super::{Counts, Entry, Error, Home, Manifest, Miss, Objects, Store, slice};
-use crate::limits::{
-    INDEX_CACHE_BYTES_MIN, READ_AHEAD_BLOCKS_MAX, SLICE_BYTES_MIN, SLOW_AHEAD_BYTES_MAX,
-};
+use crate::limits::{INDEX_CACHE_BYTES_MIN, SLOW_AHEAD_BYTES_MAX};
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -21,6 +19,11 @@ use purlin_bucket::{Bucket, ConnectOptions};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;
+
+/// Blocks that are downloaded ahead of a sequential reader.
+const READ_AHEAD_BLOCKS_MAX: usize = 16;
+/// Smallest part of a block that is downloaded on its own.
+const SLICE_BYTES_MIN: u64 = 256 * 1024;
 
 /// A decoded page is about this many times as large as its object.
 const PAGE_GROWTH: u64 = 3;

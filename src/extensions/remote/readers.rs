@@ -1,11 +1,14 @@
 //! How fast each partition's cold readers are, and where in a block they go on.
 
 use super::cache::Key;
-use crate::limits::{MARKS_MAX, SLICE_IDLE_MS, SPEED_WINDOW_MS};
+use crate::limits::{MARKS_MAX, SLICE_IDLE_MS};
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// The speed of a partition's readers is measured over one to two such windows.
+const SPEED_WINDOW_MS: u64 = 1_000;
 
 /// The start of a batch within a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

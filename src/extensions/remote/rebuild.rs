@@ -5,7 +5,6 @@
 
 use super::format::{self, Aborted, object_id};
 use super::{BlockBuilder, Entry, Error, Manifest, Objects, Summary};
-use crate::limits::REBUILD_BASES_MAX;
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
@@ -13,6 +12,9 @@ use purlin_base::types::tier::{ObjectId, Pointer};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::ops::Range;
+
+/// Earlier manifests and pages that a rebuild tries as its base.
+const REBUILD_BASES_MAX: usize = 8;
 
 struct Listed {
     id: ObjectId,

@@ -2,10 +2,7 @@
 
 use super::pace::Pace;
 use super::{Entry, Error, Home, Manifest};
-use crate::limits::{
-    ATTACHED_URLS_MAX, DELETE_BATCH, HEAD_BYTES_MAX, OBJECT_BYTES_MAX, REQUEST_BYTES_PER_MS_MIN,
-    REQUEST_MS, SINGLE_LOOKUPS_MAX,
-};
+use crate::limits::{HEAD_BYTES_MAX, OBJECT_BYTES_MAX, REQUEST_MS};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use purlin_base::env::sync::Mutex;
@@ -16,6 +13,15 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Objects that one request deletes.
+const DELETE_BATCH: usize = 1_000;
+/// Other clusters' URLs to which connections are kept.
+const ATTACHED_URLS_MAX: usize = 16;
+/// The slowest transfer that does not time out.
+const REQUEST_BYTES_PER_MS_MIN: u64 = 100;
+/// Up to this many objects are looked up one by one, and more by a listing.
+const SINGLE_LOOKUPS_MAX: usize = 2;
 
 /// A node's use of the remote tier since its start. Retries of the store's client do not count.
 #[derive(Debug, Clone, Copy, Default)]

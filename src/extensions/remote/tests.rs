@@ -2,7 +2,7 @@
 
 use super::block::Block;
 use super::*;
-use crate::limits::PAGE_ENTRIES;
+use crate::manifest::PAGE_ENTRIES;
 use bytes::Bytes;
 use purlin_base::env::rng::Seeded;
 use purlin_base::protocol::records::{BatchBuilder, Compression};

@@ -1,9 +1,14 @@
 //! Compatibility levels, and what the three formats' comparisons share: messages and a budget.
 
 use super::error::shortened;
-use crate::limits::{COMPARE_DEPTH_MAX, COMPARE_STEPS_MAX, MESSAGES_MAX, QUOTED_CHARS_MAX};
+use crate::limits::{MESSAGES_MAX, QUOTED_CHARS_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+
+/// Steps of comparing two schemas in one direction.
+const COMPARE_STEPS_MAX: usize = 2_000_000;
+/// Depth of that comparison.
+const COMPARE_DEPTH_MAX: usize = 200;
 
 /// Which schemas may follow the versions of a subject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

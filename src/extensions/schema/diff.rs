@@ -2,10 +2,13 @@
 
 use super::document;
 use super::source::{Format, Source};
-use crate::limits::DIFF_LINES_MAX;
 use serde::Serialize;
 use similar::{Algorithm, ChangeTag};
 use std::fmt::Write;
+
+/// Lines of both schemas, from the first change to the last, among which a diff looks for common ones.
+/// A larger region is shown as replaced.
+pub(crate) const DIFF_LINES_MAX: usize = 20_000;
 
 /// Which of two schemas has a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -2,13 +2,16 @@
 
 use super::document;
 use super::error::{Error, quoted};
-use crate::limits::{REFERENCE_DEPTH_MAX, REFERENCES_MAX, TEXT_BYTES_MAX, TOTAL_BYTES_MAX};
+use crate::limits::{REFERENCE_DEPTH_MAX, REFERENCES_MAX, TEXT_BYTES_MAX};
 use md5::{Digest, Md5};
 use purlin_base::encoding::text_without_bom;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+
+/// Bytes of a schema and all that it refers to.
+const TOTAL_BYTES_MAX: usize = 8 * TEXT_BYTES_MAX;
 
 /// A schema language: the registry's `schemaType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -32,6 +32,13 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
+/// Read buffer of one connection of the client.
+const CLIENT_READ_BUFFER_BYTES: usize = 64 * 1024;
+/// Bytes that a response's length field alone may make the client allocate.
+const CLIENT_FRAME_TRUST_BYTES: usize = 1024 * 1024;
+/// Write buffer of one connection of the client.
+const CLIENT_WRITE_BUFFER_BYTES: usize = 64 * 1024;
+
 /// Names the step in the errors of a login that got no verdict.
 pub const LOGIN: &str = "the login";
 
@@ -536,7 +543,7 @@ async fn read_answers(
     mut stopped: Shutdown,
 ) {
     let is_pipe = matches!(read, ReadHalf::Pipe(_));
-    let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { limits::CLIENT_READ_BUFFER_BYTES };
+    let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { CLIENT_READ_BUFFER_BYTES };
     let read = Timed { socket: read, shared: shared.clone() };
     let mut read = BufReader::with_capacity(capacity, read);
     let mut is_first = true;
@@ -615,7 +622,7 @@ async fn read_frame(read: &mut BufReader<Timed>) -> io::Result<Bytes> {
             io::Error::new(io::ErrorKind::InvalidData, what)
         })?;
     // Grown as bytes arrive: the length alone allocates little.
-    let mut frame = BytesMut::with_capacity(length.min(limits::CLIENT_FRAME_TRUST_BYTES));
+    let mut frame = BytesMut::with_capacity(length.min(CLIENT_FRAME_TRUST_BYTES));
     while frame.len() < length {
         if frame.capacity() == frame.len() {
             frame.reserve(frame.len().max(4096).min(length - frame.len()));
@@ -650,7 +657,7 @@ async fn write_requests(
     mut stopped: Shutdown,
 ) {
     let is_pipe = matches!(write, WriteHalf::Pipe(_));
-    let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { limits::CLIENT_WRITE_BUFFER_BYTES };
+    let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { CLIENT_WRITE_BUFFER_BYTES };
     let mut write = BufWriter::with_capacity(capacity, write);
     // As many at most as there are permits.
     let mut unflushed: Vec<Written> = Vec::new();

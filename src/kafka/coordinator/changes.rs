@@ -4,8 +4,13 @@
 use super::group::record::share::ShareRecord;
 use super::group::record::streams::StreamsRecord;
 use super::group::record::{ClassicGroupValue, Encoded, Record};
-use crate::limits::metrics::{LOGGED_CHANGES_MAX, LOGGED_MEMBERS_MAX, LOGGED_NAME_BYTES_MAX};
+use crate::limits::metrics::LOGGED_CHANGES_MAX;
 use purlin_base::metrics;
+
+/// Members that the log line of a rebalance names.
+const LOGGED_MEMBERS_MAX: usize = 10;
+/// Bytes of a group name or client id that a log line shows.
+const LOGGED_NAME_BYTES_MAX: usize = 256;
 
 /// Reports the records of one step.
 pub(super) fn report(records: &[Encoded]) {

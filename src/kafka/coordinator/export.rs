@@ -5,7 +5,7 @@
 use super::group::Groups;
 use super::runtime::Runtime;
 use super::{Coordinators, OFFSETS_TOPIC};
-use crate::limits::backup::{CATALOG_CALL_MS, CATALOG_LOAD_WAIT_MS};
+use crate::limits::backup::CATALOG_CALL_MS;
 use crate::limits::share::SURVEY_MS_MAX;
 use futures::future::join_all;
 use purlin_admin_api::positions::{OffsetsCursor, OffsetsPage, Positions, SharePosition};
@@ -14,6 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
+
+/// How long it waits for a shard that is loading.
+const CATALOG_LOAD_WAIT_MS: u64 = 20;
 
 /// What could be read.
 #[derive(Debug, Default)]

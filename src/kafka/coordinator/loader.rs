@@ -6,7 +6,7 @@
 
 use super::batch::{Malformed, unpack};
 use super::machine::Machine;
-use crate::limits::{GROUP_LOAD_BYTES, GROUP_STALLED_LOOK_MS};
+use crate::limits::GROUP_STALLED_LOOK_MS;
 use purlin_base::env::spawn;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
@@ -14,6 +14,9 @@ use purlin_replication::partition::{self, Isolation, Partition, ReadRequest, Rec
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
+
+/// Bytes of a shard's log that are read at once when it is loaded.
+const GROUP_LOAD_BYTES: usize = 4 * 1024 * 1024;
 
 /// Why the state could not be read.
 #[derive(Debug, thiserror::Error)]

@@ -3,11 +3,13 @@
 use super::machine::Machine;
 use super::runtime::Runtime;
 use super::topics::change;
-use crate::limits::GROUP_OVERSIGHT_MS;
 use purlin_base::env::pulse;
 use purlin_base::env::shutdown::Shutdown;
 use std::time::Duration;
 use tokio::time::timeout;
+
+/// Milliseconds between two looks at which partitions of the offsets topic this node leads.
+const GROUP_OVERSIGHT_MS: u64 = 500;
 
 impl<M: Machine> Runtime<M> {
     /// Runs until the shutdown. A request begins its shard by itself; this is for the timers and

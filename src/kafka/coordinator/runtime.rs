@@ -7,7 +7,6 @@ use super::roles::{Role, Roles};
 use super::shard::Shard;
 use super::source::Source;
 use super::topic::{self, TopicSpec};
-use crate::limits::GROUP_LOAD_WAIT_MS;
 use futures::future::BoxFuture;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
@@ -17,6 +16,10 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Milliseconds that a request waits for its shard to be loaded, before the client is told to try
+/// again: some old clients take that answer badly, and most shards are there in no time.
+const GROUP_LOAD_WAIT_MS: u64 = 2_000;
 
 /// The parts of the node that coordinators use.
 #[derive(Debug, Clone)]

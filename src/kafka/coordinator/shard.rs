@@ -13,8 +13,7 @@ use super::runtime::{Driver, Local};
 use super::source::Source;
 use super::topics::ImageTopics;
 use super::{Error, loader};
-use crate::limits::txn::MALFORMED_RELOAD_MS;
-use crate::limits::{GROUP_COMMIT_MS_MAX, GROUP_RELOAD_MS, GROUP_STALLED_LOOK_MS};
+use crate::limits::GROUP_STALLED_LOOK_MS;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::spawn;
 use purlin_base::types::LeaderEpoch;
@@ -27,6 +26,14 @@ use std::time::Duration;
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
+
+/// Milliseconds that an answer waits for the records that it rests on (Kafka's
+/// `offsets.commit.timeout.ms`).
+const GROUP_COMMIT_MS_MAX: u64 = 5_000;
+/// Milliseconds before a shard that failed is loaded again.
+const GROUP_RELOAD_MS: i64 = 500;
+/// Milliseconds before a shard with a malformed record is read again.
+const MALFORMED_RELOAD_MS: i64 = 10_000;
 
 /// Longest sleep of a shard's task, in milliseconds: timers that are further off are looked at again.
 const WAKE_MS_MAX: i64 = 3_600_000;

@@ -3,7 +3,7 @@
 use super::OffsetsTopic;
 use super::machine::Machine;
 use super::runtime::Runtime;
-use crate::limits::{GROUP_SHARDS_DEFAULT, INTERNAL_REPLICAS_MAX};
+use crate::limits::INTERNAL_REPLICAS_MAX;
 use purlin_base::env::rng;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_metadata::Image;
@@ -12,6 +12,9 @@ use purlin_metadata::state::plan::{Layout, plan_replication_factor};
 use purlin_metadata::state::{AlterReassignments, Broker, Command, CreateTopics, NewTopic};
 use purlin_settings::topic;
 use std::sync::Arc;
+
+/// Partitions of the offsets topic in any other cluster (Kafka's default).
+const GROUP_SHARDS_DEFAULT: i32 = 50;
 
 /// Kafka's name for it.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -2,7 +2,6 @@
 
 use super::compare::Pace;
 use super::{Auditor, Place};
-use crate::limits::audit::{PARTITION_COST_BYTES, SETTINGS_CHECK_MS};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, rng};
 use purlin_settings::broker::{AUDIT_BYTES_PER_SECOND, AUDIT_INTERVAL_MS};
@@ -10,6 +9,11 @@ use purlin_settings::{ClusterWide, Key};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+/// What the background audit counts for the calls that open and close a partition.
+const PARTITION_COST_BYTES: u64 = 256 * 1024;
+/// Milliseconds between two checks of the background audit's settings.
+const SETTINGS_CHECK_MS: u64 = 1_000;
 
 impl Auditor {
     /// Runs until the shutdown.

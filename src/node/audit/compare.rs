@@ -3,7 +3,7 @@
 use super::Auditor;
 use super::messages::{Answer, AuditId, Call, Conclusion, Method, Response, Step, View};
 use super::tally::{Tally, Verdict, is_unanimous};
-use crate::limits::audit::{BUSY_MS_MAX, BUSY_RETRY_MS, OVERTAKEN_MAX, PAUSE_MS_MAX};
+use crate::limits::audit::PAUSE_MS_MAX;
 use futures::future::join_all;
 use purlin_admin_api::audit::{Outcome, Status};
 use purlin_base::ordered::SortDyn as _;
@@ -15,6 +15,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+/// Milliseconds that an audit waits for a replica that compacts or lags.
+const BUSY_MS_MAX: u64 = 60_000;
+/// Milliseconds between two calls to such a replica.
+const BUSY_RETRY_MS: u64 = 50;
+/// How often the keys of a log are compared again because retention overtook the audit.
+const OVERTAKEN_MAX: u32 = 3;
 
 /// How an audit goes on.
 #[derive(Debug, Clone, Copy)]

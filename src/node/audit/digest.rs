@@ -2,7 +2,7 @@
 //!
 //! Nodes of different releases compare these digests, so their definition never changes.
 
-use crate::limits::audit::{RECORD_COST_BYTES, STEP_BYTES};
+use crate::limits::audit::STEP_BYTES;
 use aws_lc_rs::digest::{Context, SHA256, digest};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::records::{BatchHeader, BatchIter, RawRecords, unpack_records};
@@ -13,6 +13,9 @@ use purlin_storage::limits::COMPACT_BATCH_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
+
+/// What a record of a compacted log counts beyond its size, for the cost of hashing it alone.
+const RECORD_COST_BYTES: u64 = 1024;
 
 /// Reads batches from an offset on, up to about so many bytes.
 pub(super) type Read<'a> = &'a dyn Fn(Offset, usize) -> Result<Chunk, Obstacle>;

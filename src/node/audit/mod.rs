@@ -22,7 +22,7 @@ pub(super) use sessions::Sessions;
 
 use super::counts::Count;
 use super::reconcile::Reconciler;
-use crate::limits::audit::{CALL_MS, OUTVOTED_NOTICE_MS};
+use crate::limits::audit::CALL_MS;
 use compare::Pacer;
 use messages::{Addressed, Answer, AuditId, Call};
 use purlin_admin_api::audit::{Outcome, Status};
@@ -37,6 +37,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tracing::Instrument as _;
+
+/// Milliseconds for which health names a replica that was outvoted.
+const OUTVOTED_NOTICE_MS: i64 = 24 * 3_600_000;
 
 type Place = (TopicId, PartitionIndex);
 

@@ -3,7 +3,7 @@
 use super::super::losses;
 use super::compare::{Pace, Pacer};
 use super::{Auditor, Place};
-use crate::limits::audit::{ABANDONED_MS, POLL_MS, REQUESTS_MAX};
+use crate::limits::audit::{POLL_MS, REQUESTS_MAX};
 use purlin_admin_api::audit::{Outcome, Reply, Request, Target, TierCheck};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
@@ -16,6 +16,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+
+/// Milliseconds without a request after which such an audit is abandoned.
+const ABANDONED_MS: i64 = 10_000;
 
 /// The running audits, by partition and the command's token.
 #[derive(Debug, Default)]

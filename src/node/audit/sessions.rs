@@ -6,9 +6,7 @@
 use super::Place;
 use super::digest::KeyScan;
 use super::messages::AuditId;
-use crate::limits::audit::{
-    CLEANER_CLAIM_MS, KEY_BYTES, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX,
-};
+use crate::limits::audit::{KEY_BYTES, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::rate::Limiter;
 use purlin_base::env::sync::{Mutex, MutexGuard};
@@ -17,6 +15,9 @@ use purlin_replication::partition::inspect::Obstacle;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+
+/// Milliseconds after its last attempt for which a waiting cleaner goes before the next audit.
+const CLEANER_CLAIM_MS: i64 = 5_000;
 
 /// At most one audit per partition.
 #[derive(Debug)]
@@ -195,7 +196,7 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::audit::COMPACTION_PAUSE_MS_MAX;
+    use crate::cleaner::COMPACTION_PAUSE_MS_MAX;
     use purlin_base::env::clock::ManualClock;
     use purlin_base::types::{LeaderEpoch, PartitionIndex, TopicId};
 

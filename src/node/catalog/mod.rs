@@ -22,9 +22,7 @@ pub(super) use ends::saved_ends;
 pub(super) use peers::{prepare_removals, serve_peer};
 
 use super::running::Services;
-use crate::limits::backup::{
-    CATALOG_LOOK_MS, CATALOG_PAUSE_FACTOR, CATALOG_PAUSE_MS_MAX, FLUSH_RETRY_MS,
-};
+use crate::limits::backup::{CATALOG_LOOK_MS, CATALOG_PAUSE_MS_MAX};
 use peers::Call;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
@@ -40,6 +38,12 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use writer::Writer;
+
+/// The pause after an update is at least this multiple of its working time.
+const CATALOG_PAUSE_FACTOR: u32 = 10;
+/// How long a failing restore point is tried again for a node that stops. Its leaderships have just
+/// moved, so the coordinators may still be loading.
+const FLUSH_RETRY_MS: u64 = 6_000;
 
 /// What the catalog's task shares with the rest of the node.
 #[derive(Debug, Default)]

@@ -3,7 +3,6 @@
 use super::super::running::Services;
 use super::ends::{self, Wanted};
 use super::ties;
-use crate::limits::backup::BUCKET_CALL_MS;
 use purlin_base::env::spawn;
 use purlin_base::types::point::Saved;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
@@ -16,6 +15,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// How long a call about a restore point or the bucket may take.
+const BUCKET_CALL_MS: u64 = 3_000;
 
 const RETIRED: &str = "this call is no longer served";
 

@@ -6,9 +6,7 @@ use super::failure::Failure;
 use super::laggards::Laggards;
 use super::peers::{Call, call};
 use super::slow::{Orders, SlowTopics};
-use crate::limits::backup::{
-    CATALOG_PAUSE_MS_MAX, COMMIT_PAUSE_FACTOR, COMMIT_PAUSE_FREE_MS, OVERTAKEN_CUTS_MAX,
-};
+use crate::limits::backup::CATALOG_PAUSE_MS_MAX;
 use futures::future::{join_all, try_join_all};
 use purlin_backup::tier::catalog::Catalog;
 use purlin_backup::tier::lag::{Lag, Tie};
@@ -23,6 +21,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Restore points hold back commits for at most one part in so many of the time, beyond this.
+const COMMIT_PAUSE_FACTOR: u32 = 20;
+const COMMIT_PAUSE_FREE_MS: u64 = 100;
+/// Cuts in a row that are given up because a group's next records were deleted before their upload.
+const OVERTAKEN_CUTS_MAX: u32 = 2;
 
 /// A rest repays this fraction of what commits are owed, so one slow cut does not stop the points.
 const INSTALMENTS: u32 = 4;

@@ -3,11 +3,16 @@
 
 use super::super::running::Services;
 use super::peers::{Call, call};
-use crate::limits::backup::{PROBE_MS, PROBE_REST_MS, PROBES_NEEDED};
 use purlin_metadata::state::bucket::Change;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
+
+/// Time between two probes of a bucket that fails, and after one that found no fault of this node.
+const PROBE_MS: u64 = 3_000;
+const PROBE_REST_MS: u64 = 30_000;
+/// Probes in a row that have to fail, or to succeed, before leaders move.
+const PROBES_NEEDED: u32 = 2;
 
 pub(super) async fn watch(services: &Arc<Services>) {
     let (node, mut streak, mut errors) = (services.broker.node_id(), 0, 0);

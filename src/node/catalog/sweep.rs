@@ -1,7 +1,7 @@
 //! Deletes the snapshots and parts that neither the catalog nor a kept restore point names.
 
 use super::super::running::Services;
-use crate::limits::backup::{CATALOG_STALE_MS, SNAPSHOT_REMOVALS_MAX, SUPERSEDED_SNAPSHOT_MS_MAX};
+use crate::limits::backup::CATALOG_STALE_MS;
 use purlin_backup::Error;
 use purlin_backup::tier::catalog::Catalog;
 use purlin_backup::tier::parts::{Parts, read_point};
@@ -13,6 +13,11 @@ use purlin_remote::Store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// How long a replaced snapshot stays, unless the grace period is shorter.
+const SUPERSEDED_SNAPSHOT_MS_MAX: u64 = 3_600_000;
+/// Snapshots that one update of the catalog deletes.
+const SNAPSHOT_REMOVALS_MAX: usize = 128;
 
 pub(super) struct Sweeper {
     cluster: ClusterId,

@@ -4,8 +4,11 @@ use super::super::running::Services;
 use purlin_admin_api::health::{Activity, Sample};
 use purlin_base::env::sync::Mutex;
 use purlin_broker::kafka::Metrics;
-use purlin_console::limits::console::{SAMPLE_MS, SAMPLES_MAX};
+use purlin_console::limits::console::SAMPLE_MS;
 use std::collections::VecDeque;
+
+/// Samples that a node keeps: five minutes.
+const SAMPLES_MAX: usize = 150;
 
 /// Recent samples.
 #[derive(Debug, Default)]

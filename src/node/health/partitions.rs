@@ -2,7 +2,6 @@
 
 use super::super::reconcile::{Fetchers, Reconciler};
 use super::super::running::Services;
-use crate::limits::links::WRITE_WAIT_MS_MAX;
 use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 use purlin_base::ordered::SortDyn as _;
@@ -10,6 +9,9 @@ use purlin_base::types::{NodeId, Offset};
 use purlin_metadata::Image;
 use purlin_storage::{DamageKind, Reason, WAL_DIR};
 use std::fmt::Display;
+
+/// Milliseconds that a write may wait before health reports its partition.
+const WRITE_WAIT_MS_MAX: i64 = 3_000;
 
 /// Items that one finding names.
 const FINDING_ITEMS_MAX: usize = 5;

@@ -16,7 +16,7 @@ mod threat;
 pub(super) use leader::serve_peer;
 
 use super::running::Services;
-use crate::limits::{GROUP_LAG_LOOK_MS, GROUP_LAG_OFFSETS_MAX};
+use crate::limits::GROUP_LAG_OFFSETS_MAX;
 use leader::Extent;
 use next_records::NextRecords;
 use purlin_admin_api::lag::{Detail, GroupPosition};
@@ -35,6 +35,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use threat::Threat;
+
+/// Milliseconds between two looks at how far groups are behind.
+const GROUP_LAG_LOOK_MS: u64 = 10_000;
 
 /// A group without members is active for this long after a commit, so that a daily job counts.
 const ACTIVE_MS: i64 = 25 * 3_600_000;

@@ -10,21 +10,6 @@ pub(crate) const CA_WARNING_S: i64 = 180 * DAY_S;
 /// The longest lifetime of a join token.
 pub const TOKEN_LIFETIME_S_MAX: i64 = 30 * DAY_S;
 
-/// Between two checks of certificates, removed nodes and CA updates.
-pub(crate) const UPKEEP_MS: u64 = 1_000;
-
-/// How long a rotation keeps the old CA after the switch, while listeners reload their files.
-pub(crate) const RETIRE_DELAY_MS: u64 = 3_000;
-
-/// Between two repetitions of a warning about certificates.
-pub(crate) const WARNING_INTERVAL_MS: u64 = 600_000;
-
-/// How long a TLS handshake on the admin port may take.
-pub(crate) const ADMIN_HANDSHAKE_MS_MAX: u64 = 5_000;
-
-/// Bytes of a request's line and headers on a secure admin port.
-pub(crate) const ADMIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
-
 /// How long such a connection may last without a response: idle, or with an incomplete request.
 pub(crate) const ADMIN_SILENCE_MS_MAX: u64 = 30_000;
 

@@ -2,7 +2,6 @@
 
 mod routes;
 
-use crate::limits::links::{PING_MS_MAX, PING_MS_MIN, PINGS_PER_S_MAX};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -16,6 +15,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
+
+/// Milliseconds between two pings of a peer, at least.
+const PING_MS_MIN: u64 = 250;
+/// Pings that a node sends per second, at most. Large clusters ping less often.
+const PINGS_PER_S_MAX: u64 = 160;
+/// Milliseconds that one ping may take, connecting included.
+const PING_MS_MAX: u64 = 4_000;
 
 /// This node's links.
 #[derive(Debug)]

@@ -3,14 +3,19 @@
 //! A node asks its peers about the nodes that it misses. A peer offers only what it has just heard
 //! from itself, so routes to a dead node vanish instead of growing.
 
-use crate::limits::links::{
-    BROKEN_PINGS, DOUBTED_PINGS, RELAY_TRIAL_PINGS, RETURN_PINGS, STEADY_PINGS, UNREACHABLE_PINGS,
-};
+use crate::limits::links::{BROKEN_PINGS, DOUBTED_PINGS, UNREACHABLE_PINGS};
 use purlin_base::types::NodeId;
 use purlin_metadata::Links;
 use purlin_rpc::limits::links::RELAYS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// Pings without a response after which a relay is given up although it is still offered.
+const RELAY_TRIAL_PINGS: u32 = 16;
+/// Responses in a row before a link is offered to others.
+const STEADY_PINGS: u32 = 4;
+/// Responses in a row before traffic returns to a link that was broken.
+const RETURN_PINGS: u32 = 20;
 
 /// The order of fields is the wire format, as for [`Pong`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -1,9 +1,7 @@
 //! A secure node's background work: renews its certificate, disconnects removed nodes, and rotates
 //! the CA. Also responds to `node token` and `node ca`.
 
-use crate::limits::trust::{
-    CA_WARNING_S, RETIRE_DELAY_MS, TOKEN_LIFETIME_S_MAX, UPKEEP_MS, WARNING_INTERVAL_MS,
-};
+use crate::limits::trust::{CA_WARNING_S, TOKEN_LIFETIME_S_MAX};
 use futures::future::{BoxFuture, join_all};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::sync::Mutex;
@@ -19,6 +17,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+/// Between two checks of certificates, removed nodes and CA updates.
+const UPKEEP_MS: u64 = 1_000;
+/// How long a rotation keeps the old CA after the switch, while listeners reload their files.
+const RETIRE_DELAY_MS: u64 = 3_000;
+/// Between two repetitions of a warning about certificates.
+const WARNING_INTERVAL_MS: u64 = 600_000;
 
 const PERIOD: Duration = Duration::from_millis(UPKEEP_MS);
 

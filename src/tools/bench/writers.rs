@@ -6,7 +6,6 @@
 use super::meter::Meter;
 use super::payload::{Filling, Head};
 use super::{Error, Options};
-use crate::limits::BENCH_HANDOVERS_MAX;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use purlin_base::env::shutdown::{Shutdown, Trigger, channel};
@@ -20,6 +19,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle as Task;
+
+/// Records whose time `purlin bench` is yet to take, before its writers wait.
+const BENCH_HANDOVERS_MAX: usize = 65_536;
 
 /// When the records of one writer are due.
 #[derive(Debug, Clone, Copy)]

@@ -6,6 +6,9 @@ use purlin_terminal::limits;
 use purlin_terminal::text::unescape;
 use std::io::{self, Read, Write};
 
+/// Bytes that `purlin produce` reads at once.
+const CLI_READ_BYTES: usize = 128 * 1024;
+
 /// Names of the framings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum FramingName {
@@ -207,7 +210,7 @@ impl<R: Read> Frames<R> {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let have = self.buffer.len();
-        self.buffer.resize(have + limits::CLI_READ_BYTES, 0);
+        self.buffer.resize(have + CLI_READ_BYTES, 0);
         let count = loop {
             match self.from.read(&mut self.buffer[have..]) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

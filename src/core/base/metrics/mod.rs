@@ -14,11 +14,13 @@ pub use page::Page;
 pub use recorder::Recorder;
 pub(crate) use traffic::Traffic;
 
-use crate::limits::metrics::CERTIFICATES_MAX;
 use crate::protocol::{ApiKey, ErrorCode};
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Certificates whose expiry is exported.
+const CERTIFICATES_MAX: usize = 64;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Recorder>>> = const { RefCell::new(None) };
@@ -129,7 +131,7 @@ pub fn elected_uncleanly() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::metrics::TRAFFIC_TOPICS_MAX;
+    use crate::metrics::traffic::TRAFFIC_TOPICS_MAX;
 
     fn scrape(recorder: &Recorder, exists: impl Fn(&str) -> bool) -> String {
         let mut page = Page::default();

@@ -4,12 +4,17 @@ use super::page::Page;
 use super::traffic::{Topics, Traffic};
 use crate::env::disk_watch::SyncObserver;
 use crate::env::sync::Mutex;
-use crate::limits::metrics::DURATION_BUCKETS;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// Upper bounds of the buckets of duration histograms, in seconds.
+const DURATION_BUCKETS: [f64; 16] = [
+    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
+    10.0, 30.0,
+];
 
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 

@@ -16,8 +16,8 @@ use super::super::raft::{Peer, raft_id};
 use super::super::state::State;
 use super::super::state::configs::voters;
 use super::validator::Validator;
+use crate::limits::MEMBERSHIP_CHANGE_MS_MAX;
 use crate::limits::quorum::REMOVAL_NOTICE_MS_MAX;
-use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, MEMBERSHIP_CHECK_MS, MEMBERSHIP_LAG_ENTRIES_MAX};
 use openraft::ChangeMembers;
 use purlin_base::env::pulse;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
@@ -26,6 +26,11 @@ use purlin_base::types::mutant::Mutant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{MutexGuard, watch};
+
+/// Milliseconds between two looks at the membership of the Raft group.
+pub(crate) const MEMBERSHIP_CHECK_MS: u64 = 200;
+/// Entries that a learner may lack when it is made a voter.
+pub(crate) const MEMBERSHIP_LAG_ENTRIES_MAX: u64 = 128;
 
 /// A change of the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]

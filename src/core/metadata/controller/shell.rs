@@ -33,8 +33,7 @@ use super::roll_call::RollCall;
 use super::validator::Validator;
 use super::{handover, membership};
 use crate::limits::{
-    CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, LEADER_REBALANCE_PARTITIONS_MAX,
-    METADATA_QUORUM_LOOK_MS,
+    CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, METADATA_QUORUM_LOOK_MS,
 };
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -51,6 +50,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
+
+/// Preferred leaders that are elected by one command.
+const LEADER_REBALANCE_PARTITIONS_MAX: usize = 1_000;
 
 /// Where an answer goes.
 pub(super) type Reply<T> = oneshot::Sender<Result<T, Error>>;

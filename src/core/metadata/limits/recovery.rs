@@ -9,13 +9,6 @@ pub(crate) const WAIT_FOR_SECOND_MS: u64 = 20_000;
 /// The same wait while the missing replica's process is up and still opening its logs.
 pub(crate) const WAIT_FOR_STARTING_MS: u64 = 300_000;
 
-/// The default wait for an absent witness: longer than a server takes to boot.
-pub(crate) const WAIT_FOR_WITNESS_MS: u64 = 300_000;
-
-/// How long voters that stopped at different times wait for one that outlived them. It is shorter,
-/// because no operator can accept a risk until there is a controller.
-pub(crate) const WAIT_FOR_VOTER_MS: u64 = 30_000;
-
 /// Interval at which nodes repeat their reports and the controller probes missing nodes.
 pub const REPEAT_MS: u64 = 500;
 
@@ -25,22 +18,9 @@ pub(crate) const STARTING_VALID_MS: u64 = 5_000;
 /// Partitions in one report call or one election command.
 pub const BATCH_PARTITIONS_MAX: usize = 5_000;
 
-/// How long an election that may have lost records stays on record, when an old log is replayed.
-pub(crate) const RISK_REPORTED_MS: i64 = 24 * 60 * 60 * 1_000;
-
 const _: () = assert!(WAIT_FOR_ALL_MS < WAIT_FOR_SECOND_MS);
 const _: () = assert!(WAIT_FOR_SECOND_MS < WAIT_FOR_STARTING_MS);
 const _: () = assert!(REPEAT_MS < WAIT_FOR_ALL_MS && REPEAT_MS < STARTING_VALID_MS);
-
-/// A forced recovery skips this many leader and partition epochs, which the lost majority may have
-/// issued. It leaves space for 20,000 recoveries.
-pub(crate) const FORCED_EPOCH_GAP: i32 = 100_000;
-
-/// The same for producer ids.
-pub(crate) const FORCED_PRODUCER_ID_GAP: i64 = 1 << 32;
-
-/// The same for Raft indexes, which are the broker epochs.
-pub(crate) const FORCED_INDEX_GAP: u64 = 1 << 24;
 
 /// How long `node recover` waits for another node's response.
 pub const FORCED_CALL_MS_MAX: u64 = 3_000;

@@ -4,10 +4,13 @@ use super::silence::Silence;
 use super::{
     Beat, BeatAnswer, BrokerView, FenceReason, Input, LivenessConfig, Output, ProbeOutcome,
 };
-use crate::limits::links::FENCING_HOLD_MS_MAX;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
+
+/// Milliseconds for which a controller that misses most voters' heartbeats fences nobody by timeout.
+/// It learns within that time whether they can connect to it.
+pub(crate) const FENCING_HOLD_MS_MAX: u64 = 6_000;
 
 /// The sessions of all brokers. Does nothing outside of a term.
 #[derive(Debug, Clone)]

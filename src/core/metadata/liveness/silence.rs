@@ -8,11 +8,17 @@
 //! time for which the controller itself stood still.
 
 use super::{Fitness, Liveness};
-use crate::limits::quorum::{LATE_VOTER_MS, SILENT_VOTER_MS_MAX, SILENT_VOTER_SESSIONS};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
+
+/// Sessions of silence after which a voter loses its vote. A crashed process restarts sooner.
+const SILENT_VOTER_SESSIONS: u64 = 20;
+/// The cap on that silence, in milliseconds, for clusters with long sessions.
+const SILENT_VOTER_MS_MAX: u64 = 40_000;
+/// Milliseconds for which the first controller after an outage waits for a voter to boot.
+const LATE_VOTER_MS: u64 = 5 * 60 * 1_000;
 
 /// What a controller knows of a fenced broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -246,6 +246,6 @@ fn sessions_do_not_expire_at_once_while_most_voters_are_missed() {
             fenced.extend(liveness.step(now_ms, input).into_iter().map(|output| (now_ms, output)));
         }
     }
-    let end_ms = 5_500 + crate::limits::links::FENCING_HOLD_MS_MAX;
+    let end_ms = 5_500 + crate::liveness::sessions::FENCING_HOLD_MS_MAX;
     assert_eq!(fenced[..2], [2, 3].map(|id| (end_ms, fence(id, 1, FenceReason::SessionExpired))));
 }

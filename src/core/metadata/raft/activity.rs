@@ -1,10 +1,14 @@
 //! Times the writes that openraft waits for, to tell a slow disk from a hung one.
 
-use crate::limits::quorum::{OVERDUE_WRITES, WRITE_TIME_MS_MAX};
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// On a disk that is always slow, a write is overdue after this many times the previous one's time.
+const OVERDUE_WRITES: u32 = 8;
+/// Cap on the write time that timeouts adapt to.
+const WRITE_TIME_MS_MAX: u64 = 1_000;
 
 /// The current and the previous write; openraft makes one at a time. Clones share them.
 #[derive(Debug, Clone, Default)]

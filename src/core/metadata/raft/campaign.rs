@@ -6,14 +6,24 @@
 
 use super::rules::{self, Candidate, Survey, Verdict};
 use super::voter::Voter;
-use crate::limits::quorum::{
-    BUSY_LEADER_LEASES, DEFERRALS_MAX, ELECTION_DOUBLINGS_MAX, SURVEY_PAUSE_MS,
-};
-use crate::limits::{RAFT_HASTE_MARGIN_MS, RAFT_HASTE_STAGGER_MS};
+use crate::limits::quorum::SURVEY_PAUSE_MS;
 use purlin_base::env::{pulse, rng};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
+
+/// Milliseconds that such an election waits beyond the lease: clocks' grain, and members that
+/// heard of the leader a little later.
+const RAFT_HASTE_MARGIN_MS: u64 = 20;
+/// Milliseconds between the elections of two members that lost the same leader: what one takes, with
+/// the votes on disk.
+const RAFT_HASTE_STAGGER_MS: u64 = 100;
+/// Leases for which a follower believes a leader that responds to surveys but sends nothing.
+const BUSY_LEADER_LEASES: u32 = 12;
+/// How often an election timeout doubles.
+const ELECTION_DOUBLINGS_MAX: u32 = 4;
+/// Surveys in which a voter leaves the election to one with a longer log.
+const DEFERRALS_MAX: u32 = 3;
 
 const PAUSE: Duration = Duration::from_millis(SURVEY_PAUSE_MS);
 

@@ -9,7 +9,6 @@ use super::checked_file::{self, Magic};
 use super::rules::Trust;
 use super::types::{LogId, Vote};
 use super::vote::{VERSION, read_as};
-use crate::limits::quorum::{SKIPPED_TERM_MS, SKIPPED_TERMS_MAX};
 use purlin_base::env::disk::Disk;
 use purlin_base::types::TimestampMs;
 use purlin_base::types::mutant::Mutant;
@@ -18,6 +17,11 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+
+/// A start after a clean stop skips one term for each such time since the stop.
+const SKIPPED_TERM_MS: u64 = 500;
+/// Terms that are skipped at that rate: six days' worth. As many again follow ever more slowly.
+const SKIPPED_TERMS_MAX: u64 = 1 << 20;
 
 const FILE: &str = "stopped";
 pub(super) const MAGIC: Magic = *b"PURLSTOP";

@@ -7,12 +7,18 @@
 use super::clean_stop::CleanStop;
 use super::rules::{self, Survey, Voters};
 use super::types::{LogId, Vote};
-use crate::limits::quorum::RANDOM_TERMS_MAX;
-use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use purlin_base::types::TimestampMs;
 use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+/// A candidate that does not go by the clock skips a random number of terms, up to this.
+pub(crate) const RANDOM_TERMS_MAX: u64 = 4_096;
+/// The default wait for an absent witness: longer than a server takes to boot.
+pub(crate) const WAIT_FOR_WITNESS_MS: u64 = 300_000;
+/// How long voters that stopped at different times wait for one that outlived them. It is shorter,
+/// because no operator can accept a risk until there is a controller.
+pub(crate) const WAIT_FOR_VOTER_MS: u64 = 30_000;
 
 /// Whether an accepted append ends the cold start of a member whose log now ends at `last`.
 pub(super) fn ends_cold_start(last: Option<LogId>, committed: Option<LogId>) -> bool {

@@ -15,7 +15,6 @@ use super::types::{Entry, LogId, LogState, NO_VOTE, TypeConfig, Vote};
 use super::vote_slots::{self, Slots};
 use super::writer::{SharedLog, Writer};
 use super::{Error, checked_file, entry, vote};
-use crate::limits::METADATA_READ_BYTES_MAX;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogIdOptionExt as _, OptionalSend, RaftLogReader};
 use purlin_base::env::clock::Clock;
@@ -33,6 +32,9 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+/// Bytes of Raft entries that are read at once.
+const METADATA_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 const COMMIT_MARK_WAIT: Duration = Duration::from_millis(10);
 

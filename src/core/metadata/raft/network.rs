@@ -16,10 +16,7 @@ use super::progress;
 use super::room::Room;
 use super::transfer::Release;
 use super::types::{Peer, Snapshot, SnapshotMeta, TypeConfig, Vote, node_id};
-use crate::limits::quorum::PIECE_ATTEMPTS_MAX;
-use crate::limits::{
-    RAFT_APPEND_MS_MAX, RAFT_BACKOFF_MS, RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX,
-};
+use crate::limits::{RAFT_APPEND_MS_MAX, RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX};
 use openraft::LogIdOptionExt as _;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -36,6 +33,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+/// Pause before a member that could not be reached is called again, in milliseconds.
+const RAFT_BACKOFF_MS: u64 = 100;
+/// Calls for one piece of a snapshot, before the transfer begins again.
+const PIECE_ATTEMPTS_MAX: u32 = 5;
 
 /// What is known of other members from their calls and answers.
 #[derive(Debug, Default)]

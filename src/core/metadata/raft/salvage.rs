@@ -8,7 +8,6 @@ use super::snapshots::{self, Snapshots};
 use super::store::{Applied, Owner};
 use super::types::{Entry, NO_VOTE, Vote};
 use super::{SNAPSHOT_DIR, checked_file, entry, vote};
-use crate::limits::quorum::QUARANTINED_LOGS_MAX;
 use openraft::LogIdOptionExt as _;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::types::TimestampMs;
@@ -16,6 +15,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+
+/// Corrupt metadata logs that are kept for inspection.
+const QUARANTINED_LOGS_MAX: usize = 3;
 
 /// Directory of corrupt logs, inside the member's.
 pub(super) const QUARANTINE_DIR: &str = "quarantine";

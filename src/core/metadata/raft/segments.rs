@@ -5,12 +5,14 @@
 
 use super::entry;
 use super::types::{Entry, LogId};
-use crate::limits::quorum::BIT_SEARCH_BYTES_MAX;
 use bytes::Bytes;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::protocol::records::BatchHeader;
 use std::io;
 use std::path::{Path, PathBuf};
+
+/// Bytes of a corrupt entry in which repair searches for one flipped bit.
+const BIT_SEARCH_BYTES_MAX: usize = 16 * 1024;
 
 /// Directory of the log, inside the member's.
 pub(super) const LOG_DIR: &str = "log";

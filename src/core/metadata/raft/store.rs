@@ -12,8 +12,6 @@
 use super::super::state::record::{self, Loader, RecordChange, fingerprint};
 use super::super::state::{Delta, State, codec};
 use super::types::{LogId, Membership};
-use crate::limits::quorum::STATE_STORE_FREE_BYTES_MIN;
-use crate::limits::{METADATA_STORE_CACHE_BYTES, METADATA_STORE_QUEUE_MAX};
 use purlin_base::env::disk::{Disk as _, OpenMode, RealDisk};
 use purlin_base::env::spawn;
 use purlin_base::types::{ClusterId, NodeId};
@@ -24,6 +22,13 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use tokio::sync::{mpsc, oneshot};
+
+/// Applied batches that may wait for the state store's thread.
+const METADATA_STORE_QUEUE_MAX: usize = 64;
+/// Bytes that the state store may cache.
+const METADATA_STORE_CACHE_BYTES: u64 = 4 * 1024 * 1024;
+/// Free space below which a node runs without sled, which handles a full disk badly.
+const STATE_STORE_FREE_BYTES_MIN: u64 = 8 * 1024 * 1024;
 
 const VERSION: u8 = 1;
 const META_KEY: &[u8] = b"m";

@@ -9,7 +9,7 @@ use super::salvage::Salvage;
 use super::store::{self, Applied, Owner};
 use super::types::{LogId, Members, Membership, Peer, Vote, node_id, raft_id};
 use super::{Error, machine, rules, survey};
-use crate::limits::recovery::{FORCED_CALL_MS_MAX, FORCED_INDEX_GAP};
+use crate::limits::recovery::FORCED_CALL_MS_MAX;
 use openraft::LogIdOptionExt as _;
 use purlin_base::env::disk::Disk;
 use purlin_base::ordered::{CollectTree as _, Tree};
@@ -20,6 +20,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The same for Raft indexes, which are the broker epochs.
+const FORCED_INDEX_GAP: u64 = 1 << 24;
 
 /// Everything that a node's metadata files hold.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use super::log_store::LogView;
 use super::network::Network;
 use super::rules::{self, Seat, Standing, Trust, Voters};
 use super::types::{LogId, Membership, Vote, node_id, raft_id};
-use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
+use crate::limits::quorum::SURVEY_PAUSE_MS;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::types::{BrokerEpoch, NodeId};
@@ -20,6 +20,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
+
+/// Leases that a restarted voter waits for the other voters before it trusts its own files.
+pub(crate) const RESTART_LEASES: u32 = 8;
 
 /// State shared by the RPC service and the background tasks of one member.
 pub(crate) struct Voter {

@@ -5,8 +5,7 @@
 //!
 //! Invariant: after a sync failed, no flush ever succeeds again.
 
-use crate::limits::quorum::FLUSH_RETRIES_MAX;
-use crate::limits::{METADATA_DISK_FULL_RETRY_MS, METADATA_LOG_QUEUE_MAX};
+use crate::limits::METADATA_DISK_FULL_RETRY_MS;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_storage::Log;
@@ -14,6 +13,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
+
+/// Writes that may wait for the Raft log's thread.
+const METADATA_LOG_QUEUE_MAX: usize = 64;
+/// Retries of a metadata flush that found no free descriptor; about a minute's worth.
+const FLUSH_RETRIES_MAX: u32 = 300;
 
 /// The log, with its lock: readers and appenders on one side, the writer thread on the other.
 #[derive(Debug)]

@@ -7,7 +7,6 @@ use super::migration::OldRule;
 use super::model::{State, Topic};
 use super::receipts::{self, Receipts};
 use super::sweep;
-use crate::limits::storage::{BUCKET_CLAIMS_KEPT, DELETED_TIERS_MAX};
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::tier::{Effects, Head, Pointer, Tier};
 use purlin_base::types::{
@@ -16,6 +15,11 @@ use purlin_base::types::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// Claims of the bucket that count as this cluster's. A delayed write can bring back an earlier one.
+const BUCKET_CLAIMS_KEPT: usize = 512;
+/// Deleted topics whose objects wait for their removal. Those of any further topic stay.
+const DELETED_TIERS_MAX: usize = 10_000;
 
 /// The decisions that outlast a controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -9,10 +9,12 @@ use super::model::{Partition, State};
 use super::response::{Refusal, RefusalKind, Response, TopicResult};
 use super::{partitions, topics};
 use crate::limits::PARTITIONS_PER_TOPIC_MAX;
-use crate::limits::storage::NODE_PARTITIONS_MAX;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, TopicId};
 use std::collections::BTreeMap;
+
+/// Replicas on one node. Applying a reassignment checks it, so a change needs a metadata version.
+pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
 
 pub const INTERNAL_TOPICS: [&str; 4] =
     ["__consumer_offsets", "__purlin_schemas", "__share_group_state", "__transaction_state"];

@@ -4,10 +4,12 @@ use super::command::UpdateFeatures;
 use super::delta::Delta;
 use super::model::State;
 use super::response::{Refusal, RefusalKind};
-use crate::limits::FEATURES_MAX;
 use purlin_base::types::NodeId;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 use std::ops::RangeInclusive;
+
+/// Finalized features.
+pub const FEATURES_MAX: usize = 1_000;
 
 /// A registration holds one level per name, so the low end of the range has a name of its own.
 const MINIMUM_NAME: &str = "purlin.metadata.version.min";

@@ -99,7 +99,7 @@ mod tests {
         record,
     };
     use super::*;
-    use crate::limits::recovery::FORCED_EPOCH_GAP;
+    use crate::state::forced::FORCED_EPOCH_GAP;
     use purlin_base::types::NodeId;
     use purlin_base::types::version::FEATURE_NAME;
 

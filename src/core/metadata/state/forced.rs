@@ -5,10 +5,15 @@ use super::election::in_order_of;
 use super::mirror;
 use super::model::{Broker, Node, Partition, State, Topic};
 use super::recovery::{Risk, RiskyElection};
-use crate::limits::recovery::{FORCED_EPOCH_GAP, FORCED_PRODUCER_ID_GAP};
 use purlin_base::types::{ClusterId, LeaderEpoch, NodeId, PartitionEpoch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// A forced recovery skips this many leader and partition epochs, which the lost majority may have
+/// issued. It leaves space for 20,000 recoveries.
+pub(crate) const FORCED_EPOCH_GAP: i32 = 100_000;
+/// The same for producer ids.
+const FORCED_PRODUCER_ID_GAP: i64 = 1 << 32;
 
 /// What remains of a partition's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

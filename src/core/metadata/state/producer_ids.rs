@@ -7,8 +7,10 @@ use super::migration::OldRule;
 use super::model::State;
 use super::record::fingerprint;
 use super::response::{ProducerIdBlock, Refusal, RefusalKind};
-use crate::limits::PRODUCER_ID_BLOCK;
 use purlin_base::types::{IncarnationId, ProducerId};
+
+/// Producer ids that a broker takes at a time (Kafka's own block).
+const PRODUCER_ID_BLOCK: i32 = 1_000;
 
 /// Takes the next block. What a broker does not use of it is lost, which never matters: there are
 /// enough.

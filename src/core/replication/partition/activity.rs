@@ -8,13 +8,15 @@
 
 use super::serve::Key;
 use super::{Inner, Partition};
-use crate::limits::PARTITION_QUIET_MS;
 use crate::replica::{self, Input, State};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_storage::Log;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// Time without an input after which periodic passes may leave a partition out.
+pub(crate) const PARTITION_QUIET_MS: i64 = 15_000;
 
 /// The partitions of a table that do not rest.
 #[derive(Debug, Default)]

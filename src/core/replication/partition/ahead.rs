@@ -18,6 +18,9 @@ use purlin_storage::{Piece, ReadPlan};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+/// How long they are kept for whoever may ask.
+const READ_AHEAD_MS_MAX: u64 = 2_000;
+
 /// What is known about whoever reads old records of a partition.
 #[derive(Debug, Default)]
 pub(super) struct Ahead(Mutex<Slot>);
@@ -77,7 +80,7 @@ impl Partition {
             if let Some(piece) = piece
                 && sender.send(piece).is_ok()
             {
-                tokio::time::sleep(Duration::from_millis(limits::READ_AHEAD_MS_MAX)).await;
+                tokio::time::sleep(Duration::from_millis(READ_AHEAD_MS_MAX)).await;
                 if let Some(partition) = myself.upgrade() {
                     partition.ahead.forget(next);
                 }

@@ -11,7 +11,7 @@
 
 use super::follow::view_of;
 use super::{Inner, Partition};
-use crate::limits::storage::{ELECTION_VERIFY_BYTES_MAX, REPAIR_READ_BYTES_MAX};
+use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use crate::replica::{FlushReport, Input};
 use bytes::Bytes;
 use purlin_base::env::spawn;
@@ -20,6 +20,9 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_rpc::replica::ReplicaError;
 use purlin_storage::{Damage, Log, ReadPlan, Reason};
+
+/// Bytes above the high watermark that a replica verifies before it reports for an election.
+const ELECTION_VERIFY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// What a replica's log holds, for elections and health.
 #[derive(Debug, Clone, PartialEq, Eq)]

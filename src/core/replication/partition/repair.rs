@@ -5,7 +5,7 @@
 
 use super::damage::splits_records;
 use super::{Error, Inner, Partition};
-use crate::limits::storage::{REPAIR_READ_BYTES_MAX, SCRUB_SEGMENT_COST_BYTES};
+use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use crate::replica::Follower;
 use bytes::Bytes;
 use purlin_base::protocol::records::BatchIter;
@@ -13,6 +13,9 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_rpc::replica::{RangeRequest, ReplicaError};
 use purlin_storage::{Log, Queueing, RepairJob, is_filler};
+
+/// What opening a segment counts for against the scrub rate, so that many small logs are paced too.
+const SCRUB_SEGMENT_COST_BYTES: u64 = 64 * 1024;
 
 impl Partition {
     /// Verifies every segment, and isolates what is corrupt. `pace` is told the bytes that were read;

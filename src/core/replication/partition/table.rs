@@ -4,7 +4,6 @@ use super::Partition;
 use super::activity::Active;
 use super::rejected::Rejected;
 use super::serve::Key;
-use crate::limits::SWEEP_PARTITIONS_MIN;
 use purlin_base::env::sync::RwLock;
 use purlin_base::types::{PartitionIndex, TopicId, TopicPartition};
 use purlin_remote::Remote;
@@ -14,6 +13,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+/// Idle partitions that one sweep looks at.
+const SWEEP_PARTITIONS_MIN: usize = 1_000;
 
 /// All partitions of this node, by name and by topic id. A name and an id always lead to the same
 /// partition: a topic that is created anew replaces the old one under both.

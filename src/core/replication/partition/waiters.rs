@@ -2,7 +2,7 @@
 
 use super::serve::{Index, Ready, Update};
 use super::{Error, Partition};
-use crate::limits::{COMMIT_WAITERS_PER_PARTITION_MAX, WATCHERS_PER_PARTITION_MAX};
+use crate::limits::WATCHERS_PER_PARTITION_MAX;
 use crate::replica::State;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
@@ -13,6 +13,10 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
+
+/// Produces that wait for the high watermark of one partition. Far above what the connections'
+/// own in-flight bounds let through in practice.
+const COMMIT_WAITERS_PER_PARTITION_MAX: usize = 65_536;
 
 /// How a wait for the high watermark ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

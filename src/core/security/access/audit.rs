@@ -4,12 +4,16 @@
 //! will, so those lines are rate-limited. Metrics still count every denial.
 
 use super::{Decision, Operation, Resource, Session};
-use crate::limits::access::{AUDIT_LINES_PER_SECOND_MAX, AUDIT_TEXT_CHARS_MAX};
 use purlin_base::env::sync::Mutex;
 use purlin_base::metrics;
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
+
+/// Audit lines per second for denials, and as many for failed logins.
+const AUDIT_LINES_PER_SECOND_MAX: u32 = 100;
+/// Characters of one field of an audit line.
+const AUDIT_TEXT_CHARS_MAX: usize = 4096;
 
 const TARGET: &str = "purlin::audit";
 

@@ -5,12 +5,17 @@
 
 use super::index::{hash, update};
 use super::{WILDCARD, check_name};
-use crate::limits::access::{NAME_BYTES_MAX, TOKEN_GROUP_BYTES_MAX, TOKEN_GROUPS_MAX};
+use crate::limits::access::NAME_BYTES_MAX;
 use rpds::RedBlackTreeMapSync as Map;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+
+/// Groups that are taken from one token. A token with more counts as one that omits some.
+const TOKEN_GROUPS_MAX: usize = 1024;
+/// Bytes of their names together. They must fit into the frame that opens a stream in a tunnel.
+const TOKEN_GROUP_BYTES_MAX: usize = 40 * 1024;
 
 /// The start of a group's principal.
 pub const GROUP_PREFIX: &str = "Group:";

@@ -1,6 +1,6 @@
 //! Stored SCRAM credentials (RFC 5802, KIP-554). They verify a password without containing it.
 
-use crate::limits::access::{SALT_BYTES_MAX, SCRAM_ITERATIONS};
+use crate::limits::access::SCRAM_ITERATIONS;
 use crate::tls::Secret;
 use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine as _;
@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::num::NonZeroU32;
 use zeroize::Zeroizing;
+
+/// Bytes of a SCRAM salt.
+const SALT_BYTES_MAX: usize = 256;
 
 const SALT_BYTES: usize = 24;
 

@@ -3,7 +3,7 @@
 use super::Operation::{All, AlterConfigs, Describe, DescribeConfigs, Read, Write};
 use super::Permission::{Allow, Deny};
 use super::*;
-use crate::limits::access::METERS_MAX;
+use crate::access::meters::METERS_MAX;
 use proptest::prelude::*;
 use std::time::{Duration, Instant};
 

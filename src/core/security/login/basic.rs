@@ -2,10 +2,7 @@
 
 use super::{Guesses, verify_password};
 use crate::access::{Rules, ScramMechanism, audit};
-use crate::limits::trust::{
-    ADMIN_AUTHORIZATION_BYTES_MAX, ADMIN_LOGIN_CACHE_MS, ADMIN_LOGIN_WAIT_MS_MAX,
-    ADMIN_LOGINS_CACHED_MAX, ADMIN_LOGINS_MAX,
-};
+use crate::limits::trust::ADMIN_LOGIN_WAIT_MS_MAX;
 use crate::random;
 use crate::tls::Secret;
 use crate::trust::{AdminLogin, mac};
@@ -18,6 +15,15 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
+
+/// Bytes of an `Authorization` header.
+const ADMIN_AUTHORIZATION_BYTES_MAX: usize = 8 * 1024;
+/// Password checks of the admin port that run at once.
+const ADMIN_LOGINS_MAX: usize = 2;
+/// How long the verdict on a password is remembered.
+const ADMIN_LOGIN_CACHE_MS: u64 = 60_000;
+/// Verified passwords that are remembered.
+const ADMIN_LOGINS_CACHED_MAX: usize = 256;
 
 const MECHANISM: &str = "basic";
 

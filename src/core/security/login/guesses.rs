@@ -6,16 +6,22 @@
 //! failed recently cannot use up the last part of the address's allowance.
 
 use super::throttle::{INTERVAL, Throttle, origin};
-use crate::limits::login::{
-    LOGIN_FAILURE_MEMORY_MS, LOGIN_FAILURES_BURST, LOGIN_FAILURES_RESERVED, LOGIN_NAMES_MAX,
-    LOGIN_SUCCESS_MEMORY_MS,
-};
+use crate::limits::login::LOGIN_FAILURES_BURST;
 use purlin_base::env::sync::Mutex;
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Further failures that an address is allowed, for names without a recent one.
+pub(crate) const LOGIN_FAILURES_RESERVED: u32 = 20;
+/// How long a failed login counts against its name, at its address.
+const LOGIN_FAILURE_MEMORY_MS: u64 = 60_000;
+/// How long a successful login exempts the name's next one, from the same address.
+const LOGIN_SUCCESS_MEMORY_MS: u64 = 3_600_000;
+/// Pairs of address and name whose last login is remembered.
+const LOGIN_NAMES_MAX: usize = 65_536;
 
 const FAILURE_MEMORY: Duration = Duration::from_millis(LOGIN_FAILURE_MEMORY_MS);
 

@@ -4,9 +4,8 @@ use super::scram::{Client, ClientFirst};
 use super::{Guesses, PendingLogins, Throttle};
 use crate::access::ScramCredential;
 use crate::access::ScramMechanism::Sha256;
-use crate::limits::login::{
-    LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST, LOGIN_FAILURES_RESERVED,
-};
+use crate::limits::login::{LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST};
+use crate::login::guesses::LOGIN_FAILURES_RESERVED;
 use crate::tls::{MappingRules, Secret};
 use base64::Engine as _;
 use futures::FutureExt as _;

@@ -1,11 +1,14 @@
 //! Limits the rate of failed logins from one address. Successful logins are not counted.
 
-use crate::limits::login::{LOGIN_ADDRESSES_MAX, LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST};
+use crate::limits::login::{LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST};
 use purlin_base::env::rate::Limiter;
 use purlin_base::env::sync::Mutex;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};
+
+/// Addresses whose failed logins are tracked separately.
+const LOGIN_ADDRESSES_MAX: usize = 16_384;
 
 pub(super) const INTERVAL: Duration = Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS);
 

@@ -3,7 +3,6 @@
 //! rustls reads 4 KiB at a time, which would be one system call each. A busy connection therefore
 //! reads ahead, and an idle one holds no buffer.
 
-use crate::limits::login::TLS_READ_AHEAD_BYTES;
 use bytes::{Buf as _, BytesMut};
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -12,6 +11,9 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+
+/// Ciphertext that one socket read takes from a busy connection.
+const TLS_READ_AHEAD_BYTES: usize = 96 * 1024;
 
 /// A socket whose write half is shared, so that another thread can close it.
 #[derive(Debug)]

@@ -5,7 +5,6 @@
 
 use super::socket::{self, Socket};
 use super::{Failure, Pipe, PipeReader, PipeWriter};
-use crate::limits::login::TLS_WRITE_BUFFER_BYTES;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ServerConfig};
 use std::io::{self, IoSlice};
@@ -17,6 +16,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+/// Ciphertext that a connection buffers for one socket write.
+const TLS_WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
 /// A fatal `protocol_version` alert. Kafka clients recognise it, and suggest TLS to their user.
 const NOT_TLS_ALERT: [u8; 7] = [0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 0x46];

@@ -5,13 +5,17 @@
 
 use super::token::Claim;
 use super::{Error, Keyring, Token, mac, time_text};
-use crate::limits::trust::{CLUSTER_SECRET_CHARS_MIN, CLUSTER_SECRET_ITERATIONS};
 use aws_lc_rs::{constant_time, pbkdf2};
 use purlin_base::encoding::text_without_bom;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::num::NonZeroU32;
 use zeroize::Zeroizing;
+
+/// The shortest pre-shared secret.
+const CLUSTER_SECRET_CHARS_MIN: usize = 16;
+/// PBKDF2 iterations that slow down guessing a pre-shared secret from a captured proof.
+const CLUSTER_SECRET_ITERATIONS: u32 = 100_000;
 
 /// The label of the exported value.
 pub const BINDING_LABEL: &[u8] = b"EXPORTER-purlin-join";

@@ -3,11 +3,13 @@
 use super::layer::excerpt;
 use super::{Error, properties};
 use crate::broker::SUPER_USERS;
-use crate::limits::SETTINGS_FILE_BYTES_MAX;
 use purlin_base::encoding;
 use std::borrow::Cow;
 use std::io::{self, Read as _};
 use std::path::Path;
+
+/// Bytes that are read of a settings file.
+const SETTINGS_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Several times the number of keys that Kafka has.
 const ENTRIES_MAX: usize = 2_000;

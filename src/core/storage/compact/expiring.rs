@@ -1,9 +1,11 @@
 //! When the tombstones and markers that compaction has kept become removable.
 
-use crate::limits::storage::EXPIRY_TIMES_MAX;
 use purlin_base::types::{Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::ops::Range;
+
+/// Distinct expiry times of tombstones and markers that a log remembers between compactions.
+const EXPIRY_TIMES_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Expiring {

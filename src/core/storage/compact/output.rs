@@ -6,7 +6,6 @@ use crate::config::AbortedTransaction;
 use crate::error::Error;
 use crate::files::{FileKind, path_of, unless_missing};
 use crate::index::Entry;
-use crate::limits::{COMPACT_SEGMENTS_MERGED_MAX, COMPACT_SYNC_BYTES, COMPACT_WRITE_BYTES};
 use crate::segment::Indexed;
 use crate::{gap_index, txn_index};
 use purlin_base::env::disk::{DiskFile, OpenMode};
@@ -15,6 +14,13 @@ use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// Bytes that compaction writes at a time.
+const COMPACT_WRITE_BYTES: usize = 256 * 1024;
+/// Bytes that compaction writes between two syncs, so that no sync of others waits for long.
+const COMPACT_SYNC_BYTES: u64 = 8 * 1024 * 1024;
+/// Small segments that compaction makes one of at a time: they are renamed under the log's lock.
+const COMPACT_SEGMENTS_MERGED_MAX: usize = 32;
 
 /// Positions and relative offsets must fit Kafka's signed 32 bits.
 pub(super) const SPAN_MAX: u64 = i32::MAX as u64;

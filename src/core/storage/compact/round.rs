@@ -11,11 +11,14 @@ use crate::error::Error;
 use crate::files::FileKind;
 use crate::gap_index::GapIndex;
 use crate::job_memory::Queueing;
-use crate::limits::{COMPACT_BATCH_BYTES_MAX, COMPACT_PACE_BYTES};
+use crate::limits::COMPACT_BATCH_BYTES_MAX;
 use crate::walk::{End, Extent, Item, Walker};
 use purlin_base::protocol::records::{BatchHeader, RawRecords, unpack_records};
 use purlin_base::types::Offset;
 use std::io;
+
+/// Bytes that compaction reads or writes between two looks at its rate and at whether to go on.
+const COMPACT_PACE_BYTES: u64 = 256 * 1024;
 
 /// Asked again and again during the work, with the bytes that were read or written since: may take
 /// its time, so that the disk is left to others, or say no to end the round.

@@ -32,6 +32,11 @@ use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampM
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
+/// Producers remembered per partition; beyond that the one that was quiet the longest is forgotten.
+const PRODUCERS_PER_LOG_MAX: usize = 100_000;
+/// Completed transactions remembered until the high watermark has passed their markers.
+const COMPLETED_TRANSACTIONS_MAX: usize = 10_000;
+
 /// One batch of a producer, as its retry would be recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Seen {
@@ -276,7 +281,7 @@ impl Producers {
         let marker = header.last_offset();
         self.open.remove(&first);
         self.ended.insert(marker, first);
-        if self.ended.len() > limits::COMPLETED_TRANSACTIONS_MAX {
+        if self.ended.len() > COMPLETED_TRANSACTIONS_MAX {
             self.ended.pop_first();
         }
         Completed {
@@ -333,7 +338,7 @@ impl Producers {
     }
 
     fn make_room(&mut self, id: ProducerId) {
-        if self.by_id.len() < limits::PRODUCERS_PER_LOG_MAX || self.by_id.contains_key(&id) {
+        if self.by_id.len() < PRODUCERS_PER_LOG_MAX || self.by_id.contains_key(&id) {
             return;
         }
         // A sixteenth at once, so that the search is rare.
@@ -344,7 +349,7 @@ impl Producers {
             .map(|(id, producer)| (producer.heard, id))
             .collect();
         quiet.sort_unstable();
-        for (_, id) in quiet.into_iter().take(limits::PRODUCERS_PER_LOG_MAX / 16) {
+        for (_, id) in quiet.into_iter().take(PRODUCERS_PER_LOG_MAX / 16) {
             self.by_id.remove(&id);
         }
     }

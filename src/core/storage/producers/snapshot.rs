@@ -10,8 +10,8 @@
 
 use super::{Producers, Seen};
 use bytes::Buf as _;
+use purlin_base::limits::SEED_BATCHES_MAX;
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use purlin_remote::limits::SEED_BATCHES_MAX;
 
 const VERSION: i16 = 1;
 const HEAD_BYTES: usize = 6;

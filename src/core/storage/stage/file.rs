@@ -5,8 +5,7 @@ use crate::append::is_full;
 use crate::error::{Unwritten, is_descriptor_shortage};
 use crate::flush::Group;
 use crate::limits::wal::{
-    CACHED_WRITE_BYTES_MAX, DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, GATHERED_WRITE_BYTES,
-    RESERVED_BYTES_MIN, STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
+    DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN, STAGE_WRITE_BYTES_MAX,
 };
 use crate::wal::misalignment;
 use bytes::Bytes;
@@ -17,6 +16,13 @@ use purlin_base::types::mutant::Mutant;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+
+/// The same through the page cache, so that the kernel's copy finds them in the processor's cache.
+const CACHED_WRITE_BYTES_MAX: u64 = 128 * 1024;
+/// From this mean size on, the kernel gathers the batches of a write faster than a copy does.
+const UNCOPIED_BATCH_BYTES_MIN: u64 = 2 * 1024;
+/// About so many bytes of such batches share a write.
+const GATHERED_WRITE_BYTES: u64 = 512 * 1024;
 
 /// Behaves like a file that holds the queued bytes already.
 #[derive(Debug)]

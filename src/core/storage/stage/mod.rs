@@ -17,7 +17,7 @@ mod file;
 
 pub(super) use file::{Push, StagedFile};
 
-use crate::limits::wal::{STAGE_BUFFERS_BYTES_MAX, STAGE_FILES_PER_WAIT, STAGE_MS_MAX};
+use crate::limits::wal::STAGE_WRITE_BYTES_MAX;
 use purlin_base::env::buffers::Buffers;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Condvar, Mutex};
@@ -25,6 +25,13 @@ use purlin_base::types::direct_writes::DirectWrites;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+/// How long appended bytes wait for others to share their write to the segment.
+const STAGE_MS_MAX: u64 = 1_000;
+/// That time is multiplied for each so many files that the last round left for later.
+const STAGE_FILES_PER_WAIT: u64 = 2_000;
+/// Buffers for those writes that are kept while there is load.
+const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;
 
 /// What the staged files of one data directory share: a memory budget, and a background writer.
 #[derive(Debug)]

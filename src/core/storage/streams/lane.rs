@@ -4,10 +4,13 @@ use super::barrier::Seat;
 use super::gathering::Gathering;
 use super::policy::{Logged, StreamPolicy};
 use super::waiters::Waiters;
-use crate::limits::wal::{STREAM_THREADS_MAX, STREAMS_MAX};
+use crate::limits::wal::STREAMS_MAX;
 use std::collections::VecDeque;
 use std::task::Waker;
 use std::time::Duration;
+
+/// Threads that sync a group's segments. They are started as they are needed.
+const STREAM_THREADS_MAX: usize = 16;
 
 /// One log's part in a commit group.
 pub(crate) struct Turn<T> {

@@ -46,6 +46,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+/// Size from which a write-ahead log file takes no more entries.
+pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
+/// Bytes appended to a segment before its recovery checkpoint is written again.
+const RESUME_INTERVAL_BYTES: u64 = 256 * 1024;
+/// Appended bytes of all logs that are not in their segment files yet. Writing begins at half of it.
+const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
+
 /// The write-ahead log's directory in the data directory.
 pub const DIR: &str = "wal";
 
@@ -71,12 +78,12 @@ impl WalBounds {
 
     pub const NODE: Self = Self {
         entry_bytes_max: limits::WAL_ENTRY_BYTES_MAX,
-        file_bytes: limits::WAL_FILE_BYTES,
+        file_bytes: WAL_FILE_BYTES,
         files_max: limits::WAL_FILES_MAX,
         reclaim_files: limits::WAL_RECLAIM_FILES,
         block_bytes: limits::WAL_BLOCK_BYTES,
-        resume_interval_bytes: limits::RESUME_INTERVAL_BYTES,
-        stage_bytes_max: limits::STAGE_BYTES_MAX,
+        resume_interval_bytes: RESUME_INTERVAL_BYTES,
+        stage_bytes_max: STAGE_BYTES_MAX,
         is_threaded: true,
     };
 

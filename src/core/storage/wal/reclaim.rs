@@ -6,7 +6,7 @@ use super::member::Member;
 use super::writer::File;
 use crate::error::{Error, is_descriptor_shortage};
 use crate::files::unless_missing;
-use crate::limits::wal::{WAL_BUSY_INTERVAL_MS, WAL_THREADS};
+use crate::limits::wal::WAL_THREADS;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
@@ -14,6 +14,10 @@ use purlin_base::types::mutant::Mutant;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Background syncs that follow each other within this time use several threads, which is faster but
+/// delays other writes.
+const WAL_BUSY_INTERVAL_MS: u64 = 5_000;
 
 /// What earlier reclaims have found.
 #[derive(Debug, Default)]

@@ -7,10 +7,7 @@ use super::member::Member;
 use crate::append::is_full;
 use crate::error::is_descriptor_shortage;
 use crate::flush::Group;
-use crate::limits::wal::{
-    DIRECT_ALIGNMENT_BYTES, WAL_BUFFER_BYTES, WAL_FREE_SPACE_FACTOR, WAL_PREALLOCATED_BYTES_MAX,
-    WAL_RECLAIM_LOG_BYTES,
-};
+use crate::limits::wal::DIRECT_ALIGNMENT_BYTES;
 use bytes::Bytes;
 use purlin_base::env::disk::{DiskFile, OpenMode};
 use purlin_base::protocol::records::checksum;
@@ -21,6 +18,16 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
+
+/// One full file also starts that sync if it holds this much for each log. The syncs then cost little
+/// more than their bytes, the device is busy with them for a shorter time, and files are reused sooner.
+const WAL_RECLAIM_LOG_BYTES: u64 = 1024 * 1024;
+/// Zeros that are written ahead of a growing file, so that most syncs leave its length unchanged.
+const WAL_PREALLOCATED_BYTES_MAX: u64 = 1024 * 1024;
+/// Bytes that are gathered for one write call.
+const WAL_BUFFER_BYTES: usize = 1024 * 1024;
+/// The write-ahead log grows only while the usable disk space is this many times its size.
+const WAL_FREE_SPACE_FACTOR: u64 = 4;
 
 /// Writes like the last one that preallocated zeros must hold to be worth writing.
 const WRITES_AHEAD_MIN: u64 = 4;

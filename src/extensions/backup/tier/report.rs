@@ -5,7 +5,6 @@ use super::extent::Departure;
 use super::point::Replaying;
 use super::undo::Missing;
 use crate::format::Topic;
-use crate::limits::SOURCE_SILENCE_MS;
 use crate::plan::{Job, listed};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::types::text::shell_word;
@@ -13,6 +12,9 @@ use purlin_base::types::tier::Head;
 use purlin_base::types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
 use std::mem::discriminant;
+
+/// A cluster that wrote to its bucket more recently may be alive: twice the default upload interval.
+const SOURCE_SILENCE_MS: i64 = 600_000;
 
 const NOT_RESTORED: &str = "not restored: records that were not uploaded, producer and \
     transactional ids, group members, delivery counts, replica placement, node settings and \

@@ -1,7 +1,7 @@
 //! Consumer groups and their lag.
 
 use super::{Call, Error, to_json, topics};
-use crate::limits::console::{GROUPS_PER_REQUEST, LAG_SORT_GROUPS_MAX};
+use crate::limits::console::GROUPS_PER_REQUEST;
 use crate::session::Session;
 use crate::survey::{self, Bounds, ByPartition};
 use futures::StreamExt as _;
@@ -17,6 +17,9 @@ use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Groups that can be sorted by lag, which reads the offsets of all of them.
+const LAG_SORT_GROUPS_MAX: usize = 2_000;
 
 type Offsets = BTreeMap<TopicPartition, (Offset, Option<Detail>)>;
 

@@ -3,9 +3,6 @@
 /// Milliseconds between two samples of a node's traffic.
 pub const SAMPLE_MS: u64 = 2_000;
 
-/// Samples that a node keeps: five minutes.
-pub const SAMPLES_MAX: usize = 150;
-
 /// Milliseconds that one node may take before a response leaves its data out.
 pub(crate) const NODE_WAIT_MS: u64 = 3_000;
 
@@ -17,9 +14,6 @@ pub(crate) const REQUESTS_MAX: usize = 32;
 
 /// Milliseconds for which a user's requests share metadata and health reports.
 pub(crate) const METADATA_AGE_MS: u64 = 1_000;
-
-/// The same for replica sizes, which cost more to collect.
-pub(crate) const SIZES_AGE_MS: u64 = 4_000;
 
 /// Users whose Kafka clients stay connected. The least recently used makes way.
 pub(crate) const SESSIONS_MAX: usize = 16;
@@ -36,12 +30,6 @@ pub(crate) const PAGE_ROWS_MAX: usize = 500;
 /// Groups in one OffsetFetch.
 pub(crate) const GROUPS_PER_REQUEST: usize = 100;
 
-/// Groups that can be sorted by lag, which reads the offsets of all of them.
-pub(crate) const LAG_SORT_GROUPS_MAX: usize = 2_000;
-
-/// Record requests served at once. One user may have all but one.
-pub(crate) const RECORD_READS_MAX: usize = 4;
-
 /// Partitions that one record request reads together.
 pub(crate) const RECORD_PARTITIONS_MAX: usize = 128;
 
@@ -54,17 +42,8 @@ pub(crate) const FIELD_BYTES_DEFAULT: usize = 16 * 1024;
 /// The most that a request may ask for.
 pub(crate) const FIELD_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Headers shown of one record.
-pub(crate) const HEADERS_MAX: usize = 100;
-
-/// Bytes of one partition in one fetch.
-pub(crate) const FETCH_PARTITION_BYTES: usize = 128 * 1024;
-
 /// Milliseconds that a record request may spend on one leader.
 pub(crate) const RECORD_READ_MS_MAX: u64 = 8_000;
-
-/// Schemas whose subjects one record request or search remembers.
-pub(crate) const DECODED_SCHEMAS_MAX: usize = 1_000;
 
 /// Bytes of the body of a POST request.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -78,32 +57,8 @@ pub(crate) const DELIVERY_MS_MAX: u64 = 12_000;
 /// Searches that a node runs at once. One user may run half of them.
 pub(crate) const SEARCHES_MAX: usize = 4;
 
-/// Milliseconds after which a search may be ended for a user who has none.
-pub(crate) const SEARCH_TURN_MS: u64 = 1_000;
-
 /// Memory for decoding one key or value with its schema.
 pub(crate) const DECODING_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// How much nicer than the node's other threads theirs is.
-pub(crate) const SEARCH_NICENESS: i32 = 10;
-
-/// Milliseconds after which a search ends. Its cursor lets the user continue.
-pub(crate) const SEARCH_MS_MAX: u64 = 60_000;
-
-/// Milliseconds for which a search waits for a partition, as during a failover.
-pub(crate) const SEARCH_STALL_MS_MAX: u64 = 20_000;
-
-/// Milliseconds between two reports of its progress.
-pub(crate) const SEARCH_PROGRESS_MS: u64 = 250;
-
-/// Lines that wait for a slow reader before the search does.
-pub(crate) const SEARCH_LINES_MAX: usize = 8;
-
-/// Bytes of one of its fetches.
-pub(crate) const SEARCH_FETCH_BYTES: usize = 4 * 1024 * 1024;
-
-/// Bytes of the text to find, which bound the work per byte searched.
-pub(crate) const SEARCH_TEXT_BYTES_MAX: usize = 256;
 
 const _: () = assert!(DELIVERY_MS_MAX < REQUEST_MS_MAX);
 // One record of every partition fits in a request's budget.

@@ -4,11 +4,13 @@ use super::{
     ALTERATION_HEADER, ColumnType, Description, GONE_HEADER, SUPERSEDED_HEADER, SourceColumn,
 };
 use crate::events::{Action, Event, Object};
-use crate::limits::postgres::FORMER_COLUMNS_MAX;
 use crate::record::Record;
 use purlin_base::protocol::records::Header;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// Earlier names and types of a table's columns that a source tells its sinks about.
+const FORMER_COLUMNS_MAX: usize = 64;
 
 /// All changes since the table was first copied, because a sink may skip some of the copies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,6 +16,9 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
+/// Bytes of one unpacked archive.
+const ARCHIVE_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
+
 /// The start of an archive's key among the stored positions.
 pub(super) const KEY_PREFIX: &str = "gzip:";
 
@@ -74,9 +77,9 @@ impl Archive {
         let mut file = File::from(created?);
         std::fs::remove_file(&path)?;
         (&*self.file).rewind()?;
-        let mut content = MultiGzDecoder::new(&*self.file).take(limits::ARCHIVE_BYTES_MAX + 1);
-        if io::copy(&mut content, &mut file)? > limits::ARCHIVE_BYTES_MAX {
-            let cause = format!("it unpacks to more than {} bytes", limits::ARCHIVE_BYTES_MAX);
+        let mut content = MultiGzDecoder::new(&*self.file).take(ARCHIVE_BYTES_MAX + 1);
+        if io::copy(&mut content, &mut file)? > ARCHIVE_BYTES_MAX {
+            let cause = format!("it unpacks to more than {} bytes", ARCHIVE_BYTES_MAX);
             return Err(io::Error::other(cause));
         }
         file.set_modified(self.metadata.modified()?)?;

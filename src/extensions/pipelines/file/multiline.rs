@@ -13,6 +13,11 @@ use regex_lite::Regex;
 use std::io;
 use std::time::Duration;
 
+/// How long a record of several lines waits for more, unless `multiline_wait` is set.
+const MULTILINE_WAIT_MS_DEFAULT: u64 = 1_000;
+/// Bytes at the start of a line that a multi-line pattern sees.
+const MULTILINE_MATCH_BYTES: usize = 1024;
+
 /// The rule that joins lines.
 #[derive(Clone)]
 pub(super) struct Multiline {
@@ -50,7 +55,7 @@ impl Multiline {
         let pattern = Regex::new(&pattern).map_err(|error| {
             settings.invalid(key, format!("is not a regular expression: {error}"))
         })?;
-        let wait = wait.unwrap_or(Duration::from_millis(limits::MULTILINE_WAIT_MS_DEFAULT));
+        let wait = wait.unwrap_or(Duration::from_millis(MULTILINE_WAIT_MS_DEFAULT));
         Ok(Some(Self { pattern, match_continues: key == CONTINUE, wait }))
     }
 
@@ -58,7 +63,7 @@ impl Multiline {
     pub(super) fn continues(&self, line: &[u8]) -> bool {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         let line = purlin_base::encoding::without_bom(line);
-        let start = String::from_utf8_lossy(&line[..line.len().min(limits::MULTILINE_MATCH_BYTES)]);
+        let start = String::from_utf8_lossy(&line[..line.len().min(MULTILINE_MATCH_BYTES)]);
         self.pattern.is_match(&start) == self.match_continues
     }
 

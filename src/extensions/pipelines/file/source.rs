@@ -20,6 +20,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
+/// How long a rotated or deleted file may stay unchanged before it counts as complete.
+const ROTATE_WAIT_MS_DEFAULT: u64 = 10_000;
+
 struct FileSource {
     globs: Arc<[Glob]>,
     rotate_wait: Duration,
@@ -50,7 +53,7 @@ pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SourceConnect
         }
         globs.push(Glob::parse(&path).map_err(|cause| settings.invalid("paths", cause))?);
     }
-    let rotate_wait = rotate_wait.unwrap_or(Duration::from_millis(limits::ROTATE_WAIT_MS_DEFAULT));
+    let rotate_wait = rotate_wait.unwrap_or(Duration::from_millis(ROTATE_WAIT_MS_DEFAULT));
     Ok(Box::new(FileSource {
         globs: globs.into(),
         rotate_wait,

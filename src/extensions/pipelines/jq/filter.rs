@@ -9,6 +9,11 @@ use purlin_records::jq::numbers::{self, Reading, Subject};
 use purlin_records::jq::program::{self, Compiled, evaluate};
 use std::io::Write as _;
 
+/// Results of a jq filter for one record.
+const JQ_RESULTS_MAX: usize = 100_000;
+/// Bytes of those results, besides one record of the largest size.
+const JQ_RESULT_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// The record's key as a string or null, the name of its file, topic or table, and its value.
 const VARIABLES: [&str; 3] = ["$key", "$source", "$input"];
 
@@ -46,7 +51,7 @@ impl Filters {
             is_text_output: program.is_text_output,
             is_json_key: program.is_json_key,
             has_cells: program.has_cells,
-            result_bytes_max: limits::JQ_RESULT_BYTES_MAX + record_bytes_max,
+            result_bytes_max: JQ_RESULT_BYTES_MAX + record_bytes_max,
         })
     }
 
@@ -104,11 +109,10 @@ impl Filters {
             text.clear();
             write(&mut text, &result, self.is_text_output)?;
             (count, bytes) = (count + 1, bytes + text.len() + key.as_ref().map_or(0, Bytes::len));
-            if count > limits::JQ_RESULTS_MAX || bytes > self.result_bytes_max {
+            if count > JQ_RESULTS_MAX || bytes > self.result_bytes_max {
                 return Err(format!(
                     "the jq filter turns it into more than {} results or {} bytes",
-                    limits::JQ_RESULTS_MAX,
-                    self.result_bytes_max
+                    JQ_RESULTS_MAX, self.result_bytes_max
                 ));
             }
             emit(key.as_deref(), Some(&text));

@@ -13,6 +13,11 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::{Duration, Instant};
 
+/// Memory of the jq process, besides [`JQ_MEMORY_PER_RECORD_BYTE`].
+const JQ_MEMORY_BYTES: u64 = 256 * 1024 * 1024;
+/// More memory for each byte of `max_record_bytes`: parsed JSON is larger than its text.
+const JQ_MEMORY_PER_RECORD_BYTE: u64 = 64;
+
 /// A key and a value follow. More results, or [`DONE`], come after them.
 pub(super) const RESULT: u8 = 0;
 /// The record has no more results.
@@ -35,8 +40,8 @@ pub(super) struct Setup {
 pub fn serve() -> io::Result<()> {
     let (mut sandbox, setup) = Sandbox::open()?;
     let Setup { program, record_bytes_max } = serde_json::from_slice(&setup)?;
-    let per_record = limits::JQ_MEMORY_PER_RECORD_BYTE * record_bytes_max as u64;
-    sandbox.limit(limits::JQ_MEMORY_BYTES + per_record, limits::JQ_MS_MAX)?;
+    let per_record = JQ_MEMORY_PER_RECORD_BYTE * record_bytes_max as u64;
+    sandbox.limit(JQ_MEMORY_BYTES + per_record, limits::JQ_MS_MAX)?;
     let filters = Filters::new(&program, record_bytes_max).map_err(io::Error::other)?;
     let mut warning = None;
     while let Some(request) = sandbox.receive()? {

@@ -2,24 +2,13 @@
 
 use std::time::Duration;
 
-/// The oldest supported server, as in `server_version_num`.
-pub(crate) const SERVER_VERSION_MIN: i32 = 140_000;
-
 /// Tables of one source or sink. The source's position lists them.
 pub(crate) const TABLES_MAX: usize = 1_000;
 
 /// Names of tables, past and present, above which a source forgets those that it no longer captures.
 pub(crate) const KNOWN_TABLES_MAX: usize = 2 * TABLES_MAX;
 
-/// Earlier names and types of a table's columns that a source tells its sinks about.
-pub(crate) const FORMER_COLUMNS_MAX: usize = 64;
-
-/// A commit is in the WAL before the catalog shows it. The source looks so often, with this pause.
-pub(crate) const CATALOG_ATTEMPTS: usize = 5;
 pub(crate) const CATALOG_PAUSE: Duration = Duration::from_millis(50);
-
-/// Bytes of an identifier in PostgreSQL.
-pub(crate) const IDENTIFIER_BYTES_MAX: usize = 63;
 
 /// Dimensions of an array in PostgreSQL.
 pub(crate) const ARRAY_DIMENSIONS_MAX: usize = 6;
@@ -36,14 +25,8 @@ pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
 /// Time that a statement waits for a lock.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Former partitions of a table that are recognised if they are attached again.
-pub(crate) const DETACHED_PARTITIONS_MAX: usize = 1_024;
-
 /// Transactions that are recognised as the writers of a new partition. It exceeds those that write to one table at once.
 pub(crate) const PARTITION_WRITERS_MAX: usize = 1_024;
-
-/// Such transactions for all new partitions of a table. The rows of further ones are in doubt.
-pub(crate) const TABLE_WRITERS_MAX: usize = 16_384;
 
 /// Time within which the server flushes an asynchronous commit: three times its default `wal_writer_delay`.
 pub(crate) const ASYNC_COMMIT_DELAY: Duration = Duration::from_millis(600);
@@ -74,12 +57,3 @@ pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Bytes of one replication message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 128 * 1024 * 1024;
-
-/// Statements that a sink sends before it waits for their results. `join_all` polls so many in order.
-pub(crate) const PIPELINED_STATEMENTS_MAX: usize = 30;
-
-/// Bad records that a sink isolates in one attempt. Each costs several statements.
-pub(crate) const REJECTED_MAX: usize = 50;
-
-/// Prepared statements of a sink: one for each table and set of columns.
-pub(crate) const STATEMENTS_MAX: usize = 256;

@@ -13,6 +13,9 @@ use tokio::task::AbortHandle;
 use tokio_postgres::config::Host;
 use tokio_postgres::{Client, Config};
 
+/// The oldest supported server, as in `server_version_num`.
+const SERVER_VERSION_MIN: i32 = 140_000;
+
 /// Fixes the text form of values and the timeouts, whatever the defaults of server and role.
 pub(super) const SESSION_SETTINGS: &str = "SET DateStyle = 'ISO, YMD'; \
     SET IntervalStyle = iso_8601; SET TimeZone = 'UTC'; SET extra_float_digits = 3; \
@@ -117,7 +120,7 @@ impl Database {
         // The client's calls report the driver's failure.
         let driver = Task::spawn("postgres connection", async move { drop(driver.await) });
         let version = client.query_one("SELECT current_setting('server_version_num')::int", &[]);
-        if version.await.or_cannot(&action)?.get::<_, i32>(0) < limits::SERVER_VERSION_MIN {
+        if version.await.or_cannot(&action)?.get::<_, i32>(0) < SERVER_VERSION_MIN {
             return Err(Error::Fatal(format!("{self} is too old; use PostgreSQL 14 or later")));
         }
         let settings = format!(

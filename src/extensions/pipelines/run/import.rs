@@ -7,6 +7,7 @@ use crate::connector::{Batch, Context, PositionChanges, Positions, Rest, Source,
 use crate::error::Error;
 use crate::jq::Program;
 use crate::limits::connect as limits;
+use crate::limits::connect::CLIENT_RETRY_MS;
 use crate::pipeline::TopicSink;
 use crate::store::{self, Entry, View};
 use crate::topics;
@@ -16,6 +17,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+
+/// Batches that a source reads ahead of the producer.
+const READ_AHEAD_BATCHES: usize = 4;
+/// An idle source commits this often, to find out whether it is fenced.
+const FENCE_CHECK_MS: u64 = 3_000;
+/// How long a source whose epoch is refused waits for a successor to store itself as the owner.
+const SUCCESSOR_WAIT_MS: u64 = CLIENT_RETRY_MS;
 
 /// Identifies this process as the source's reader.
 ///
@@ -47,14 +55,14 @@ impl Ownership {
         }
         // A refusal does not prove a live successor: it may have died at its start, or the
         // coordinator may have dropped the epoch after a transaction timeout.
-        let deadline = Instant::now() + Duration::from_millis(limits::SUCCESSOR_WAIT_MS);
+        let deadline = Instant::now() + Duration::from_millis(SUCCESSOR_WAIT_MS);
         loop {
             let is_last = Instant::now() >= deadline;
             self.verify(attempt, View::Complete).await?;
             if is_last {
                 return Writer::open(attempt, id).await;
             }
-            tokio::time::sleep(Duration::from_millis(limits::FENCE_CHECK_MS)).await;
+            tokio::time::sleep(Duration::from_millis(FENCE_CHECK_MS)).await;
         }
     }
 }
@@ -101,7 +109,7 @@ async fn run_as_owner(
     for table in tables {
         targets.prepare(cluster, &table).await?;
     }
-    let (sender, batches) = mpsc::channel(limits::READ_AHEAD_BATCHES);
+    let (sender, batches) = mpsc::channel(READ_AHEAD_BATCHES);
     let _reader = Task::start("connect-source", read_ahead(source, sender));
     let (token, changes) = (ownership.token.as_str(), PositionChanges::new());
     let mut import = Import { attempt, targets, writer, committed, changes, token };
@@ -152,7 +160,7 @@ impl Import<'_> {
     ) -> Result<(), Error> {
         let runner = self.attempt.runner;
         let mut shutdown = runner.options.shutdown.clone();
-        let idle = Duration::from_millis(limits::FENCE_CHECK_MS);
+        let idle = Duration::from_millis(FENCE_CHECK_MS);
         let (mut due, mut has_work, mut is_first) = (Instant::now() + idle, false, true);
         loop {
             let batch = tokio::select! {

@@ -10,6 +10,9 @@ use purlin_base::env::{lock, platform};
 use std::io;
 use std::os::fd::OwnedFd;
 
+/// Instances of one pipeline on one host.
+const INSTANCES_PER_HOST_MAX: usize = 1_000;
+
 pub(super) struct Instance {
     pub(super) name: String,
     _lock: Option<OwnedFd>,
@@ -30,7 +33,7 @@ impl Instance {
         let host = platform::host_name();
         let host: String = host.chars().filter(|character| is_name_char(*character)).collect();
         let hash = crc32c::crc32c(pipeline.as_bytes());
-        for number in 1..=limits::INSTANCES_PER_HOST_MAX {
+        for number in 1..=INSTANCES_PER_HOST_MAX {
             if let Some(lock) = lock::hold_name(&format!("purlin-connect-{hash}-{number}"))? {
                 return Ok(Self { name: format!("{host}-{number}"), _lock: Some(lock) });
             }

@@ -13,6 +13,9 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+/// A starting instance removes older statuses of other instances.
+const STATUS_KEPT_MS: i64 = 3_600_000;
+
 pub(super) struct Reporter {
     shared: Arc<Shared>,
     task: Task,
@@ -137,7 +140,7 @@ impl Shared {
                             (old.last_error.map(error::without_values), old.last_error_ms);
                     }
                 });
-            } else if old.updated_ms < own.updated_ms - limits::STATUS_KEPT_MS {
+            } else if old.updated_ms < own.updated_ms - STATUS_KEPT_MS {
                 self.send(store::remove(pipeline, Entry::Status(&name))).await?;
             }
         }

@@ -5,7 +5,8 @@
 //!
 //! The private functions take a position, and return the one after their token, or `None`.
 
-use crate::limits::jq::JSON_DEPTH_MAX;
+/// Nesting beyond which text does not count as JSON, as in jq.
+const JSON_DEPTH_MAX: usize = 256;
 
 /// The text without surrounding whitespace, if it is one JSON value.
 pub(super) fn valid(text: &[u8]) -> Option<&[u8]> {

@@ -2,7 +2,6 @@
 
 use super::frame;
 use super::sandbox::EXIT_TIMEOUT;
-use crate::limits::jq::STDERR_BYTES_MAX;
 use bytes::Bytes;
 use purlin_base::env::{process, spawn};
 use std::io::{self, Read as _};
@@ -11,6 +10,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
+
+/// Bytes read of the last output of a jq process that has ended.
+const STDERR_BYTES_MAX: u64 = 1_000;
 
 static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
 

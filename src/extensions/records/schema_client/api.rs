@@ -3,7 +3,6 @@
 use super::error::optional;
 use super::transport::Outcome;
 use super::{Error, Registry};
-use crate::limits::schema_client::{SHORT_LIST_MAX, SUBJECTS_MAX};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use purlin_admin_api::registry::Request;
 use purlin_base::ordered::SortDyn as _;
@@ -14,6 +13,11 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+
+/// Subjects in a listing.
+const SUBJECTS_MAX: usize = 1_000_000;
+/// A listing with fewer names is taken to be complete.
+const SHORT_LIST_MAX: usize = 1_000;
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 

@@ -1,13 +1,19 @@
 //! Parsed schemas by id, and recent failures to get one.
 
 use super::Error;
-use crate::limits::schema_client::{
-    CACHED_BYTES_MAX, CACHED_MISSES_MAX, CACHED_SCHEMAS_MAX, MISS_AGE_MS,
-};
 use purlin_base::env::sync::Mutex;
 use purlin_schema::{Schema, SchemaId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
+
+/// Parsed schemas that one client keeps. The oldest makes way.
+const CACHED_SCHEMAS_MAX: usize = 1_000;
+/// Bytes of their texts, with those of their references.
+const CACHED_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Ids whose failed look-up is remembered, so that each record does not cost a request.
+const CACHED_MISSES_MAX: usize = 1_000;
+/// Milliseconds for which it is remembered.
+const MISS_AGE_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub(super) struct Cache(Mutex<State>);

@@ -2,7 +2,7 @@
 
 use super::transport::Failed;
 use super::{Error, Outside};
-use crate::limits::schema_client::{ATTEMPT_MS_MAX, CONNECT_MS_MAX, READS_MAX, RESPONSE_BYTES_MAX};
+use crate::limits::schema_client::{ATTEMPT_MS_MAX, READS_MAX, RESPONSE_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
@@ -14,6 +14,9 @@ use std::path::Path;
 use std::time::Duration;
 use ureq::http::Uri;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
+
+/// Milliseconds for one HTTP connection, with its TLS handshake.
+const CONNECT_MS_MAX: u64 = 5_000;
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 

@@ -7,7 +7,7 @@
 use super::error::optional;
 use super::follow::{self, Ids, UNKNOWN, id_of};
 use super::{Config, Error, Mode, Registry, Version, beside, context};
-use crate::limits::schema_client::{IMPORT_BYTES_MAX, READS_MAX};
+use crate::limits::schema_client::READS_MAX;
 use futures::StreamExt as _;
 use futures::future::{join, try_join};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
@@ -15,6 +15,9 @@ use purlin_schema::limits::{REFERENCES_MAX, TEXT_BYTES_MAX};
 use purlin_schema::{Guid, Level, Policy};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Bytes of schemas that an import holds of one registry.
+const IMPORT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 fn is_copied(key: &str, value: &Value) -> bool {
     match key {

@@ -2,10 +2,7 @@
 
 use super::route::{Op, Route};
 use super::{Registry, body_too_large, reply};
-use crate::limits::{
-    BODIES_MAX, BODY_BYTES_MAX, COMPUTATIONS_MAX, CONNECTIONS_MAX, HEAD_BYTES_MAX, IDLE_MS_MAX,
-    TRANSFER_MS_MAX,
-};
+use crate::limits::{BODY_BYTES_MAX, COMPUTATIONS_MAX, CONNECTIONS_MAX, HEAD_BYTES_MAX};
 use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{Extension, State};
@@ -25,6 +22,13 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
+
+/// HTTP bodies that are being read or handled.
+const BODIES_MAX: usize = 32;
+/// A TLS handshake, or the arrival of a body.
+const TRANSFER_MS_MAX: u64 = 10_000;
+/// An HTTP connection closes after this long without a response.
+const IDLE_MS_MAX: u64 = 120_000;
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const MEDIA_TYPES: [&str; 3] =

@@ -1,7 +1,6 @@
 //! What validation asks the leader about an id, and the answers that a node keeps.
 
 use crate::leader::Bundle;
-use crate::limits::{KNOWN_BYTES_MAX, KNOWN_IDS_MAX, REVALIDATE_MS, SUBJECTS_PER_ID_MAX};
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree};
 use purlin_coordinator::schemas::subject::Name;
@@ -12,6 +11,15 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// A known id is checked again after this long, which is how hard deletions reach the nodes.
+const REVALIDATE_MS: u64 = 2_000;
+/// Known ids on one node. The cache is emptied when it is full.
+const KNOWN_IDS_MAX: usize = 20_000;
+/// The texts behind their parsed schemas.
+const KNOWN_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Subjects of one id that the record name strategies consider.
+const SUBJECTS_PER_ID_MAX: usize = 1_000;
 
 /// Asks under which subjects an id of the default context is registered.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

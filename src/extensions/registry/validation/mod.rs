@@ -11,16 +11,14 @@ pub(super) use cache::{Found, Lookup, find};
 use super::Registry;
 use super::forward::{Call, timed_out};
 use super::route::Needs;
-use crate::limits::{
-    BATCH_CPU_MS_MAX, DECOMPRESSED_BYTES_MAX, POSTPONED_MAX, REVALIDATE_WAIT_MS, VALIDATION_MS_MAX,
-    VALIDATION_PAUSE_MS,
-};
+use crate::limits::DECOMPRESSED_BYTES_MAX;
 use cache::{Cache, Known};
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::usage;
 use purlin_base::protocol::records::{BatchError, BatchHeader, unpack_records};
 use purlin_base::types::{LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition};
 use purlin_broker::kafka::{Decoder, Rejection};
+use purlin_broker::limits::BATCH_CPU_MS_MAX;
 use purlin_coordinator::schemas::Error;
 use purlin_metadata::state::configs::validation::Validation;
 use purlin_schema::{Allowance, Exceeded};
@@ -32,6 +30,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+/// How long a batch waits for the registry before its producer is told to retry.
+const VALIDATION_MS_MAX: u64 = 2_000;
+/// After such a wait, other batches fail at once for this long, so that a request with many
+/// partitions waits only once.
+const VALIDATION_PAUSE_MS: u64 = 250;
+/// How long a batch waits for that check. Without an answer the id stays valid.
+const REVALIDATE_WAIT_MS: u64 = 100;
+/// Producers whose next batch must wait for one that they were told to retry.
+const POSTPONED_MAX: usize = 10_000;
 
 /// One producer in one partition, during one leadership.
 type Writer = (ProducerId, ProducerEpoch, TopicPartition, Option<LeaderEpoch>);

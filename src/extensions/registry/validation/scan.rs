@@ -1,12 +1,16 @@
 //! One pass over a batch's records, without waiting for anything.
 
 use super::cache::{Cache, Known, Lookup, Subjects};
-use crate::limits::{LOOKUPS_PER_PASS_MAX, REJECTED_RECORDS_MAX};
 use purlin_base::protocol::records::{BatchError, RecordView};
 use purlin_metadata::state::configs::validation::{SubjectStrategy, Validation};
 use purlin_schema::{Allowance, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Ids that are looked up between two passes over a batch.
+const LOOKUPS_PER_PASS_MAX: usize = 64;
+/// Rejected records that a response names.
+const REJECTED_RECORDS_MAX: usize = 100;
 
 /// The magic byte and a 4-byte id.
 const PREFIX_BYTES: usize = 5;

@@ -6,9 +6,7 @@ use super::logical::{DURATION_PARTS, Decimal};
 use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
 use crate::document::{self, write_string};
 use crate::error::Mismatch;
-use crate::limits::{
-    DECIMAL_DIGITS_MAX, DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_FREE, VALUES_PER_BYTE,
-};
+use crate::limits::{DECIMAL_DIGITS_MAX, DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};
 use crate::source::Guid;
 use crate::value::Json;
 use crate::wire::read_zigzag;
@@ -16,6 +14,9 @@ use crate::{Allowance, Dialect};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt::Write;
+
+/// Values that an Avro payload of any size may hold. Nulls and empty records take no bytes.
+const VALUES_FREE: usize = 4_096;
 
 /// Reads `payload`, which must be exactly one datum, and appends its JSON to `json` if given.
 pub(super) fn decode(

@@ -4,7 +4,7 @@ use super::logical::{DURATION_PARTS, Decimal};
 use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
 use crate::document::{Node, Value};
 use crate::error::{Error, Mismatch, quoted};
-use crate::limits::{DEPTH_MAX, ENCODE_STEPS_FREE, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};
+use crate::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};
 use crate::source::Guid;
 use crate::value::{Encoded, parse_float, parse_integer, survives_as};
 use crate::wire::{read_zigzag, write_zigzag};
@@ -12,6 +12,9 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use num_bigint::BigInt;
 use std::collections::BTreeMap;
+
+/// Steps of encoding a JSON value of any size, with its defaults and the union branches tried.
+const ENCODE_STEPS_FREE: usize = 200_000;
 
 /// How JSON stands for Avro values.
 #[derive(Clone, Copy, PartialEq)]

@@ -2,11 +2,17 @@
 
 use super::{BASE, unresolved};
 use crate::error::Error;
-use crate::limits::{PATTERNS_MAX, SUBSCHEMA_CHAIN_MAX, SUBSCHEMAS_PER_VALUE_MAX};
 use crate::shape::Shape;
 use jsonschema::{Draft, Registry};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Length of a chain of JSON subschemas that apply to the same value (`$ref`, `allOf`, ...).
+pub(crate) const SUBSCHEMA_CHAIN_MAX: usize = 32;
+/// JSON subschemas that may apply to one value, counting repeats.
+const SUBSCHEMAS_PER_VALUE_MAX: usize = 20_000;
+/// Distinct patterns in a JSON Schema.
+const PATTERNS_MAX: usize = 500;
 
 /// An index into [`Graph::nodes`].
 pub(super) type NodeId = usize;

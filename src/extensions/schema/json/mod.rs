@@ -15,15 +15,22 @@ use super::document::{self, Node};
 use super::error::{Error, Mismatch, cause, quoted};
 use super::source::{Dependency, Printed};
 use super::text::position;
-use crate::limits::{
-    DEPTH_MAX, EXPLAIN_STEPS_MAX, PATTERN_BACKTRACKS_MAX, PATTERN_BYTES_MAX, SUBSCHEMA_STACK_MAX,
-};
+use crate::limits::DEPTH_MAX;
 use graph::Graph;
 use jsonschema::{Draft, PatternOptions, Registry, Retrieve, Uri, Validator};
 use metered::{Metered, MeteredJson};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// JSON subschemas that are being evaluated at once: the payload's depth times the longest chain.
+const SUBSCHEMA_STACK_MAX: usize = 500;
+/// Steps of finding out why a JSON payload is invalid. Beyond that, it is refused without a cause.
+const EXPLAIN_STEPS_MAX: usize = 200_000;
+/// Bytes of one compiled pattern.
+const PATTERN_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Backtracking steps of a pattern with look-around or back references. Others take linear time.
+const PATTERN_BACKTRACKS_MAX: usize = 10_000;
 
 /// The address of a schema without `$id`. Nothing is ever fetched from it.
 const BASE: &str = "registry:///";

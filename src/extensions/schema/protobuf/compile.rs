@@ -3,7 +3,7 @@
 use super::layout::Layout;
 use super::{built_in, checks};
 use crate::error::{Error, cause, quoted};
-use crate::limits::{NAME_BYTES_MAX, OPTION_DEPTH_MAX, REFERENCE_DEPTH_MAX};
+use crate::limits::{NAME_BYTES_MAX, REFERENCE_DEPTH_MAX};
 use crate::source::Dependency;
 use crate::text::{lookalike, offset_of, position};
 use base64::Engine;
@@ -17,6 +17,9 @@ use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessa
 use protox::file::File;
 use purlin_base::encoding::text_without_bom;
 use std::collections::BTreeSet;
+
+/// Nesting of the value of a Protobuf option, and parts of its name.
+const OPTION_DEPTH_MAX: usize = 32;
 
 /// The name that Confluent gives the file of a schema.
 const ROOT: &str = "default";

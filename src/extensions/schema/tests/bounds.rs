@@ -3,7 +3,8 @@
 
 use super::{body, fails, parse, parse_with, reasons, reference, round_trip, source};
 use crate::Format::{Avro, Json, Protobuf};
-use crate::limits::{DEPTH_MAX, SUBSCHEMA_CHAIN_MAX, TEXT_BYTES_MAX};
+use crate::json::graph::SUBSCHEMA_CHAIN_MAX;
+use crate::limits::{DEPTH_MAX, TEXT_BYTES_MAX};
 use crate::{Error, Format, Level, Policy, Schema, Source};
 
 fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {

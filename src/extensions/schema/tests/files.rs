@@ -2,7 +2,7 @@
 
 use super::{fails, parse_with, protobuf::ORDER, reference, source, stored};
 use crate::Format::{Avro, Json, Protobuf};
-use crate::limits::DIFF_LINES_MAX;
+use crate::diff::DIFF_LINES_MAX;
 use crate::{Change, Format, Source, diff, text_of_file, unified};
 
 const AVRO: &str = "// Licence\n{\"type\": \"enum\", /* \" */\n\"name\": \"E\",\n\"doc\": \"é😀 // a\",\n\"symbols\": [\"A\"]}\n";

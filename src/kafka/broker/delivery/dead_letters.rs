@@ -12,8 +12,7 @@ use super::queue::Queue;
 use super::state::{Mark, Route};
 use super::{Delivery, Error, decode};
 use crate::limits::delivery::{
-    DEAD_LETTER_BYTES_MAX, DEAD_LETTER_GRACE_MS, DEAD_LETTER_RETRY_MS_MAX,
-    DEAD_LETTERS_PER_CALL_MAX, READ_BYTES_MAX, READS_PER_TURN_MAX, RETRY_MS,
+    DEAD_LETTER_BYTES_MAX, READ_BYTES_MAX, READS_PER_TURN_MAX, RETRY_MS,
 };
 use bytes::Bytes;
 use purlin_base::env::rng;
@@ -26,6 +25,13 @@ use purlin_settings::group::DEAD_LETTER_TOPIC;
 use purlin_settings::topic::DEAD_LETTER_TOPIC_FLAG;
 use std::time::Duration;
 use tokio::time::sleep;
+
+/// Dead letters in one call.
+const DEAD_LETTERS_PER_CALL_MAX: usize = 2_000;
+/// Longest pause between attempts to write dead letters.
+const DEAD_LETTER_RETRY_MS_MAX: u64 = 2_000;
+/// A failure that may pass by itself becomes a health finding after this long.
+const DEAD_LETTER_GRACE_MS: i64 = 10_000;
 
 /// The dead-letter topic, once it is known to accept letters.
 struct Target {

@@ -9,7 +9,7 @@
 use super::letter::Source;
 use super::state::is_missing;
 use super::{Delivery, Error, decode};
-use crate::limits::delivery::{DEAD_LETTER_COMMIT_MS, DEAD_LETTER_SCAN_BYTES_MAX, READ_BYTES_MAX};
+use crate::limits::delivery::{DEAD_LETTER_COMMIT_MS, READ_BYTES_MAX};
 use bytes::Bytes;
 use purlin_base::ordered::Tree as _;
 use purlin_base::protocol::records::{BatchBuilder, BatchError, BatchHeader};
@@ -24,6 +24,9 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+
+/// Bytes of a dead-letter partition that one call searches for earlier copies.
+const DEAD_LETTER_SCAN_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Deposit {

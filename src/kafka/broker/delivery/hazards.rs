@@ -1,11 +1,13 @@
 //! What threatens a share-partition's records: retention, the bucket, and mistaken delivery times. Pure.
 
 use super::batches::Remarks;
-use crate::limits::delivery::INCIDENT_REPORT_MS;
 use purlin_admin_api::queues::Waits;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_coordinator::share::Expired;
 use purlin_metadata::state::configs::TopicConfig;
+
+/// How long health reports deleted records, and malformed delivery times.
+const INCIDENT_REPORT_MS: i64 = 3_600_000;
 
 /// The log from the oldest unfinished record on.
 pub(super) struct Backlog {

@@ -5,7 +5,7 @@
 //! covers it. It then stays settled, which makes a late answer as safe as a fresh one.
 
 use super::{Delivery, Error};
-use crate::limits::delivery::{HOLDS_CALL_MS, HOLDS_MS, RETRY_MS};
+use crate::limits::delivery::RETRY_MS;
 use purlin_base::types::{NodeId, Offset};
 use purlin_coordinator::SHARE_STATE_TOPIC;
 use purlin_metadata::Image;
@@ -17,6 +17,11 @@ use purlin_settings::broker::DEAD_LETTER_PREFIX;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// How often a node finds out which dead letters may be deleted.
+const HOLDS_MS: u64 = 5_000;
+/// How long it waits for the store, or for the current metadata.
+const HOLDS_CALL_MS: u64 = 4_000;
 
 /// The topics that may have dead letters. No other topic's deletions depend on the store.
 pub struct DeadLetterTopics<'a> {

@@ -3,9 +3,12 @@
 
 use super::queue::Queue;
 use super::{Delivery, Error};
-use crate::limits::delivery::{BUDGET_BYTES_PER_IDLE_QUEUE, SHARE_PARTITIONS_MAX};
+use crate::limits::delivery::SHARE_PARTITIONS_MAX;
 use purlin_admin_api::receipts::MEMBER_SESSION_MS;
 use purlin_base::ordered::SortDyn as _;
+
+/// The memory budget for each share-partition that stays loaded although nobody reads it.
+const BUDGET_BYTES_PER_IDLE_QUEUE: u64 = 128 * 1024;
 
 impl Delivery {
     /// The number of loaded queues from which idle ones make way.

@@ -1,8 +1,15 @@
 //! Divides a node's memory for waiting records among its share-partitions.
 
-use crate::limits::delivery::{TRACKED_RECORDS_MAX, TRACKED_RECORDS_MIN, WAITING_RECORD_BYTES};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+
+/// Unfinished records that one share-partition tracks. Its stored state has at most twice as many
+/// ranges.
+const TRACKED_RECORDS_MAX: i64 = 1_500_000;
+/// The same without free memory.
+const TRACKED_RECORDS_MIN: i64 = 16_000;
+/// The memory that a waiting record is charged.
+const WAITING_RECORD_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct WaitingMemory {

@@ -50,9 +50,7 @@ pub(crate) use sessions::{Connection, Member, PartitionId, SessionError, Session
 pub(crate) use waiters::Waiting;
 
 use crate::handles::Handles;
-use crate::limits::delivery::{
-    DEAD_LETTER_LOCKS, DECODERS_MAX, PEER_CALLS_MAX, SHARE_PARTITIONS_MAX,
-};
+use crate::limits::delivery::{PEER_CALLS_MAX, SHARE_PARTITIONS_MAX};
 use futures::FutureExt as _;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
@@ -67,6 +65,11 @@ use state::{Owner, Totals};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
+
+/// Batches that a node decompresses at once, for their keys or for dead letters.
+const DECODERS_MAX: usize = 2;
+/// Locks that serialise the dead letters of one source on their leader.
+const DEAD_LETTER_LOCKS: usize = 64;
 
 /// A queue, or `None` while it loads. Nobody waits for a load that is [`Error::Downloading`].
 type Slot = watch::Receiver<Option<Result<Arc<Queue>, Error>>>;

@@ -6,10 +6,7 @@ use super::inspection::Inspection;
 use super::queue::{Queue, is_being_copied};
 use super::state::Totals;
 use super::{Delivery, Error, is_over};
-use crate::limits::delivery::{
-    AGE_DOWNLOAD_MS, DISCOVERY_LOADS_MAX, DISCOVERY_MS, DISCOVERY_ROUNDS_PER_TURN, REFRESH_MS,
-    SHARE_PARTITIONS_MAX, STORE_FULL_REPORT_MS,
-};
+use crate::limits::delivery::{DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX};
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use purlin_admin_api::queues::{QueueFigures, Waits};
@@ -22,6 +19,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
+
+/// Pause between two downloads that serve only the age of the oldest record.
+const AGE_DOWNLOAD_MS: i64 = 300_000;
+/// Share-partitions that a leader loads at once without a client.
+const DISCOVERY_LOADS_MAX: usize = 64;
+/// Share-partitions for which there is no room are looked at only this rarely, since each load writes to the store.
+const DISCOVERY_ROUNDS_PER_TURN: usize = 60;
+/// How long health reports that the store was full.
+const STORE_FULL_REPORT_MS: i64 = 60_000;
 
 impl Delivery {
     /// Runs until the node stops.

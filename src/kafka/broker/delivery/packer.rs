@@ -5,7 +5,6 @@
 use super::batches::Read;
 use super::letter::{ABORTED, COPY_OMITTED, Remark, Source, UNDECIDED};
 use super::state::DeadLetter;
-use crate::limits::delivery::DEAD_LETTER_CALL_BYTES;
 use bytes::Bytes;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use purlin_base::protocol::records::{
@@ -14,6 +13,9 @@ use purlin_base::protocol::records::{
 use purlin_base::types::{Offset, TimestampMs, TopicId};
 use purlin_replication::partition::Isolation;
 use std::collections::VecDeque;
+
+/// Bytes of dead letters in one call, unless a single one is larger.
+const DEAD_LETTER_CALL_BYTES: usize = 1 << 20;
 
 /// The leader of the dead-letter partition sets the time.
 const NO_TIME: TimestampMs = TimestampMs(0);

@@ -2,7 +2,7 @@
 
 use super::Delivery;
 use super::deposit::{Deposit, Deposited, Failure};
-use crate::limits::delivery::{DEAD_LETTER_CALL_MS, FIGURES_CALL_MS};
+use crate::limits::delivery::DEAD_LETTER_CALL_MS;
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use purlin_admin_api::queues::{ClusterQueues, QueueFigures, Waits};
@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
+
+/// Deadline of a call for another node's figures.
+const FIGURES_CALL_MS: u64 = 2_000;
 
 const DEPOSIT_LIMIT: Duration = Duration::from_millis(DEAD_LETTER_CALL_MS);
 

@@ -9,7 +9,6 @@ use super::state::{Ack, Owner, Policy, ReceiptAck, Redemption, SharePartition, S
 use super::unpacked::Recent;
 use super::waiters::{Waiters, Waiting};
 use super::{Delivery, Error, Retired, pages, read, stored};
-use crate::limits::delivery::SEARCH_RETRY_MS;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::{rng, spawn};
@@ -21,6 +20,9 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore, oneshot};
+
+/// Pause after the bucket failed a search for a group's first offset.
+const SEARCH_RETRY_MS: u64 = 2_000;
 
 /// Gets the outcome of the next call to the store.
 pub(super) type Ticket = oneshot::Sender<Result<(), Error>>;

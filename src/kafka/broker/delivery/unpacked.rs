@@ -2,7 +2,6 @@
 //! whole batch. The result looks like a batch after compaction.
 
 use super::state::Acquired;
-use crate::limits::delivery::{TRIMMED_BYTES_MIN, UNPACKED_BATCHES_MAX, UNPACKED_MS_MAX};
 use bytes::Bytes;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use purlin_base::protocol::records::{
@@ -15,6 +14,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// A smaller batch is always sent whole.
+const TRIMMED_BYTES_MIN: usize = 512;
+/// Batches that one share-partition keeps unpacked, because it delivers them in parts.
+const UNPACKED_BATCHES_MAX: usize = 64;
+/// How long it keeps one. Compaction takes effect that much later.
+const UNPACKED_MS_MAX: i64 = 5_000;
 
 /// The acquired offsets of a batch, if they are few enough to send them alone.
 pub(super) fn part_of(

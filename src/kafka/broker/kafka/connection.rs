@@ -50,6 +50,11 @@ use purlin_base::env::shutdown::Shutdown;
 use purlin_security::tls::Stream;
 use purlin_storage::Part;
 
+/// Requests of one connection whose answers are still to be written.
+const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 128;
+/// Bytes of answers that may wait on one connection before no further request of it is read.
+const CONNECTION_RESPONSE_BYTES_QUEUED_MAX: usize = 1024 * 1024;
+
 /// The bytes of one answer, its length in front.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
@@ -176,7 +181,7 @@ impl Queue {
 
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Queued>> {
         let Some(waiting) = &mut self.waiting else { return self.receiver.poll_recv(context) };
-        while waiting.len() < limits::CONNECTION_REQUESTS_IN_FLIGHT_MAX {
+        while waiting.len() < CONNECTION_REQUESTS_IN_FLIGHT_MAX {
             match self.receiver.poll_recv(context) {
                 Poll::Ready(Some(queued @ Queued { outcome: QueuedOutcome::Later(_), .. })) => {
                     waiting.push(queued.answered().boxed());
@@ -229,10 +234,10 @@ pub(super) async fn run(
         is_ordered: waiting.is_none(),
     };
     let mut frames = FrameReader::new(read_half, budgets, options.frames);
-    let (sender, receiver) = mpsc::channel(limits::CONNECTION_REQUESTS_IN_FLIGHT_MAX);
+    let (sender, receiver) = mpsc::channel(CONNECTION_REQUESTS_IN_FLIGHT_MAX);
 
     let backlog = Backlog {
-        answers: Budget::new(limits::CONNECTION_RESPONSE_BYTES_QUEUED_MAX),
+        answers: Budget::new(CONNECTION_RESPONSE_BYTES_QUEUED_MAX),
         has_oversize: AtomicBool::new(false),
     };
     let writer = write_answers(write_half, Queue { receiver, waiting }, options, &backlog);

@@ -25,6 +25,13 @@ use purlin_base::env::rng;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use purlin_security::access::Principal;
 
+/// Fetch sessions that a node remembers (Kafka's `max.incremental.fetch.session.cache.slots`).
+const FETCH_SESSIONS_MAX: usize = 1_000;
+/// Partitions over all remembered fetch sessions of a node.
+const FETCH_SESSION_PARTITIONS_MAX: usize = 1_000_000;
+/// Milliseconds without use after which a fetch session may make room for another.
+const FETCH_SESSION_IDLE_MS: u64 = 120_000;
+
 /// The id that means "no session".
 const NO_SESSION: i32 = 0;
 /// The epoch of a request that opens a session.
@@ -247,7 +254,7 @@ fn next_epoch(epoch: i32) -> i32 {
 
 impl Default for SessionCache {
     fn default() -> Self {
-        Self::new(limits::FETCH_SESSIONS_MAX, limits::FETCH_SESSION_PARTITIONS_MAX)
+        Self::new(FETCH_SESSIONS_MAX, FETCH_SESSION_PARTITIONS_MAX)
     }
 }
 
@@ -434,7 +441,7 @@ impl Inner {
     /// Makes room for a session of `size` partitions at the cost of one that is unused, or of one
     /// that is smaller and was there for a while.
     fn evict_for(&mut self, size: usize, now: Instant) -> bool {
-        let age_min = Duration::from_millis(limits::FETCH_SESSION_IDLE_MS);
+        let age_min = Duration::from_millis(FETCH_SESSION_IDLE_MS);
         let oldest = self.sessions.iter().min_by_key(|(id, session)| (session.last_used, **id));
         let stale = oldest
             .filter(|(_, session)| now.duration_since(session.last_used) > age_min)

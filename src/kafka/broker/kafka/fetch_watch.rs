@@ -17,6 +17,10 @@ use purlin_base::env::wakeups;
 use purlin_base::types::TopicName;
 use purlin_replication::partition::{ChangeCount, ChangeGuard, Isolation, Partition, Watcher};
 
+/// Milliseconds after which a fetch session reads its idle partitions again. That picks up what no
+/// watch reports, such as a better replica in the client's rack.
+const FETCH_SCAN_MS_MAX: u64 = 5_000;
+
 /// The inputs of a fetch that apply to all its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Basis {
@@ -84,7 +88,7 @@ impl Watch {
     /// Takes the changed partitions. Without a basis, every partition is due.
     pub(super) fn take_due(&self, basis: Option<Basis>) -> Due {
         let changed = self.changes.take();
-        let age_max = Duration::from_millis(limits::FETCH_SCAN_MS_MAX);
+        let age_max = Duration::from_millis(FETCH_SCAN_MS_MAX);
         let mut scan = self.scan.lock();
         match (&*scan, &basis) {
             (Some((known, at)), Some(basis)) if known == basis && at.elapsed() < age_max => {
@@ -166,7 +170,8 @@ mod tests {
         assert_eq!(watch.take_due(None), Due::All, "read-only mode began");
         assert_eq!(watch.take_due(basis(2)), Due::All, "read-only mode ended");
         assert_eq!(watch.take_due(basis(2)), nothing);
-        tokio::time::advance(Duration::from_millis(limits::FETCH_SCAN_MS_MAX)).await;
+        tokio::time::advance(Duration::from_millis(crate::kafka::fetch_watch::FETCH_SCAN_MS_MAX))
+            .await;
         assert_eq!(watch.take_due(basis(2)), Due::All, "the last full read is too old");
     }
 }

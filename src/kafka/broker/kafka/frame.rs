@@ -22,10 +22,15 @@ use super::budget::{Budget, Lease};
 use super::intake::{Arrival, Intake};
 use super::{apis, skim};
 use crate::limits;
-use crate::limits::quorum::{FRAME_CAPACITY_BYTES_MIN, FRAME_STEP_BYTES};
+use crate::limits::quorum::FRAME_STEP_BYTES;
 use purlin_base::env::alarm::Alarm;
 use purlin_base::protocol::ApiKey;
 use purlin_base::types::mutant::Mutant;
+
+/// Bytes a second that a frame must arrive with, once [`FRAME_STALL_MS_MAX`] have passed.
+const FRAME_BYTES_PER_SECOND_MIN: usize = 32 * 1024;
+/// First capacity of a large request's buffer; typical produce requests never outgrow it.
+const FRAME_CAPACITY_BYTES_MIN: usize = 2 * 1024 * 1024;
 
 /// Bytes that a read makes room for at least, behind those that the buffer has.
 const READ_BYTES_MIN: usize = 4096;
@@ -232,7 +237,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let mut lease = node.take(if announced { length * weight } else { 0 }).await;
         // Waiting for the budget does not count against the client.
         let mut time_left = self.options.stall_max
-            + Duration::from_secs((length / limits::FRAME_BYTES_PER_SECOND_MIN) as u64);
+            + Duration::from_secs((length / FRAME_BYTES_PER_SECOND_MIN) as u64);
         let (mut frame, mut arrival) = (BytesMut::new(), Arrival::default());
         // The bytes that have yet to come, and how many of the next ones belong to a dropped batch.
         let (mut unread, mut unwanted) = (length, 0);

@@ -19,11 +19,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 use super::metrics::Metrics;
-use crate::limits::quorum::{KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S};
 use purlin_base::env::file_cache::FileCache;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_replication::partition::fetcher::Throttle;
+
+/// Idle time of a client socket before the first TCP keepalive probe.
+const KEEPALIVE_IDLE_S: u64 = 60;
+/// Time between two keepalive probes.
+const KEEPALIVE_INTERVAL_S: u64 = 10;
 
 /// Pause after an accept that failed, usually for want of descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);

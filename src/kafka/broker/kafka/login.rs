@@ -7,9 +7,7 @@ use super::connection::{self, ConnectionOptions};
 use super::deletions::UserDeletions;
 use super::dispatch::{Broker, Requests};
 use super::sasl::Gate;
-use crate::limits::login::{
-    LOGIN_CHECKS_MAX, LOGIN_MS_MAX, LOGIN_REFUSALS_DELAYED_MAX, LOGINS_PENDING_MAX,
-};
+use crate::limits::login::{LOGIN_MS_MAX, LOGIN_REFUSALS_DELAYED_MAX};
 use purlin_base::env::repoll::repolled;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::metrics;
@@ -23,6 +21,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
+
+/// Connections of one node that have not authenticated yet. One more closes the oldest connection
+/// of the address that has the most.
+const LOGINS_PENDING_MAX: usize = 4_096;
+/// Password hashes and token signatures that a node checks at once.
+const LOGIN_CHECKS_MAX: usize = 2;
 
 /// A listener's name, and what it demands of clients.
 #[derive(Debug)]

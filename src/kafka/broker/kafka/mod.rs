@@ -83,6 +83,11 @@ use crate::limits;
 use purlin_base::env::descriptors::Shares;
 use purlin_base::env::shutdown::Shutdown;
 
+/// Milliseconds that a frame may stand still while it arrives.
+const FRAME_STALL_MS_MAX: u64 = 30_000;
+/// Milliseconds without progress after which a reader is given up.
+const WRITE_STALL_MS_MAX: u64 = 60_000;
+
 /// Serves clients on `listeners`, which share the node's budgets, until the shutdown begins. It returns
 /// once every connection has ended. Answers that are owed by then are still written, within
 /// [`limits::DRAIN_MS_MAX`] milliseconds.
@@ -119,9 +124,9 @@ async fn serve_unboxed(
         frames: frame::FrameOptions {
             bytes_max: context.config.request_bytes_max(),
             idle_max: Duration::from_millis(CONNECTIONS_MAX_IDLE_MS.get(&context.config)),
-            stall_max: Duration::from_millis(limits::FRAME_STALL_MS_MAX),
+            stall_max: Duration::from_millis(FRAME_STALL_MS_MAX),
         },
-        write_stall_max: Duration::from_millis(limits::WRITE_STALL_MS_MAX),
+        write_stall_max: Duration::from_millis(WRITE_STALL_MS_MAX),
     };
     let metrics = Arc::clone(&context.metrics);
     if let Some(delivery) = &hooks.delivery {

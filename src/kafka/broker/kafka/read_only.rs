@@ -13,7 +13,7 @@ use super::context::Context;
 use super::dispatch::{Broker, Call};
 use super::handlers::fetch::Offers;
 use super::view::{NodeAddress, View};
-use crate::limits::read_only::{CHECK_MS, END_LINGER_MS, REFERRAL_MS, SETTLE_MS_MAX};
+use crate::limits::read_only::{CHECK_MS, END_LINGER_MS, SETTLE_MS_MAX};
 use purlin_base::env::sync::{Mutex, RwLock};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
@@ -27,6 +27,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+
+/// Milliseconds for which a referral stays in a connection's Metadata responses.
+const REFERRAL_MS: u64 = 500;
 
 /// Why a node serves partitions that it does not lead.
 #[derive(Debug, Clone, PartialEq, Eq)]

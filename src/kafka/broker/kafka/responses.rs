@@ -9,9 +9,10 @@
 
 use super::budget::{Budget, Lease};
 use super::lane::Lane;
-use crate::limits::quorum::{
-    FRAME_STEP_BYTES, LARGE_RESPONSE_BYTES, RESPONSE_BYTES_FREE, WRITE_STEPS_MAX,
-};
+use crate::limits::quorum::{FRAME_STEP_BYTES, LARGE_RESPONSE_BYTES, RESPONSE_BYTES_FREE};
+
+/// Steps of [`FRAME_STEP_MS_MAX`], at the reader's current rate.
+const WRITE_STEPS_MAX: usize = 4;
 
 /// Progress that a reader may save up, since a socket's buffer empties in bursts.
 const CREDIT_BYTES_MAX: usize = 3 * FRAME_STEP_BYTES;

@@ -9,10 +9,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::limits::access::{CONNECTION_DELAY_MS_MAX, FETCH_DEBT_MS_MAX, FETCH_SHARE_MS};
 use purlin_base::metrics;
 use purlin_base::protocol::Str;
 use purlin_security::access::{Limit, Meters, QuotaKind, Rules, Session};
+
+/// Milliseconds of its quota that one fetch may return.
+const FETCH_SHARE_MS: u64 = 250;
+/// Debt in milliseconds beyond which a fetch gets no records. Below it, the connections of one owner
+/// take turns.
+const FETCH_DEBT_MS_MAX: u64 = 2000;
+/// Longest wait of a new connection for its quota, in milliseconds. Beyond it, it is closed.
+const CONNECTION_DELAY_MS_MAX: u64 = 1000;
 
 /// The request quota's unit: 100 is one thread for one second.
 const PERCENT_PER_SECOND: f64 = 100.0;

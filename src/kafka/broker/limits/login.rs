@@ -5,13 +5,6 @@ use purlin_security::limits::login::{LOGIN_FAILURE_INTERVAL_MS, OAUTH_REQUEST_MS
 /// Time from accepting a connection until it has authenticated, the TLS handshake included.
 pub(crate) const LOGIN_MS_MAX: u64 = 10_000;
 
-/// Connections of one node that have not authenticated yet. One more closes the oldest connection
-/// of the address that has the most.
-pub(crate) const LOGINS_PENDING_MAX: usize = 4_096;
-
-/// Password hashes and token signatures that a node checks at once.
-pub(crate) const LOGIN_CHECKS_MAX: usize = 2;
-
 /// Refusals that a listener delays for one address, until the steady rate has room for them. This
 /// many clients can retry an outdated password without delaying a valid login.
 pub(crate) const LOGIN_REFUSALS_DELAYED_MAX: u32 = 80;

@@ -8,6 +8,3 @@ pub(crate) const SETTLE_MS_MAX: u64 = 2_500;
 
 /// Milliseconds that a consumer may wait at a read-only node's end before it is referred elsewhere.
 pub(crate) const END_LINGER_MS: u64 = 2_000;
-
-/// Milliseconds for which a referral stays in a connection's Metadata responses.
-pub(crate) const REFERRAL_MS: u64 = 500;

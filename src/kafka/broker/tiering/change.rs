@@ -4,7 +4,6 @@ use super::fence::Intent;
 use super::policy::Expiry;
 use super::{Error, Tiering};
 
-use crate::limits::remote::ROUND_PAGES_MAX;
 use bytes::Bytes;
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::tier::{ObjectId, Pointer};
@@ -13,6 +12,9 @@ use purlin_metadata::state::bounds::Bound;
 use purlin_remote::{Entry, Home, Manifest, Objects, Store, settled};
 use purlin_replication::partition::Partition;
 use std::sync::Arc;
+
+/// Index pages that one manifest expires.
+const ROUND_PAGES_MAX: usize = 16;
 
 /// A partition's tier, as its leader sees it at one moment.
 pub(super) struct Target<'a> {

@@ -5,7 +5,7 @@
 
 use super::adopt::check_replacement;
 use super::{Error, Tiering, dispute};
-use crate::limits::remote::{ADOPTIONS_MAX, CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS, LOOKUPS_MAX};
+use crate::limits::remote::{CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS, LOOKUPS_MAX};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::tier::{Effects, Resolution};
@@ -17,6 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+
+/// Heads that one metadata entry adopts.
+const ADOPTIONS_MAX: usize = 1_000;
 
 /// This node's evidence that the bucket is not ahead.
 #[derive(Debug, Default)]

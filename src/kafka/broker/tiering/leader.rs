@@ -7,9 +7,7 @@ use super::policy::{Expiry, Grace, Schedule, Upload, interval_behind_points};
 use super::sweep::{remove_old_heads, sweep};
 use super::{Error, Tiering};
 use crate::delivery::DeadLetterTopics;
-use crate::limits::remote::{
-    BACKOFF_MS_MAX, CLAIM_RENEW_MS, LOOK_MS, REBUILD_RETRY_MS, SWEEP_SOON_MS, SWEEPS_PER_GRACE,
-};
+use crate::limits::remote::{BACKOFF_MS_MAX, CLAIM_RENEW_MS, LOOK_MS, SWEEP_SOON_MS};
 use purlin_base::env::backoff::Backoff;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -33,6 +31,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
+
+/// Sweeps within one grace period, while deleted records wait for its end.
+const SWEEPS_PER_GRACE: u64 = 4;
+/// Pause after a failed rebuild of a manifest, which may have downloaded the whole partition.
+const REBUILD_RETRY_MS: u64 = 600_000;
 
 pub(super) fn start(
     tiering: Arc<Tiering>,

@@ -5,10 +5,7 @@ use super::change::Target;
 use super::jobs::{Begun, Jobs, Outcome};
 use super::turns::Turns;
 use super::{Error, Tiering, snapshot};
-use crate::limits::remote::{
-    FLUSH_MS_MAX, LOOK_MS, OPEN_TRANSACTION_WAIT_MS, POINT_ABANDONED_MS, POINT_POLL_MS,
-    SNAPSHOTS_MAX,
-};
+use crate::limits::remote::{FLUSH_MS_MAX, LOOK_MS, POINT_ABANDONED_MS};
 use futures::future::try_join_all;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::point::{Cut, Saved, Snapshot};
@@ -21,6 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
+
+/// How long a call waits for a restore point's uploads before it has to be repeated.
+const POINT_POLL_MS: u64 = 1_500;
+/// How long a restore point waits for open transactions to end, before it copies their records.
+const OPEN_TRANSACTION_WAIT_MS: u64 = 500;
+/// Snapshots that a node extends at once.
+const SNAPSHOTS_MAX: usize = 16;
 
 /// One leadership of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -5,15 +5,18 @@
 use super::Error;
 use super::change::Target;
 use super::policy::Upload;
-use crate::limits::remote::{
-    BLOCK_BYTES, SNAPSHOT_AGE_MS_MAX, SNAPSHOT_GENERATIONS_MAX, SNAPSHOT_SLACK_BYTES,
-};
+use crate::limits::remote::{BLOCK_BYTES, SNAPSHOT_SLACK_BYTES};
 use purlin_base::env::spawn;
 use purlin_base::types::point::Snapshot;
 use purlin_base::types::{ClusterId, Offset};
 use purlin_remote::{Entry, Manifest};
 use std::collections::BTreeMap;
 use std::ops::Range;
+
+/// A snapshot is replaced after so many additions.
+const SNAPSHOT_GENERATIONS_MAX: u64 = 1_024;
+/// And at this age, if it holds more than its log, so that deleted values leave the bucket.
+const SNAPSHOT_AGE_MS_MAX: i64 = 86_400_000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Taken {

@@ -2,9 +2,7 @@
 
 use super::handle::Orders;
 use super::{Access, Error, Tiering, leader};
-use crate::limits::remote::{
-    BACKOFF_MS_MAX, FENCED_RETRY_MS, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX,
-};
+use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX};
 use futures::future::BoxFuture;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
@@ -23,6 +21,9 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
+
+/// Time between two looks of a fenced node at the bucket.
+const FENCED_RETRY_MS: u64 = 60_000;
 
 /// Signing and checking an object takes too long for the threads that serve clients. These start
 /// only in a cluster that tiers.

@@ -3,10 +3,7 @@
 use super::Error;
 use super::change::{Change, Target};
 use super::policy::Upload;
-use crate::limits::remote::{
-    OBJECT_BLOCKS_MAX, OBJECT_BYTES, OBJECT_BYTES_MIN, OBJECT_QUOTA_SECONDS, PARTITION_UPLOADS_MAX,
-    READ_BYTES, ROUND_OBJECTS_MAX,
-};
+use crate::limits::remote::{OBJECT_BYTES, OBJECT_BYTES_MIN, READ_BYTES};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use purlin_base::env::spawn;
@@ -18,6 +15,15 @@ use purlin_replication::partition::{LocalLog, Partition};
 use purlin_storage::Queueing;
 use std::sync::Arc;
 use tokio::sync::SemaphorePermit;
+
+/// Under an upload quota, an object holds about so many seconds of it, because other topics wait for it.
+const OBJECT_QUOTA_SECONDS: u64 = 4;
+/// Blocks in one object. It matters only with tiny segments.
+const OBJECT_BLOCKS_MAX: usize = 64;
+/// Objects that one partition uploads at once.
+const PARTITION_UPLOADS_MAX: usize = 4;
+/// Objects that one manifest adds.
+const ROUND_OBJECTS_MAX: usize = 32;
 
 /// Each queues for a few seconds for the memory of a large batch. A later round tries again.
 const MEMORY_ATTEMPTS_MAX: usize = 20;

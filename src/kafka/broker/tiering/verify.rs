@@ -2,7 +2,6 @@
 
 use super::change::Target;
 use super::{Error, Led, Tiering};
-use crate::limits::remote::VERIFIED_BLOCKS_MAX;
 use purlin_admin_api::audit::{TierCheck, TierStatus};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::tier::Pointer;
@@ -10,6 +9,9 @@ use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_remote::{Entry, Home, Objects};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// Blocks that a verification downloads at once.
+const VERIFIED_BLOCKS_MAX: usize = 4;
 
 /// Is told of each download's size, and returns how long to pause; `None` stops.
 type Pacer<'a> = &'a (dyn Fn(u64) -> Option<Duration> + Sync);

@@ -8,7 +8,6 @@ pub use moves::{Moves, Replication};
 use super::{Admin, ClusterBroker, check, left_out, moved};
 use crate::Error;
 use crate::cluster::TopicInfo;
-use crate::limits::CLIENT_PAGES_MAX;
 use purlin_admin_api::tags::{PLANNED_TAG, TIER_USAGE_TAG};
 use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::protocol::Str;
@@ -29,6 +28,9 @@ use purlin_base::protocol::messages::unregister_broker::UnregisterBrokerRequest;
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// Pages of one listing that a client asks for.
+const CLIENT_PAGES_MAX: usize = 1_000;
 
 /// How long the other nodes get to confirm a removal whose response was lost.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);

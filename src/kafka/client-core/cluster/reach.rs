@@ -11,6 +11,10 @@ use purlin_base::protocol::ErrorCode;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Milliseconds without an answer after which the client asks other brokers whether the cluster still
+/// counts on the one that it waits for. It then asks again, more often at first.
+pub(crate) const CLIENT_DOUBT_MS: u64 = 1_000;
+
 /// How long an address is tried alone before the next is tried beside it. A stalled broker accepts
 /// connections and never responds, and must not use up the whole timeout.
 pub(super) const HEAD_START: Duration = Duration::from_millis(500);
@@ -112,7 +116,7 @@ impl Cluster {
             // Reached by another name than it advertises: nobody can say that it is gone.
             return std::future::pending().await;
         }
-        let doubt = Duration::from_millis(limits::CLIENT_DOUBT_MS);
+        let doubt = Duration::from_millis(CLIENT_DOUBT_MS);
         // Fencing usually comes just after the first check.
         let mut pauses = [doubt].into_iter().chain([doubt / 8; QUICK_CHECKS]);
         loop {

@@ -35,6 +35,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Fetched bytes that wait to be read, per consumer, before fetching pauses.
+const CLIENT_FETCHED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// Where to begin in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StartAt {
@@ -460,7 +463,7 @@ impl Consumer {
         if (self.refresh_wanted || self.cluster.is_stale()) && !self.refreshing {
             self.begin_refresh();
         }
-        if self.ready_bytes >= limits::CLIENT_FETCHED_BYTES_MAX || now < self.not_before {
+        if self.ready_bytes >= CLIENT_FETCHED_BYTES_MAX || now < self.not_before {
             return Ok(());
         }
         let mut by_leader: BTreeMap<NodeId, Vec<Asked>> = BTreeMap::new();

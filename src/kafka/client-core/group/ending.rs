@@ -15,6 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Milliseconds for which the other members of a group may commit nothing before a member that is to
+/// read to the end gives up on them. Longer than a session (45 s), after which the coordinator gives
+/// the partitions of a vanished member to others.
+const CLIENT_OTHERS_IDLE_MS_MAX: u64 = 60_000;
+
 /// Between two looks at what the others have committed.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(300);
 
@@ -119,7 +124,7 @@ impl Ending {
             return Ok(true);
         }
         let waited = self.moved.elapsed();
-        if waited < Duration::from_millis(limits::CLIENT_OTHERS_IDLE_MS_MAX) {
+        if waited < Duration::from_millis(CLIENT_OTHERS_IDLE_MS_MAX) {
             return Ok(false);
         }
         let partition = |((topic, partition), reach): (&(Arc<str>, i32), &Reach)| Unread {

@@ -29,6 +29,9 @@ use purlin_base::protocol::records::{self, Compression, Header};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+/// Bytes of records that a producer holds before `send` waits, by default.
+const CLIENT_BUFFER_BYTES_DEFAULT: usize = 32 * 1024 * 1024;
+
 /// Who must have a record before it counts as acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Acks {
@@ -88,7 +91,7 @@ impl Default for ProducerOptions {
             compression: Compression::None,
             linger_ms: 5,
             batch_bytes: 64 * 1024,
-            buffer_bytes: limits::CLIENT_BUFFER_BYTES_DEFAULT,
+            buffer_bytes: CLIENT_BUFFER_BYTES_DEFAULT,
             in_flight_max: limits::CLIENT_PARTITION_IN_FLIGHT_MAX,
             request_timeout_ms: 30_000,
             delivery_timeout_ms: 120_000,

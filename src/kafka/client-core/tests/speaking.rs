@@ -78,7 +78,7 @@ async fn a_broker_that_is_reached_by_another_name_is_not_taken_for_gone() {
     let cluster = Cluster::connect(options).await.expect("it answers");
     let connection = cluster.any_connection().await.expect("the same");
     let slow = async {
-        tokio::time::sleep(Duration::from_millis(2 * limits::CLIENT_DOUBT_MS)).await;
+        tokio::time::sleep(Duration::from_millis(2 * crate::cluster::reach::CLIENT_DOUBT_MS)).await;
         Ok(())
     };
     cluster.unless_gone(&connection, Vec::new, slow).await.expect("it is waited for");

@@ -65,6 +65,9 @@ use std::sync::Arc;
 use step::Step;
 use timers::{Timer, Timers};
 
+/// Timers that one step of a shard handles; the next step goes on.
+const GROUP_TIMERS_PER_STEP_MAX: usize = 256;
+
 /// The groups of one shard.
 #[derive(Debug)]
 pub struct Groups {
@@ -246,7 +249,7 @@ impl Groups {
     /// A bounded part of it: call again while [`Self::due_at_ms`] is not later than now.
     pub fn tick(&mut self, now: Now, topics: &dyn Topics) -> Effects {
         let mut step = Step::new(now, topics);
-        for _ in 0..crate::limits::GROUP_TIMERS_PER_STEP_MAX {
+        for _ in 0..GROUP_TIMERS_PER_STEP_MAX {
             let Some(timer) = self.timers.take_due(now.monotonic_ms) else { break };
             self.on_timer(&mut step, timer);
             if step.is_large() {

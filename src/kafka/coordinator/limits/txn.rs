@@ -10,21 +10,8 @@ pub(crate) const PARTITIONS_MAX: usize = 10_000;
 /// 200,000 idle ids. Existing ids may add partitions up to twice this.
 pub(crate) const SHARD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Time-outs and expiries handled in one step, and so written in one batch.
-pub(crate) const TIMERS_PER_STEP_MAX: usize = 256;
-
-/// Milliseconds that a request waits for the previous transaction's markers before it gets
-/// `CONCURRENT_TRANSACTIONS`.
-pub(crate) const BUSY_WAIT_MS: u64 = 1_000;
-
 /// Milliseconds that a marker waits for replication before it is written again.
 pub(crate) const MARKER_COMMIT_MS: u64 = 5_000;
-
-/// First delay between attempts to write a marker, in milliseconds. It doubles.
-pub(crate) const MARKER_BACKOFF_MS_MIN: u64 = 10;
-
-/// Longest delay between attempts to write a marker, in milliseconds.
-pub(crate) const MARKER_BACKOFF_MS_MAX: u64 = 500;
 
 /// Deadline of a transaction call to another node, in milliseconds.
 pub(crate) const PEER_CALL_MS: u64 = 8_000;
@@ -32,15 +19,6 @@ pub(crate) const PEER_CALL_MS: u64 = 8_000;
 /// Calls of one kind (verification or markers) in flight to one node. They share a connection with
 /// heartbeats, which must always find a free slot.
 pub(crate) const PEER_CALLS_MAX: usize = 96;
-
-/// Milliseconds past the maximum time-out, at most, before an open transaction counts as hanging.
-pub(crate) const HANGING_GRACE_MS_MAX: i64 = 60_000;
-
-/// Milliseconds before an id whose expiry was held back is checked again, at most.
-pub(crate) const EXPIRY_RECHECK_MS: i64 = 60_000;
-
-/// Milliseconds before a shard with a malformed record is read again.
-pub(crate) const MALFORMED_RELOAD_MS: i64 = 10_000;
 
 const _: () = assert!(2 * PEER_CALLS_MAX + 32 <= purlin_rpc::limits::RPC_CALLS_PER_CONNECTION_MAX);
 const _: () = assert!(MARKER_COMMIT_MS < PEER_CALL_MS);

@@ -5,11 +5,13 @@
 use super::subject::{self, Name};
 use super::{Error, code};
 use crate::group::record::Encoded;
-use crate::limits::registry::ENTRY_BYTES_AROUND;
 use md5::{Digest as _, Md5};
 use purlin_schema::{Format, Guid, Level, Policy, Reference, Source};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+/// What an entry is charged besides its text.
+const ENTRY_BYTES_AROUND: usize = 256;
 
 /// What an id stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,12 +7,14 @@
 use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, Stored, VersionEntry};
 use super::subject::{self, Name, context_of, qualify};
 use super::{Error, code};
-use crate::limits::registry::REFERENCED_BYTES_MAX;
 use purlin_schema::limits::REFERENCES_MAX;
 use purlin_schema::{Guid, Reference};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
+
+/// The texts that one schema refers to, directly or not.
+const REFERENCED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A version, as a request names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

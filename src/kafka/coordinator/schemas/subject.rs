@@ -5,8 +5,10 @@
 //! (`:.NAME:`), or the whole registry (empty).
 
 use super::{Error, code};
-use crate::limits::registry::SUBJECT_BYTES_MAX;
 use std::sync::Arc;
+
+/// A subject's name, with its context.
+const SUBJECT_BYTES_MAX: usize = 1024;
 
 /// A subject, scope or context, in its stored form.
 pub type Name = Arc<str>;

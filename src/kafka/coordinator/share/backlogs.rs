@@ -1,13 +1,16 @@
 //! The share-partitions whose members do not keep up, as their leaders have lately reported.
 
 use super::api::Key;
-use crate::limits::share::{BACKLOG_REPORT_MS, SHARED_PARTITIONS_MAX};
+use crate::limits::share::SHARED_PARTITIONS_MAX;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// How long a leader's report of a backlog holds. It is repeated every second.
+const BACKLOG_REPORT_MS: u64 = 2_000;
 
 /// Each with the end of its report.
 #[derive(Debug, Default)]

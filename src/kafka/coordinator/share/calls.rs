@@ -6,10 +6,7 @@
 use super::Shares;
 use super::api::{Key, Listed, Operation, Outcome, ROW_BYTES, StateError};
 use super::machine::Outcomes;
-use crate::limits::share::{
-    BACKLOGS_PER_REPORT_MAX, LEADER_CHECK_MS, LISTED_BYTES_MAX, OPERATION_MS_MAX,
-    QUEUED_OPERATIONS_MAX, RETRY_MS, STEP_BYTES, SURVEY_MS_MAX, TOPIC_WAIT_MS,
-};
+use crate::limits::share::{LISTED_BYTES_MAX, RETRY_MS, STEP_BYTES, SURVEY_MS_MAX};
 use crate::transactions::PeerRequest;
 use crate::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use purlin_base::env::spawn;
@@ -25,6 +22,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// Share-partitions in one such report.
+const BACKLOGS_PER_REPORT_MAX: usize = 2_000;
+/// Operations of one node that wait for one shard.
+const QUEUED_OPERATIONS_MAX: usize = 65_536;
+/// How long an operation is retried, which covers a coordinator's failover.
+const OPERATION_MS_MAX: u64 = 5_000;
+/// How long a leader waits to learn of a state topic that another node has just created.
+const TOPIC_WAIT_MS: u64 = 1_000;
+/// Interval at which a call to a shard checks that its node still leads the shard.
+const LEADER_CHECK_MS: u64 = 100;
 
 /// A call to another node. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]

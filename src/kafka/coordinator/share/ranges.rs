@@ -3,10 +3,12 @@
 //! A block is a sequence of ranges, and its offsets count from 0. FORMAT.md has the layout.
 
 use super::api::{Range, RecordState};
-use crate::limits::share::BLOCK_RANGES_MAX;
 use purlin_base::types::Offset;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::sync::Arc;
+
+/// Ranges that are packed together, and rewritten if one of them changes.
+const BLOCK_RANGES_MAX: usize = 128;
 
 const STATE_BITS: u8 = 0b111;
 const HAS_GAP: u8 = 1 << 3;

@@ -12,15 +12,23 @@ use super::record::{
 };
 use crate::group::Topics;
 use crate::group::record::Encoded;
-use crate::limits::share::{
-    PACKED_BYTES_MAX, PLAIN_RANGES_MAX, RANGES_MAX, SHARD_BYTES_MAX, SNAPSHOT_RANGES_SMALL,
-    STEP_BYTES, SUMMARY_RANGES_MAX, UPDATES_PER_SNAPSHOT,
-};
+use crate::limits::share::{RANGES_MAX, SHARD_BYTES_MAX, STEP_BYTES};
 use bytes::Bytes;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+/// Ranges that a record lists one by one. A record with more has them packed.
+const PLAIN_RANGES_MAX: usize = 32_768;
+/// Bytes of the packed ranges of one share-partition, which a snapshot has in one record.
+const PACKED_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Finished ranges that a summary of a share-partition lists exactly.
+const SUMMARY_RANGES_MAX: usize = 1_024;
+/// A state with at most this many ranges is always written as a snapshot.
+const SNAPSHOT_RANGES_SMALL: usize = 16;
+/// Updates between two snapshots of a small share-partition, and of a large one.
+const UPDATES_PER_SNAPSHOT: [usize; 2] = [64, 4_096];
 
 /// The token of a share-partition without an owner.
 const NO_OWNER: Token = Token(0);

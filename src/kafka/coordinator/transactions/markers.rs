@@ -4,7 +4,7 @@ use super::attempts::{Attempt, Attempts};
 use super::network::{Network, PeerRequest};
 use crate::OFFSETS_TOPIC;
 use crate::group::Groups;
-use crate::limits::txn::{MARKER_BACKOFF_MS_MAX, MARKER_BACKOFF_MS_MIN, MARKER_COMMIT_MS};
+use crate::limits::txn::MARKER_COMMIT_MS;
 use crate::roles::Role;
 use crate::runtime::{Driver, Runtime};
 use crate::txn::{Completion, Config, Request, TxnShard};
@@ -21,6 +21,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+/// First delay between attempts to write a marker, in milliseconds. It doubles.
+const MARKER_BACKOFF_MS_MIN: u64 = 10;
+/// Longest delay between attempts to write a marker, in milliseconds.
+const MARKER_BACKOFF_MS_MAX: u64 = 500;
 
 /// Writes markers on this node and on others.
 #[derive(Debug)]

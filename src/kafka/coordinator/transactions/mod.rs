@@ -18,7 +18,7 @@ use super::share::Shares;
 use super::topic::{Replicas, TopicSpec};
 use super::txn::{self, Config, Filter, Operation, Producer, TRANSACTIONS_TOPIC, TxnShard};
 use super::{Error, OFFSETS_TOPIC};
-use crate::limits::txn::{BUSY_WAIT_MS, HANGING_GRACE_MS_MAX, ID_BYTES_MAX};
+use crate::limits::txn::ID_BYTES_MAX;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::future::join_all;
@@ -42,6 +42,12 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+
+/// Milliseconds that a request waits for the previous transaction's markers before it gets
+/// `CONCURRENT_TRANSACTIONS`.
+const BUSY_WAIT_MS: u64 = 1_000;
+/// Milliseconds past the maximum time-out, at most, before an open transaction counts as hanging.
+const HANGING_GRACE_MS_MAX: i64 = 60_000;
 
 /// The first flexible version of TxnOffsetCommit. Its clients can be asked to repeat the request.
 const COMMIT_REPEATED_SINCE: i16 = 3;

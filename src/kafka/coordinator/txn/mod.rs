@@ -32,7 +32,7 @@ pub(crate) use api::{Completion, Request};
 use super::group::{Now, Ticket, Topics};
 use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use crate::limits::GROUP_STEP_BYTES;
-use crate::limits::txn::{EXPIRY_RECHECK_MS, PARTITIONS_MAX, SHARD_BYTES_MAX, TIMERS_PER_STEP_MAX};
+use crate::limits::txn::{PARTITIONS_MAX, SHARD_BYTES_MAX};
 use connections::Connections;
 use purlin_base::protocol::Str;
 use purlin_base::types::TimestampMs;
@@ -44,6 +44,11 @@ use purlin_settings::broker::{TRANSACTION_MAX_TIMEOUT_MS, TRANSACTIONAL_ID_EXPIR
 use purlin_settings::{Only, ReadOnly, Source};
 use record::{Record, State, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Time-outs and expiries handled in one step, and so written in one batch.
+const TIMERS_PER_STEP_MAX: usize = 256;
+/// Milliseconds before an id whose expiry was held back is checked again, at most.
+const EXPIRY_RECHECK_MS: i64 = 60_000;
 
 /// Kafka's name for the topic of transaction states.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";

@@ -11,9 +11,12 @@ use purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX;
 use purlin_client_core::{Admin, Error, ProducerOptions, ProducerRecord};
 use purlin_schema::Allowance;
 use purlin_terminal::failure::{Failure, warn};
-use purlin_terminal::limits::{CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES};
+use purlin_terminal::limits::{CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
 use std::sync::mpsc::sync_channel;
+
+/// Threads on which `purlin produce` checks a file.
+const CLI_CHECK_THREADS_MAX: usize = 4;
 
 /// What the producer and the topic are known to refuse.
 #[derive(Debug)]

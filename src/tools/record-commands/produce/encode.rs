@@ -7,10 +7,12 @@ use purlin_records::schema_client::{Registry, Selector};
 use purlin_records::typed::{Encoder, Encoders, Part};
 use purlin_terminal::connect::Connect;
 use purlin_terminal::failure::{Failure, warn};
-use purlin_terminal::limits::CLI_SUBJECT_LOOKUP_MS;
 use purlin_terminal::registry::{RegistryFlag, explain};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// How long `purlin produce` waits to learn whether a topic has a schema.
+const CLI_SUBJECT_LOOKUP_MS: u64 = 2_000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SchemaArgs {

@@ -24,6 +24,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
+/// Records that `purlin produce` hands from its reader to its producer at once.
+const CLI_RECORDS_PER_HANDOVER: usize = 1024;
+/// Bytes of such records.
+const CLI_BYTES_PER_HANDOVER: usize = 256 * 1024;
+
 /// How frames become records.
 #[derive(Debug)]
 pub(super) struct Shape {
@@ -79,8 +84,8 @@ pub(super) struct Chunk {
 
 impl Chunk {
     fn is_full(&self) -> bool {
-        self.records.len() >= limits::CLI_RECORDS_PER_HANDOVER
-            || self.bytes >= limits::CLI_BYTES_PER_HANDOVER as u64
+        self.records.len() >= CLI_RECORDS_PER_HANDOVER
+            || self.bytes >= CLI_BYTES_PER_HANDOVER as u64
     }
 }
 

@@ -5,6 +5,9 @@ use crate::limits;
 use crate::protocol::Str;
 use bytes::Bytes;
 
+/// Unknown tagged fields kept per structure (Kafka 4.4's own bound).
+const TAGGED_FIELDS_MAX: usize = 10_000;
+
 /// An entry of an array is small if it can be encoded in this many bytes.
 const SMALL_ENTRY_BYTES_MAX: usize = 15;
 
@@ -209,7 +212,7 @@ impl Reader {
     ) -> Result<TaggedFields, DecodeError> {
         let count = self.unsigned_varint()? as usize;
         let mut unknown = TaggedFields::default();
-        if count > limits::TAGGED_FIELDS_MAX {
+        if count > TAGGED_FIELDS_MAX {
             return Err(DecodeError::TaggedFields(count));
         }
         for _ in 0..count {

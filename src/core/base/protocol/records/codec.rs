@@ -11,6 +11,9 @@ use crate::limits;
 use parking_lot::{Mutex, MutexGuard};
 use std::io::{self, Read, Write};
 
+/// Largest window of a Zstandard frame, as a power of two: 128 MiB, what its highest level uses.
+const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+
 /// First bytes of Xerial's framing. The two version numbers that follow are big-endian.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// Bytes of magic and version numbers.
@@ -198,7 +201,7 @@ impl<'a> Unpacker<'a> {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(packed)
                     .map_err(|_| BatchError::Malformed("zstd could not be set up"))?;
                 decoder
-                    .window_log_max(limits::ZSTD_WINDOW_LOG_MAX)
+                    .window_log_max(ZSTD_WINDOW_LOG_MAX)
                     .map_err(|_| BatchError::Malformed("zstd could not be set up"))?;
                 Codec::Zstd(decoder)
             }

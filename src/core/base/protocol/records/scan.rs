@@ -7,6 +7,9 @@ use crate::limits;
 use crate::types::delays::{DELIVER_AT, Due};
 use std::io::{self, Read};
 
+/// Buffer that compressed records are unpacked through, piece by piece.
+const UNPACK_BUFFER_BYTES: usize = 16 * 1024;
+
 /// What the scan of one record found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordMeta {
@@ -245,7 +248,7 @@ struct StreamSource<'a> {
 
 impl<'a> StreamSource<'a> {
     fn new(unpacker: Unpacker<'a>, bytes_max: usize) -> Self {
-        let buffer = vec![0; limits::UNPACK_BUFFER_BYTES].into_boxed_slice();
+        let buffer = vec![0; UNPACK_BUFFER_BYTES].into_boxed_slice();
         Self {
             unpacker,
             buffer,

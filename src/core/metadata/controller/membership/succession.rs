@@ -6,7 +6,6 @@
 use super::vote_move::Objection;
 use super::{View, cluster_view};
 use crate::controller::{ControlAnswer, ControlCall};
-use crate::limits::quorum::YIELD_PAUSE_MS;
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS,
 };
@@ -23,6 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
+
+/// Milliseconds between two handovers that a drained controller begins by itself.
+pub(crate) const YIELD_PAUSE_MS: u64 = 30_000;
 
 const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 
@@ -233,7 +235,7 @@ mod tests {
     use super::super::Node;
     use super::super::tests::view;
     use super::*;
-    use crate::limits::MEMBERSHIP_LAG_ENTRIES_MAX;
+    use crate::controller::membership::MEMBERSHIP_LAG_ENTRIES_MAX;
 
     fn node(view: &mut View, id: u64) -> &mut Node {
         view.nodes.get_mut(&id).expect("there")

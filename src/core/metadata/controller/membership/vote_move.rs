@@ -167,7 +167,7 @@ mod tests {
     use super::super::Node;
     use super::super::tests::{in_racks, settle, view};
     use super::*;
-    use crate::limits::MEMBERSHIP_LAG_ENTRIES_MAX;
+    use crate::controller::membership::MEMBERSHIP_LAG_ENTRIES_MAX;
 
     fn node(view: &mut View, id: u64) -> &mut Node {
         view.nodes.get_mut(&id).expect("there")

@@ -4,7 +4,6 @@ use super::super::super::state::rebalance::{Change, Disk, Heal, Healer, Sizes};
 use super::super::super::state::{Response, State};
 use super::super::super::{Error, Handle};
 use super::Rebalancer;
-use crate::limits::rebalance::{HEAL_STEP_MS, SIZES_AGE_MS_MAX};
 use purlin_admin_api::rebalance::{DownNode, DownState, HealingStatus};
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::{pulse, spawn};
@@ -13,6 +12,11 @@ use purlin_settings::Only;
 use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Milliseconds between two steps of replacing nodes and shedding replicas.
+const HEAL_STEP_MS: u64 = 250;
+/// Milliseconds for which those steps reuse the replicas' sizes, and wait after a refused move.
+const SIZES_AGE_MS_MAX: u64 = 5_000;
 
 const SIZES_AGE_MAX: Duration = Duration::from_millis(SIZES_AGE_MS_MAX);
 

@@ -444,7 +444,10 @@ async fn voters_after_restarts(group: &mut Group, setting: usize) -> usize {
         register(group.node(id.0)).await;
         group.agree().await;
     }
-    tokio::time::sleep(Duration::from_millis(10 * crate::limits::MEMBERSHIP_CHECK_MS)).await;
+    tokio::time::sleep(Duration::from_millis(
+        10 * crate::controller::membership::MEMBERSHIP_CHECK_MS,
+    ))
+    .await;
     group.node(group.controller().await.0).handle().status().voters.len()
 }
 

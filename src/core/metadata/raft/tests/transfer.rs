@@ -2,7 +2,7 @@
 
 use super::mesh::{Group, wait};
 use super::*;
-use crate::limits::quorum::YIELD_PAUSE_MS;
+use crate::controller::membership::succession::YIELD_PAUSE_MS;
 use crate::state::configs::{self, ConfigResource};
 use crate::state::{AlterConfigs, Command, ConfigAlteration, ConfigChange, UnregisterBroker};
 use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};

@@ -2,15 +2,22 @@
 
 use super::super::State;
 use super::plan::Sizes;
-use crate::limits::rebalance::{
-    DISK_MARGIN_PERCENT, DISK_REBUILD_PERCENT_MAX, DISK_REPORT_PARTS, DISK_SIZE_TOLERANCE_PERCENT,
-};
 use purlin_admin_api::rebalance::DiskWeight;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::NodeId;
 use purlin_settings::broker::REBALANCE_DISK_THRESHOLD_PERCENT;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A node reports its disk again once the usage has changed by one part in this many.
+const DISK_REPORT_PARTS: u64 = 200;
+/// A disk sheds until it is this many percentage points below its threshold, and optional moves
+/// fill a disk no further than that. The gap keeps replicas from moving back and forth.
+const DISK_MARGIN_PERCENT: u64 = 5;
+/// The usage in percent up to which a disk takes a dead node's replicas, if no other has space.
+const DISK_REBUILD_PERCENT_MAX: u64 = 95;
+/// Disks whose sizes differ by at most this many percent get equal shares.
+const DISK_SIZE_TOLERANCE_PERCENT: u64 = 10;
 
 /// The share of the largest disk.
 const SHARE_MAX: u64 = 1_000;

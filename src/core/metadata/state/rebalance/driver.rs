@@ -7,12 +7,13 @@ use super::super::State;
 use super::super::links::Links;
 use super::plan::Plan;
 use super::run::{Change, Move, Rebalancing, Step};
-use crate::limits::rebalance::{
-    COPIES_PER_NODE_MAX, MOVES_MAX, PASSES_MAX, SETTLE_MS, SETTLE_MS_MAX,
-};
+use crate::limits::rebalance::{COPIES_PER_NODE_MAX, MOVES_MAX, SETTLE_MS, SETTLE_MS_MAX};
 use purlin_admin_api::rebalance::Phase;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Plans for one set of nodes. A cluster that changes faster than it is balanced ends the run here.
+const PASSES_MAX: u32 = 8;
 
 /// What the controller does next.
 #[derive(Debug, Clone, PartialEq, Eq)]

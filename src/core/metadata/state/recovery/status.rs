@@ -2,7 +2,6 @@
 
 use super::super::migration::OldRule;
 use super::super::model::{Partition, State, Topic};
-use crate::limits::recovery::RISK_REPORTED_MS;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::bounds::Commit;
 use purlin_base::types::mutant::Mutant;
@@ -10,6 +9,9 @@ use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicName,
 };
 use serde::{Deserialize, Serialize};
+
+/// How long an election that may have lost records stays on record, when an old log is replayed.
+const RISK_REPORTED_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// Why an election may have lost acknowledged records, in order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

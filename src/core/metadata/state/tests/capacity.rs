@@ -1,7 +1,7 @@
 //! The limit on the partitions of one node.
 
 use super::*;
-use crate::limits::storage::NODE_PARTITIONS_MAX;
+use crate::state::capacity::NODE_PARTITIONS_MAX;
 use purlin_base::types::version::MetadataVersion;
 
 const HALF: i32 = NODE_PARTITIONS_MAX as i32 / 2;

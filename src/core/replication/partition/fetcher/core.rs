@@ -4,11 +4,7 @@ use super::Throttle;
 use super::backlog::Backlog;
 use super::flow::{Flow, is_plain};
 use super::pairing::Pairing;
-use crate::limits::{
-    REPLICA_BACKOFF_MS_MAX, REPLICA_BACKOFF_MS_MIN, REPLICA_DISK_FULL_RETRY_MS,
-    REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_PARTITIONS_PER_REQUEST_MAX,
-    REPLICA_PIPELINE_DEPTH,
-};
+use crate::limits::{REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_PIPELINE_DEPTH};
 use crate::partition::follow::Standing;
 use crate::partition::{FollowError, LeaderAnswer, Partition, Took, pipeline};
 use crate::replica::FlushReport;
@@ -21,6 +17,16 @@ use purlin_rpc::replica::{
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// Partitions that one fetch of a follower names; more are named by the next.
+const REPLICA_PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
+/// Milliseconds before a follower asks again after a refusal, the first time.
+pub(crate) const REPLICA_BACKOFF_MS_MIN: i64 = 10;
+/// Milliseconds before a follower asks again after many refusals (Kafka's
+/// `replica.fetch.backoff.ms`).
+const REPLICA_BACKOFF_MS_MAX: i64 = 1_000;
+/// Milliseconds before a follower whose disk is full tries again.
+const REPLICA_DISK_FULL_RETRY_MS: i64 = 1_000;
 
 /// Milliseconds that a throttled follower waits before it checks the rate again.
 const THROTTLE_CHECK_MS: i64 = 1_000;

@@ -2,12 +2,17 @@
 //! carries the flushed offsets, which saves the report call and its response.
 
 use super::core::Key;
-use crate::limits::{
-    REPLICA_GROUP_MS_MAX, REPLICA_PAIRING_MS_MAX, REPLICA_PIPELINE_DEPTH, REPLICA_SMALL_GROUPS_MAX,
-};
+use crate::limits::REPLICA_PIPELINE_DEPTH;
 use purlin_base::types::Offset;
 use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
 use rustc_hash::FxHashMap;
+
+/// Milliseconds that a follower with other news delays its next fetch, so that it can report a flush.
+const REPLICA_PAIRING_MS_MAX: i64 = 3;
+/// The same without other news, while none of the response is flushed. Other fetches go on meanwhile.
+pub(crate) const REPLICA_GROUP_MS_MAX: i64 = 50;
+/// Small commit groups in flight. More would only split the follower's flushes.
+const REPLICA_SMALL_GROUPS_MAX: usize = 2;
 
 /// The offset that each partition has yet to flush.
 pub(super) type Awaited = FxHashMap<Key, Offset>;

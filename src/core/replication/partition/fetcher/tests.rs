@@ -1,7 +1,8 @@
 //! Scripts of the fetcher core, with answers made up by the test.
 
 use super::*;
-use crate::limits::{REPLICA_BACKOFF_MS_MIN, REPLICA_FETCH_WAIT_MS};
+use crate::limits::REPLICA_FETCH_WAIT_MS;
+use crate::partition::fetcher::core::REPLICA_BACKOFF_MS_MIN;
 use crate::partition::{Assignment, Notices, OpenOptions, Partition};
 use crate::replica::{FlushReport, IsrProposal, Settings};
 use purlin_base::env::clock::ManualClock;
@@ -300,7 +301,7 @@ fn a_new_registration_begins_anew() {
 
 #[test]
 fn the_fetch_after_a_small_response_carries_the_flush_report() {
-    use crate::limits::REPLICA_GROUP_MS_MAX;
+    use crate::partition::fetcher::pairing::REPLICA_GROUP_MS_MAX;
     use purlin_base::protocol::records::{BatchBuilder, Compression};
     use purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
     use purlin_storage::flush::FlushTarget as _;

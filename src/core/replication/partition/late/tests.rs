@@ -2,7 +2,7 @@
 
 use super::Late::*;
 use super::*;
-use crate::limits::{TXN_WRITER_IDLE_MS, TXN_WRITERS_MAX};
+use crate::partition::late::writers::{TXN_WRITER_IDLE_MS, TXN_WRITERS_MAX};
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 
 const PRODUCER: (ProducerId, ProducerEpoch) = (ProducerId(7), ProducerEpoch(1));

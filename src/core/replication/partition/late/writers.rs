@@ -1,10 +1,14 @@
 //! The rules for the writes to one partition, during one leadership.
 
 use super::{Doubt, Late, Moment, Newest, Sender};
-use crate::limits::{TXN_WRITER_IDLE_MS, TXN_WRITERS_MAX};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 use std::collections::BTreeMap;
+
+/// Transactional producers whose connection one partition remembers, at about 100 bytes each.
+pub(crate) const TXN_WRITERS_MAX: usize = 16_384;
+/// Milliseconds for which it remembers them. By default, an abandoned connection is closed sooner.
+pub(crate) const TXN_WRITER_IDLE_MS: i64 = 900_000;
 
 /// A transactional batch, or an offset commit.
 #[derive(Debug, Clone, Copy)]

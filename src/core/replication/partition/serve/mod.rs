@@ -22,7 +22,7 @@ pub(crate) use update::{Batch, Update};
 
 use crate::limits::{
     REPLICA_CALL_MS_MAX, REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS_MAX,
-    REPLICA_SESSION_PARTITIONS_MAX, REPLICA_SESSIONS_MAX,
+    REPLICA_SESSION_PARTITIONS_MAX,
 };
 use crate::partition::Table;
 use crate::partition::supply::{Supplied, Supply};
@@ -31,6 +31,7 @@ use cold::ColdReads;
 use futures::future::{BoxFuture, OptionFuture};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::{repoll, spawn, wakeups};
+use purlin_base::limits::METADATA_BROKERS_MAX;
 use purlin_base::types::memory::MemoryBudget;
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use purlin_rpc::replica::{
@@ -42,6 +43,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
+
+/// Fetch sessions of followers: one per node of the largest cluster.
+const REPLICA_SESSIONS_MAX: usize = METADATA_BROKERS_MAX;
 
 /// A partition by its topic's id.
 pub(crate) type Key = (TopicId, PartitionIndex);

@@ -1,13 +1,16 @@
 //! Which partitions of a fetch session have news.
 
 use super::Update;
-use crate::limits::{REPLICA_PARTITION_BYTES_MAX, REPLICA_WATERMARK_DELAY_MS};
+use crate::limits::REPLICA_PARTITION_BYTES_MAX;
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::wakeups;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Wake;
 use tokio::sync::Notify;
+
+/// Milliseconds that a moved high watermark waits for records to travel with.
+pub(crate) const REPLICA_WATERMARK_DELAY_MS: i64 = 10;
 
 /// The partitions of one session that have something for its follower. Bounded by the session's
 /// partitions: each is in at most once.

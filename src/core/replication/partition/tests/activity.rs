@@ -1,7 +1,7 @@
 //! Idle partitions leave the periodic passes, and return with their next input.
 
 use super::*;
-use crate::limits::PARTITION_QUIET_MS;
+use crate::partition::activity::PARTITION_QUIET_MS;
 use crate::replica::FetchClaim;
 
 const FOLLOWER: NodeId = NodeId(2);

@@ -2,8 +2,8 @@
 
 use super::touches::Touches;
 use super::*;
-use crate::limits::REPLICA_WATERMARK_DELAY_MS;
 use crate::partition::fetcher::{Core, Options, Throttle};
+use crate::partition::serve::ready::REPLICA_WATERMARK_DELAY_MS;
 use crate::partition::serve::{Fetching, ReplicaServer};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_storage::FlushJob;

@@ -2,7 +2,6 @@
 
 use crate::Local;
 use crate::error::Error;
-use crate::limits::console::DECODED_SCHEMAS_MAX;
 use crate::login::Permissions;
 use crate::survey::NODE_WAIT;
 use purlin_client_core::consumer::ConsumerRecord;
@@ -15,6 +14,9 @@ use purlin_base::env::sync::Mutex;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+
+/// Schemas whose subjects one record request or search remembers.
+const DECODED_SCHEMAS_MAX: usize = 1_000;
 
 /// The schema of a decoded key or value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -3,13 +3,16 @@
 use super::Seek;
 use super::decode::Decoding;
 use super::shown::Record;
-use crate::limits::console::{FETCH_PARTITION_BYTES, NODE_WAIT_MS};
+use crate::limits::console::NODE_WAIT_MS;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::consumer::{Isolation, Lookup};
 use purlin_client_core::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+
+/// Bytes of one partition in one fetch.
+const FETCH_PARTITION_BYTES: usize = 128 * 1024;
 
 /// Compaction and aborted transactions leave gaps, so a backward read may have to look further.
 /// Each round looks this many times as far.

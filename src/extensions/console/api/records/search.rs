@@ -31,6 +31,15 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+/// Milliseconds after which a search may be ended for a user who has none.
+const SEARCH_TURN_MS: u64 = 1_000;
+/// Milliseconds after which a search ends. Its cursor lets the user continue.
+const SEARCH_MS_MAX: u64 = 60_000;
+/// Milliseconds between two reports of its progress.
+const SEARCH_PROGRESS_MS: u64 = 250;
+/// Lines that wait for a slow reader before the search does.
+const SEARCH_LINES_MAX: usize = 8;
+
 pub(in crate::api) async fn start(
     call: &Call<'_>,
     topic: &str,
@@ -40,7 +49,7 @@ pub(in crate::api) async fn start(
     topics::find(call, topic).await?;
     call.may.require(Operation::Read, Resource::topic(topic), "read this topic")?;
     let query = Query::parse(topic, &fields::read(body).await?)?;
-    let (lines, mut received) = mpsc::channel(limits::SEARCH_LINES_MAX);
+    let (lines, mut received) = mpsc::channel(SEARCH_LINES_MAX);
     let (local, caller) = (call.local.clone(), call.caller.clone());
     let may = Permissions::of(&local, call.caller);
     let host = Arc::clone(&call.console.host);
@@ -82,12 +91,12 @@ async fn run(
         loop {
             let line = json!({ "progress": tally.borrow().to_json() });
             send(lines, line).await;
-            sleep(Duration::from_millis(limits::SEARCH_PROGRESS_MS)).await;
+            sleep(Duration::from_millis(SEARCH_PROGRESS_MS)).await;
         }
     };
     let wanted = async {
         loop {
-            sleep(Duration::from_millis(limits::SEARCH_TURN_MS)).await;
+            sleep(Duration::from_millis(SEARCH_TURN_MS)).await;
             if turn.is_wanted() {
                 break;
             }
@@ -97,7 +106,7 @@ async fn run(
         biased;
         () = report => return,
         error = login::ended(host, local, caller) => Err(error),
-        _ = timeout(Duration::from_millis(limits::SEARCH_MS_MAX), wanted) => Ok("time_limit"),
+        _ = timeout(Duration::from_millis(SEARCH_MS_MAX), wanted) => Ok("time_limit"),
         outcome = scan.read(query, &decoding, &tally, lines) => outcome,
     };
     drop((scan, turn));

@@ -1,11 +1,13 @@
 //! A record as the API shows it. Fields are copied and truncated, so that it holds no batch.
 
 use super::decode::{Origin, Outcome, Parts};
-use crate::limits::console::HEADERS_MAX;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use purlin_client_core::consumer::ConsumerRecord;
 use serde::Serialize;
+
+/// Headers shown of one record.
+const HEADERS_MAX: usize = 100;
 
 #[derive(Serialize)]
 pub(super) struct Record {

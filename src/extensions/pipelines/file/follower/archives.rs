@@ -16,10 +16,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+/// Time before an archive that could not be unpacked is tried again.
+const ARCHIVE_RETRY_MS: u64 = 60_000;
+
 impl Follower {
     /// Follows the archives of files that have a position, and adds unknown ones to `scan.new`.
     pub(super) fn open_archives(&mut self, scan: &mut Scan) {
-        let retry = Duration::from_millis(limits::ARCHIVE_RETRY_MS);
+        let retry = Duration::from_millis(ARCHIVE_RETRY_MS);
         self.broken_archives.retain(|_, (failed_at, _)| failed_at.elapsed() < retry);
         for entry in std::mem::take(&mut scan.archives) {
             if let Err(cause) = self.hold_archive(&entry) {

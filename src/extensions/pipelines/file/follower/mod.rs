@@ -33,6 +33,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
+/// How long the position of a file that has disappeared is kept, in case it returns.
+const FILE_REMEMBERED_MS: u64 = 600_000;
+
 /// Stored by the first scan. Rotated files from before that scan are not read.
 const STARTED_KEY: &str = "started";
 
@@ -372,7 +375,7 @@ impl Follower {
                 self.absent.insert(id, (tail.position, Instant::now()));
             }
         }
-        let remembered = Duration::from_millis(limits::FILE_REMEMBERED_MS);
+        let remembered = Duration::from_millis(FILE_REMEMBERED_MS);
         self.absent.retain(|id, (position, since)| {
             let is_kept = since.elapsed() < remembered || position.is_below(&self.unreadable);
             if !is_kept {

@@ -32,6 +32,13 @@ use std::sync::Arc;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, Statement};
 
+/// Statements that a sink sends before it waits for their results. `join_all` polls so many in order.
+const PIPELINED_STATEMENTS_MAX: usize = 30;
+/// Bad records that a sink isolates in one attempt. Each costs several statements.
+const REJECTED_MAX: usize = 50;
+/// Prepared statements of a sink: one for each table and set of columns.
+const STATEMENTS_MAX: usize = 256;
+
 /// The sink's settings.
 #[derive(Clone)]
 pub(super) struct Connector {
@@ -395,7 +402,7 @@ impl Writer {
     ) -> Result<Vec<(usize, String)>, WriteError> {
         let action = "write to the database";
         let (mut parts, mut rejected) = (vec![changes], Vec::new());
-        while let Some(part) = parts.pop().filter(|_| rejected.len() < limits::REJECTED_MAX) {
+        while let Some(part) = parts.pop().filter(|_| rejected.len() < REJECTED_MAX) {
             let begin = "SAVEPOINT part; SET CONSTRAINTS ALL DEFERRED";
             self.connection.batch_execute(begin).await.or_cannot(action)?;
             let failure = match self.apply(part).await {
@@ -474,7 +481,7 @@ impl Writer {
             let keeps_order = is_checked && self.rules.needs_order();
             let truncated = self.settings.truncate_where.as_deref().unwrap_or("true");
             let steps = plan::steps(&self.decoder.tables, run, keeps_order, truncated);
-            for steps in steps.chunks(limits::PIPELINED_STATEMENTS_MAX) {
+            for steps in steps.chunks(PIPELINED_STATEMENTS_MAX) {
                 self.execute(steps).await?;
             }
         }
@@ -484,7 +491,7 @@ impl Writer {
 
     /// Sends all statements before it waits. They are sent in order, each when it is first polled.
     async fn execute(&mut self, steps: &[plan::Step<'_>]) -> Result<(), Failure> {
-        if self.statements.len() + steps.len() > limits::STATEMENTS_MAX {
+        if self.statements.len() + steps.len() > STATEMENTS_MAX {
             self.statements.clear();
         }
         for step in steps {

@@ -7,8 +7,13 @@
 use super::tree::Tree;
 use super::witness::{Witnesses, Write};
 use super::writers::{Writers, precedes};
-use crate::limits::postgres::{DETACHED_PARTITIONS_MAX, PARTITION_WRITERS_MAX, TABLE_WRITERS_MAX};
+use crate::limits::postgres::PARTITION_WRITERS_MAX;
 use serde::{Deserialize, Serialize};
+
+/// Former partitions of a table that are recognised if they are attached again.
+const DETACHED_PARTITIONS_MAX: usize = 1_024;
+/// Such transactions for all new partitions of a table. The rows of further ones are in doubt.
+const TABLE_WRITERS_MAX: usize = 16_384;
 
 /// A partition that has a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -66,6 +66,9 @@ use succession::EarlierRows;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+/// Bytes of an identifier in PostgreSQL.
+const IDENTIFIER_BYTES_MAX: usize = 63;
+
 /// Milliseconds from 1970 to 2000, where PostgreSQL's timestamps start.
 const POSTGRES_EPOCH_MS: i64 = 946_684_800_000;
 
@@ -700,7 +703,7 @@ async fn monitor(
 /// A slot or publication name. Replication commands take no parameters, so it is validated.
 fn object_name(settings: &mut Settings, key: &'static str) -> Result<Option<String>, Error> {
     let is_valid = |name: &str| {
-        (1..=limits::IDENTIFIER_BYTES_MAX).contains(&name.len()) && name.chars().all(is_slot_char)
+        (1..=IDENTIFIER_BYTES_MAX).contains(&name.len()) && name.chars().all(is_slot_char)
     };
     match settings.string(key)? {
         Some(name) if !is_valid(&name) => {
@@ -717,13 +720,13 @@ fn is_slot_char(character: char) -> bool {
 /// `purlin_<pipeline>`. A name that had to be changed gets a checksum, and so stays distinct.
 fn default_slot(pipeline: &str) -> String {
     let exact = format!("purlin_{pipeline}");
-    if exact.len() <= limits::IDENTIFIER_BYTES_MAX && exact.chars().all(is_slot_char) {
+    if exact.len() <= IDENTIFIER_BYTES_MAX && exact.chars().all(is_slot_char) {
         return exact;
     }
     let suffix = format!("_{:08x}", crc32c::crc32c(pipeline.as_bytes()));
     (exact.to_ascii_lowercase().chars())
         .map(|character| if is_slot_char(character) { character } else { '_' })
-        .take(limits::IDENTIFIER_BYTES_MAX - suffix.len())
+        .take(IDENTIFIER_BYTES_MAX - suffix.len())
         .chain(suffix.chars())
         .collect()
 }

@@ -16,6 +16,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_postgres::types::PgLsn;
 
+/// A commit is in the WAL before the catalog shows it. The source looks so often, with this pause.
+const CATALOG_ATTEMPTS: usize = 5;
+
 pub(super) struct Scope {
     pub(super) connection: Arc<Connection>,
     pub(super) identity: Identity,
@@ -108,7 +111,7 @@ impl Scope {
         has_full_identity: bool,
     ) -> Result<Option<String>, Error> {
         let (label, alterations) = (self.table(oid).label(), &mut position.alterations);
-        for attempt in 0..limits::CATALOG_ATTEMPTS {
+        for attempt in 0..CATALOG_ATTEMPTS {
             if alterations.is_stale(&label) {
                 return Ok(None);
             }

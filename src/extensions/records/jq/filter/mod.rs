@@ -18,6 +18,11 @@ use purlin_client_core::consumer::ConsumerRecord;
 use shortcut::Shortcut;
 use std::collections::VecDeque;
 
+/// Bytes of a filter's source.
+const CODE_BYTES_MAX: usize = 16 * 1024;
+/// Records that are read before the filter judges them.
+const CHUNK_RECORDS_MAX: usize = 4_096;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The user must correct the filter.
@@ -59,8 +64,8 @@ pub fn record_bytes(record: &ConsumerRecord) -> usize {
 
 impl Filter {
     pub async fn start(code: &str) -> Result<Self, Error> {
-        if code.len() > limits::CODE_BYTES_MAX {
-            return Err(Error::Invalid(format!("it exceeds {} bytes", limits::CODE_BYTES_MAX)));
+        if code.len() > CODE_BYTES_MAX {
+            return Err(Error::Invalid(format!("it exceeds {} bytes", CODE_BYTES_MAX)));
         }
         let (process, response) =
             start_process(code)?.exchange(&[]).await.map_err(|ended| match ended {
@@ -92,7 +97,7 @@ impl Filter {
         }
         self.waiting_bytes += record_bytes(&record);
         self.waiting.push_back((record, numbers));
-        self.waiting.len() >= limits::CHUNK_RECORDS_MAX || self.waiting_bytes >= limits::CHUNK_BYTES
+        self.waiting.len() >= CHUNK_RECORDS_MAX || self.waiting_bytes >= limits::CHUNK_BYTES
     }
 
     /// The oldest queued record, and whether it matches. Cancelling loses no record.

@@ -1,11 +1,13 @@
 //! Reads numbers from text, and compares and combines them without rounding.
 
-use crate::limits::jq::EXACT_SCALE_MAX;
 use bigdecimal::{BigDecimal, RoundingMode};
 use jaq_core::ops::Math;
 use jaq_json::{Num, Val};
 use jaq_std::ValT as _;
 use std::cmp::Ordering;
+
+/// Digits after the point, or zeros before it, beyond which arithmetic rounds to a double.
+const EXACT_SCALE_MAX: u64 = 20_000;
 
 /// Whether text is a decimal number, such as `12.30`, `-.5`, `007` or `1e-05`. `5.` is none, because
 /// programs join it to more digits.

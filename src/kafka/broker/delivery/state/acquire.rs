@@ -6,12 +6,15 @@
 use super::runs::{AT_ONCE, Durability, Lock, Owner, Run, State, Turn};
 use super::waiting::Class;
 use super::{SharePartition, len, overlap};
-use crate::limits::delivery::{
-    ACTIVE_RECORDS_MAX, READ_GAP_RECORDS_MAX, READY_RECORDS_SPARE, REPEAT_FETCHES_MAX,
-};
+use crate::limits::delivery::{ACTIVE_RECORDS_MAX, READ_GAP_RECORDS_MAX};
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use std::ops::Range;
+
+/// Ready records that are active beyond those that a fetch asks for.
+const READY_RECORDS_SPARE: i64 = 256;
+/// Fetches in a row that may get only retries and the next records of busy keys.
+const REPEAT_FETCHES_MAX: u8 = 8;
 
 /// A stored batch.
 #[derive(Debug)]

@@ -44,7 +44,6 @@ pub(crate) use receipts::{ReceiptAck, Redemption};
 pub(crate) use runs::{Cause, Owner};
 pub(crate) use scan::{Round, Scan, Seen};
 
-use crate::limits::delivery::UNSTORED_RANGES_MAX;
 use index::Index;
 use keys::Keys;
 use purlin_base::types::mutant::Mutant;
@@ -52,6 +51,9 @@ use purlin_base::types::{Offset, TimestampMs};
 use runs::{Durability, Run, Runs, State, Turn};
 use std::ops::Range;
 use waiting::{Class, Time, Waiting};
+
+/// Unstored ranges at which finishing deleted records pauses for the next write.
+const UNSTORED_RANGES_MAX: usize = 8_000;
 
 /// The group's settings that decide about delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,12 +6,14 @@ use super::keys::{KeyHash, Keys};
 use super::runs::{AT_ONCE, Run, State, Turn};
 use super::waiting::{Class, Job, Wait};
 use super::{SharePartition, Take};
-use crate::limits::delivery::{
-    AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX, SCAN_RECORDS_MIN,
-    VERIFIED_RECORDS_MAX,
-};
+use crate::limits::delivery::{AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX};
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
+
+/// It needs space for this many, so that a large batch is not decoded for every record.
+const SCAN_RECORDS_MIN: i64 = 2_000;
+/// Waiting records that a share-partition checks against a compacted log, per refresh.
+const VERIFIED_RECORDS_MAX: usize = 4_096;
 
 /// The waiting jobs that a leader looks for in a compacted log.
 #[derive(Debug, Clone, Copy)]

@@ -1,7 +1,7 @@
 //! The state machine alone, with a log of ranges and a clock that the tests set.
 
 use super::*;
-use crate::limits::delivery::LETTER_KEY_WAIT_MS;
+use crate::delivery::state::waiting::LETTER_KEY_WAIT_MS;
 use AckKind::{Accept, Gap, Reject, Release, Renew};
 use purlin_admin_api::receipts::{Holder, Verb};
 use purlin_base::types::{PartitionIndex, TopicId};

@@ -6,9 +6,11 @@
 use super::blocks::{Blocks, Entry};
 use super::keys::KeyHash;
 use super::runs::{AT_ONCE, Cause, Run, State, Turn};
-use crate::limits::delivery::LETTER_KEY_WAIT_MS;
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
+
+/// How long the next record of a key waits for its predecessor's dead letter.
+pub(crate) const LETTER_KEY_WAIT_MS: i64 = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {

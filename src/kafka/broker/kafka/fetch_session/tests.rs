@@ -174,7 +174,10 @@ async fn sessions_and_their_partitions_are_bounded() {
     let second = fetch(&cache, request(0, 0, &two), |_| seen(0)).session_id;
     assert_eq!(fetch(&cache, request(0, 0, &two), |_| seen(0)).session_id, 0, "no room");
 
-    tokio::time::advance(Duration::from_millis(limits::FETCH_SESSION_IDLE_MS + 1)).await;
+    tokio::time::advance(Duration::from_millis(
+        crate::kafka::fetch_session::FETCH_SESSION_IDLE_MS + 1,
+    ))
+    .await;
     fetch(&cache, request(second, 1, &[]), |_| seen(0));
     fetch(&cache, request(first, 1, &[]), |_| seen(0));
     assert_eq!(

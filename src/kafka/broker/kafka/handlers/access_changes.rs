@@ -5,13 +5,20 @@ use std::sync::Arc;
 use super::resources::Refused;
 use crate::kafka::audit::Entry;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::limits::access::{ACLS_MAX, CREDENTIALS_MAX, MEMBERSHIPS_MAX, QUOTAS_MAX};
+use crate::limits::access::MEMBERSHIPS_MAX;
 use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
 use purlin_base::protocol::messages::delete_acls::DeleteAclsFilter;
 use purlin_base::protocol::{ApiKey, ErrorCode, Str};
 use purlin_security::access::{
     Acl, AclFilter, Change, NameMatch, Operation, PatternType, Permission, ResourceType, Rules,
 };
+
+/// ACLs of a cluster.
+const ACLS_MAX: usize = 100_000;
+/// SCRAM credentials of a cluster. A user has one per mechanism.
+const CREDENTIALS_MAX: usize = 100_000;
+/// Quota values of a cluster.
+const QUOTAS_MAX: usize = 100_000;
 
 /// In filters: every value.
 const ANY: i8 = 1;

@@ -17,6 +17,9 @@ use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_replication::partition::{Appended, Partition};
 
+/// Milliseconds that an administrative request waits at most for its effect.
+const ADMIN_WAIT_MS_MAX: i32 = 120_000;
+
 /// Topics that belong to the cluster itself: clients may read them, not write them, and asking
 /// about them never creates them.
 pub(super) const INTERNAL_TOPICS: [&str; 4] =
@@ -132,7 +135,7 @@ pub(super) fn hosted_by_name(
 
 /// When a request that waits for an effect gives up, whatever its client asks for.
 pub(super) fn admin_deadline(timeout_ms: i32) -> Instant {
-    let wait_ms = timeout_ms.clamp(0, limits::ADMIN_WAIT_MS_MAX).unsigned_abs();
+    let wait_ms = timeout_ms.clamp(0, ADMIN_WAIT_MS_MAX).unsigned_abs();
     Instant::now() + Duration::from_millis(u64::from(wait_ms))
 }
 

@@ -2,7 +2,6 @@
 
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::{errors, read_only};
-use crate::limits::GROUPS_PER_TURN;
 use purlin_base::env::rng;
 use purlin_base::protocol::schema::{Layout, Wire};
 use purlin_base::protocol::{ErrorCode, Str, Writer};
@@ -11,6 +10,9 @@ use purlin_coordinator::limits::GROUP_ANSWER_BYTES_MAX;
 use purlin_coordinator::share::Refusal;
 use purlin_coordinator::{Caller, Error, Request, Response};
 use purlin_settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
+
+/// Groups of one request that are asked for before other tasks get a turn.
+const GROUPS_PER_TURN: usize = 64;
 
 /// Every operation that exists on a group, as bits (KIP-430): read, delete, describe, describe configs,
 /// alter configs. Without access control everything is allowed.

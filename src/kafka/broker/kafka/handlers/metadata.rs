@@ -25,6 +25,9 @@ use purlin_base::types::{NodeId, PartitionIndex, TopicId, TopicName};
 use purlin_metadata::state::{Command, CreateTopics, NewTopic, Partition, Response, Topic};
 use purlin_security::access::{Operation, Resource, Session, audit};
 
+/// Topics that are being created on behalf of Metadata requests at one time.
+const AUTO_CREATIONS_IN_FLIGHT_MAX: usize = 100;
+
 /// First version in which an empty list means "no topics" rather than "all".
 pub(super) const EMPTY_IS_NONE_SINCE: i16 = 1;
 /// First version that may name topics by id.
@@ -298,7 +301,7 @@ impl AutoCreations {
             wanted
                 .into_iter()
                 .filter(|name| {
-                    running.len() < limits::AUTO_CREATIONS_IN_FLIGHT_MAX
+                    running.len() < AUTO_CREATIONS_IN_FLIGHT_MAX
                         && !running.contains(name)
                         && mutations::admit(call, 0, partitions)
                         && running.insert(name.clone())

@@ -5,8 +5,8 @@
 //! them with the same errors on every topic.
 
 use crate::kafka::Decoder;
+use crate::limits::BATCH_CPU_MS_MAX;
 use purlin_base::env::usage;
-use purlin_registry::limits::BATCH_CPU_MS_MAX;
 use purlin_settings::broker::RECORD_BYTES_UNLIMITED;
 use purlin_settings::topic;
 use std::time::Duration;

@@ -9,11 +9,17 @@ use crate::group::step::Step;
 use crate::group::timers::Timer;
 use crate::group::{Group, Groups};
 use crate::limits::{
-    GROUP_MEMBERS_BYTES_MAX, GROUP_MEMBERS_MAX, GROUP_NEW_MEMBER_JOIN_MS_MAX,
-    GROUP_RETURN_BYTES_PER_MS, GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX,
+    GROUP_MEMBERS_BYTES_MAX, GROUP_MEMBERS_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX,
 };
 use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use purlin_base::protocol::{ErrorCode, Str};
+
+/// Bytes of a classic group for which static members that come back wait a millisecond, if others came
+/// back just before: each record has the whole group.
+const GROUP_RETURN_BYTES_PER_MS: usize = 16 * 1024;
+/// How long a new member's JoinGroup may wait, in milliseconds. The client may be gone without a
+/// trace, and has no id yet to send heartbeats with; if it is there it asks again.
+const GROUP_NEW_MEMBER_JOIN_MS_MAX: i64 = 300_000;
 
 /// From this version on a member gets an id before it may join (KIP-394).
 pub(in crate::group) const MEMBER_ID_REQUIRED_FROM: i16 = 4;

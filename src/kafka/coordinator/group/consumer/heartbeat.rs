@@ -11,14 +11,15 @@ use crate::group::api::{Caller, Response};
 use crate::group::record::MemberValue;
 use crate::group::step::Step;
 use crate::group::{Group, GroupConfig, Groups};
-use crate::limits::{
-    CONSUMER_BYTES_MAX, CONSUMER_GROUP_BYTES_MAX, GROUP_PATTERNS_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX,
-};
+use crate::limits::{CONSUMER_BYTES_MAX, CONSUMER_GROUP_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
 };
 use purlin_base::protocol::{ErrorCode, Str};
+
+/// Patterns of topics that a consumer group may have.
+const GROUP_PATTERNS_MAX: usize = 32;
 
 /// The epoch with which a member joins.
 const EPOCH_JOIN: i32 = 0;

@@ -5,11 +5,16 @@
 //! What differs from RE2: docs/decisions/031-patterns-are-matched-without-unicode-tables.md.
 
 use super::re2::to_rust;
-use crate::limits::{GROUP_PATTERN_BYTES_MAX, GROUP_PATTERN_COMPILED_BYTES_MAX};
 use regex_automata::hybrid::dfa::{Cache, Config as DfaConfig, DFA};
 use regex_automata::nfa::thompson::{Config as NfaConfig, NFA, WhichCaptures};
 use regex_automata::util::syntax::Config as SyntaxConfig;
 use regex_automata::{Anchored, Input, MatchKind};
+
+/// Bytes of the text of a pattern.
+const GROUP_PATTERN_BYTES_MAX: usize = 8 * 1024;
+/// Bytes that a pattern may take once it is compiled; bounds the work for one letter of a name.
+/// A class with RE2's largest count, such as `[a-zA-Z0-9._-]{1,1000}`, takes about 140 KiB.
+const GROUP_PATTERN_COMPILED_BYTES_MAX: usize = 256 * 1024;
 
 /// Bytes of transitions that are kept while a pattern is matched.
 const CACHE_BYTES: usize = 64 * 1024;

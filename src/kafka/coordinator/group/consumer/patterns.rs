@@ -7,13 +7,17 @@ use crate::group::record::{PatternValue, Record};
 use crate::group::step::{Step, Topics};
 use crate::group::timers::Timer;
 use crate::group::{Group, Groups, TopicsChange};
-use crate::limits::{
-    GROUP_PATTERN_DELAY_MS, GROUP_PATTERN_NAMES_BYTES_MAX, GROUP_PATTERN_PAUSE_MS,
-    GROUP_PATTERN_WORK_PER_STEP,
-};
+use crate::limits::GROUP_PATTERN_WORK_PER_STEP;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use std::collections::BTreeSet;
+
+/// Bytes of the names that the patterns of a group stand for; names beyond are left out.
+const GROUP_PATTERN_NAMES_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Milliseconds between two such steps: nobody else in the shard is served during one.
+const GROUP_PATTERN_PAUSE_MS: i64 = 10;
+/// Milliseconds that changes of topics are gathered for before patterns are looked up again.
+const GROUP_PATTERN_DELAY_MS: i64 = 500;
 
 /// The work of compiling a pattern, for each byte of its text and each of its states.
 const COMPILING_WORK: usize = 20;

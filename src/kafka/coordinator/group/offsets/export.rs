@@ -2,9 +2,11 @@
 
 use super::store::OFFSET_BYTES;
 use super::{Group, Groups};
-use crate::limits::backup::CATALOG_PAGE_BYTES;
 use purlin_admin_api::positions::{CommittedOffset, OffsetsCursor, OffsetsPage};
 use purlin_base::protocol::Str;
+
+/// Bytes of offsets that it reads under a shard's lock at a time.
+const CATALOG_PAGE_BYTES: usize = 256 * 1024;
 
 impl Groups {
     /// Leaves out the offsets of open transactions.

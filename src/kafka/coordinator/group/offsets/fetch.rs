@@ -7,7 +7,6 @@ use super::{may_be_same, no_topic};
 use crate::group::api::{Caller, FetchOffsets, Response};
 use crate::group::step::Step;
 use crate::group::{Group, Groups};
-use crate::limits::GROUP_FETCH_BYTES_MAX;
 use crate::sizes::Size;
 use purlin_admin_api::lag::Detail;
 use purlin_admin_api::tags::POSITION_TAG;
@@ -18,6 +17,9 @@ use purlin_base::protocol::messages::offset_fetch::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
+
+/// Bytes that clients left with their offsets, in one answer to OffsetFetch for one group.
+const GROUP_FETCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The first version whose topics are named by id.
 const BY_ID_FROM: i16 = 10;

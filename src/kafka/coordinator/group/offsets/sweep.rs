@@ -13,13 +13,17 @@ use super::store::Committed;
 use crate::group::step::Step;
 use crate::group::timers::Timer;
 use crate::group::{Group, Groups};
-use crate::limits::{GROUP_SWEEP_OFFSETS_PER_STEP, GROUP_SWEEP_PAUSE_MS};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use purlin_base::types::point::PIPELINE_GROUP_PREFIX;
 use purlin_base::types::{PartitionIndex, TimestampMs, TopicId};
 use std::collections::BTreeSet;
 use std::ops::Bound;
+
+/// Offsets that one step looks at when it searches for those that nobody needs any more.
+pub(crate) const GROUP_SWEEP_OFFSETS_PER_STEP: usize = 1_000;
+/// Milliseconds between two such steps.
+const GROUP_SWEEP_PAUSE_MS: i64 = 5;
 
 /// The sweep that is under way, and what the next one is for.
 #[derive(Debug, Default)]

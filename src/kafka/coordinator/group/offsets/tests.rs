@@ -1,9 +1,9 @@
 //! Scripts about offsets.
 
+use crate::group::offsets::sweep::GROUP_SWEEP_OFFSETS_PER_STEP;
 use crate::group::record::{OffsetKey, OffsetValue, Record};
 use crate::group::testing::Script;
 use crate::group::{FetchOffsets, GroupConfig, Request, Response};
-use crate::limits::GROUP_SWEEP_OFFSETS_PER_STEP;
 use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,

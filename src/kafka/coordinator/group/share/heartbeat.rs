@@ -11,10 +11,7 @@ use crate::group::step::Step;
 use crate::group::timers::Timer;
 use crate::group::{Caller, Groups, Topics};
 use crate::limits::GROUP_SHARD_MEMBERS_BYTES_MAX;
-use crate::limits::share::{
-    ASSIGNMENT_REPEAT_MS, GROUP_BYTES_MAX, HELPER_HEARTBEAT_MS, MEMBER_BYTES_MAX,
-    MEMBER_ID_CHARS_MAX,
-};
+use crate::limits::share::{GROUP_BYTES_MAX, MEMBER_BYTES_MAX, MEMBER_ID_CHARS_MAX};
 use purlin_admin_api::receipts::MEMBER_SESSION_MS;
 use purlin_admin_api::tags::RECEIPT_TAG;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
@@ -29,6 +26,11 @@ use purlin_base::types::hash::fnv1a;
 use purlin_base::types::{PartitionIndex, TopicId};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Interval at which a member is sent its assignment again, and its topics are checked for stored state.
+pub(crate) const ASSIGNMENT_REPEAT_MS: i64 = 30_000;
+/// The longest heartbeat interval of a member that may be asked to help with a backlog.
+const HELPER_HEARTBEAT_MS: i32 = 1_000;
 
 const EPOCH_JOIN: i32 = 0;
 const EPOCH_LEAVE: i32 = -1;

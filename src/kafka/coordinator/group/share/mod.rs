@@ -17,7 +17,6 @@ use super::step::Step;
 use super::timers::Timer;
 use super::{Caller, Effects, Group, Groups, Now, Topics};
 use crate::limits::GROUPS_PER_SHARD_MAX;
-use crate::limits::share::HOLD_MS_MAX;
 use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareGroup, DescribedShareMember, ShareAssignedTopic, ShareAssignment,
 };
@@ -27,6 +26,9 @@ use purlin_base::protocol::messages::share_group_heartbeat::{
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::TopicId;
 use state::{Member, by_topic};
+
+/// How long joins are deferred for an offset change that never reports its end.
+const HOLD_MS_MAX: i64 = 10_000;
 
 /// A request about one share group.
 #[derive(Debug)]

@@ -3,8 +3,8 @@
 use super::assignor::Assignment;
 use super::{MemberLimits, ShareRequest, ShareResponse};
 use crate::group::Caller;
+use crate::group::share::heartbeat::ASSIGNMENT_REPEAT_MS;
 use crate::group::testing::Script;
-use crate::limits::share::ASSIGNMENT_REPEAT_MS;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use purlin_base::types::PartitionIndex;

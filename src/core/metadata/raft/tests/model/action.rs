@@ -3,7 +3,7 @@
 use super::disk::{Brokers, Damage, Fact, Set};
 use super::replication::Delivery;
 use super::world::{Role, World};
-use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
+use crate::raft::hearing::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use purlin_base::types::version::Feature;
 use std::fmt;
 use std::ops::Range;

@@ -4,9 +4,8 @@
 
 use super::disk::{Brokers, Disk, Entry, Fact, SLOTS, Set, broker_epoch, last_members};
 use super::world::{Role, World};
-use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::raft::divergence::Witness;
-use crate::raft::hearing::Audience;
+use crate::raft::hearing::{Audience, WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::raft::types::Vote;
 use std::time::Duration;
 

@@ -3,8 +3,7 @@
 use super::disk::{Fact, Set, last_members};
 use super::judge::{Invariant, Rare, holds};
 use super::world::World;
-use crate::limits::recovery::WAIT_FOR_WITNESS_MS;
-use crate::raft::hearing::Audience;
+use crate::raft::hearing::{Audience, WAIT_FOR_WITNESS_MS};
 use std::time::Duration;
 
 /// Rounds of elections and replication that a fair schedule may take.

@@ -9,8 +9,9 @@ use super::action::{Action, Kind};
 use super::disk::{Fact, Members, SLOTS, Set, last_members};
 use super::world::{Role, Shape, World};
 use crate::controller::membership::succession::{self, Wanted};
-use crate::controller::membership::{self, Change, Member, Node, View, vote_move};
-use crate::limits::MEMBERSHIP_LAG_ENTRIES_MAX;
+use crate::controller::membership::{
+    self, Change, MEMBERSHIP_LAG_ENTRIES_MAX, Member, Node, View, vote_move,
+};
 use crate::liveness::{Patience, Silence};
 use crate::raft::hearing::Audience;
 use crate::raft::{Peer, transfer};

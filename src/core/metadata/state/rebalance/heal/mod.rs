@@ -21,7 +21,6 @@ use super::super::{AlterReassignments, Delta, State, reassignments, succession};
 use super::disks::Disk;
 use super::plan::Sizes;
 use super::run::Move;
-use crate::limits::rebalance::SHED_PAUSE_MS;
 use moves::Planner;
 use purlin_admin_api::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
 use purlin_base::types::NodeId;
@@ -30,6 +29,9 @@ use spread::Spreader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use timers::Timers;
+
+/// Milliseconds between two rounds of shedding, in which the node deletes the moved replicas.
+pub(crate) const SHED_PAUSE_MS: u64 = 10_000;
 
 /// The replicated state. The order of variants and fields here is the stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

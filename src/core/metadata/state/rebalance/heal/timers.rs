@@ -7,13 +7,19 @@
 use super::super::super::configs::ConfigResource;
 use super::super::super::{State, migration, succession};
 use super::Downtime;
-use crate::limits::rebalance::{DOWN_CHECKPOINTS, NODE_TIMEOUT_MS_MIN, SETTLE_MS_MAX};
+use crate::limits::rebalance::SETTLE_MS_MAX;
 use purlin_admin_api::rebalance::DownState;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use purlin_settings::Only;
 use purlin_settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Shorter node timeouts count as this one, so that nodes that fail together are seen together.
+const NODE_TIMEOUT_MS_MIN: u64 = 1_000;
+/// The time that a node has been down is committed this often per timeout, and at most once per
+/// [`NODE_TIMEOUT_MS_MIN`]. A change of controller loses no more than that.
+const DOWN_CHECKPOINTS: u64 = 10;
 
 /// The timeout of one node or of the cluster, unless replacement is off.
 pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i64>) -> Option<u64> {

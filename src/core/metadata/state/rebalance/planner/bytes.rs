@@ -2,10 +2,14 @@
 
 use super::Counted as _;
 use super::replicas::Board;
-use crate::limits::rebalance::{BYTES_TOLERANCE_MIN, BYTES_TOLERANCE_PERCENT};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
+
+/// Two nodes hold even bytes if they differ by at most this share of the mean,
+const BYTES_TOLERANCE_PERCENT: u64 = 10;
+/// or by at most this many bytes.
+const BYTES_TOLERANCE_MIN: u64 = 8_000_000;
 
 /// An exchange must narrow the gap between two nodes by at least 1/N of the bytes that it copies.
 const COPIED_PER_GAIN_MAX: u64 = 5;

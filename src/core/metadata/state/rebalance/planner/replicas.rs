@@ -1,10 +1,14 @@
 //! Spreads replicas over racks, and evens out their counts.
 
 use super::{Capacity, Counted, Item, LayoutBroker, Tally, usable};
-use crate::limits::rebalance::{BYTES_SEARCH_MAX, CANDIDATES_MAX};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Replicas whose sizes the planner compares for one move.
+const CANDIDATES_MAX: usize = 32;
+/// Replicas that one plan examines to even out bytes.
+const BYTES_SEARCH_MAX: usize = 20_000_000;
 
 /// A layout while it is being balanced.
 #[derive(Debug)]

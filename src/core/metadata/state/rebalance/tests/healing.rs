@@ -6,7 +6,7 @@ use super::super::super::record::fingerprint;
 use super::super::super::{AdmitNode, succession};
 use super::super::{Disk, Heal, Healer, is_rebuilding};
 use super::*;
-use crate::limits::rebalance::SHED_PAUSE_MS;
+use crate::state::rebalance::heal::SHED_PAUSE_MS;
 use purlin_admin_api::rebalance::{DownNode, DownState, Obstacle, Progress};
 use purlin_settings::broker::{
     CORDONED_LOG_DIRS, MAINTENANCE, REBALANCE_NODE_TIMEOUT_MS, REBALANCE_SOFT_PINS_ENABLE,

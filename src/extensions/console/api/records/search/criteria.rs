@@ -2,11 +2,13 @@
 
 use crate::error::Error;
 use crate::fields::Fields;
-use crate::limits::console::SEARCH_TEXT_BYTES_MAX;
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::typed::NumberFormat;
 use purlin_records::typed::text::unescaped;
 use serde_json::Value;
+
+/// Bytes of the text to find, which bound the work per byte searched.
+const SEARCH_TEXT_BYTES_MAX: usize = 256;
 
 /// A record must satisfy all that are given.
 pub(super) struct Criteria {

@@ -18,6 +18,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
+/// Milliseconds for which a search waits for a partition, as during a failover.
+const SEARCH_STALL_MS_MAX: u64 = 20_000;
+/// Bytes of one of its fetches.
+const SEARCH_FETCH_BYTES: usize = 4 * 1024 * 1024;
+
 /// The lines of a response. Only the first item may be an error.
 pub(super) type Lines = mpsc::Sender<Result<String, Error>>;
 
@@ -107,8 +112,8 @@ impl Scan {
         }
         let options = ConsumerOptions {
             isolation,
-            fetch_bytes_max: limits::SEARCH_FETCH_BYTES,
-            patience_ms: limits::SEARCH_STALL_MS_MAX,
+            fetch_bytes_max: SEARCH_FETCH_BYTES,
+            patience_ms: SEARCH_STALL_MS_MAX,
             // Retention may overtake a search.
             reset: Some(StartAt::Earliest),
             ..ConsumerOptions::default()

@@ -7,12 +7,18 @@ use super::expression::{Expression, Needle, Step};
 use super::value::{Kind, Value};
 use crate::jq::filter::json;
 use crate::jq::numbers::may_order_wrongly;
-use crate::limits::jq::{SHORTCUT_DEPTH_MAX, SHORTCUT_SCANS_MAX, SHORTCUT_STEP_BYTES};
 use crate::typed::Numbers;
 use purlin_base::encoding::without_bom;
 use purlin_client_core::consumer::ConsumerRecord;
 use std::cell::Cell;
 use std::cmp::Ordering;
+
+/// Work of a shortcut, as scans of the whole record.
+const SHORTCUT_SCANS_MAX: usize = 128;
+/// Bytes that one of its steps counts for, besides those that it scans.
+const SHORTCUT_STEP_BYTES: usize = 32;
+/// Steps that it has on the stack.
+const SHORTCUT_DEPTH_MAX: usize = 96;
 
 /// Takes each result.
 type Emit<'a> = &'a mut dyn FnMut(Value<'_>) -> Option<()>;

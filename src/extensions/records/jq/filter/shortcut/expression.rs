@@ -1,12 +1,14 @@
 //! The part of jq that a shortcut understands. It has no definitions, so every name is jq's own.
 
 use super::value::{Arithmetic, Kind, Value};
-use crate::limits::jq::SHORTCUT_NESTING_MAX;
 use jaq_core::load::lex::StrPart;
 use jaq_core::load::parse::{BinaryOp, Term};
 use jaq_core::ops::{Cmp, Math};
 use jaq_core::path::{Opt, Part};
 use serde::{Deserialize, Serialize};
+
+/// Nesting of its expression. Each level takes up to four of the 128 that serde_json parses.
+const SHORTCUT_NESTING_MAX: usize = 24;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Expression {

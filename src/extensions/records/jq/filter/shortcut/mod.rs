@@ -11,13 +11,15 @@ mod tests;
 mod value;
 
 use super::record_bytes;
-use crate::limits::jq::SHORTCUT_RECORD_BYTES_MAX;
 use crate::typed::Numbers;
 use evaluate::Evaluation;
 use expression::Expression;
 use purlin_client_core::consumer::ConsumerRecord;
 use serde::{Deserialize, Serialize};
 use value::Value;
+
+/// Bytes of the largest record that a shortcut rejects. On a larger one, jq might exceed its limits.
+const SHORTCUT_RECORD_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Shortcut(Expression);

@@ -31,6 +31,11 @@ use purlin_replication::partition::{
 };
 use purlin_security::access::{Operation, Resource};
 
+/// Records that a fetch may return without waiting for memory. They fit a socket's buffer.
+const SMALL_RESPONSE_BYTES: usize = 16 * 1024;
+/// Bytes that a fetch may have downloaded at once, however small its own limit.
+const FETCH_LOADING_BYTES_MIN: usize = 8 << 20;
+
 /// First version that may be sent zstd (KIP-110).
 const ZSTD_SINCE: i16 = 10;
 /// First version whose clients read from followers, and may be sent to one (KIP-392).
@@ -156,12 +161,12 @@ impl Reader<'_> {
             .map(|((_, wanted), _)| usize::try_from(wanted.bytes_max).unwrap_or(0))
             .reduce(usize::saturating_add)?;
         // A batch that is larger than all limits is returned alone, so one batch is paid for.
-        let mut least = purlin_storage::limits::BATCH_BYTES_MAX_DEFAULT as usize;
+        let mut least = purlin_base::limits::BATCH_BYTES_MAX_DEFAULT as usize;
         let budget = &self.broker.hooks.pools.responses;
         let mut lease = budget.try_take_some(asked.min(limits.bytes_max).max(least), least);
         if lease.is_none() {
             // A reader that is nearly caught up does not queue behind those with a backlog.
-            let left = limits.bytes_max.min(limits::quorum::SMALL_RESPONSE_BYTES);
+            let left = limits.bytes_max.min(SMALL_RESPONSE_BYTES);
             let room = Room { may_end_early: false, ..Room::new(left, false) };
             Box::pin(self.fill(wanted, rows, room)).await;
             rows.iter().flatten().find(|row| row.backlog.is_some())?;
@@ -244,7 +249,7 @@ impl Reader<'_> {
             return self.failed(image, key, &name, wanted, ErrorCode::NotLeaderOrFollower);
         }
         let seen = partition.changes.count();
-        if room.loading >= room.left.max(limits::remote::FETCH_LOADING_BYTES_MIN)
+        if room.loading >= room.left.max(FETCH_LOADING_BYTES_MIN)
             && partition.tiered().missing_bytes(request.offset).is_some()
         {
             (request.bytes_max, request.at_least_one) = (0, false);

@@ -2,13 +2,19 @@
 //!
 //! Invariant: a stored part keeps the whole buffer in memory, so the tail cache is charged for the rest.
 
-use crate::limits::{PRODUCE_DIVIDED_BYTES_MAX, PRODUCE_PART_BYTES_MIN, PRODUCE_PARTS_MAX};
 use bytes::{Buf as _, Bytes};
 use purlin_base::protocol::messages::produce::TopicProduceData;
 use purlin_replication::partition::Partition;
 use purlin_storage::{Incoming, WalBounds};
 use std::collections::VecDeque;
 use std::sync::Arc;
+
+/// A smaller batch is copied out of its request, which costs less than sharing it.
+const PRODUCE_PART_BYTES_MIN: usize = 8 * 1024;
+/// So is a batch whose request is this many times larger, because it would hold all of that in the write stage.
+const PRODUCE_PARTS_MAX: usize = 50;
+/// The most memory that a batch which is not copied can hold, unless it is most of its request.
+const PRODUCE_DIVIDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 #[derive(Default)]
 pub(super) struct Parts {

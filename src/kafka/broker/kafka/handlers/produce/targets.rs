@@ -9,7 +9,6 @@ use crate::kafka::errors::ProduceFailure;
 use crate::kafka::handlers::recompress::Storing;
 use crate::kafka::handlers::{common, restore};
 use crate::kafka::read_only;
-use crate::limits::PRODUCE_TARGETS_MAX;
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::produce::TopicProduceData;
@@ -20,6 +19,9 @@ use purlin_metadata::state::configs::validation::Validation;
 use purlin_replication::partition::Partition;
 use purlin_security::access::{Operation, Resource};
 use std::sync::Arc;
+
+/// Topics that a producer's connection keeps resolved. Others are resolved once per request.
+const PRODUCE_TARGETS_MAX: usize = 32;
 
 /// A topic that the sender may write to, if it exists.
 #[derive(Debug)]

@@ -11,10 +11,15 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::request::{Refusal, Scope};
 use crate::delivery::{Error, Limits, PartitionId, Queue, Taken, Waiting};
 use crate::kafka::budget::Lease;
-use crate::limits::delivery::{MEMORY_WAIT_MS, RETRY_MS, STORE_WAIT_MS, WATCH_TURN_MS};
+use crate::limits::delivery::{RETRY_MS, STORE_WAIT_MS};
 use purlin_admin_api::receipts::FetchMode;
 use purlin_base::env::spawn;
-use purlin_storage::limits::BATCH_BYTES_MAX_DEFAULT;
+use purlin_base::limits::BATCH_BYTES_MAX_DEFAULT;
+
+/// How long a fetch waits for memory, if it asked for no longer wait itself.
+const MEMORY_WAIT_MS: u64 = 1_000;
+/// How long a watch that found jobs keeps its turn, so that its take is not always behind other members.
+const WATCH_TURN_MS: u64 = 20;
 
 /// How a fetch relates to the records that it finds.
 #[derive(Clone, Copy, PartialEq, Eq)]

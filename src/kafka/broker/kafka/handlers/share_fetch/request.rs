@@ -13,7 +13,7 @@ use crate::delivery::{self, Delivery, Member, PartitionId, Queue, SessionError};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits::delivery::{
-    ACK_RANGES_MAX, MEMBER_ID_CHARS_MAX, SESSION_PARTITIONS_MAX, STORE_WAIT_MS,
+    ACTIVE_RECORDS_MAX, MEMBER_ID_CHARS_MAX, SESSION_PARTITIONS_MAX, STORE_WAIT_MS,
 };
 use purlin_base::protocol::messages::share_fetch::{
     AcknowledgementBatch, ShareLeader, ShareNodeEndpoint,
@@ -23,6 +23,9 @@ use purlin_base::types::{Offset, TopicPartition};
 use purlin_coordinator::share::Key;
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use purlin_security::access::{Operation, Resource};
+
+/// Ranges that one request acknowledges in one partition.
+const ACK_RANGES_MAX: usize = 2 * ACTIVE_RECORDS_MAX as usize;
 
 /// The acknowledgements of a request. Every partition that it names has an entry.
 pub(in crate::kafka::handlers) type Acks = BTreeMap<PartitionId, Vec<AcknowledgementBatch>>;
