@@ -7,12 +7,11 @@
 pub mod access;
 pub mod login;
 pub(crate) mod metrics;
-use crate::limits::REQUEST_BYTES_MAX;
 
 /// Batches of earlier producers that a leader describes to a new replica.
 pub const SEED_BATCHES_MAX: usize = 20_000;
 /// A batch header that claims more bytes than this is corrupt: no request could have carried it.
-pub const STORED_BATCH_BYTES_MAX: usize = 2 * purlin_base::limits::REQUEST_BYTES_MAX;
+pub const STORED_BATCH_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 /// Bytes of one record batch, as sent (Kafka's default of `max.message.bytes`).
 pub const BATCH_BYTES_MAX_DEFAULT: i32 = 1_048_588;
 

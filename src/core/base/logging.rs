@@ -7,28 +7,58 @@ pub use tracing;
 
 const ROOT: &[u8] = b"purlin";
 
-/// A module path without its crate's name.
-const fn within_crate(module: &str) -> &[u8] {
-    let mut rest = module.as_bytes();
-    while let [first, tail @ ..] = rest
-        && *first != b':'
-    {
-        rest = tail;
+/// The crates whose loggers do not have the crate's name, and what stands after [`ROOT`] instead.
+const LOGGERS: [(&str, &str); 5] = [
+    ("purlin_base", ""),
+    ("purlin_broker", ""),
+    ("purlin_records", ""),
+    ("purlin_replication", ""),
+    ("purlin_storage", "::log"),
+];
+
+/// The two parts of a module's target that follow [`ROOT`].
+const fn parts(module: &str) -> (&[u8], &[u8]) {
+    let module = module.as_bytes();
+    let mut row = 0;
+    while row < LOGGERS.len() {
+        let (name, logger) = LOGGERS[row];
+        if let Some(rest @ ([] | [b':', ..])) = strip_prefix(module, name.as_bytes()) {
+            return (logger.as_bytes(), rest);
+        }
+        row += 1;
     }
-    rest
+    match strip_prefix(module, b"purlin_") {
+        Some(rest) => (b"::", rest),
+        None => (b"::", module),
+    }
+}
+
+/// The standard function cannot run at compile time.
+const fn strip_prefix<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+    match (text, prefix) {
+        (_, []) => Some(text),
+        ([first, text @ ..], [wanted, prefix @ ..]) if *first == *wanted => {
+            strip_prefix(text, prefix)
+        }
+        _ => None,
+    }
 }
 
 /// The length of a module's [`target`].
 pub const fn target_length(module: &str) -> usize {
-    ROOT.len() + within_crate(module).len()
+    let (logger, rest) = parts(module);
+    ROOT.len() + logger.len() + rest.len()
 }
 
-/// A module path with `purlin` in place of its crate's name.
+/// The log target of a module: `purlin_node::start` logs as `purlin::node::start`.
 pub const fn target<const LENGTH: usize>(module: &str) -> [u8; LENGTH] {
+    let (logger, rest) = parts(module);
     let mut target = [0; LENGTH];
-    let (root, rest) = target.split_at_mut(ROOT.len());
-    root.copy_from_slice(ROOT);
-    rest.copy_from_slice(within_crate(module));
+    let (start, end) = target.split_at_mut(ROOT.len());
+    start.copy_from_slice(ROOT);
+    let (middle, end) = end.split_at_mut(logger.len());
+    middle.copy_from_slice(logger);
+    end.copy_from_slice(rest);
     target
 }
 
@@ -89,7 +119,10 @@ mod tests {
     #[test]
     fn a_target_is_the_module_path_below_purlin() {
         assert_eq!(log_target!(), "purlin::logging::tests");
-        assert_eq!(&super::target("purlin_storage::log::wal"), b"purlin::log::wal");
-        assert_eq!(&super::target("purlin_cli"), b"purlin");
+        assert_eq!(&super::target("purlin_storage::wal"), b"purlin::log::wal");
+        assert_eq!(&super::target("purlin_replication::partition"), b"purlin::partition");
+        assert_eq!(&super::target("purlin_node::start"), b"purlin::node::start");
+        assert_eq!(&super::target("purlin_records_2"), b"purlin::records_2");
+        assert_eq!(&super::target("purlin_cli"), b"purlin::cli");
     }
 }

@@ -300,7 +300,6 @@ fn without_stalling<T>(
     header: &BatchHeader,
     scan: impl Fn(usize) -> Result<T, BatchError>,
 ) -> Result<T, BatchError> {
-    use limits::wal::{QUICK_OUTPUT_BYTES_MAX, QUICK_RATIO_MAX, QUICK_VALIDATION_BYTES_MAX};
     let (is_slow, bytes) = (Incoming::is_slow_to_read(header), header.total_bytes());
     if is_slow && bytes <= QUICK_VALIDATION_BYTES_MAX {
         match scan(QUICK_OUTPUT_BYTES_MAX.min(QUICK_RATIO_MAX * bytes)) {

@@ -128,7 +128,7 @@ impl Bucket {
     }
 
     /// The objects in one of its directories.
-    pub(crate) fn below(&self, name: &str) -> io::Result<Self> {
+    pub fn below(&self, name: &str) -> io::Result<Self> {
         let directory = self.directory.as_ref().map(|it| it.join(name));
         Ok(Self { prefix: self.key(name)?, directory, ..self.clone() })
     }
@@ -310,7 +310,7 @@ impl Bucket {
     }
 
     /// As [`Self::list`], for the names after `name`.
-    pub(crate) fn list_after(
+    pub fn list_after(
         &self,
         directory: &str,
         name: &str,

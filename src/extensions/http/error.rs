@@ -3,7 +3,7 @@
 use crate::{Response, respond};
 use axum::http::{HeaderValue, StatusCode, header};
 use purlin_base::protocol::ErrorCode;
-use purlin_client::Error as ClientError;
+use purlin_client_core::Error as ClientError;
 use purlin_http_server::{LoginError, NoRoom};
 use purlin_records::schema_client::Error as SchemaError;
 use serde_json::{Map, Value, json};

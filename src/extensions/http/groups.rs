@@ -4,7 +4,7 @@ use crate::response::{render, with_partitions};
 use crate::{Call, Error, Response, json};
 use futures::FutureExt as _;
 use purlin_admin_api::lag::GroupPosition;
-use purlin_client::Admin;
+use purlin_client_core::Admin;
 use purlin_client_core::admin::positions::{PartitionPosition, PositionReader};
 use purlin_security::access::{Operation, Resource};
 use serde_json::json;

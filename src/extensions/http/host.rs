@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use purlin_base::types::{LeaderEpoch, NodeId, TopicId};
-use purlin_client::{Cluster, ClusterOptions};
+use purlin_client_core::{Cluster, ClusterOptions};
 use purlin_security::access::{Rules, Session};
 use purlin_security::tls::Pipe;
 use purlin_settings::config::BrokerConfig;
@@ -66,7 +66,7 @@ pub trait Host: Send + Sync {
         &self,
         caller: &Session,
         options: ClusterOptions,
-    ) -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client::Error>>;
+    ) -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client_core::Error>>;
 
     /// A connection to [`Port::serve_forwarded`](crate::Port::serve_forwarded) on another node.
     fn forward<'a>(&'a self, node: NodeId, caller: &'a Session) -> BoxFuture<'a, io::Result<Pipe>>;

@@ -5,9 +5,9 @@
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
-use purlin_client::cluster::TopicInfo;
-use purlin_client::{Cluster, Error};
+use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::connection::Connection;
+use purlin_client_core::{Cluster, Error};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

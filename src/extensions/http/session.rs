@@ -4,7 +4,7 @@ use crate::states::States;
 use crate::{Error, Host};
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::SortDyn as _;
-use purlin_client::{Cluster, ClusterOptions};
+use purlin_client_core::{Cluster, ClusterOptions};
 use purlin_records::schema_client::Registry;
 use purlin_security::access::{self, Principal, TokenGroups};
 use std::any::Any;

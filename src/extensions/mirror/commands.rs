@@ -28,11 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 const MIRRORS_MAX: usize = 32;
 
 /// Both the request and the reply are JSON.
-pub(crate) fn serve(
-    node: &Arc<Node>,
-    session: Arc<Session>,
-    json: &[u8],
-) -> BoxFuture<'static, Vec<u8>> {
+pub fn serve(node: &Arc<Node>, session: Arc<Session>, json: &[u8]) -> BoxFuture<'static, Vec<u8>> {
     // The parser's message could quote a secret.
     let (node, request) = (
         Arc::clone(node),

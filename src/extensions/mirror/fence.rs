@@ -287,14 +287,14 @@ fn advice(name: &str, fence: &Fence, is_cut_over: bool) -> String {
 
 /// Items of findings.
 #[derive(Default)]
-pub(crate) struct Fences {
+pub struct Fences {
     pub(crate) imposed: Vec<String>,
     pub(crate) returned: Vec<String>,
     pub(crate) open: Vec<String>,
 }
 
 impl Fences {
-    pub(crate) fn of(image: &Image) -> Self {
+    pub fn of(image: &Image) -> Self {
         let mut all = Self::default();
         for (mirror, fence, text) in sentences(image) {
             let list = match fence {

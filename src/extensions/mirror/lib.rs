@@ -13,14 +13,14 @@ mod access;
 pub mod api;
 mod batches;
 mod broker_settings;
-mod commands;
+pub mod commands;
 mod compare;
 mod configs;
 mod copier;
 mod cutover;
 mod director;
 mod failback;
-mod fence;
+pub mod fence;
 mod fetch_session;
 mod fetcher;
 mod follower;
@@ -33,7 +33,7 @@ mod logs;
 mod memberships;
 mod pace;
 mod pauses;
-mod peers;
+pub mod peers;
 mod promotion;
 mod quotas;
 mod readiness;
@@ -45,7 +45,7 @@ mod sizes;
 mod slot;
 mod source;
 mod source_sizes;
-mod status;
+pub mod status;
 mod topics;
 mod verify;
 mod visibility;
@@ -92,7 +92,7 @@ fn fail<T>(cause: impl Into<String>) -> Result<T> {
 
 /// This node's part in all mirrors.
 #[derive(Debug)]
-pub(crate) struct Node {
+pub struct Node {
     host: Arc<Handles>,
     registry: Arc<purlin_registry::Registry>,
     boards: Mutex<BTreeMap<String, status::Board>>,
@@ -110,7 +110,7 @@ enum Role {
 }
 
 impl Node {
-    pub(crate) fn new(host: Arc<Handles>, registry: Arc<purlin_registry::Registry>) -> Arc<Self> {
+    pub fn new(host: Arc<Handles>, registry: Arc<purlin_registry::Registry>) -> Arc<Self> {
         Arc::new(Self {
             host,
             registry,
@@ -122,7 +122,7 @@ impl Node {
         })
     }
 
-    pub(crate) fn use_tiering(&self, tiering: &Arc<Tiering>) {
+    pub fn use_tiering(&self, tiering: &Arc<Tiering>) {
         self.tiering.get_or_init(|| Arc::downgrade(tiering));
     }
 
@@ -135,7 +135,7 @@ impl Node {
     }
 
     /// Keeps the threads running that the metadata asks for. One whose settings change starts again.
-    pub(crate) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
+    pub async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
         let mut running: Vec<(_, oneshot::Receiver<()>)> = Vec::new();
         loop {
             let image = self.image();

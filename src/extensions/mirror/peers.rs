@@ -65,7 +65,7 @@ pub(super) async fn call<T: DeserializeOwned>(
     response.unwrap_or_else(|| fail(format!("node {node} does not respond")))
 }
 
-pub(crate) async fn serve_peer(node: &Arc<Node>, request: &Payload) -> Result<Payload, Declined> {
+pub async fn serve_peer(node: &Arc<Node>, request: &Payload) -> Result<Payload, Declined> {
     let named: Named = request.decode()?;
     node.host.peers.serve(named.limit(), respond(Task::new(node, &named.0), named.1)).await
 }

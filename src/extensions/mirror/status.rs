@@ -259,7 +259,7 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
 }
 
 /// Without partitions.
-pub(crate) async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
+pub async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
     let tasks: Vec<_> =
         node.image().state().mirrors().all().map(|(name, _)| Task::new(node, name)).collect();
     let mut all: Vec<_> =
@@ -270,19 +270,19 @@ pub(crate) async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
 
 /// What one node knows without a call. The lists are items of findings.
 #[derive(Default)]
-pub(crate) struct Overview {
+pub struct Overview {
     /// By mirror and topic.
-    pub(crate) lags: BTreeMap<[String; 2], Lag>,
-    pub(crate) bytes: Vec<([String; 1], u64)>,
-    pub(crate) stopped: Vec<String>,
-    pub(crate) failing: Vec<String>,
-    pub(crate) lagging: Vec<String>,
-    pub(crate) incomplete: Vec<String>,
-    pub(crate) written: Vec<String>,
+    pub lags: BTreeMap<[String; 2], Lag>,
+    pub bytes: Vec<([String; 1], u64)>,
+    pub stopped: Vec<String>,
+    pub failing: Vec<String>,
+    pub lagging: Vec<String>,
+    pub incomplete: Vec<String>,
+    pub written: Vec<String>,
 }
 
 impl Overview {
-    pub(crate) fn of(node: &Arc<Node>) -> Self {
+    pub fn of(node: &Arc<Node>) -> Self {
         let (image, mut all) = (node.image(), Self::default());
         for (name, mirror) in image.state().mirrors().all() {
             let task = Task::new(node, name);

@@ -7,7 +7,7 @@ use crate::{Error, Host};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use bytes::Bytes;
-use purlin_client::consumer::ConsumerRecord;
+use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::schema_client::{self, Registry};
 use purlin_records::typed::{Decoder, Part};
 use purlin_schema::{Allowance, Dialect, Schema, SchemaId, Source};

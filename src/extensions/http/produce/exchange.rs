@@ -12,7 +12,7 @@ use purlin_base::protocol::messages::produce::{
 };
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{NodeId, Offset, PartitionIndex, TimestampMs};
-use purlin_client::Error as ClientError;
+use purlin_client_core::Error as ClientError;
 use purlin_client_core::cluster::{Backoff, Purpose};
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::records::Header;
 use purlin_base::types::delays::DELIVER_AT;
 use purlin_base::types::retention::RetentionTime;
-use purlin_client::ProducerRecord;
+use purlin_client_core::ProducerRecord;
 use purlin_records::typed::Encoders;
 use purlin_records::{json_record, time};
 use purlin_schema::Allowance;

@@ -9,7 +9,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use crc_fast::CrcAlgorithm;
 use purlin_base::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use purlin_client::ProducerRecord;
+use purlin_client_core::ProducerRecord;
 
 const KEY_BYTES_MAX: usize = 255;
 

@@ -5,8 +5,8 @@ use crate::Error;
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchBuilder, BatchHeader, Compression};
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use purlin_client::ProducerRecord;
-use purlin_client::partitioner::Partitioner;
+use purlin_client_core::ProducerRecord;
+use purlin_client_core::partitioner::Partitioner;
 
 /// Larger batches gain nothing, and every reader has to fetch one whole.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
@@ -89,7 +89,7 @@ pub(super) fn check(
         record.partition.filter(|it| !usize::try_from(*it).is_ok_and(|it| it < count))
     {
         let topic = name.to_string();
-        return Err(purlin_client::Error::UnknownPartition { topic, partition, count }.into());
+        return Err(purlin_client_core::Error::UnknownPartition { topic, partition, count }.into());
     }
     if topic.is_compacted && record.key.is_none() {
         let message = format!("the record has no key, which the compacted topic '{name}' needs");

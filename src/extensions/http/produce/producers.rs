@@ -10,7 +10,7 @@ use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
 use purlin_base::types::{Sequence, TopicId};
-use purlin_client::Error as ClientError;
+use purlin_client_core::Error as ClientError;
 use purlin_client_core::cluster::{Backoff, Retry};
 use std::collections::HashMap;
 use tokio::time::{Instant, timeout_at};

@@ -3,7 +3,7 @@
 use crate::{Error, Memory};
 use bytes::Bytes;
 use purlin_base::env::budget::Lease;
-use purlin_client::ProducerRecord;
+use purlin_client_core::ProducerRecord;
 use std::sync::Arc;
 
 /// Parameters and a schema's defaults can make records much larger than their body.

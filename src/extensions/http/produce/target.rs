@@ -9,7 +9,7 @@ use futures::future::join_all;
 use purlin_base::env::usage;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{Offset, TimestampMs};
-use purlin_client::{Error as ClientError, ProducerRecord};
+use purlin_client_core::{Error as ClientError, ProducerRecord};
 use purlin_schema::{Allowance, Exceeded};
 use purlin_security::access::{Operation, Resource};
 use std::cmp::Reverse;

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use purlin_admin_api::receipts::FetchMode;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::NodeId;
-use purlin_client::Error;
+use purlin_client_core::Error;
 use purlin_client_core::receipts::{Fetch, Source};
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -22,8 +22,8 @@ pub(crate) use receive::post as receive;
 
 use crate::{Call, Error, Host};
 use purlin_base::protocol::ErrorCode;
-use purlin_client::cluster::TopicInfo;
-use purlin_client::{Cluster, Error as ClientError};
+use purlin_client_core::cluster::TopicInfo;
+use purlin_client_core::{Cluster, Error as ClientError};
 use std::sync::Arc;
 
 const GROUP_BYTES_MAX: usize = 1024;

@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use purlin_admin_api::receipts::RECEIPTS_MAX;
 use purlin_base::env::rng;
-use purlin_client::Error as ClientError;
+use purlin_client_core::Error as ClientError;
 use purlin_client_core::receipts::Source;
 use purlin_http_server::Delivery;
 use purlin_security::access::{Operation, Resource};

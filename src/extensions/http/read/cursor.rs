@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
-use purlin_client::StartAt;
+use purlin_client_core::StartAt;
 
 /// Keeps a cursor short enough for a URL or a header.
 pub(super) const PARTITIONS_MAX: usize = 128;

@@ -9,7 +9,7 @@ use purlin_base::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_client::Error;
+use purlin_client_core::Error;
 use purlin_client_core::consumer::{Isolation, Slice};
 use purlin_client_core::requests;
 use std::collections::HashMap;

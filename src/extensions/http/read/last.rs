@@ -9,7 +9,7 @@ use crate::{Caller, Error, Session};
 use axum::http::StatusCode;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use purlin_base::types::{Offset, TopicId};
-use purlin_client::StartAt;
+use purlin_client_core::StartAt;
 use purlin_client_core::consumer::{Count, Search};
 use std::sync::Arc;
 use std::time::Duration;

@@ -14,10 +14,10 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::BatchError;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
-use purlin_client::{Error as ClientError, StartAt};
 use purlin_client_core::consumer::{
     Batch, ConsumerRecord, Isolation, OffsetQuery, Slice, list_offsets, may_pass,
 };
+use purlin_client_core::{Error as ClientError, StartAt};
 use purlin_security::access::{Operation, Resource};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

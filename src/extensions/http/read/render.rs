@@ -1,7 +1,7 @@
 //! A record in the format of `consume -o jsonl`.
 
 use crate::Error;
-use purlin_client::consumer::ConsumerRecord;
+use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::json_record::{self, Schemas};
 use purlin_records::schema_client::{self, Registry};
 use purlin_records::typed::{Decoded, Decoder, NumberFormats, Part};

@@ -6,7 +6,6 @@
 use super::position::FileId;
 use super::tail::Tail;
 use crate::error::Error;
-use crate::limits::connect as limits;
 use crate::settings::Settings;
 use bytes::Bytes;
 use regex_lite::Regex;

@@ -10,7 +10,6 @@ use super::tail::Framing;
 use super::{blocking, failure};
 use crate::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
 use crate::error::Error;
-use crate::limits::connect as limits;
 use crate::settings::Settings;
 use futures::future::BoxFuture;
 use purlin_base::env::sync::Mutex;

@@ -1,7 +1,6 @@
 //! Runs a transform's jq programs on one record.
 
 use super::Program;
-use crate::limits::connect as limits;
 use bytes::Bytes;
 use jaq_json::{Num, Val};
 use purlin_base::encoding::without_bom;

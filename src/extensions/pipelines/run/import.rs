@@ -6,7 +6,6 @@ use crate::captures::Captures;
 use crate::connector::{Batch, Context, PositionChanges, Positions, Rest, Source, SourceConnector};
 use crate::error::Error;
 use crate::jq::Program;
-use crate::limits::connect as limits;
 use crate::limits::connect::CLIENT_RETRY_MS;
 use crate::pipeline::TopicSink;
 use crate::store::{self, Entry, View};

@@ -4,7 +4,6 @@
 //! once, without waiting for their timeouts.
 
 use crate::error::Error;
-use crate::limits::connect as limits;
 use crate::pipeline::is_name_char;
 use purlin_base::env::{lock, platform};
 use std::io;

@@ -1,6 +1,6 @@
 //! JSON Schema. `jsonschema` checks schemas and validates payloads.
 
-mod graph;
+pub(crate) mod graph;
 mod lenient;
 mod metered;
 mod pattern;

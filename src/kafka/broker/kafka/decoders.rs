@@ -72,7 +72,7 @@ pub struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    pub(crate) fn owner(&self) -> &str {
+    pub fn owner(&self) -> &str {
         self.owner
     }
 

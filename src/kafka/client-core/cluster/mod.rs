@@ -6,7 +6,7 @@
 pub mod detour;
 mod majority;
 mod metadata;
-mod reach;
+pub(crate) mod reach;
 mod retry;
 
 pub use metadata::{BrokerInfo, PartitionInfo, Snapshot, TopicInfo};

@@ -108,7 +108,7 @@ fn examples(command: &Command) -> String {
 
 #[test]
 fn every_command_in_the_manual_parses() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let mut pages = vec![root.join("README.md")];
     pages_below(&root.join("docs"), &mut pages);
     pages.sort();

@@ -7,7 +7,6 @@
 //! claims about itself.
 
 use super::{BatchError, Compression, lz4};
-use crate::limits;
 use parking_lot::{Mutex, MutexGuard};
 use std::io::{self, Read, Write};
 

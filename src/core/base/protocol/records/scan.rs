@@ -3,7 +3,6 @@
 use super::codec::{Unpacker, unpack_error};
 use super::varint::{ByteSource, ENDS_EARLY, read_int, read_length, read_long};
 use super::{BatchError, BatchHeader, Compression};
-use crate::limits;
 use crate::types::delays::{DELIVER_AT, Due};
 use std::io::{self, Read};
 

@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitResponse;
 use purlin_base::types::{LeaderEpoch, TopicId};
-use purlin_client::Admin;
+use purlin_client_core::Admin;
 use purlin_client_core::group::coordinator::Coordinator;
 use purlin_client_core::group::{Assignee, commit_request};
 use purlin_client_core::requests;

@@ -7,7 +7,7 @@ use crate::read::{Place, Position, find_available_places, find_places, find_topi
 use crate::{Caller, Error, Host};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TopicId};
-use purlin_client::StartAt;
+use purlin_client_core::StartAt;
 use purlin_security::access::{Operation, Resource};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

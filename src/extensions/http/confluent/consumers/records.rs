@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use purlin_client::consumer::ConsumerRecord;
+use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::typed::{Decoder, Part};
 use serde_json::{Value, json};
 use std::io::Write as _;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use purlin_base::env::rng;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{Offset, TopicId};
-use purlin_client::StartAt;
+use purlin_client_core::StartAt;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use crate::produce::{Key, Outcome, Records, Target};
 use crate::{Call, Error};
 use bytes::Bytes;
 use purlin_base::env::clock::{Clock as _, SystemClock};
-use purlin_client::ProducerRecord;
+use purlin_client_core::ProducerRecord;
 use purlin_records::schema_client::Registry;
 use purlin_records::typed::Part;
 use purlin_schema::{Allowance, Dialect};

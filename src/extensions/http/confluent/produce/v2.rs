@@ -9,7 +9,7 @@ use crate::produce::{Fault, Key, Outcome, Records, Target};
 use crate::{Call, Error, Response, respond};
 use axum::http::StatusCode;
 use purlin_base::encoding::without_bom;
-use purlin_client::ProducerRecord;
+use purlin_client_core::ProducerRecord;
 use purlin_records::typed::Part;
 use purlin_schema::{Allowance, Dialect};
 use serde::Deserialize;

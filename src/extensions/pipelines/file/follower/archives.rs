@@ -7,7 +7,6 @@ use crate::file::found::Found;
 use crate::file::names::{self, Entry};
 use crate::file::position::{Mark, Position};
 use crate::file::tail::Stamp;
-use crate::limits::connect as limits;
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeSet;
 use std::fs::File;

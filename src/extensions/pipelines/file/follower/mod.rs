@@ -22,7 +22,6 @@ use super::tail::{Framing, Read, Stamp, Tail};
 use super::{archive, failure};
 use crate::connector::{Batch, PositionChanges, Positions};
 use crate::error::Error;
-use crate::limits::connect as limits;
 use crate::record::Record;
 use crate::report::Report;
 use purlin_base::env::sync::Mutex;

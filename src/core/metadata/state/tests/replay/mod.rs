@@ -123,7 +123,7 @@ fn records_of(state: &State) -> Records {
 }
 
 fn upgrade_folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/upgrade")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/upgrade")
 }
 
 /// Reads a frozen file. Regenerating writes one that is missing, and never replaces one.
