@@ -124,8 +124,9 @@ fn routes(probes: Arc<Probes>, logins: Arc<auth::Logins>, shutdown: &Shutdown) -
         .route("/can-stop", get(can_stop::respond))
         .route("/metrics", get(show_metrics))
         .merge(super::console::start(&probes, shutdown).with_state(()));
-    let lanes = responses::Lanes::new(Arc::clone(&probes));
-    let protected = protected.layer(axum::middleware::from_fn_with_state(lanes, responses::bound));
+    let limiter = responses::ResponseLimiter::new(Arc::clone(&probes));
+    let protected =
+        protected.layer(axum::middleware::from_fn_with_state(limiter, responses::bound));
     let protected =
         protected.layer(axum::middleware::from_fn_with_state(logins, auth::authenticate));
     open.merge(protected).with_state(probes)

@@ -68,10 +68,9 @@ pub(super) fn machine_name() -> String {
 /// Tries to connect to the advertised address, and warns when that fails: clients get this address
 /// with their first answer, and cannot go on without it.
 pub(super) async fn check(advertised: HostPort) {
-    let patience = Duration::from_millis(ADVERTISED_CHECK_MS_MAX);
+    let timeout = Duration::from_millis(ADVERTISED_CHECK_MS_MAX);
     let target = (advertised.host.as_str(), advertised.port);
-    let reason = match tokio::time::timeout(patience, tokio::net::TcpStream::connect(target)).await
-    {
+    let reason = match tokio::time::timeout(timeout, tokio::net::TcpStream::connect(target)).await {
         Ok(Ok(_)) => return,
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no response within {ADVERTISED_CHECK_MS_MAX} ms"),

@@ -11,7 +11,7 @@ use purlin_base::env::pulse;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use purlin_metadata::state::{RefusalKind, RegisterBroker};
-use purlin_metadata::{Heartbeat, HeartbeatAnswer};
+use purlin_metadata::{BrokerHeartbeatResponse, Heartbeat};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ const REFUSED_MAX: Duration = Duration::from_secs(5);
 
 /// How this node stands with the controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct RegistrationStatus {
     /// Whether the controller said, lately, that this node may lead.
     pub(super) unfenced: bool,
     /// Whether this node may stop: it leads nothing that others could lead.
@@ -86,7 +86,7 @@ pub(super) struct Broker {
     disk_healthy: AtomicBool,
     leaving: AtomicBool,
     soon: Notify,
-    standing: watch::Sender<Standing>,
+    status: watch::Sender<RegistrationStatus>,
 }
 
 impl Broker {
@@ -108,7 +108,7 @@ impl Broker {
             disk_healthy: AtomicBool::new(true),
             leaving: AtomicBool::new(false),
             soon: Notify::new(),
-            standing: watch::Sender::new(Standing::default()),
+            status: watch::Sender::new(RegistrationStatus::default()),
         }
     }
 
@@ -128,15 +128,15 @@ impl Broker {
     }
 
     /// How this node stands with the controller.
-    pub(super) fn standing(&self) -> watch::Receiver<Standing> {
-        self.standing.subscribe()
+    pub(super) fn status(&self) -> watch::Receiver<RegistrationStatus> {
+        self.status.subscribe()
     }
 
     /// Says that this node is out: it was removed, or replaced.
     pub(super) fn gone(&self, why: Gone) {
-        self.standing.send_if_modified(|standing| {
-            let first = standing.gone.is_none();
-            standing.gone.get_or_insert(why);
+        self.status.send_if_modified(|status| {
+            let first = status.gone.is_none();
+            status.gone.get_or_insert(why);
             first
         });
     }
@@ -144,17 +144,17 @@ impl Broker {
     /// Announces this start of the node, and retries until a controller responds or `limit` is over.
     pub(super) async fn register(&self, limit: Option<Duration>) -> Result<BrokerEpoch, Error> {
         let begun = Instant::now();
-        let mut told = Instant::now();
+        let mut reported_at = Instant::now();
         let mut last;
         loop {
             let command = RegisterBroker { now: self.clock.now(), ..self.registration.clone() };
             let registering = self.metadata.register(command);
-            let answer = tokio::time::timeout(ATTEMPT, registering).await;
+            let response = tokio::time::timeout(ATTEMPT, registering).await;
             let late = || purlin_metadata::Error::Timeout(ATTEMPT.as_millis() as u64);
-            if matches!(answer, Ok(Ok(_))) {
+            if matches!(response, Ok(Ok(_))) {
                 self.responses.fetch_add(1, Ordering::Relaxed);
             }
-            match answer.unwrap_or_else(|_| Err(late())) {
+            match response.unwrap_or_else(|_| Err(late())) {
                 Ok(Ok(epoch)) => {
                     self.epoch.store(epoch.0, Ordering::Release);
                     return Ok(epoch);
@@ -185,7 +185,7 @@ impl Broker {
                 }
                 Err(error) => last = error.to_string(),
             }
-            if let Some(gone) = self.standing.borrow().gone.clone() {
+            if let Some(gone) = self.status.borrow().gone.clone() {
                 return Err(gone.into());
             }
             if let Some(refusal) = self.peers.refusal()
@@ -196,8 +196,8 @@ impl Broker {
             if limit.is_some_and(|limit| begun.elapsed() >= limit) {
                 return Err(self.no_controller(last, begun.elapsed()));
             }
-            if told.elapsed() > Duration::from_secs(5) {
-                told = Instant::now();
+            if reported_at.elapsed() > Duration::from_secs(5) {
+                reported_at = Instant::now();
                 purlin_base::info!(
                     last,
                     tried = self.peers.tried(),
@@ -231,13 +231,13 @@ impl Broker {
     /// Waits until the controller lets this node lead.
     pub(super) async fn unfenced(&self) {
         // The sender lives as long as `self`.
-        let _ = self.standing().wait_for(|now| now.unfenced).await;
+        let _ = self.status().wait_for(|now| now.unfenced).await;
     }
 
     /// Waits until this node must end, and returns why.
     pub(super) async fn ended(&self) -> Error {
-        let mut standing = self.standing();
-        let gone = standing.wait_for(|now| now.gone.is_some()).await;
+        let mut status = self.status();
+        let gone = status.wait_for(|now| now.gone.is_some()).await;
         let unknown = || Gone::ForNow("its heartbeats ended".to_owned());
         gone.ok().and_then(|now| now.gone.clone()).unwrap_or_else(unknown).into()
     }
@@ -245,27 +245,30 @@ impl Broker {
     /// Tells the controller over and over that this node lives, until the shutdown.
     pub(super) async fn beat(self: Arc<Self>, interval: Duration, mut shutdown: Shutdown) {
         // An answer that takes longer than some intervals is not worth waiting for.
-        let patience = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
+        let timeout = interval.saturating_mul(4).max(HEARTBEAT_TIMEOUT_MIN);
         loop {
             let response =
-                tokio::time::timeout(patience, self.metadata.heartbeat(self.heartbeat())).await;
+                tokio::time::timeout(timeout, self.metadata.heartbeat(self.heartbeat())).await;
             if matches!(response, Ok(Ok(_))) {
                 self.responses.fetch_add(1, Ordering::Relaxed);
             }
             match response {
-                Ok(Ok(HeartbeatAnswer::Known { fenced, may_stop })) => {
-                    self.standing.send_if_modified(|standing| {
-                        let next =
-                            Standing { unfenced: !fenced, may_stop, gone: standing.gone.clone() };
-                        let changed = *standing != next;
-                        if standing.unfenced && fenced {
+                Ok(Ok(BrokerHeartbeatResponse::Known { fenced, may_stop })) => {
+                    self.status.send_if_modified(|status| {
+                        let next = RegistrationStatus {
+                            unfenced: !fenced,
+                            may_stop,
+                            gone: status.gone.clone(),
+                        };
+                        let changed = *status != next;
+                        if status.unfenced && fenced {
                             purlin_base::warn!("the controller fenced this node");
                         }
-                        *standing = next;
+                        *status = next;
                         changed
                     });
                 }
-                Ok(Ok(HeartbeatAnswer::RegisterAgain)) => {
+                Ok(Ok(BrokerHeartbeatResponse::RegisterAgain)) => {
                     purlin_base::info!("the controller does not know this registration; again");
                     tokio::select! {
                         () = shutdown.wait() => return,
@@ -295,7 +298,7 @@ impl Broker {
 
     fn heartbeat(&self) -> Heartbeat {
         // A bad disk must not keep the node fenced: it may hold the only copy of a partition.
-        let fit = self.disk_healthy.load(Ordering::Acquire) || !self.standing.borrow().unfenced;
+        let fit = self.disk_healthy.load(Ordering::Acquire) || !self.status.borrow().unfenced;
         Heartbeat {
             node_id: self.registration.node_id,
             broker_epoch: self.epoch(),
@@ -307,7 +310,7 @@ impl Broker {
     }
 
     /// Asks the controller from now on to move away what this node leads.
-    pub(super) fn ask_to_stop(&self) {
+    pub(super) fn request_stop(&self) {
         self.leaving.store(true, Ordering::Release);
         self.soon.notify_one();
     }

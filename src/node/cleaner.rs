@@ -72,7 +72,7 @@ pub(super) fn keys_bytes_max(services: &Services) -> usize {
 pub(super) async fn clean(services: Arc<Services>, mut shutdown: Shutdown) {
     let (reconciler, metadata, conditions) =
         (&services.reconciler, &services.metadata, &services.vitals.conditions);
-    let (mut unfinished, mut surveyed) = (Vec::new(), Instant::now());
+    let (mut unfinished, mut last_scan) = (Vec::new(), Instant::now());
     let mut usable_before = 0;
     loop {
         let backoff = Settings::look_up(reconciler, metadata).backoff;
@@ -81,9 +81,9 @@ pub(super) async fn clean(services: Arc<Services>, mut shutdown: Shutdown) {
         }
         let usable = conditions.usable_bytes();
         // A burst does not wait for the back-off.
-        if surveyed.elapsed() >= backoff || usable < usable_before / 2 {
+        if last_scan.elapsed() >= backoff || usable < usable_before / 2 {
             history::advance_horizons(&reconciler.table, metadata, &mut shutdown).await;
-            (unfinished, surveyed, usable_before) =
+            (unfinished, last_scan, usable_before) =
                 (reconciler.table.all(), Instant::now(), usable);
         }
         usable_before = usable_before.max(usable);
@@ -133,10 +133,10 @@ fn take_turn(
         } else {
             COMPACTION_PAUSE_MS_MAX
         };
-        let place = (partition.topic_id(), partition.topic_partition().partition);
+        let partition_id = (partition.topic_id(), partition.topic_partition().partition);
         let compacted = auditor
             .sessions
-            .begin_compaction(place, wait_ms)
+            .begin_compaction(partition_id, wait_ms)
             .map(|_turn| compact(services, &partition, stopping));
         compacted_any |= compacted == Some(true);
         unfinished.extend((compacted != Some(false) || need.has_sealed).then_some(partition));
@@ -152,7 +152,7 @@ fn take_turn(
 fn compact(services: &Services, partition: &Partition, stopping: &Shutdown) -> bool {
     let (reconciler, metadata) = (&services.reconciler, &services.metadata);
     let (counts, settings) =
-        (&reconciler.petitions.counts, Settings::look_up(reconciler, metadata));
+        (&reconciler.controller_requests.counts, Settings::look_up(reconciler, metadata));
     let began = Instant::now();
     let mut throttle = Throttle::new(settings.bytes_per_second);
     let mut pace = |bytes: u64| {
@@ -174,7 +174,7 @@ fn compact(services: &Services, partition: &Partition, stopping: &Shutdown) -> b
         Ok(Some(done)) => {
             counts.cleaner_rounds.add_one();
             counts.cleaner_records_removed.add(done.records_removed);
-            tell(partition, &done, began.elapsed());
+            report(partition, &done, began.elapsed());
             true
         }
         Ok(None) => false,
@@ -189,7 +189,7 @@ fn compact(services: &Services, partition: &Partition, stopping: &Shutdown) -> b
     }
 }
 
-fn tell(partition: &Partition, done: &Compacted, took: Duration) {
+fn report(partition: &Partition, done: &Compacted, took: Duration) {
     purlin_base::info!(
         partition = %partition.topic_partition(),
         upto = %done.upto,

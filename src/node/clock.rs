@@ -43,7 +43,7 @@ const JUMP_MS_MIN: u64 = CLOCK_CALL_MS;
 
 /// The result of comparing the own clock with the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum ClockStatus {
     /// It agrees with at least half of them, or there are none.
     Trusted,
     /// None has been read yet, or none since it jumped.
@@ -79,7 +79,7 @@ struct Readings {
     /// The own origin at the latest reading.
     own_origin_ms: i64,
     /// When a jump was noticed that put the readings in doubt.
-    doubted_at_ms: Option<i64>,
+    unverified_since_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -134,10 +134,10 @@ impl Readings {
     /// Follows the own clock, and returns whether that has newly put the readings in doubt. A jump
     /// to the others' time is a correction, and raises none.
     fn follow(&mut self, own_origin_ms: i64, at_ms: i64) -> bool {
-        let is_doubted = self.jump_ms(own_origin_ms).is_some() && self.outvote(own_origin_ms);
-        let before = self.doubted_at_ms;
-        self.doubted_at_ms = is_doubted.then_some(before.unwrap_or(at_ms));
-        is_doubted && before.is_none()
+        let is_unverified = self.jump_ms(own_origin_ms).is_some() && self.outvote(own_origin_ms);
+        let before = self.unverified_since_ms;
+        self.unverified_since_ms = is_unverified.then_some(before.unwrap_or(at_ms));
+        is_unverified && before.is_none()
     }
 
     /// After a jump, the older readings stay only if the new one shows that this clock jumped alone.
@@ -151,13 +151,13 @@ impl Readings {
             }
         }
         self.by_node.insert(node, reading);
-        (self.own_origin_ms, self.doubted_at_ms) = (own_origin_ms, None);
+        (self.own_origin_ms, self.unverified_since_ms) = (own_origin_ms, None);
     }
 
     /// The earliest and the latest origin that can be right.
     fn bounds(&self, own_origin_ms: i64) -> [i64; 2] {
         let alone = self.vote(own_origin_ms);
-        let Some(jump_ms) = self.doubted_at_ms.and(self.jump_ms(own_origin_ms)) else {
+        let Some(jump_ms) = self.unverified_since_ms.and(self.jump_ms(own_origin_ms)) else {
             return alone;
         };
         let together =
@@ -177,20 +177,20 @@ impl Readings {
         }
     }
 
-    fn verdict(&self, own_origin_ms: i64, at_ms: i64) -> Verdict {
-        if let Some(median) = self.median().filter(|_| self.doubted_at_ms.is_none()) {
+    fn status(&self, own_origin_ms: i64, at_ms: i64) -> ClockStatus {
+        if let Some(median) = self.median().filter(|_| self.unverified_since_ms.is_none()) {
             return match self.outvote(own_origin_ms) {
-                true => Verdict::Wrong { ahead_ms: own_origin_ms.saturating_sub(median) },
-                false => Verdict::Trusted,
+                true => ClockStatus::Wrong { ahead_ms: own_origin_ms.saturating_sub(median) },
+                false => ClockStatus::Trusted,
             };
         }
-        let unread_at_ms = self.doubted_at_ms.or(self.empty_at_ms);
+        let unread_at_ms = self.unverified_since_ms.or(self.empty_at_ms);
         let is_overdue = unread_at_ms.is_some_and(|since| at_ms - since >= CLOCK_ALONE_MS);
         match self.others {
-            Some(Others::None) => Verdict::Trusted,
-            Some(Others::AllFenced) if is_overdue => Verdict::Trusted,
-            Some(Others::Alive) if is_overdue => Verdict::Unverified,
-            _ => Verdict::Pending,
+            Some(Others::None) => ClockStatus::Trusted,
+            Some(Others::AllFenced) if is_overdue => ClockStatus::Trusted,
+            Some(Others::Alive) if is_overdue => ClockStatus::Unverified,
+            _ => ClockStatus::Pending,
         }
     }
 }
@@ -247,11 +247,11 @@ impl CheckedClock {
 
     fn is_known(&self) -> bool {
         let (readings, origin_ms) = self.followed();
-        let is_known = match readings.verdict(origin_ms, self.own.monotonic_ms()) {
-            Verdict::Trusted | Verdict::Wrong { .. } => true,
+        let is_known = match readings.status(origin_ms, self.own.monotonic_ms()) {
+            ClockStatus::Trusted | ClockStatus::Wrong { .. } => true,
             // Readings that are in doubt still bound the time.
-            Verdict::Pending => !readings.by_node.is_empty(),
-            Verdict::Unverified => false,
+            ClockStatus::Pending => !readings.by_node.is_empty(),
+            ClockStatus::Unverified => false,
         };
         is_known || Mutant::WrongClockExpires.is_active()
     }
@@ -261,16 +261,16 @@ impl CheckedClock {
         self.own.now()
     }
 
-    pub(super) fn verdict(&self) -> Verdict {
+    pub(super) fn status(&self) -> ClockStatus {
         let (readings, origin_ms) = self.followed();
-        readings.verdict(origin_ms, self.own.monotonic_ms())
+        readings.status(origin_ms, self.own.monotonic_ms())
     }
 
     /// Follows the cluster's membership, and returns the nodes whose clocks should be read now.
     pub(super) fn due(&self, image: &Image, node: NodeId) -> Vec<NodeId> {
         let ids = image.brokers().map(|broker| broker.id);
         let mut others: Vec<NodeId> = ids.filter(|id| *id != node).collect();
-        let (at_ms, is_trusted) = (self.own.monotonic_ms(), self.verdict() == Verdict::Trusted);
+        let (at_ms, is_trusted) = (self.own.monotonic_ms(), self.status() == ClockStatus::Trusted);
         let age_ms = |reading: &Reading| at_ms - reading.taken_at_ms;
 
         let mut readings = self.readings.lock();
@@ -291,10 +291,10 @@ impl CheckedClock {
         others
     }
 
-    /// Records another node's time, which was requested at `asked_at_ms` on the monotonic clock.
-    pub(super) fn record(&self, node: NodeId, time: TimestampMs, asked_at_ms: i64) {
+    /// Records another node's time, which was requested at `requested_at_ms` on the monotonic clock.
+    pub(super) fn record(&self, node: NodeId, time: TimestampMs, requested_at_ms: i64) {
         let taken_at_ms = self.own.monotonic_ms();
-        let read_ms = self.own.elapsed_ms() - (taken_at_ms - asked_at_ms) / 2;
+        let read_ms = self.own.elapsed_ms() - (taken_at_ms - requested_at_ms) / 2;
         let reading = Reading { origin_ms: time.0.saturating_sub(read_ms), taken_at_ms };
         let mut readings = self.readings.lock();
         readings.insert(node, reading, self.own_origin_ms());
@@ -329,7 +329,7 @@ impl Clock for CheckedClock {
         }
         let (readings, _) = self.followed();
         readings
-            .doubted_at_ms
+            .unverified_since_ms
             .is_some_and(|since| self.own.monotonic_ms().abs_diff(since) < CLOCK_CALL_MS)
     }
 
@@ -377,17 +377,17 @@ pub(super) async fn compare(
                 }
             }
             // A sole voter may be the only node that runs.
-            if clock.verdict() != Verdict::Pending
+            if clock.status() != ClockStatus::Pending
                 || broker.metadata.status().voters == [broker.node_id()]
             {
                 clock.is_compared.send_replace(true);
             }
-            match (clock.verdict(), was_wrong) {
-                (Verdict::Wrong { ahead_ms }, false) => {
+            match (clock.status(), was_wrong) {
+                (ClockStatus::Wrong { ahead_ms }, false) => {
                     was_wrong = true;
                     purlin_base::warn!(ahead_ms, "the clock disagrees with most nodes");
                 }
-                (Verdict::Trusted, true) => {
+                (ClockStatus::Trusted, true) => {
                     was_wrong = false;
                     purlin_base::info!("the clock agrees with the other nodes again");
                 }
@@ -407,11 +407,11 @@ pub(super) async fn compare(
 
 async fn read(clock: &CheckedClock, image: &Image, pool: &Pool, node: NodeId) {
     let Some(peer) = image.broker(node).map(|peer| pool.control(node, &peer.rpc)) else { return };
-    let (asked, asked_at_ms) = (clock.own_time(), clock.monotonic_ms());
+    let (requested_at, requested_at_ms) = (clock.own_time(), clock.monotonic_ms());
     match peer.clock(Duration::from_millis(CLOCK_CALL_MS)).await {
         // After a pause or a jump, the response says little about the present.
-        Ok(_) if clock.own_time().0.abs_diff(asked.0) > CLOCK_CALL_MS => {}
-        Ok(time) => clock.record(node, time, asked_at_ms),
+        Ok(_) if clock.own_time().0.abs_diff(requested_at.0) > CLOCK_CALL_MS => {}
+        Ok(time) => clock.record(node, time, requested_at_ms),
         Err(error) => purlin_base::debug!(%node, %error, "cannot read a node's clock"),
     }
 }
@@ -445,7 +445,7 @@ mod tests {
             (&[0, 0, -DAY_MS], true),
         ];
         for (others, is_trusted) in cases {
-            assert_eq!(among(others).1.verdict() == Verdict::Trusted, is_trusted, "{others:?}");
+            assert_eq!(among(others).1.status() == ClockStatus::Trusted, is_trusted, "{others:?}");
         }
     }
 
@@ -459,7 +459,7 @@ mod tests {
         assert_eq!(expiry(), Some(TimestampMs(NOW_MS + 60_000)));
         assert_eq!(Mutant::WrongClockExpires.with(expiry), Some(own.now()));
         clock.record(NodeId(2), TimestampMs(NOW_MS + 60_000), 60_000);
-        assert_eq!(clock.verdict(), Verdict::Wrong { ahead_ms: DAY_MS });
+        assert_eq!(clock.status(), ClockStatus::Wrong { ahead_ms: DAY_MS });
         assert_eq!(clock.bounds(), [TimestampMs(NOW_MS + 60_000); 2]);
         own.jump(-DAY_MS);
         assert!(clock.is_trusted() && !clock.is_settling());
@@ -471,13 +471,13 @@ mod tests {
             let (own, clock) = among(&[0; 4]);
             own.jump(jump_ms);
             assert_eq!(Mutant::JumpOutvoted.with(|| clock.now().0), NOW_MS);
-            assert_eq!((clock.verdict(), clock.is_settling()), (Verdict::Pending, true));
+            assert_eq!((clock.status(), clock.is_settling()), (ClockStatus::Pending, true));
             assert_eq!(
                 clock.bounds().map(|time| time.0 - NOW_MS),
                 [jump_ms.min(0), jump_ms.max(0)]
             );
             clock.record(NodeId(2), own.now(), 0);
-            assert_eq!((clock.verdict(), clock.is_settling()), (Verdict::Trusted, false));
+            assert_eq!((clock.status(), clock.is_settling()), (ClockStatus::Trusted, false));
             assert_eq!(clock.bounds(), [own.now(); 2]);
         }
     }
@@ -491,16 +491,16 @@ mod tests {
         own.advance(CLOCK_CALL_MS.cast_signed());
         assert!(!clock.is_settling() && !clock.is_trusted());
         own.advance(CLOCK_ALONE_MS);
-        assert_eq!((clock.verdict(), clock.expiry_time(own.now())), (Verdict::Unverified, None));
+        assert_eq!((clock.status(), clock.expiry_time(own.now())), (ClockStatus::Unverified, None));
     }
 
     #[test]
     fn a_pause_changes_no_verdict() {
         for ahead_ms in [0, DAY_MS] {
             let (own, clock) = among(&[ahead_ms; 2]);
-            let before = clock.verdict();
+            let before = clock.status();
             own.pause(DAY_MS);
-            assert_eq!((clock.verdict(), clock.now().0), (before, own.now().0 + ahead_ms));
+            assert_eq!((clock.status(), clock.now().0), (before, own.now().0 + ahead_ms));
         }
     }
 
@@ -525,13 +525,13 @@ mod tests {
 
     #[test]
     fn without_readings_a_node_trusts_itself_only_when_it_stays_alone() {
-        let verdicts = |others| {
+        let statuses = |others| {
             let readings =
                 Readings { others: Some(others), empty_at_ms: Some(0), ..Readings::default() };
-            [0, CLOCK_ALONE_MS].map(|at_ms| readings.verdict(NOW_MS, at_ms))
+            [0, CLOCK_ALONE_MS].map(|at_ms| readings.status(NOW_MS, at_ms))
         };
-        assert_eq!(verdicts(Others::None), [Verdict::Trusted; 2]);
-        assert_eq!(verdicts(Others::AllFenced), [Verdict::Pending, Verdict::Trusted]);
-        assert_eq!(verdicts(Others::Alive), [Verdict::Pending, Verdict::Unverified]);
+        assert_eq!(statuses(Others::None), [ClockStatus::Trusted; 2]);
+        assert_eq!(statuses(Others::AllFenced), [ClockStatus::Pending, ClockStatus::Trusted]);
+        assert_eq!(statuses(Others::Alive), [ClockStatus::Pending, ClockStatus::Unverified]);
     }
 }

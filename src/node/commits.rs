@@ -14,24 +14,24 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-type Place = (TopicId, PartitionIndex);
+type PartitionId = (TopicId, PartitionIndex);
 
 /// The partitions whose leaders wait. Each asks again at every step, until its commit is recorded.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
-    places: Mutex<BTreeSet<Place>>,
+    partition_ids: Mutex<BTreeSet<PartitionId>>,
     added: Notify,
 }
 
 impl Wanted {
-    pub(super) fn add(&self, places: impl IntoIterator<Item = Place>) {
-        self.places.lock().extend(places);
+    pub(super) fn add(&self, partition_ids: impl IntoIterator<Item = PartitionId>) {
+        self.partition_ids.lock().extend(partition_ids);
         self.added.notify_one();
     }
 
-    async fn take(&self) -> BTreeSet<Place> {
+    async fn take(&self) -> BTreeSet<PartitionId> {
         self.added.notified().await;
-        std::mem::take(&mut self.places.lock())
+        std::mem::take(&mut self.partition_ids.lock())
     }
 }
 
@@ -55,8 +55,9 @@ pub(super) async fn record(
 ) {
     let recording = async {
         loop {
-            let places = wanted.take().await;
-            let partitions = places.iter().filter_map(|at| table.by_id(at.0, at.1)).collect();
+            let partition_ids = wanted.take().await;
+            let partitions =
+                partition_ids.iter().filter_map(|at| table.by_id(at.0, at.1)).collect();
             let image = metadata.image();
             // A partition's lock can be held across a hung write.
             let commands = spawn::blocking("commits", move || withheld(partitions, &image)).await;
@@ -65,7 +66,7 @@ pub(super) async fn record(
                 metadata.advance_bounds(commands.unwrap_or_default(), deadline).await
             {
                 purlin_base::debug!(%error, "commits were not recorded; retrying");
-                wanted.add(places);
+                wanted.add(partition_ids);
             }
             sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
         }

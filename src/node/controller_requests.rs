@@ -28,19 +28,19 @@ use tokio::sync::{Notify, watch};
 const ISR_CHANGES_PER_COMMAND_MAX: usize = 10_000;
 
 /// How long one batch may take before its fate counts as unknown.
-const ANSWER: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Before what failed is proposed again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-type Place = (TopicId, PartitionIndex);
+type PartitionId = (TopicId, PartitionIndex);
 
 /// The wishes that wait.
 #[derive(Debug, Default)]
-pub(super) struct Petitions {
+pub(super) struct ControllerRequests {
     waiting: Mutex<Waiting>,
     soon: Notify,
     /// Changes whenever failures were answered.
-    told: watch::Sender<()>,
+    reported: watch::Sender<()>,
     pub(super) counts: Counts,
     pub(super) evidence: Arc<Evidence>,
     pub(super) commits: super::commits::Wanted,
@@ -49,52 +49,55 @@ pub(super) struct Petitions {
 /// Bounded by the partitions of this node: a newer wish replaces the older one.
 #[derive(Debug, Default)]
 struct Waiting {
-    isr: BTreeMap<Place, IsrProposal>,
+    isr: BTreeMap<PartitionId, IsrProposal>,
     /// Replicas without storage.
-    failed: BTreeSet<Place>,
+    failed: BTreeSet<PartitionId>,
     /// Replicas that lack records which they once had on disk.
-    lost: BTreeSet<Place>,
+    lost: BTreeSet<PartitionId>,
     /// Replicas that failed and were not opened again. Of those nothing milder is told.
-    out: BTreeSet<Place>,
+    out: BTreeSet<PartitionId>,
     /// What is being told of both. Asked again until it is answered.
-    telling: BTreeSet<Place>,
+    reporting: BTreeSet<PartitionId>,
 }
 
 impl Waiting {
     /// A replica lacks records, unless it lacks everything.
-    fn lose(&mut self, place: Place) {
-        if !self.out.contains(&place) {
-            self.lost.insert(place);
+    fn lose(&mut self, partition_id: PartitionId) {
+        if !self.out.contains(&partition_id) {
+            self.lost.insert(partition_id);
         }
     }
 }
 
 /// What waits, taken out to be proposed.
 struct Batch {
-    isr: Vec<(Place, IsrProposal)>,
-    failed: Vec<Place>,
-    lost: Vec<Place>,
+    isr: Vec<(PartitionId, IsrProposal)>,
+    failed: Vec<PartitionId>,
+    lost: Vec<PartitionId>,
 }
 
 /// The part of a batch that goes into one command.
 #[derive(Debug)]
 pub(super) enum Request {
-    Failures { places: Vec<Place>, usable: bool },
-    Isrs(Vec<(Place, IsrProposal)>),
+    Failures { partition_ids: Vec<PartitionId>, usable: bool },
+    Isrs(Vec<(PartitionId, IsrProposal)>),
 }
 
 impl Request {
     pub(super) fn command(&self, node_id: NodeId, broker_epoch: BrokerEpoch) -> Command {
         match self {
-            Self::Failures { places, usable } => Command::ReplicasFailed(ReplicasFailed {
+            Self::Failures { partition_ids, usable } => Command::ReplicasFailed(ReplicasFailed {
                 node_id,
                 broker_epoch,
-                partitions: places.clone(),
+                partitions: partition_ids.clone(),
                 usable: *usable,
             }),
-            Self::Isrs(wishes) => {
-                let asker = (node_id, broker_epoch);
-                let changes = wishes.iter().map(|(at, wish)| change(asker, *at, wish)).collect();
+            Self::Isrs(proposals) => {
+                let requester = (node_id, broker_epoch);
+                let changes = proposals
+                    .iter()
+                    .map(|(at, proposal)| change(requester, *at, proposal))
+                    .collect();
                 Command::AlterPartitions(AlterPartitions { node_id, broker_epoch, changes })
             }
         }
@@ -104,40 +107,40 @@ impl Request {
 /// What came of a batch.
 pub(super) enum Fate<T> {
     /// One outcome for each item.
-    Answered(T),
+    Responded(T),
     /// It certainly did not happen.
     NotDone,
     /// Nobody knows.
     Unknown,
 }
 
-impl Petitions {
+impl ControllerRequests {
     /// A leader wants another ISR.
-    pub(super) fn isr(&self, place: Place, proposal: IsrProposal) {
-        self.waiting.lock().isr.insert(place, proposal);
+    pub(super) fn isr(&self, partition_id: PartitionId, proposal: IsrProposal) {
+        self.waiting.lock().isr.insert(partition_id, proposal);
         self.soon.notify_one();
     }
 
     /// A replica lost its storage.
-    pub(super) fn failed(&self, place: Place) {
+    pub(super) fn failed(&self, partition_id: PartitionId) {
         let mut waiting = self.waiting.lock();
-        waiting.failed.insert(place);
-        waiting.lost.remove(&place);
-        waiting.out.insert(place);
+        waiting.failed.insert(partition_id);
+        waiting.lost.remove(&partition_id);
+        waiting.out.insert(partition_id);
         drop(waiting);
         self.soon.notify_one();
     }
 
     /// A replica lacks records that it once had on disk: it must not be elected for them.
-    pub(super) fn lost(&self, place: Place) {
-        self.waiting.lock().lose(place);
+    pub(super) fn lost(&self, partition_id: PartitionId) {
+        self.waiting.lock().lose(partition_id);
         self.soon.notify_one();
     }
 
     /// A replica was opened. If it had failed before, it may be in sync again once it holds everything.
-    pub(super) fn opened(&self, place: Place) {
-        if self.waiting.lock().out.remove(&place) {
-            self.lost(place);
+    pub(super) fn opened(&self, partition_id: PartitionId) {
+        if self.waiting.lock().out.remove(&partition_id) {
+            self.lost(partition_id);
         }
     }
 
@@ -156,7 +159,7 @@ impl Petitions {
         }
         let failed = first_of(&mut waiting.failed);
         let lost = first_of(&mut waiting.lost);
-        waiting.telling.extend(failed.iter().chain(&lost));
+        waiting.reporting.extend(failed.iter().chain(&lost));
         Batch { isr, failed, lost }
     }
 
@@ -167,8 +170,8 @@ impl Petitions {
         // Failures first: they move leaderships, which settles the wishes of those partitions.
         [(failed, false), (lost, true)]
             .into_iter()
-            .filter(|(places, _)| !places.is_empty())
-            .map(|(places, usable)| Request::Failures { places, usable })
+            .filter(|(partition_ids, _)| !partition_ids.is_empty())
+            .map(|(partition_ids, usable)| Request::Failures { partition_ids, usable })
             .chain((!isr.is_empty()).then_some(Request::Isrs(isr)))
             .collect()
     }
@@ -183,21 +186,21 @@ impl Petitions {
         before: &Image,
     ) -> bool {
         match request {
-            Request::Failures { places, usable } => {
-                let again = told_again(&places, fate);
+            Request::Failures { partition_ids, usable } => {
+                let again = to_report_again(&partition_ids, fate);
                 let done = again.is_empty();
-                self.told(&places, usable, again);
+                self.reported(&partition_ids, usable, again);
                 done
             }
-            Request::Isrs(wishes) => isrs_completed(self, wishes, fate, table, before),
+            Request::Isrs(proposals) => isrs_completed(self, proposals, fate, table, before),
         }
     }
 
     /// Puts wishes back, unless their partition has a newer one by now.
-    fn put_back(&self, wishes: Vec<(Place, IsrProposal)>) {
+    fn put_back(&self, proposals: Vec<(PartitionId, IsrProposal)>) {
         let mut waiting = self.waiting.lock();
-        for (place, proposal) in wishes {
-            waiting.isr.entry(place).or_insert(proposal);
+        for (partition_id, proposal) in proposals {
+            waiting.isr.entry(partition_id).or_insert(proposal);
         }
     }
 
@@ -207,79 +210,84 @@ impl Petitions {
     }
 
     /// These were told, but for those that have to be told again.
-    fn told(&self, places: &[Place], usable: bool, again: Vec<Place>) {
+    fn reported(&self, partition_ids: &[PartitionId], usable: bool, again: Vec<PartitionId>) {
         {
             let mut waiting = self.waiting.lock();
-            for place in places {
-                waiting.telling.remove(place);
+            for partition_id in partition_ids {
+                waiting.reporting.remove(partition_id);
             }
-            for place in again {
+            for partition_id in again {
                 if usable {
-                    waiting.lose(place);
+                    waiting.lose(partition_id);
                 } else {
-                    waiting.failed.insert(place);
+                    waiting.failed.insert(partition_id);
                 }
             }
         }
-        self.told.send_replace(());
+        self.reported.send_replace(());
     }
 
     /// Waits until the controller has answered for every failure and loss that was found so far.
     /// Before that this node must not say that it is ready: it could be elected for what it lost.
-    pub(super) async fn all_told(&self) {
-        let mut news = self.told.subscribe();
-        while !self.is_all_told() && news.changed().await.is_ok() {}
+    pub(super) async fn all_reported(&self) {
+        let mut news = self.reported.subscribe();
+        while !self.is_all_reported() && news.changed().await.is_ok() {}
     }
 
-    pub(super) fn is_all_told(&self) -> bool {
+    pub(super) fn is_all_reported(&self) -> bool {
         let waiting = self.waiting.lock();
-        waiting.failed.is_empty() && waiting.lost.is_empty() && waiting.telling.is_empty()
+        waiting.failed.is_empty() && waiting.lost.is_empty() && waiting.reporting.is_empty()
     }
 }
 
-fn first_of(places: &mut BTreeSet<Place>) -> Vec<Place> {
+fn first_of(partition_ids: &mut BTreeSet<PartitionId>) -> Vec<PartitionId> {
     let mut first = Vec::new();
     while first.len() < ISR_CHANGES_PER_COMMAND_MAX
-        && let Some(place) = places.pop_first()
+        && let Some(partition_id) = partition_ids.pop_first()
     {
-        first.push(place);
+        first.push(partition_id);
     }
     first
 }
 
 /// Proposes what waits, batch by batch, and reports leaderless logs, until the shutdown.
 pub(super) async fn carry(
-    petitions: Arc<Petitions>,
+    controller_requests: Arc<ControllerRequests>,
     broker: Arc<Broker>,
     table: Arc<Table>,
     shutdown: Shutdown,
 ) {
     tokio::join!(
-        evidence::report(&petitions.evidence, &broker, &table, shutdown.clone()),
-        super::commits::record(&petitions.commits, &table, &broker.metadata, shutdown.clone()),
-        propose_batches(&petitions, &broker, &table, shutdown),
+        evidence::report(&controller_requests.evidence, &broker, &table, shutdown.clone()),
+        super::commits::record(
+            &controller_requests.commits,
+            &table,
+            &broker.metadata,
+            shutdown.clone()
+        ),
+        propose_batches(&controller_requests, &broker, &table, shutdown),
     );
 }
 
 async fn propose_batches(
-    petitions: &Petitions,
+    controller_requests: &ControllerRequests,
     broker: &Broker,
     table: &Table,
     mut shutdown: Shutdown,
 ) {
     loop {
-        if petitions.is_empty() {
+        if controller_requests.is_empty() {
             tokio::select! {
                 () = shutdown.wait() => return,
-                () = petitions.soon.notified() => {}
+                () = controller_requests.soon.notified() => {}
             }
         }
         let mut again = false;
-        for request in petitions.requests() {
+        for request in controller_requests.requests() {
             let before = broker.metadata.image();
             let command = request.command(broker.node_id(), broker.epoch());
             let fate = propose(&broker.metadata, command).await;
-            again |= !petitions.completed(request, fate, table, &before);
+            again |= !controller_requests.completed(request, fate, table, &before);
         }
         if again && !super::maintenance::sleep(PAUSE, &mut shutdown).await {
             return;
@@ -289,59 +297,64 @@ async fn propose_batches(
 
 /// Gives whether everything was answered.
 fn isrs_completed(
-    petitions: &Petitions,
-    wishes: Vec<(Place, IsrProposal)>,
+    controller_requests: &ControllerRequests,
+    proposals: Vec<(PartitionId, IsrProposal)>,
     fate: Fate<Response>,
     table: &Table,
     before: &Image,
 ) -> bool {
-    let refuse = |(topic, partition): Place, wish: &IsrProposal| {
+    let refuse = |(topic, partition): PartitionId, proposal: &IsrProposal| {
         if let Some(partition) = table.by_id(topic, partition) {
-            partition.isr_refused(wish.partition_epoch);
+            partition.isr_refused(proposal.partition_epoch);
         }
     };
     match fate {
-        Fate::Answered(Response::AlterPartitions(results)) => {
-            for ((place, wish), result) in wishes.iter().zip(results) {
+        Fate::Responded(Response::AlterPartitions(results)) => {
+            for ((partition_id, proposal), result) in proposals.iter().zip(results) {
                 match result {
                     // What was agreed comes with the metadata.
-                    Ok(_) => count(petitions, before, *place, wish),
+                    Ok(_) => count(controller_requests, before, *partition_id, proposal),
                     Err(refusal) => {
-                        purlin_base::debug!(topic = %place.0, partition = %place.1, %refusal, "no other ISR");
-                        petitions.counts.isr_refused.add_one();
+                        purlin_base::debug!(topic = %partition_id.0, partition = %partition_id.1, %refusal, "no other ISR");
+                        controller_requests.counts.isr_refused.add_one();
                         // Otherwise this may answer a repetition of what was done.
                         if refusal.kind.settles_isr_change() {
-                            refuse(*place, wish);
+                            refuse(*partition_id, proposal);
                         }
                     }
                 }
             }
             true
         }
-        Fate::Answered(other) => {
+        Fate::Responded(other) => {
             unreachable!("invariant: AlterPartitions is answered in kind, not {other:?}")
         }
         Fate::NotDone | Fate::Unknown => {
-            petitions.put_back(wishes);
+            controller_requests.put_back(proposals);
             false
         }
     }
 }
 
 /// Counts what a change did to the size of an ISR.
-fn count(petitions: &Petitions, before: &Image, (topic, partition): Place, wish: &IsrProposal) {
+fn count(
+    controller_requests: &ControllerRequests,
+    before: &Image,
+    (topic, partition): PartitionId,
+    proposal: &IsrProposal,
+) {
     let known = before.topic_by_id(topic).and_then(|topic| topic.partition(partition));
-    match known.map(|known| known.isr.len().cmp(&wish.isr.len())) {
-        Some(std::cmp::Ordering::Greater) => petitions.counts.isr_shrinks.add_one(),
-        Some(std::cmp::Ordering::Less) => petitions.counts.isr_expands.add_one(),
+    match known.map(|known| known.isr.len().cmp(&proposal.isr.len())) {
+        Some(std::cmp::Ordering::Greater) => controller_requests.counts.isr_shrinks.add_one(),
+        Some(std::cmp::Ordering::Less) => controller_requests.counts.isr_expands.add_one(),
         _ => {}
     }
 }
 
 fn change(
     (me, own_epoch): (NodeId, BrokerEpoch),
-    (topic_id, partition): Place,
-    wish: &IsrProposal,
+    (topic_id, partition): PartitionId,
+    proposal: &IsrProposal,
 ) -> IsrChange {
     let member = |(node, epoch): &(_, Option<BrokerEpoch>)| {
         let own = (*node == me).then_some(own_epoch);
@@ -351,25 +364,25 @@ fn change(
     IsrChange {
         topic_id,
         partition,
-        leader_epoch: wish.leader_epoch,
-        partition_epoch: wish.partition_epoch,
-        isr: wish.isr.iter().map(member).collect(),
-        lost: wish.lost.clone(),
+        leader_epoch: proposal.leader_epoch,
+        partition_epoch: proposal.partition_epoch,
+        isr: proposal.isr.iter().map(member).collect(),
+        lost: proposal.lost.clone(),
         recovery: LeaderRecoveryState::Recovered,
     }
 }
 
 /// What has to be told again. Said twice it changes nothing more.
-fn told_again(failed: &[Place], fate: Fate<Response>) -> Vec<Place> {
+fn to_report_again(failed: &[PartitionId], fate: Fate<Response>) -> Vec<PartitionId> {
     let results = match fate {
-        Fate::Answered(Response::ReplicasFailed(results)) => results,
-        Fate::Answered(other) => {
+        Fate::Responded(Response::ReplicasFailed(results)) => results,
+        Fate::Responded(other) => {
             unreachable!("invariant: ReplicasFailed is answered in kind, not {other:?}")
         }
         Fate::NotDone | Fate::Unknown => return failed.to_vec(),
     };
     let mut again = Vec::new();
-    for (place, result) in failed.iter().zip(results) {
+    for (partition_id, result) in failed.iter().zip(results) {
         match result {
             Ok(()) => {}
             // A newer registration of this process knows nothing of it.
@@ -379,10 +392,10 @@ fn told_again(failed: &[Place], fate: Fate<Response>) -> Vec<Place> {
                     RefusalKind::StaleBrokerEpoch | RefusalKind::BrokerNotRegistered
                 ) =>
             {
-                again.push(*place);
+                again.push(*partition_id);
             }
             Err(refusal) => {
-                let (topic, partition) = place;
+                let (topic, partition) = partition_id;
                 purlin_base::warn!(%topic, %partition, %refusal, "a failed replica stays as it is");
             }
         }
@@ -391,8 +404,8 @@ fn told_again(failed: &[Place], fate: Fate<Response>) -> Vec<Place> {
 }
 
 async fn propose(metadata: &Handle, command: Command) -> Fate<Response> {
-    match tokio::time::timeout(ANSWER, metadata.propose(command)).await {
-        Ok(Ok(response)) => Fate::Answered(response),
+    match tokio::time::timeout(RESPONSE_TIMEOUT, metadata.propose(command)).await {
+        Ok(Ok(response)) => Fate::Responded(response),
         Ok(Err(
             error @ (purlin_metadata::Error::NotController { .. }
             | purlin_metadata::Error::Overloaded),
@@ -413,12 +426,13 @@ mod tests {
     use super::*;
     use purlin_metadata::state::Refusal;
 
-    const PLACE: Place = (TopicId([3; 16]), PartitionIndex(0));
+    const PARTITION_ID: PartitionId = (TopicId([3; 16]), PartitionIndex(0));
 
-    fn is_all_told(petitions: &Petitions) -> bool {
+    fn is_all_reported(controller_requests: &ControllerRequests) -> bool {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-        let waiting =
-            async { tokio::time::timeout(Duration::ZERO, petitions.all_told()).await.is_ok() };
+        let waiting = async {
+            tokio::time::timeout(Duration::ZERO, controller_requests.all_reported()).await.is_ok()
+        };
         runtime.expect("a runtime").block_on(waiting)
     }
 
@@ -426,38 +440,42 @@ mod tests {
     /// process has a newer registration.
     #[test]
     fn a_node_is_not_ready_before_the_controller_knows_what_it_lost() {
-        let petitions = Petitions::default();
-        assert!(is_all_told(&petitions));
-        petitions.lost(PLACE);
+        let controller_requests = ControllerRequests::default();
+        assert!(is_all_reported(&controller_requests));
+        controller_requests.lost(PARTITION_ID);
         let stale = Err(Refusal::new(RefusalKind::StaleBrokerEpoch, "registered anew"));
-        let stale = Fate::Answered(Response::ReplicasFailed(vec![stale]));
+        let stale = Fate::Responded(Response::ReplicasFailed(vec![stale]));
         for fate in [Fate::NotDone, Fate::Unknown, stale] {
-            assert!(!is_all_told(&petitions));
-            let batch = petitions.take();
-            assert_eq!(batch.lost, [PLACE], "it is told again");
-            assert!(!is_all_told(&petitions), "no answer yet");
-            petitions.told(&batch.lost, true, told_again(&batch.lost, fate));
+            assert!(!is_all_reported(&controller_requests));
+            let batch = controller_requests.take();
+            assert_eq!(batch.lost, [PARTITION_ID], "it is told again");
+            assert!(!is_all_reported(&controller_requests), "no answer yet");
+            controller_requests.reported(&batch.lost, true, to_report_again(&batch.lost, fate));
         }
-        assert!(!is_all_told(&petitions));
-        let batch = petitions.take();
-        let fate = Fate::Answered(Response::ReplicasFailed(vec![Ok(())]));
-        petitions.told(&batch.lost, true, told_again(&batch.lost, fate));
-        assert!(is_all_told(&petitions) && petitions.is_empty());
+        assert!(!is_all_reported(&controller_requests));
+        let batch = controller_requests.take();
+        let fate = Fate::Responded(Response::ReplicasFailed(vec![Ok(())]));
+        controller_requests.reported(&batch.lost, true, to_report_again(&batch.lost, fate));
+        assert!(is_all_reported(&controller_requests) && controller_requests.is_empty());
     }
 
     #[test]
     fn the_last_word_on_a_replica_is_what_became_of_it_last() {
-        let petitions = Petitions::default();
-        petitions.lost(PLACE);
-        petitions.failed(PLACE);
-        petitions.lost(PLACE);
-        let batch = petitions.take();
-        assert_eq!((batch.failed, batch.lost), (vec![PLACE], vec![]), "without storage it is out");
-        petitions.told(&[PLACE], true, vec![PLACE]);
-        assert!(petitions.is_empty(), "an older word is not repeated");
-        petitions.opened(PLACE);
-        assert_eq!(petitions.take().lost, [PLACE], "it may come back");
-        petitions.opened(PLACE);
-        assert!(petitions.is_empty(), "it was never out");
+        let controller_requests = ControllerRequests::default();
+        controller_requests.lost(PARTITION_ID);
+        controller_requests.failed(PARTITION_ID);
+        controller_requests.lost(PARTITION_ID);
+        let batch = controller_requests.take();
+        assert_eq!(
+            (batch.failed, batch.lost),
+            (vec![PARTITION_ID], vec![]),
+            "without storage it is out"
+        );
+        controller_requests.reported(&[PARTITION_ID], true, vec![PARTITION_ID]);
+        assert!(controller_requests.is_empty(), "an older word is not repeated");
+        controller_requests.opened(PARTITION_ID);
+        assert_eq!(controller_requests.take().lost, [PARTITION_ID], "it may come back");
+        controller_requests.opened(PARTITION_ID);
+        assert!(controller_requests.is_empty(), "it was never out");
     }
 }

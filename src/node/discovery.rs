@@ -20,9 +20,9 @@ pub(super) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
             if let Some(gone) = broker.peers.superseded() {
                 broker.gone(gone);
             }
-            let unfenced = broker.standing().borrow().unfenced;
+            let unfenced = broker.status().borrow().unfenced;
             if !unfenced || broker.metadata.is_isolated() {
-                join_all(seeds.iter().map(|seed| ask(&broker, seed))).await;
+                join_all(seeds.iter().map(|seed| query(&broker, seed))).await;
             }
             pulse::sleep(Duration::from_millis(DISCOVERY_MS)).await;
         }
@@ -33,7 +33,7 @@ pub(super) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
     }
 }
 
-async fn ask(broker: &Broker, seed: &str) {
+async fn query(broker: &Broker, seed: &str) {
     let Ok(found) = broker.peers.identify(seed).await else { return };
     let ours = broker.metadata.image().cluster_id();
     if found.cluster_id == ours {

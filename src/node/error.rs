@@ -138,7 +138,7 @@ pub enum Error {
         "no node admitted this one within {waited_s} s ({tried}); seeds are the rpc addresses of \
          running nodes, port 9192 by default: the `ready` line of each names it"
     )]
-    NoSeedAnswers {
+    NoSeedResponds {
         /// Each seed with what came of it.
         tried: String,
         /// How long it was tried.
@@ -233,7 +233,7 @@ pub enum Error {
     Metadata(String),
     /// A file of the node cannot be read.
     #[error("the data directory is corrupt: {0}")]
-    Damaged(String),
+    Corrupt(String),
     /// The machine refuses a thread, a runtime or a signal handler.
     #[error("the system refuses {what}: {error}")]
     System {

@@ -9,13 +9,13 @@ use purlin_metadata::limits::CONTROL_RETRY_MS;
 use purlin_metadata::limits::recovery::{BATCH_PARTITIONS_MAX, REPEAT_MS};
 use purlin_metadata::state::recovery::{Inspection, LogReport, LogReports, Provenance, Trust};
 use purlin_replication::partition::{Partition, Table};
-use purlin_storage::{Damage, DamageKind};
+use purlin_storage::{CorruptRange, CorruptionKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-type Place = (TopicId, PartitionIndex);
+type PartitionId = (TopicId, PartitionIndex);
 
 /// The history of this node's replicas, which their logs cannot show.
 #[derive(Debug, Default)]
@@ -27,78 +27,78 @@ pub(super) struct Evidence {
 /// Bounded by the partitions of this node.
 #[derive(Debug, Default)]
 struct Replicas {
-    provenance: BTreeMap<Place, Provenance>,
-    electing: BTreeSet<Place>,
+    provenance: BTreeMap<PartitionId, Provenance>,
+    electing: BTreeSet<PartitionId>,
     /// An index of `provenance`, because every change of the metadata asks for it.
-    suspect: BTreeSet<Place>,
+    suspect: BTreeSet<PartitionId>,
     /// A replica that the checkpoint may list as incomplete is in sync again.
     caught_up: bool,
 }
 
 impl Replicas {
-    fn of(&self, place: Place) -> Provenance {
-        self.provenance.get(&place).copied().unwrap_or_default()
+    fn of(&self, partition_id: PartitionId) -> Provenance {
+        self.provenance.get(&partition_id).copied().unwrap_or_default()
     }
 
-    fn note(&mut self, place: Place, event: fn(&mut Provenance)) {
-        let provenance = self.provenance.entry(place).or_default();
+    fn note(&mut self, partition_id: PartitionId, event: fn(&mut Provenance)) {
+        let provenance = self.provenance.entry(partition_id).or_default();
         event(provenance);
         if provenance.is_suspect() {
-            self.suspect.insert(place);
+            self.suspect.insert(partition_id);
         } else {
-            self.suspect.remove(&place);
+            self.suspect.remove(&partition_id);
         }
     }
 }
 
 impl Evidence {
     /// A replica lacks records that were durable.
-    pub(super) fn lost(&self, place: Place) {
-        self.replicas.lock().note(place, Provenance::note_loss);
+    pub(super) fn lost(&self, partition_id: PartitionId) {
+        self.replicas.lock().note(partition_id, Provenance::note_loss);
     }
 
-    pub(super) fn suspect(&self, place: Place) {
-        self.replicas.lock().note(place, Provenance::note_discard);
+    pub(super) fn suspect(&self, partition_id: PartitionId) {
+        self.replicas.lock().note(partition_id, Provenance::note_discard);
     }
 
     /// A replica is as a clean stop left it.
-    pub(super) fn stopped(&self, place: Place) {
-        self.replicas.lock().note(place, Provenance::note_clean_stop);
+    pub(super) fn stopped(&self, partition_id: PartitionId) {
+        self.replicas.lock().note(partition_id, Provenance::note_clean_stop);
     }
 
     /// Whether a clean stop vouches for a replica.
-    pub(super) fn can_vouch_for(&self, place: Place) -> bool {
-        self.replicas.lock().of(place).can_vouch()
+    pub(super) fn can_vouch_for(&self, partition_id: PartitionId) -> bool {
+        self.replicas.lock().of(partition_id).can_vouch()
     }
 
     pub(super) fn has_suspects(&self) -> bool {
         !self.replicas.lock().suspect.is_empty()
     }
 
-    pub(super) fn is_incomplete(&self, place: Place) -> bool {
-        self.replicas.lock().of(place).trust() == Trust::Incomplete
+    pub(super) fn is_incomplete(&self, partition_id: PartitionId) -> bool {
+        self.replicas.lock().of(partition_id).trust() == Trust::Incomplete
     }
 
     /// Records an assignment.
-    pub(super) fn assigned(&self, place: Place, in_sync: bool, electing: bool) {
+    pub(super) fn assigned(&self, partition_id: PartitionId, in_sync: bool, electing: bool) {
         let mut replicas = self.replicas.lock();
         if in_sync {
-            let was_incomplete = replicas.of(place).trust() == Trust::Incomplete;
+            let was_incomplete = replicas.of(partition_id).trust() == Trust::Incomplete;
             replicas.caught_up |= was_incomplete;
-            replicas.note(place, Provenance::note_in_sync);
+            replicas.note(partition_id, Provenance::note_in_sync);
         }
         if electing {
-            replicas.electing.insert(place);
+            replicas.electing.insert(partition_id);
         } else {
-            replicas.electing.remove(&place);
+            replicas.electing.remove(&partition_id);
         }
     }
 
-    pub(super) fn forget(&self, place: Place) {
+    pub(super) fn forget(&self, partition_id: PartitionId) {
         let mut replicas = self.replicas.lock();
-        replicas.provenance.remove(&place);
-        replicas.suspect.remove(&place);
-        replicas.electing.remove(&place);
+        replicas.provenance.remove(&partition_id);
+        replicas.suspect.remove(&partition_id);
+        replicas.electing.remove(&partition_id);
     }
 
     /// Whether an incomplete replica has caught up since the last call.
@@ -124,9 +124,9 @@ impl Evidence {
         broker_epoch: BrokerEpoch,
     ) -> Vec<LogReports> {
         let electing = self.replicas.lock().electing.clone();
-        let describe = |place: Place| {
-            let trust = self.replicas.lock().of(place).trust();
-            Some((place, describe(&*table.by_id(place.0, place.1)?, trust)?))
+        let describe = |partition_id: PartitionId| {
+            let trust = self.replicas.lock().of(partition_id).trust();
+            Some((partition_id, describe(&*table.by_id(partition_id.0, partition_id.1)?, trust)?))
         };
         let logs: Vec<_> = electing.into_iter().filter_map(describe).collect();
         let batch = |logs: &[_]| LogReports { node_id, broker_epoch, logs: logs.to_vec() };
@@ -142,11 +142,12 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     if offsets.flushed < summary.end {
         partition.request_flush();
     }
-    let (inside, beyond): (Vec<&Damage>, Vec<&Damage>) =
-        summary.damage.iter().partition(|range| range.from < summary.end);
+    let (inside, beyond): (Vec<&CorruptRange>, Vec<&CorruptRange>) =
+        summary.corruption.iter().partition(|range| range.from < summary.end);
     // Deleted records must not make the only complete log lose to a shorter one.
     let start = partition.decided_start();
-    let live = |range: &&Damage| range.upto.max(start).since(range.from.max(start)).unsigned_abs();
+    let live =
+        |range: &&CorruptRange| range.upto.max(start).since(range.from.max(start)).unsigned_abs();
     let inspection = Inspection {
         leader_epoch: offsets.leader_epoch,
         start: summary.start,
@@ -155,7 +156,7 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
         high_watermark: offsets.high_watermark,
         epochs: summary.epochs,
         holes: inside.iter().map(live).sum(),
-        lost_tail: beyond.iter().any(|range| range.kind == DamageKind::Corrupt),
+        lost_tail: beyond.iter().any(|range| range.kind == CorruptionKind::Corrupt),
         lacks_committed: partition.lacks_committed(),
     };
     inspection.report(trust)

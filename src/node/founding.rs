@@ -12,7 +12,7 @@ use super::admin::{self, Guard, Probes};
 use super::join::{PAUSE, other_protocol};
 use super::start::listen;
 use super::throwaway::Ports;
-use crate::limits::FOUNDING_ANSWER_MS_MAX;
+use crate::limits::FOUNDING_RESPONSE_MS_MAX;
 use futures::future::{join, join_all};
 use purlin_base::env::{rng, shutdown};
 use purlin_base::types::IncarnationId;
@@ -50,8 +50,8 @@ pub(super) async fn await_majority(
     let own = Newcomer { incarnation: IncarnationId(rng::id_bytes()), would_found: true };
     let mut tally = Tally::new(own.incarnation, config.seeds.len().saturating_sub(uncounted));
     // A refusal comes before systemd is told of the start, so that `systemctl start` fails.
-    let mut answers = ask_all(own, config).await?;
-    if tally.permits(&answers) {
+    let mut responses = query_all(own, config).await?;
+    if tally.permits(&responses) {
         return Ok(());
     }
     drop(listen(&config.kafka, "kafka", lobby.ports).await?);
@@ -64,40 +64,42 @@ pub(super) async fn await_majority(
     let host = config.admin.host.clone();
     let responding =
         join(own.respond(&rpc.socket), admin::serve(admin.socket, host, lobby.guard, probes, stop));
-    let asking = async {
+    let querying = async {
         let mut reminded: Option<Instant> = None;
-        while !tally.permits(&answers) {
+        while !tally.permits(&responses) {
             if reminded.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
-                remind(&config.seeds, &answers);
+                remind(&config.seeds, &responses);
                 reminded = Some(Instant::now());
             }
             tokio::time::sleep(PAUSE).await;
-            answers = ask_all(own, config).await?;
+            responses = query_all(own, config).await?;
         }
         Ok(())
     };
     tokio::select! {
-        outcome = asking => outcome,
+        outcome = querying => outcome,
         ((), ()) = responding => unreachable!("invariant: the ports respond until they are dropped"),
     }
 }
 
 /// Whether one of these seeds waits to found a cluster, for which it may need the answer of `own`.
 pub(super) async fn is_under_way(own: Newcomer, seeds: &[HostPort]) -> bool {
-    let answers = join_all(seeds.iter().map(|seed| ask(own, seed))).await;
-    answers.iter().any(|answer| matches!(answer, Ok(Affiliation::None(other)) if other.would_found))
+    let responses = join_all(seeds.iter().map(|seed| query(own, seed))).await;
+    responses
+        .iter()
+        .any(|response| matches!(response, Ok(Affiliation::None(other)) if other.would_found))
 }
 
 /// A seed that has no cluster, or why it has not answered.
-type Answer = Result<Newcomer, String>;
+type SeedResponse = Result<Newcomer, String>;
 
-fn remind(seeds: &[HostPort], answers: &[Answer]) {
-    let describe = |(seed, answer): (&HostPort, &Answer)| match answer {
+fn remind(seeds: &[HostPort], responses: &[SeedResponse]) {
+    let describe = |(seed, response): (&HostPort, &SeedResponse)| match response {
         Ok(other) if other.would_found => format!("{seed} would create a cluster"),
         Ok(_) => format!("{seed} has no cluster"),
         Err(reason) => reason.clone(),
     };
-    let seeds: Vec<String> = seeds.iter().zip(answers).map(describe).collect();
+    let seeds: Vec<String> = seeds.iter().zip(responses).map(describe).collect();
     purlin_base::warn!(
         seeds = seeds.join("; "),
         "waiting for a majority of the seeds, which may belong to a cluster already; start their \
@@ -105,18 +107,18 @@ fn remind(seeds: &[HostPort], answers: &[Answer]) {
     );
 }
 
-async fn ask(own: Newcomer, seed: &HostPort) -> Result<Affiliation, purlin_rpc::Error> {
+async fn query(own: Newcomer, seed: &HostPort) -> Result<Affiliation, purlin_rpc::Error> {
     let address = seed.to_string();
-    let patience = Duration::from_millis(FOUNDING_ANSWER_MS_MAX);
-    let answer = tokio::time::timeout(patience, own.ask(&address)).await;
-    answer.unwrap_or_else(|_| {
+    let timeout = Duration::from_millis(FOUNDING_RESPONSE_MS_MAX);
+    let response = tokio::time::timeout(timeout, own.query(&address)).await;
+    response.unwrap_or_else(|_| {
         Err(purlin_rpc::Error::Unreachable { address, reason: "timed out".to_owned() })
     })
 }
 
-async fn ask_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<Answer>, Error> {
-    let answers = join_all(config.seeds.iter().map(|seed| ask(own, seed))).await;
-    let judge = |(seed, answer): (&HostPort, _)| match answer {
+async fn query_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<SeedResponse>, Error> {
+    let responses = join_all(config.seeds.iter().map(|seed| query(own, seed))).await;
+    let classify = |(seed, response): (&HostPort, _)| match response {
         Ok(Affiliation::None(other)) => Ok(Ok(other)),
         Ok(Affiliation::Member(cluster_id)) => Err(Error::ClusterExists {
             seed: seed.to_string(),
@@ -130,7 +132,7 @@ async fn ask_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<Answer>, Erro
         }
         Err(error) => Ok(Err(error.to_string())),
     };
-    config.seeds.iter().zip(answers).map(judge).collect()
+    config.seeds.iter().zip(responses).map(classify).collect()
 }
 
 /// Decides from rounds of answers whether this node may found a cluster.
@@ -141,34 +143,34 @@ struct Tally {
     counted: usize,
     /// The positions of seeds that would found a cluster too, and go first. Such a seed falls silent
     /// while it does so, and therefore stays here until it answers otherwise.
-    rivals: Vec<usize>,
+    competing_founders: Vec<usize>,
 }
 
 impl Tally {
     fn new(own: IncarnationId, counted: usize) -> Self {
-        Self { own, counted, rivals: Vec::new() }
+        Self { own, counted, competing_founders: Vec::new() }
     }
 
-    /// `answers` has one for each seed, in the same order in each round.
-    fn permits(&mut self, answers: &[Answer]) -> bool {
+    /// `responses` has one for each seed, in the same order in each round.
+    fn permits(&mut self, responses: &[SeedResponse]) -> bool {
         // A process counts once, also if it is this one or has several names.
         let mut without_cluster = vec![self.own];
         let mut silent = 0;
-        for (position, answer) in answers.iter().enumerate() {
+        for (position, response) in responses.iter().enumerate() {
             let is_counted = position < self.counted;
-            let Ok(other) = answer else {
+            let Ok(other) = response else {
                 silent += usize::from(is_counted);
                 continue;
             };
-            self.rivals.retain(|rival| *rival != position);
+            self.competing_founders.retain(|competitor| *competitor != position);
             if other.would_found && other.incarnation.0 < self.own.0 {
-                self.rivals.push(position);
+                self.competing_founders.push(position);
             }
             if is_counted && !without_cluster.contains(&other.incarnation) {
                 without_cluster.push(other.incarnation);
             }
         }
-        (self.rivals.is_empty() || Mutant::RivalFounderIgnored.is_active())
+        (self.competing_founders.is_empty() || Mutant::RivalFounderIgnored.is_active())
             && (without_cluster.len() > silent || Mutant::MinorityFounds.is_active())
     }
 }
@@ -180,15 +182,15 @@ mod tests {
     const OWN: IncarnationId = IncarnationId([5; 16]);
 
     /// Each word is a seed: `-` is silent, a digit is a joiner's incarnation, and `!` marks a founder.
-    fn answers(words: &str) -> Vec<Answer> {
-        let answer = |word: &str| {
+    fn responses(words: &str) -> Vec<SeedResponse> {
+        let response = |word: &str| {
             let number = word.trim_end_matches('!').parse().map_err(|_| String::new())?;
             Ok(Newcomer {
                 incarnation: IncarnationId([number; 16]),
                 would_found: word.ends_with('!'),
             })
         };
-        words.split_whitespace().map(answer).collect()
+        words.split_whitespace().map(response).collect()
     }
 
     #[test]
@@ -206,23 +208,23 @@ mod tests {
             ("5! -", false),
             ("5! 1 -", true),
         ] {
-            let answers = answers(words);
-            assert_eq!(Tally::new(OWN, answers.len()).permits(&answers), expected, "{words}");
+            let responses = responses(words);
+            assert_eq!(Tally::new(OWN, responses.len()).permits(&responses), expected, "{words}");
         }
     }
 
     #[test]
     fn a_seed_that_does_not_count_neither_delays_nor_helps() {
-        assert!(Tally::new(OWN, 0).permits(&answers("- -")));
-        assert!(!Tally::new(OWN, 1).permits(&answers("- 1")));
+        assert!(Tally::new(OWN, 0).permits(&responses("- -")));
+        assert!(!Tally::new(OWN, 1).permits(&responses("- 1")));
     }
 
     #[test]
     fn of_two_founders_one_waits_even_while_the_other_is_silent() {
-        assert!(Tally::new(OWN, 2).permits(&answers("9! 1")));
+        assert!(Tally::new(OWN, 2).permits(&responses("9! 1")));
         let mut tally = Tally::new(OWN, 2);
-        assert!(!tally.permits(&answers("2! 1")));
-        assert!(!tally.permits(&answers("- 1")));
-        assert!(tally.permits(&answers("3 1")));
+        assert!(!tally.permits(&responses("2! 1")));
+        assert!(!tally.permits(&responses("- 1")));
+        assert!(tally.permits(&responses("3 1")));
     }
 }

@@ -95,13 +95,13 @@ pub(super) async fn leave(services: &Services, upload: &watch::Sender<Upload>) {
     loop {
         let image = services.metadata.image();
         let voters = services.metadata.status().voters;
-        let standing = services.broker.standing().borrow().clone();
+        let status = services.broker.status().borrow().clone();
         let facts = StopFacts {
             state: image.state(),
             voters: &voters,
             backlogs: &backlogs.poll(),
-            has_quorum: !services.is_without_quorum() && standing.gone.is_none(),
-            may_stop: standing.may_stop,
+            has_quorum: !services.is_without_quorum() && status.gone.is_none(),
+            may_stop: status.may_stop,
             has_saved: *upload.borrow() == Upload::Over,
         };
         match sequence.next(began.elapsed().as_millis() as u64, &facts) {
@@ -111,12 +111,12 @@ pub(super) async fn leave(services: &Services, upload: &watch::Sender<Upload>) {
                 services.metadata.pass_on(transfers).await;
             }
             StopStep::Save => release(upload),
-            StopStep::Ask => {
+            StopStep::RequestStop => {
                 warn_of_losses(&facts, began);
-                services.broker.ask_to_stop();
+                services.broker.request_stop();
             }
             StopStep::Collect(collection) => {
-                if !standing.may_stop && facts.has_quorum {
+                if !status.may_stop && facts.has_quorum {
                     purlin_base::warn!(
                         "the controller did not take over what this node leads in {LEAVE_MS_MAX} ms"
                     );
@@ -175,7 +175,7 @@ pub(super) async fn redirect_producers(services: &Services, sockets: &ClientSock
         let is_successor = |id| id != own && image.state().is_active(id);
         sockets.has_producers() && image.brokers().any(|broker| is_successor(broker.id))
     };
-    if !services.broker.standing().borrow().may_stop || !is_useful() {
+    if !services.broker.status().borrow().may_stop || !is_useful() {
         return;
     }
     purlin_base::info!("directing producers to the new leaders");

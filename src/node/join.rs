@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 /// Between two rounds over the seeds.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 /// How long one seed may take over its answer.
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a new node treats its seeds.
 #[derive(Debug, Clone, Copy, Default)]
@@ -44,10 +44,10 @@ impl Candidate<'_> {
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let asking = async {
+        let joining = async {
             loop {
                 match attempt().await {
-                    Err(error @ Error::NoSeedAnswers { .. }) => {
+                    Err(error @ Error::NoSeedResponds { .. }) => {
                         if !self.is_patient && !founding::is_under_way(self.own, &self.seeds).await
                         {
                             return Err(error);
@@ -58,9 +58,9 @@ impl Candidate<'_> {
                 }
             }
         };
-        let Some(port) = self.port else { return asking.await };
+        let Some(port) = self.port else { return joining.await };
         tokio::select! {
-            result = asking => result,
+            result = joining => result,
             () = self.own.respond(port) => unreachable!("invariant: the port responds until it is dropped"),
         }
     }
@@ -81,7 +81,7 @@ pub(super) struct Joiner<'a> {
 }
 
 /// What came of asking one seed.
-enum Asked {
+enum JoinAttempt {
     Admitted(Admitted),
     /// Asking again, there or elsewhere, may help.
     NotNow(String),
@@ -94,7 +94,10 @@ enum Asked {
 /// Asks the seeds, over and over for a while, until the cluster has let the directory in; then
 /// writes down as what. Asking again for a directory that was let in before changes nothing, but
 /// for the address that other nodes reach it at. Returns the seed that admitted it.
-pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<HostPort, Error> {
+pub(super) async fn request_admission(
+    dir: &mut DataDir,
+    joiner: &Joiner<'_>,
+) -> Result<HostPort, Error> {
     let joining = dir.joining().expect("invariant: only a joining node asks to be let in").clone();
     let known = dir.has_identity().then(|| dir.identity().clone());
     let wanted = known.as_ref().map(|known| known.node_id).or(joiner.wanted);
@@ -132,8 +135,8 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<Hos
                 // The admission fails in the same way, and has the advice.
                 (Err(_), _) => {}
             }
-            match ask(seed, joiner, &admission).await {
-                Asked::Admitted(admitted) => {
+            match send_request(seed, joiner, &admission).await {
+                JoinAttempt::Admitted(admitted) => {
                     // Half a join is with a cluster already; these seeds are another's.
                     if known.as_ref().is_some_and(|known| known.cluster_id != admitted.cluster_id) {
                         return Err(other_cluster(dir, seed, admitted.cluster_id));
@@ -145,21 +148,21 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<Hos
                     );
                     return Ok(seed.clone());
                 }
-                Asked::NotNow(reason) => note_delay(&mut tried, seed, &reason),
-                Asked::Taken(_) if admission.wanted != wanted => {
+                JoinAttempt::NotNow(reason) => note_delay(&mut tried, seed, &reason),
+                JoinAttempt::Taken(_) if admission.wanted != wanted => {
                     purlin_base::warn!(
                         "the node id of Kafka's variables was in use; joining under a new one"
                     );
                     admission.wanted = None;
                 }
-                Asked::Taken(error) | Asked::Never(error) => return Err(error),
+                JoinAttempt::Taken(error) | JoinAttempt::Never(error) => return Err(error),
             }
         }
         if let Some(error) = foreign.filter(|_| !has_own_seed) {
             return Err(error);
         }
         if begun.elapsed() >= Duration::from_millis(JOIN_MS_MAX) {
-            return Err(no_seed_answers(tried, begun));
+            return Err(no_seed_responds(tried, begun));
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -178,10 +181,10 @@ fn other_cluster(dir: &DataDir, seed: &HostPort, theirs: ClusterId) -> Error {
 }
 
 /// The error after all seeds were `tried` in vain.
-pub(super) fn no_seed_answers(tried: BTreeMap<String, String>, begun: Instant) -> Error {
+pub(super) fn no_seed_responds(tried: BTreeMap<String, String>, begun: Instant) -> Error {
     let tried: Vec<String> =
         tried.into_iter().map(|(seed, reason)| format!("{seed}: {reason}")).collect();
-    Error::NoSeedAnswers { tried: tried.join("; "), waited_s: begun.elapsed().as_secs() }
+    Error::NoSeedResponds { tried: tried.join("; "), waited_s: begun.elapsed().as_secs() }
 }
 
 /// The refusal for a seed of a release that this one cannot talk to.
@@ -194,38 +197,44 @@ pub(super) fn other_protocol(error: &purlin_rpc::Error, ours_is_older: bool) -> 
     Error::OtherProtocol { cause: error.to_string(), advice }
 }
 
-async fn ask(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admission) -> Asked {
+async fn send_request(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admission) -> JoinAttempt {
     let call = purlin_metadata::admission_call(admission);
     let address = seed.to_string();
-    let answer =
-        purlin_rpc::admit(&address, joiner.incarnation, joiner.rpc, call, ANSWER, joiner.trust)
-            .await;
-    let (_, payload) = match answer {
-        Ok(answer) => answer,
+    let response = purlin_rpc::admit(
+        &address,
+        joiner.incarnation,
+        joiner.rpc,
+        call,
+        RESPONSE_TIMEOUT,
+        joiner.trust,
+    )
+    .await;
+    let (_, payload) = match response {
+        Ok(response) => response,
         Err(error @ purlin_rpc::Error::NotANode { .. }) => {
-            return Asked::Never(Error::BadSeed(error.to_string()));
+            return JoinAttempt::Never(Error::BadSeed(error.to_string()));
         }
         Err(error @ purlin_rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
-            return Asked::Never(other_protocol(&error, ours_is_older));
+            return JoinAttempt::Never(other_protocol(&error, ours_is_older));
         }
         // The answer's version is newer than what this release knows.
         Err(error @ purlin_rpc::Error::Version { .. }) => {
-            return Asked::Never(other_protocol(&error, true));
+            return JoinAttempt::Never(other_protocol(&error, true));
         }
         Err(
             purlin_rpc::Error::Refused { reason, .. } | purlin_rpc::Error::Removed { reason, .. },
         ) => {
-            return Asked::Never(Error::NotAdmitted { seed: address, reason });
+            return JoinAttempt::Never(Error::NotAdmitted { seed: address, reason });
         }
-        Err(error) => return Asked::NotNow(error.to_string()),
+        Err(error) => return JoinAttempt::NotNow(error.to_string()),
     };
-    match purlin_metadata::admission_answer(&payload) {
-        Ok(Ok(admitted)) => Asked::Admitted(admitted),
+    match purlin_metadata::admission_response(&payload) {
+        Ok(Ok(admitted)) => JoinAttempt::Admitted(admitted),
         Ok(Err(refusal)) => {
             let is_taken = refusal.kind == RefusalKind::DuplicateBroker;
             let error = Error::NotAdmitted { seed: address, reason: refusal.message };
-            if is_taken { Asked::Taken(error) } else { Asked::Never(error) }
+            if is_taken { JoinAttempt::Taken(error) } else { JoinAttempt::Never(error) }
         }
-        Err(error) => Asked::NotNow(error.to_string()),
+        Err(error) => JoinAttempt::NotNow(error.to_string()),
     }
 }

@@ -227,7 +227,7 @@ impl RunningNode {
         let can_hand_over = has_served && !parts.services.is_without_quorum();
         parts.services.vitals.enter(Phase::Stopping);
         // A removed node leads nothing, and would go on serving stale metadata.
-        let is_member = parts.broker.standing().borrow().gone.is_none();
+        let is_member = parts.broker.status().borrow().gone.is_none();
         let is_saving = can_hand_over && is_member;
         let leaving = leave(&parts, has_served && is_member, is_saving);
         // The HTTP port's requests in progress need everything that is stopped below.
@@ -235,9 +235,9 @@ impl RunningNode {
             control.block_on(async { tokio::join!(leaving, parts.services.http.stop()) });
         control.block_on(parts.metadata.resign());
         clients.begin();
-        let patience = Duration::from_millis(STOP_MS_MAX);
+        let timeout = Duration::from_millis(STOP_MS_MAX);
         control.block_on(async {
-            if !serving.is_finished() && tokio::time::timeout(patience, serving).await.is_err() {
+            if !serving.is_finished() && tokio::time::timeout(timeout, serving).await.is_err() {
                 purlin_base::warn!("clients were still connected after {STOP_MS_MAX} ms");
             }
             if let Some(flush_deadline) = flush_deadline

@@ -15,7 +15,7 @@ pub const PARTITION_OPENERS_MAX: usize = 8;
 pub const STOP_MS_MAX: u64 = 30_000;
 
 /// How long `node init` waits for its seeds to say that they have a cluster already.
-pub const FOUNDING_ANSWER_MS_MAX: u64 = 3_000;
+pub const FOUNDING_RESPONSE_MS_MAX: u64 = 3_000;
 
 /// Committed offsets of a node that are looked at for that.
 pub const GROUP_LAG_OFFSETS_MAX: usize = 100_000;

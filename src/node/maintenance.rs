@@ -2,7 +2,7 @@
 
 mod integrity;
 
-use super::petitions::Petitions;
+use super::controller_requests::ControllerRequests;
 use super::reconcile::Reconciler;
 use super::running::Services;
 use crate::limits;
@@ -35,7 +35,7 @@ const FLUSHED_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct NodeNotices {
     checkpoint_soon: Notify,
-    pub(super) petitions: Arc<Petitions>,
+    pub(super) controller_requests: Arc<ControllerRequests>,
     /// Who writes the checkpoints; set once the node has them.
     reconciler: OnceLock<Weak<Reconciler>>,
     /// Who copies from leaders; set once the node is registered.
@@ -53,7 +53,7 @@ impl NodeNotices {
 
 impl Notices for NodeNotices {
     fn isr_wanted(&self, partition: &TopicPartition, topic_id: TopicId, proposal: IsrProposal) {
-        self.petitions.isr((topic_id, partition.partition), proposal);
+        self.controller_requests.isr((topic_id, partition.partition), proposal);
     }
 
     fn storage_failed(&self, partition: &TopicPartition, topic_id: TopicId, reason: &str) {
@@ -62,11 +62,11 @@ impl Notices for NodeNotices {
             "the partition is stopped on this node, and others take over; unless it reopens by \
              itself, check the disk and restart the node"
         );
-        self.petitions.failed((topic_id, partition.partition));
+        self.controller_requests.failed((topic_id, partition.partition));
     }
 
     fn commit_withheld(&self, partition: &TopicPartition, topic_id: TopicId) {
-        self.petitions.commits.add([(topic_id, partition.partition)]);
+        self.controller_requests.commits.add([(topic_id, partition.partition)]);
     }
 
     fn log_start_moved(&self, _: &TopicPartition) {

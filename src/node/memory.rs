@@ -98,7 +98,7 @@ fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage
 
 pub(super) fn producer_bytes(services: &Services) -> usize {
     let partitions = services.reconciler.table.all();
-    partitions.iter().map(|it| it.ask_log(|log| log.producer_state().memory()).1).sum()
+    partitions.iter().map(|it| it.inspect_log(|log| log.producer_state().memory()).1).sum()
 }
 
 fn coordinator_bytes(services: &Services) -> usize {
@@ -118,7 +118,7 @@ fn limit_state(services: &Services, resident: u64) {
         partitions.iter().for_each(|it| it.pack_producers());
     }
     let (counts, bytes): (Vec<_>, Vec<_>) =
-        partitions.iter().map(|it| it.ask_log(|log| log.producer_state().memory())).unzip();
+        partitions.iter().map(|it| it.inspect_log(|log| log.producer_state().memory())).unzip();
     let (coordinators, producers) = (coordinator_bytes(services), bytes.iter().sum::<usize>());
     let anonymous = usage::anonymous_bytes().map_or(resident, |it| it.min(resident));
     let shortage = shortage(budget.bytes(), resident, anonymous, (coordinators + producers) as u64);
@@ -144,8 +144,8 @@ fn limit_state(services: &Services, resident: u64) {
 /// The highest limit on each count that keeps their sum within `total`.
 pub(super) fn fair_limit(mut counts: Vec<usize>, mut total: usize) -> usize {
     counts.sort_dyn();
-    for (place, count) in counts.iter().enumerate() {
-        let even = total / (counts.len() - place);
+    for (index, count) in counts.iter().enumerate() {
+        let even = total / (counts.len() - index);
         if *count > even {
             return even;
         }

@@ -376,7 +376,7 @@ fn tiering(out: &mut Page, Status { url, problem, fenced, partitions, counts, ..
 
 /// What the background cleaner has done.
 fn compaction(out: &mut Page, services: &Services) {
-    let counts = &services.reconciler.petitions.counts;
+    let counts = &services.reconciler.controller_requests.counts;
     out.counter(
         "purlin_compaction_rounds",
         "Rounds of compaction, each of one log.",
@@ -414,14 +414,14 @@ fn audit(out: &mut Page, services: &Services) {
 
 /// What this node is to its cluster, and how far its copies are.
 fn replication(out: &mut Page, services: &Services) {
-    let standing = services.broker.standing().borrow().clone();
+    let status = services.broker.status().borrow().clone();
     out.flag(
         "purlin_broker_fenced",
         "Whether the controller keeps this node from leading.",
-        !standing.unfenced,
+        !status.unfenced,
     );
     out.gauge("purlin_broker_epoch", "The registration of this node.", services.broker.epoch().0);
-    let counts = &services.reconciler.petitions.counts;
+    let counts = &services.reconciler.controller_requests.counts;
     out.counter(
         "purlin_isr_shrinks",
         "ISRs that this node, as leader, made smaller.",

@@ -136,7 +136,7 @@ async fn probe(services: &Services) {
         let probes = others.map(|broker| async {
             let is_up = matches!(
                 services.broker.peers.probe(&broker.rpc).await,
-                Alive::Answers(found)
+                Alive::Responds(found)
                     if found.cluster_id == image.cluster_id() && found.node_id == broker.id
             );
             is_up.then_some(broker.id)

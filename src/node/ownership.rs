@@ -123,9 +123,9 @@ impl Ownership {
         trust: Option<&Arc<Trust>>,
         listener: &TcpListener,
     ) -> Result<(), Error> {
-        let asking = purlin_rpc::who_responds(&self.address, trust.map(|trust| &**trust));
+        let querying = purlin_rpc::who_responds(&self.address, trust.map(|trust| &**trust));
         let found = tokio::select! {
-            found = tokio::time::timeout(OWN_ADDRESS_WAIT, asking) => found.ok().flatten(),
+            found = tokio::time::timeout(OWN_ADDRESS_WAIT, querying) => found.ok().flatten(),
             () = purlin_rpc::respond_while_starting(listener, own, trust) => None,
         };
         let Some(other) = found.filter(|found| found.incarnation != own.incarnation) else {

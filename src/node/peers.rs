@@ -6,7 +6,7 @@ use super::discovery;
 use futures::future::BoxFuture;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::NodeId;
-use purlin_metadata::{Answer, Peers, RaftCall};
+use purlin_metadata::{Peers, RaftCall, ResponseFuture};
 use purlin_rpc::{Alive, Disconnected, Payload, Pool};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -126,7 +126,13 @@ fn note_first(reports: &watch::Sender<Option<String>>, report: &str) {
 }
 
 impl Peers for PoolPeers {
-    fn raft(&self, node: NodeId, address: &str, call: RaftCall, within: Duration) -> Answer {
+    fn raft(
+        &self,
+        node: NodeId,
+        address: &str,
+        call: RaftCall,
+        within: Duration,
+    ) -> ResponseFuture {
         self.watch(node, Peers::raft(&self.pool, node, address, call, within))
     }
 
@@ -139,7 +145,13 @@ impl Peers for PoolPeers {
         self.watch(node, Peers::connect(&self.pool, node, address, within))
     }
 
-    fn control(&self, node: NodeId, address: &str, call: Payload, within: Duration) -> Answer {
+    fn control(
+        &self,
+        node: NodeId,
+        address: &str,
+        call: Payload,
+        within: Duration,
+    ) -> ResponseFuture {
         self.watch(node, Peers::control(&self.pool, node, address, call, within))
     }
 

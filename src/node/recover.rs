@@ -126,7 +126,7 @@ impl Stopped {
     ) -> Result<Plan, Refused> {
         let own = self.identity.node_id;
         let members = self.members(found, keep)?;
-        let running = self.survey(found).await?;
+        let running = self.poll_members(found).await?;
         let mut survivors: BTreeSet<NodeId> = running.keys().chain(keep).copied().collect_tree();
         survivors.insert(own);
         let votes = |id| survivors.contains(&id) && running.get(&id) != Some(&Compared::Abstains);
@@ -220,7 +220,7 @@ impl Stopped {
     }
 
     /// Asks every other member at its last known address. Silent ones are left out.
-    async fn survey(&self, found: &Survivor) -> Result<BTreeMap<NodeId, Compared>, Refused> {
+    async fn poll_members(&self, found: &Survivor) -> Result<BTreeMap<NodeId, Compared>, Refused> {
         let MetaProperties { node_id, cluster_id, .. } = self.identity;
         let incarnation = IncarnationId(rng::id_bytes());
         let own = Own { cluster_id, node_id, incarnation, rpc: self.address(found) };
@@ -275,7 +275,7 @@ impl Stopped {
             .map_err(|error| Refused(error.to_string(), "check the disk".to_owned()))?;
         let is_corrupt = |name: &&TopicPartition| {
             show(name);
-            !logs.inspect(name).is_ok_and(|found| found.damage.is_empty())
+            !logs.inspect(name).is_ok_and(|found| found.corruption.is_empty())
         };
         Ok(logs.partitions().iter().filter(is_corrupt).cloned().collect_tree())
     }
@@ -380,7 +380,7 @@ impl Stopped {
                 Err(purlin_rpc::Error::Removed { reason, .. }) => return refused(reason, not_kept),
                 Err(error) => return Err(retry(error.to_string())),
             };
-        match purlin_metadata::admission_answer(&response)
+        match purlin_metadata::admission_response(&response)
             .map_err(|error| retry(error.to_string()))?
         {
             Ok(_) => {}

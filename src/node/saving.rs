@@ -47,7 +47,7 @@ impl Saver for Services {
             };
             if timeout_at(deadline, job.run()).await.is_err() {
                 // Tiers may have finished while the keeper took its time.
-                let _ = timeout(PAUSE_MAX, job.ask_leaders()).await;
+                let _ = timeout(PAUSE_MAX, job.query_leaders()).await;
             }
             job.receipts(&deleted)
         })
@@ -81,17 +81,17 @@ impl Job {
     async fn run(&mut self) {
         let mut pause = PAUSE_MIN;
         loop {
-            self.ask_leaders().await;
+            self.query_leaders().await;
             if self.obstacles().all(|(_, obstacle)| obstacle.is_lasting()) {
                 return;
             }
-            self.ask_keeper().await;
+            self.query_keeper().await;
             sleep(pause).await;
             pause = (2 * pause).min(PAUSE_MAX);
         }
     }
 
-    async fn ask_leaders(&mut self) {
+    async fn query_leaders(&mut self) {
         let (services, image) = (&self.services, self.services.metadata.image());
         let mut by_leader = BTreeMap::<NodeId, Vec<Removal>>::new();
         self.states.retain(|removal, _| image.topic_by_id(removal.topic).is_some());
@@ -112,7 +112,7 @@ impl Job {
         self.states.extend(responses.into_iter().flatten());
     }
 
-    async fn ask_keeper(&mut self) {
+    async fn query_keeper(&mut self) {
         let wanted =
             Vec::from_iter(self.states.iter().filter_map(|(removal, state)| match *state {
                 Saving::NeedsPoint(end) if !self.is_in_point(removal, end) => {

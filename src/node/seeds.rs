@@ -5,7 +5,7 @@
 
 use super::Error;
 use super::broker::Broker;
-use crate::limits::FOUNDING_ANSWER_MS_MAX;
+use crate::limits::FOUNDING_RESPONSE_MS_MAX;
 use futures::future::join_all;
 use purlin_admin_api::findings::SEED_CONFLICT;
 use purlin_admin_api::health::Finding;
@@ -101,14 +101,14 @@ fn was_always_alone(broker: &Broker) -> bool {
 }
 
 async fn find_conflict(broker: &Broker, seeds: &[HostPort]) -> Option<Conflict> {
-    join_all(seeds.iter().map(|seed| ask(broker, seed.to_string())))
+    join_all(seeds.iter().map(|seed| query(broker, seed.to_string())))
         .await
         .into_iter()
         .flatten()
         .next()
 }
 
-async fn ask(broker: &Broker, seed: String) -> Option<Conflict> {
+async fn query(broker: &Broker, seed: String) -> Option<Conflict> {
     let identifying = async {
         match broker.peers.identify(&seed).await {
             // Another secure cluster has another CA, but tells its id to anybody.
@@ -116,7 +116,7 @@ async fn ask(broker: &Broker, seed: String) -> Option<Conflict> {
             found => found,
         }
     };
-    let within = Duration::from_millis(FOUNDING_ANSWER_MS_MAX);
+    let within = Duration::from_millis(FOUNDING_RESPONSE_MS_MAX);
     let theirs = tokio::time::timeout(within, identifying).await.ok()?.ok()?.cluster_id;
     let ours = broker.metadata.image().cluster_id();
     // Of two generations of one cluster, `discovery` stops the earlier.

@@ -174,7 +174,7 @@ pub fn serve(
     };
     let mut resolved = reviewed(
         with_known_keys(|known| sources.resolve(mode, known)),
-        security.asks_for_security(),
+        security.requests_security(),
     );
     resolved.problems.errors.extend(remote::unusable(&resolved));
     let Resolved { config, to_save, problems, .. } = resolved;

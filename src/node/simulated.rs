@@ -11,7 +11,7 @@ pub use services::{Refusal, Services, Transactor};
 pub use upkeep::{Symptom, Upkeep};
 
 use super::clock::CheckedClock;
-use super::petitions::{Fate, Petitions, Request};
+use super::controller_requests::{ControllerRequests, Fate, Request};
 use super::reconcile::{Fetchers, Reconciler, removal};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
@@ -91,7 +91,7 @@ impl Host {
                 core: Arc::new(Core { node, table, clock, config: Arc::new(config), statics }),
                 flusher,
                 notices: Arc::<Outbox>::clone(&outbox),
-                petitions: Arc::default(),
+                controller_requests: Arc::default(),
                 fetchers: outbox,
                 failed: Default::default(),
                 checkpoints: Default::default(),
@@ -132,7 +132,7 @@ impl Host {
     /// The command to propose. It stays the same until [`Self::proposed`].
     pub fn proposal(&mut self) -> Option<Command> {
         if self.requests.is_empty() {
-            self.requests = self.reconciler.petitions.requests().into();
+            self.requests = self.reconciler.controller_requests.requests().into();
         }
         Some(self.requests.front()?.command(self.reconciler.node, self.broker_epoch))
     }
@@ -140,14 +140,19 @@ impl Host {
     /// Takes the response to [`Self::proposal`], or `None` if the outcome is indeterminate.
     pub fn proposed(&mut self, response: Option<Response>) {
         let Some(request) = self.requests.pop_front() else { return };
-        let fate = response.map_or(Fate::Unknown, Fate::Answered);
-        self.reconciler.petitions.completed(request, fate, &self.reconciler.table, &self.image);
+        let fate = response.map_or(Fate::Unknown, Fate::Responded);
+        self.reconciler.controller_requests.completed(
+            request,
+            fate,
+            &self.reconciler.table,
+            &self.image,
+        );
     }
 
     /// Whether the controller knows of every failed replica, so that the node may be unfenced.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.reconciler.petitions.is_all_told()
+        self.reconciler.controller_requests.is_all_reported()
     }
 
     /// How many partitions did not open.
@@ -159,9 +164,9 @@ impl Host {
     /// The reports for recovery elections.
     #[must_use]
     pub fn log_reports(&self) -> Vec<LogReports> {
-        let petitions = &self.reconciler.petitions;
+        let controller_requests = &self.reconciler.controller_requests;
         let Core { table, node, .. } = &*self.reconciler.core;
-        petitions.evidence.reports(table, *node, self.broker_epoch)
+        controller_requests.evidence.reports(table, *node, self.broker_epoch)
     }
 
     /// Reviews the ISRs, retries partitions that stopped or did not open, and removes deleted ones.
@@ -221,9 +226,9 @@ impl Outbox {
         self.orders.lock()
     }
 
-    fn petition(&self, add: impl FnOnce(&Petitions)) {
+    fn queue_for_controller(&self, add: impl FnOnce(&ControllerRequests)) {
         if let Some(reconciler) = self.reconciler.upgrade() {
-            add(&reconciler.petitions);
+            add(&reconciler.controller_requests);
         }
     }
 }
@@ -256,11 +261,15 @@ impl Fetchers for Outbox {
 
 impl Notices for Outbox {
     fn isr_wanted(&self, name: &TopicPartition, topic_id: TopicId, proposal: IsrProposal) {
-        self.petition(|petitions| petitions.isr((topic_id, name.partition), proposal));
+        self.queue_for_controller(|controller_requests| {
+            controller_requests.isr((topic_id, name.partition), proposal)
+        });
     }
 
     fn storage_failed(&self, name: &TopicPartition, topic_id: TopicId, _: &str) {
-        self.petition(|petitions| petitions.failed((topic_id, name.partition)));
+        self.queue_for_controller(|controller_requests| {
+            controller_requests.failed((topic_id, name.partition))
+        });
     }
 
     fn log_start_moved(&self, _: &TopicPartition) {}

@@ -20,14 +20,14 @@ use super::secure::{self, AdminFile, Security, Upkeep};
 use super::services::{ControlService, ReplicaService};
 use super::throwaway::{self, Ports};
 use super::{
-    Error, advertise, changes, cleaner, defaults, discovery, founding, health, lag, outage,
-    petitions, registry, replenish, version,
+    Error, advertise, changes, cleaner, controller_requests, defaults, discovery, founding, health,
+    lag, outage, registry, replenish, version,
 };
+use purlin_base::env::batch_waker::BatchWaker;
 use purlin_base::env::clock::{Clock, SystemClock};
 use purlin_base::env::descriptors::{self, Shares};
 use purlin_base::env::disk::{Disk, RealDisk};
 use purlin_base::env::disk_watch::Activity;
-use purlin_base::env::doorbell::Doorbell;
 use purlin_base::env::file_cache::FileCache;
 use purlin_base::env::shutdown::{self, Shutdown, Trigger};
 use purlin_base::env::{memory, rng, spawn};
@@ -166,8 +166,8 @@ fn launch(
     let checked_clock = Arc::new(CheckedClock::new(Arc::new(SystemClock)));
     let clock: Arc<dyn Clock> = Arc::<CheckedClock>::clone(&checked_clock);
     let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
-    let asks_seeds = config.mode == StartMode::Init && !config.seeds.is_empty();
-    if asks_seeds && !data_dir::holds_node(&config.data_dir)? {
+    let queries_seeds = config.mode == StartMode::Init && !config.seeds.is_empty();
+    if queries_seeds && !data_dir::holds_node(&config.data_dir)? {
         let lobby = founding::Lobby { guard: security.early_admin_guard()?, ports, bound };
         // Connections to the lobby's ports end with this runtime.
         let waiting = runtime("purlin-founding", 1, CONTROL_BLOCKING_THREADS_MAX)?;
@@ -177,7 +177,7 @@ fn launch(
     if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {
         control.block_on(advertise::refuse_taken_rpc(&config))?;
         source = control.block_on(security.source_of_joiner(&config))?;
-        if source.is_some() || !security.asks_for_security() {
+        if source.is_some() || !security.requests_security() {
             let guest = Guest::new(&config.data_dir, source.clone(), security.allows_plaintext);
             control.block_on(guest.check_seeds(&config.seeds))?;
         }
@@ -472,8 +472,9 @@ impl Startup {
             trust: trust.as_deref(),
             guest: &guest,
         };
-        self.control
-            .block_on(candidate.persist(async || join::ask_in(&mut self.dir, &joiner).await))
+        self.control.block_on(
+            candidate.persist(async || join::request_admission(&mut self.dir, &joiner).await),
+        )
     }
 
     /// Refuses a copy of a node's directory, before it can vote.
@@ -593,7 +594,7 @@ impl Startup {
         let _inside = self.control.enter();
         // Removed once the metadata can no longer refuse the start, and before any partition opens.
         let clean_shutdown = checkpoint::take_clean_shutdown(&self.disk, &self.dir.logs_dir())
-            .map_err(|error| Error::Damaged(error.to_string()))?;
+            .map_err(|error| Error::Corrupt(error.to_string()))?;
         let registration = self.registration(clean_shutdown);
         let clock = Arc::clone(&self.clock);
         let peers = Arc::clone(&membership.peers);
@@ -609,11 +610,11 @@ impl Startup {
     ) -> Result<(Arc<Reconciler>, Arc<NodeNotices>), Error> {
         let flusher = Flusher::start(FLUSH_THREADS)
             .map_err(|error| Error::System { what: "the flusher's threads", error })?;
-        let doorbell = {
+        let batch_waker = {
             let _inside = self.data.enter();
-            Doorbell::install().map_err(|error| Error::System { what: "a pipe", error })?
+            BatchWaker::install().map_err(|error| Error::System { what: "a pipe", error })?
         };
-        flusher.wake_through(doorbell);
+        flusher.wake_through(batch_waker);
         let node = self.dir.identity().node_id;
         pool.limit_memory(self.config.broker.memory_budget());
         let fetchers = {
@@ -660,7 +661,7 @@ impl Startup {
             flusher,
             removal: removal(logs_disk),
             notices: Arc::<NodeNotices>::clone(&notices),
-            petitions: Arc::clone(&notices.petitions),
+            controller_requests: Arc::clone(&notices.controller_requests),
             fetchers: Arc::clone(&fetchers),
             failed: Default::default(),
             checkpoints: Default::default(),
@@ -773,8 +774,8 @@ impl Startup {
 
         let (taken, taking) = watch::channel(None);
         let following = follow(Arc::clone(reconciler), Arc::clone(broker), taken, stop());
-        let petitioning = petitions::carry(
-            Arc::clone(&notices.petitions),
+        let proposing = controller_requests::carry(
+            Arc::clone(&notices.controller_requests),
             Arc::clone(broker),
             Arc::clone(&reconciler.table),
             stop(),
@@ -787,7 +788,7 @@ impl Startup {
                 "change log",
                 changes::log(metadata.clone(), broker.node_id(), stop()),
             ),
-            self.spawn_control("petitions", petitioning),
+            self.spawn_control("petitions", proposing),
             self.spawn_control("metadata version", recorder.follow(stop())),
         ]);
         Ok(taking)
@@ -1015,7 +1016,7 @@ async fn take_up(parts: &Parts, mut taken: watch::Receiver<Option<Taken>>) -> Re
     // The first image that is taken up is as new as the registration.
     taken.wait_for(Option::is_some).await.map_err(ended)?;
     // Else it could be elected for records that were lost here.
-    parts.notices.petitions.all_told().await;
+    parts.notices.controller_requests.all_reported().await;
     // Before it gets any records that the other nodes' defaults might delete.
     defaults::publish(&parts.reconciler, &parts.metadata).await;
     // Before it stamps anything.

@@ -109,11 +109,13 @@ fn guard(
     trust: Option<&Trust>,
 ) -> Result<Guard, Error> {
     let all: Vec<&ListenerConfig> = listeners.configs().collect();
-    let asks = |it: &ListenerConfig| it.security.tls.as_ref().map(|tls| tls.files.client_auth);
-    let demands = |it: &&ListenerConfig| asks(it) == Some(ClientAuth::Required);
+    let client_auth_of =
+        |it: &ListenerConfig| it.security.tls.as_ref().map(|tls| tls.files.client_auth);
+    let demands = |it: &&ListenerConfig| client_auth_of(it) == Some(ClientAuth::Required);
     // As on the Kafka port, a certificate is a login only on a listener without SASL.
     let identifying = all.iter().find(|it| {
-        it.security.sasl.is_none() && asks(it).is_some_and(|auth| auth != ClientAuth::None)
+        it.security.sasl.is_none()
+            && client_auth_of(it).is_some_and(|auth| auth != ClientAuth::None)
     });
     let identifying = identifying.and_then(|it| it.security.tls.as_ref());
     let chosen = identifying.or_else(|| all.iter().find_map(|it| it.security.tls.as_ref()));

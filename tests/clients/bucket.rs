@@ -7,7 +7,7 @@ use crate::common::pipeline::java_in;
 use crate::common::ports::Ports;
 use crate::common::shell::{Guard, run};
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, binary, scratch, send_signal};
+use crate::common::{Node, NodeLocation, binary, scratch, send_signal};
 use purlin_client_core::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
@@ -271,8 +271,10 @@ fn tiered_cluster(server: &Server, dir: &std::path::Path) -> Cluster {
         .get_envs()
         .map(|(name, value)| format!("{}={}", name.display(), value.unwrap().display()));
     let within = Vec::from_iter(["env".to_owned()].into_iter().chain(keys));
-    let places = (1..=3)
-        .map(|id| Place { within: within.clone(), ..Place::loopback(&dir.join(id.to_string())) });
+    let locations = (1..=3).map(|id| NodeLocation {
+        within: within.clone(),
+        ..NodeLocation::loopback(&dir.join(id.to_string()))
+    });
     let settings = [
         "purlin.remote.url=s3://bucket/prod",
         "purlin.remote.upload.interval.ms=2000",
@@ -281,7 +283,7 @@ fn tiered_cluster(server: &Server, dir: &std::path::Path) -> Cluster {
         "transaction.state.log.num.partitions=3",
     ];
     Cluster::start_plan(Plan {
-        places: places.collect(),
+        locations: locations.collect(),
         extra: settings.map(|it| format!("--set={it}")).into(),
     })
 }

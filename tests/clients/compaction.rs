@@ -28,7 +28,7 @@ const FILLER: usize = 90;
 /// One key in so many updates is deleted.
 const DELETED_EVERY: u64 = 40;
 /// How long anything may stand still before the test gives up.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 /// How long a kill waits for the cleaner to be at work.
 const CLEANING_AWAITED: Duration = Duration::from_secs(10);
 /// Bytes on disk for each key at the end: key, value, and their share of a batch.
@@ -111,7 +111,7 @@ fn write(
         let mut record: BaseRecord<'_, str, str, usize> =
             BaseRecord::with_opaque_to(TOPIC, opaque).key(&name);
         record.payload = value.as_deref();
-        let deadline = Wait::up_to(PATIENCE).every_ms(5).start();
+        let deadline = Wait::up_to(TIMEOUT).every_ms(5).start();
         while let Err((error, back)) = producer.send(record) {
             let full = error.rdkafka_error_code() == Some(RDKafkaErrorCode::QueueFull);
             assert!(full, "an update is not taken: {error}");
@@ -120,7 +120,7 @@ fn write(
         }
         last.insert(key, value);
     }
-    producer.flush(PATIENCE).expect("all updates are written");
+    producer.flush(TIMEOUT).expect("all updates are written");
     last
 }
 
@@ -140,7 +140,7 @@ fn read(bootstrap: &str) -> BTreeMap<String, Vec<(i64, Option<String>)>> {
     let mut open = PARTITIONS;
     let mut moved = Instant::now();
     while open > 0 {
-        assert!(moved.elapsed() < PATIENCE, "reading stands still, {open} partitions are open");
+        assert!(moved.elapsed() < TIMEOUT, "reading stands still, {open} partitions are open");
         match consumer.poll(Duration::from_millis(200)) {
             Some(Ok(message)) => {
                 let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
@@ -220,7 +220,7 @@ fn the_last_value_of_every_key_survives_kill_nine_while_cleaning() {
             if now != moved.0 {
                 moved = (now, Instant::now());
             }
-            assert!(moved.1.elapsed() < PATIENCE, "nothing is acknowledged any more");
+            assert!(moved.1.elapsed() < TIMEOUT, "nothing is acknowledged any more");
         }
         cleaning += u64::from(kill(&mut node, &mut chance));
     }
@@ -229,7 +229,7 @@ fn the_last_value_of_every_key_survives_kill_nine_while_cleaning() {
     assert_eq!(*placed.lost.lock().expect("whole"), Vec::<String>::new(), "updates were given up");
 
     // The rest is compacted in the background, whenever that is.
-    let deadline = Wait::up_to(PATIENCE).every_ms(500).start();
+    let deadline = Wait::up_to(TIMEOUT).every_ms(500).start();
     let found = loop {
         let found = read(node.bootstrap());
         memory = memory.max(node.rss_bytes());

@@ -4,7 +4,7 @@ use crate::common::broker::Broker;
 use crate::common::cluster::{Cluster, metric};
 use crate::common::commands::{bench, finish, well_text};
 use crate::common::load::{Plan, Run};
-use crate::common::{Node, Place, scratch, tools};
+use crate::common::{Node, NodeLocation, scratch, tools};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -18,12 +18,12 @@ fn a_clock_an_hour_off_costs_nothing_and_is_said() {
                    test -n \"$LD_PRELOAD\" && exec \"$@\"";
     let time = ["env", "FAKETIME=+3600s", "FAKETIME_DONT_FAKE_MONOTONIC=1"];
     let within = [&time[..], &["sh", "-c", preload, "sh"]].concat();
-    let place = Place {
+    let location = NodeLocation {
         data: folder.path().join("data"),
         ip: "127.0.0.1".to_owned(),
         within: within.iter().map(|word| (*word).to_owned()).collect(),
     };
-    let ahead = Node::start_at(place, &["join", "--seed", &first.ready().rpc], Vec::new());
+    let ahead = Node::start_at(location, &["join", "--seed", &first.ready().rpc], Vec::new());
     let begun = Instant::now();
     let terms = || metric(&first.ready().admin, "purlin_metadata_term");
     let term = terms();

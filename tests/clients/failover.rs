@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 12;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long everything is quiet before a node goes, and at least watched afterwards.
 const AROUND: Duration = Duration::from_millis(1500);
@@ -70,7 +70,7 @@ fn led_by(view: &View, id: i32) -> usize {
 
 /// The one controller, once somebody says that it is.
 fn controller(cluster: &Cluster) -> i32 {
-    let deadline = Wait::up_to(PATIENCE).start();
+    let deadline = Wait::up_to(TIMEOUT).start();
     loop {
         if let Some(id) = cluster.controller() {
             return id;
@@ -81,8 +81,8 @@ fn controller(cluster: &Cluster) -> i32 {
 
 /// Brings about what the kind asks for, and gives the node that is to go.
 fn prepare(cluster: &Cluster, kind: Kind, round: u64) -> i32 {
-    cluster.wait_in_sync(PATIENCE);
-    cluster.elect_preferred(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
+    cluster.elect_preferred(TIMEOUT);
     let head = controller(cluster);
     let mut others = cluster.ids();
     others.retain(|id| *id != head);
@@ -94,7 +94,7 @@ fn prepare(cluster: &Cluster, kind: Kind, round: u64) -> i32 {
         Kind::Controller => {
             let words = ["node", "drain", &head.to_string()];
             cluster.command(&words).unwrap_or_else(|error| panic!("{error}"));
-            cluster.wait_until("the controller leads nothing", PATIENCE, |view| {
+            cluster.wait_until("the controller leads nothing", TIMEOUT, |view| {
                 led_by(view, head) == 0 && view.values().all(|one| one.leader.is_some())
             });
             head
@@ -122,14 +122,14 @@ fn one_round(cluster: &mut Cluster, run: &Run, kind: Kind, round: u64) -> Round 
         cluster.node(victim).kill_nine();
     }
     std::thread::sleep(AROUND);
-    run.load.wait_for_each(from_us, PATIENCE);
+    run.load.wait_for_each(from_us, TIMEOUT);
     let to_us = run.start.us();
     // What stood still when the node went was to be sent a little before.
     let gap_us = longest_gap_us(&run.load.since(from_us.saturating_sub(5_000_000)), from_us, to_us);
 
     let begin = Instant::now();
     cluster.restart(victim);
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
     let back = begin.elapsed();
     if kind == Kind::Controller {
         let words = ["node", "drain", &victim.to_string(), "--undo"];
@@ -187,7 +187,7 @@ fn soak_nothing_is_lost_whichever_node_goes() {
     let plan = Plan::new(TOPIC, PARTITIONS);
     // Lingering spares the CPU, but adds to the gaps.
     let run = Run::start(&cluster.clients(), if has_bounds { plan } else { plan.lingering(100) });
-    run.load.wait_for_more(1000, PATIENCE);
+    run.load.wait_for_more(1000, TIMEOUT);
     let mut table: BTreeMap<Kind, Vec<Round>> = BTreeMap::new();
     for round in 0..rounds {
         for kind in Kind::ALL {

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 const MEMBERS: usize = 50;
 const PARTITIONS: i32 = 100;
 const TOPIC: &str = "wide";
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const SESSION_MS: i32 = 120_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,13 +67,13 @@ async fn connect(bootstrap: &str, group: &Str) -> Connection {
         .expect("connected");
     let request =
         FindCoordinatorRequest { coordinator_keys: vec![group.clone()], ..Default::default() };
-    let deadline = Wait::up_to(PATIENCE).every_ms(100).start();
+    let deadline = Wait::up_to(TIMEOUT).every_ms(100).start();
     loop {
-        let answer = any.call(&request).await.expect("an answer");
-        let row = answer.coordinators.first().expect("a row");
+        let response = any.call(&request).await.expect("an answer");
+        let row = response.coordinators.first().expect("a row");
         if row.error_code == ErrorCode::None {
-            let place = format!("{}:{}", row.host, row.port);
-            return Connection::open(&address(&place), &options(), &Default::default())
+            let host_port = format!("{}:{}", row.host, row.port);
+            return Connection::open(&address(&host_port), &options(), &Default::default())
                 .await
                 .expect("connected");
         }
@@ -89,19 +89,19 @@ impl Link {
 
     /// Asks the coordinator. On a machine this busy a leadership may move at any time: then the next
     /// one is asked the same, as every client does.
-    async fn ask<R: Request>(
+    async fn send_request<R: Request>(
         &mut self,
         request: &R,
         code: fn(&R::Response) -> ErrorCode,
     ) -> R::Response {
-        let deadline = Wait::up_to(PATIENCE).every_ms(100).start();
+        let deadline = Wait::up_to(TIMEOUT).every_ms(100).start();
         loop {
-            let answer = self.connection.call(request).await.expect("an answer");
-            match code(&answer) {
+            let response = self.connection.call(request).await.expect("an answer");
+            match code(&response) {
                 ErrorCode::NotCoordinator
                 | ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::CoordinatorLoadInProgress => {}
-                _ => return answer,
+                _ => return response,
             }
             let report = || format!("the coordinator of {} never settles", self.group);
             deadline.pause_async(report).await;
@@ -115,7 +115,7 @@ async fn join_classic(mut link: Link) -> Member {
     let begin = Instant::now();
     let mut id = Str::EMPTY;
     loop {
-        assert!(begin.elapsed() < PATIENCE, "{} never gets whole", link.group);
+        assert!(begin.elapsed() < TIMEOUT, "{} never gets whole", link.group);
         let request = JoinGroupRequest {
             group_id: link.group.clone(),
             session_timeout_ms: SESSION_MS,
@@ -128,7 +128,7 @@ async fn join_classic(mut link: Link) -> Member {
             }],
             ..Default::default()
         };
-        let joined = link.ask(&request, |answer| answer.error_code).await;
+        let joined = link.send_request(&request, |response| response.error_code).await;
         match joined.error_code {
             ErrorCode::None => {}
             // A new coordinator does not know of ids that no generation has had yet.
@@ -161,7 +161,7 @@ async fn join_classic(mut link: Link) -> Member {
             assignments: assignments.collect(),
             ..Default::default()
         };
-        let synced = link.ask(&request, |answer| answer.error_code).await;
+        let synced = link.send_request(&request, |response| response.error_code).await;
         match synced.error_code {
             ErrorCode::RebalanceInProgress
             | ErrorCode::IllegalGeneration
@@ -178,7 +178,7 @@ async fn join_classic(mut link: Link) -> Member {
             tokio::time::sleep(Duration::from_millis(200)).await;
             let beat = heartbeat(&mut link, &id, epoch).await;
             match beat {
-                ErrorCode::None if begin.elapsed() < PATIENCE => {}
+                ErrorCode::None if begin.elapsed() < TIMEOUT => {}
                 ErrorCode::None | ErrorCode::RebalanceInProgress => break,
                 other => panic!("Heartbeat: {other:?}"),
             }
@@ -193,7 +193,7 @@ async fn heartbeat(link: &mut Link, id: &Str, epoch: i32) -> ErrorCode {
         member_id: id.clone(),
         ..Default::default()
     };
-    link.ask(&request, |answer| answer.error_code).await.error_code
+    link.send_request(&request, |response| response.error_code).await.error_code
 }
 
 /// Which members of a group have their share.
@@ -202,7 +202,7 @@ type Whole = Arc<[AtomicBool]>;
 /// Joins, and stays until everybody has their share of the partitions: what one has at first may be wanted
 /// back for another, and who falls silent meanwhile gives nothing back before its session ends.
 async fn join_consumer(mut link: Link, number: usize, whole: Whole) -> Member {
-    let deadline = Wait::up_to(PATIENCE).every_ms(200).start();
+    let deadline = Wait::up_to(TIMEOUT).every_ms(200).start();
     let id = Str::from(format!("member-{number:03}"));
     let mut epoch = 0;
     let mut owned: Vec<AssignedTopicPartitions> = Vec::new();
@@ -218,10 +218,10 @@ async fn join_consumer(mut link: Link, number: usize, whole: Whole) -> Member {
             topic_partitions: Some(owned.clone()),
             ..Default::default()
         };
-        let answer = link.ask(&request, |answer| answer.error_code).await;
-        assert_eq!(answer.error_code, ErrorCode::None, "{:?}", answer.error_message);
-        epoch = answer.member_epoch;
-        if let Some(assignment) = answer.assignment {
+        let response = link.send_request(&request, |response| response.error_code).await;
+        assert_eq!(response.error_code, ErrorCode::None, "{:?}", response.error_message);
+        epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
             owned = assignment.topic_partitions;
             // Said at once, so that others get what was given up.
             continue;
@@ -250,9 +250,9 @@ async fn beat(member: &mut Member, protocol: Protocol) -> Duration {
                 member_epoch: member.epoch,
                 ..Default::default()
             };
-            let answer = member.link.ask(&request, |answer| answer.error_code).await;
-            assert_eq!(answer.error_code, ErrorCode::None, "{} was put out", member.id);
-            member.epoch = answer.member_epoch;
+            let response = member.link.send_request(&request, |response| response.error_code).await;
+            assert_eq!(response.error_code, ErrorCode::None, "{} was put out", member.id);
+            member.epoch = response.member_epoch;
         }
     }
     begin.elapsed()
@@ -260,11 +260,11 @@ async fn beat(member: &mut Member, protocol: Protocol) -> Duration {
 
 /// The `share` of the sorted times that lies below, in milliseconds.
 fn at(times: &[Duration], share: f64) -> f64 {
-    let place = ((times.len() - 1) as f64 * share) as usize;
-    times[place].as_secs_f64() * 1e3
+    let index = ((times.len() - 1) as f64 * share) as usize;
+    times[index].as_secs_f64() * 1e3
 }
 
-fn tell(what: &str, mut times: Vec<Duration>) {
+fn report(what: &str, mut times: Vec<Duration>) {
     times.sort_unstable();
     println!(
         "{what}: {:.1} ms (p50), {:.1} ms (p99), {:.1} ms (max)",
@@ -306,7 +306,7 @@ async fn live(cluster: &Cluster, groups: usize, protocol: Protocol) {
     }
     let mut members = joining.join_all().await;
     println!("{protocol:?}: {} members in {groups} groups", members.len());
-    tell("  whole after", members.iter().map(|member| member.joined).collect());
+    report("  whole after", members.iter().map(|member| member.joined).collect());
 
     let (begin, cpu_before) = (Instant::now(), cpu_seconds(cluster));
     let mut times = Vec::new();
@@ -321,7 +321,7 @@ async fn live(cluster: &Cluster, groups: usize, protocol: Protocol) {
     let cpu = cpu_seconds(cluster) - cpu_before;
     let count = times.len();
     println!("  {count} heartbeats: {:.3} s of the nodes' CPU for 1,000", cpu * 1e3 / count as f64);
-    tell("  answered after", times);
+    report("  answered after", times);
     let bytes = memory(cluster).saturating_sub(before) / members.len() as u64;
     println!("  {bytes} bytes of memory for each member, of all nodes together");
     let ids: BTreeSet<(Str, Str)> =

@@ -14,7 +14,7 @@ use rdkafka::client::DefaultClientContext;
 use std::time::{Duration, Instant};
 
 const PARTITIONS: i32 = 3;
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Topics in one request.
 const AT_ONCE: usize = 100;
@@ -42,12 +42,12 @@ fn check_footprint(cluster: &Cluster, replicas: u64, when: &str) {
     }
 }
 
-fn told(what: &str, begin: Instant) {
+fn report(what: &str, begin: Instant) {
     println!("{what}: {} ms", begin.elapsed().as_millis());
 }
 
 fn is_whole(cluster: &Cluster, partitions: usize, what: &str) -> Duration {
-    cluster.wait_until(what, PATIENCE, |view| {
+    cluster.wait_until(what, TIMEOUT, |view| {
         view.len() == partitions && view.values().all(PartitionView::is_whole)
     })
 }
@@ -70,7 +70,7 @@ fn hundreds_of_topics_come_stay_and_go() {
     config.set("bootstrap.servers", cluster.bootstrap()).set("log_level", "0");
     let client: AdminClient<DefaultClientContext> = config.create().expect("an admin client");
     let options =
-        AdminOptions::new().operation_timeout(Some(PATIENCE)).request_timeout(Some(PATIENCE));
+        AdminOptions::new().operation_timeout(Some(TIMEOUT)).request_timeout(Some(TIMEOUT));
 
     let begin = Instant::now();
     for names in names.chunks(AT_ONCE) {
@@ -81,16 +81,16 @@ fn hundreds_of_topics_come_stay_and_go() {
             one.unwrap_or_else(|(topic, error)| panic!("{topic}: {error}"));
         }
     }
-    told(&format!("{topics} topics made"), begin);
+    report(&format!("{topics} topics made"), begin);
     is_whole(&cluster, partitions, "all in sync");
-    told("all led and in sync", begin);
+    report("all led and in sync", begin);
 
     let begin = Instant::now();
     let text = cluster.command(&["topic", "describe", &names[topics / 2]]).expect("described");
     assert!(text.contains(&names[topics / 2]), "{text}");
     let view = cluster.view().expect("answers");
     assert_eq!(view.len(), partitions);
-    told("one described by the command, all by a client", begin);
+    report("one described by the command, all by a client", begin);
     check_footprint(&cluster, partitions as u64, "idle");
 
     let load = |name: &String| {
@@ -98,24 +98,24 @@ fn hundreds_of_topics_come_stay_and_go() {
         Load::start(&cluster.bootstrap(), plan, Start::now())
     };
     let loads: Vec<Load> = names.iter().step_by(topics.div_ceil(5)).map(load).collect();
-    loads.iter().for_each(|load| load.wait_for_more(100, PATIENCE));
+    loads.iter().for_each(|load| load.wait_for_more(100, TIMEOUT));
     let victim = cluster.ids()[1];
     cluster.node(victim).kill_nine();
-    loads.iter().for_each(|load| load.wait_for_more(300, PATIENCE));
+    loads.iter().for_each(|load| load.wait_for_more(300, TIMEOUT));
     let begin = Instant::now();
     cluster.restart(victim);
-    told("the killed node is ready again", begin);
+    report("the killed node is ready again", begin);
     is_whole(&cluster, partitions, "all in sync again");
-    told("and back in every ISR", begin);
+    report("and back in every ISR", begin);
     for load in loads {
-        load.wait_for_more(100, PATIENCE);
+        load.wait_for_more(100, TIMEOUT);
         let sent = load.stop();
         assert!(sent.iter().all(|sent| sent.is_acknowledged()), "each record was acknowledged");
     }
     check_footprint(&cluster, partitions as u64, "after the restart");
 
     let begin = Instant::now();
-    let deadline = Wait::up_to(PATIENCE).every_ms(50).start();
+    let deadline = Wait::up_to(TIMEOUT).every_ms(50).start();
     for names in names.chunks(AT_ONCE) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let gone = block_on(client.delete_topics(&names, &options)).expect("an answer");
@@ -123,11 +123,11 @@ fn hundreds_of_topics_come_stay_and_go() {
             one.unwrap_or_else(|(topic, error)| panic!("{topic}: {error}"));
         }
     }
-    told("all deleted", begin);
-    cluster.wait_until("no topic is left", PATIENCE, |view| view.is_empty());
+    report("all deleted", begin);
+    cluster.wait_until("no topic is left", TIMEOUT, |view| view.is_empty());
     while cluster.nodes().iter().any(|node| directories(node) > 0) {
         deadline.pause(|| format!("directories are left:\n{}", cluster.logs()));
     }
-    told("no directory is left", begin);
+    report("no directory is left", begin);
     cluster.assert_alive();
 }

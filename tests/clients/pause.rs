@@ -21,7 +21,7 @@ const TOPIC: &str = "ledger";
 const PARTITIONS: i32 = 12;
 /// The last version that names topics.
 const FETCH_VERSION: i16 = 12;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The producer that writes through the stopped leader.
 const ZOMBIES_CLIENT: u32 = 1;
@@ -46,7 +46,7 @@ fn send_to_stopped(connections: Vec<(i32, Direct)>, run: &Run, number: &mut u64)
         connection.send(&request, PRODUCE_VERSION).expect("the system takes it");
         let now = run.start.us();
         let outcome = Outcome::Unknown;
-        let sent = Sent { id, partition, intended_us: now, answered_us: now, outcome };
+        let sent = Sent { id, partition, intended_us: now, responded_us: now, outcome };
         Waiting { connection, sent }
     });
     waiting.collect()
@@ -54,16 +54,16 @@ fn send_to_stopped(connections: Vec<(i32, Direct)>, run: &Run, number: &mut u64)
 
 /// What the node said once it went on. A commit in its old epoch would be an offset here.
 fn collect(waiting: Vec<Waiting>, run: &Run) -> Vec<Sent> {
-    let answered = waiting.into_iter().map(|mut one| {
-        let answer = one.connection.receive_produced();
-        one.sent.answered_us = run.start.us();
-        if let Ok(Ok(offset)) = answer {
+    let responded = waiting.into_iter().map(|mut one| {
+        let response = one.connection.receive_produced();
+        one.sent.responded_us = run.start.us();
+        if let Ok(Ok(offset)) = response {
             one.sent.outcome = Outcome::Acknowledged(offset);
         }
-        println!("    partition {:2}: {answer:?}", one.sent.partition);
+        println!("    partition {:2}: {response:?}", one.sent.partition);
         one.sent
     });
-    answered.collect()
+    responded.collect()
 }
 
 #[test]
@@ -74,15 +74,15 @@ fn a_leader_that_was_paused_commits_nothing_and_follows() {
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
     let run =
         Run::start(&cluster.clients(), Plan::new(TOPIC, PARTITIONS).impatient().lingering(50));
-    run.load.wait_for_more(1000, PATIENCE);
+    run.load.wait_for_more(1000, TIMEOUT);
     let (mut zombies, mut number) = (Vec::new(), 0);
     for round in 0..rounds {
-        cluster.wait_in_sync(PATIENCE);
+        cluster.wait_in_sync(TIMEOUT);
         let ids = cluster.ids();
         let view = cluster.view().expect("answers");
         // In turn, so that a former zombie leads what another one led.
-        let place = usize::try_from(round).expect("small") % ids.len();
-        let in_turn = ids.iter().cycle().skip(place).take(ids.len());
+        let index = usize::try_from(round).expect("small") % ids.len();
+        let in_turn = ids.iter().cycle().skip(index).take(ids.len());
         let victim = *in_turn.max_by_key(|id| led_by(&view, **id).len().min(1)).expect("nodes");
         let led = led_by(&view, victim);
         let address = cluster.node(victim).bootstrap().to_owned();
@@ -94,18 +94,18 @@ fn a_leader_that_was_paused_commits_nothing_and_follows() {
         cluster.node(victim).signal(Signal::STOP);
         let stopped = Instant::now();
         let others = cluster.bootstrap_without(&[victim]);
-        let moved = cluster.wait_until_at(&others, "other leaders", PATIENCE, |view| {
+        let moved = cluster.wait_until_at(&others, "other leaders", TIMEOUT, |view| {
             led_by(view, victim).is_empty() && view.values().all(|one| one.leader.is_some())
         });
         let waiting = send_to_stopped(connections, &run, &mut number);
-        run.load.wait_for_each(from_us, PATIENCE);
+        run.load.wait_for_each(from_us, TIMEOUT);
         std::thread::sleep(pause.saturating_sub(stopped.elapsed()));
         cluster.node(victim).signal(Signal::CONT);
         let begin = Instant::now();
-        let answers = collect(waiting, &run);
+        let responses = collect(waiting, &run);
         // The one that slept may still show what was before.
         let whole = |view: &View| view.values().all(PartitionView::is_whole);
-        cluster.wait_until_at(&others, "every replica in sync", PATIENCE, whole);
+        cluster.wait_until_at(&others, "every replica in sync", TIMEOUT, whole);
         let back = begin.elapsed();
         println!(
             "round {round:2}: node {victim} led {:2}, others lead after {:5} ms, back in every ISR \
@@ -114,9 +114,10 @@ fn a_leader_that_was_paused_commits_nothing_and_follows() {
             moved.as_millis(),
             back.as_millis()
         );
-        let committed: Vec<&Sent> = answers.iter().filter(|sent| sent.is_acknowledged()).collect();
+        let committed: Vec<&Sent> =
+            responses.iter().filter(|sent| sent.is_acknowledged()).collect();
         assert!(committed.is_empty(), "the zombie committed: {committed:?}");
-        zombies.extend(answers);
+        zombies.extend(responses);
     }
     let errors = run.load.errors();
     let mut history = run.finish(false);
@@ -144,7 +145,7 @@ fn soak_short_pauses_leave_the_group_with_a_controller() {
     // Candidates skip terms, so the term does not count elections.
     let elections = |cluster: &Cluster| cluster.logs().matches("standing for election").count();
     let controller = |cluster: &Cluster| {
-        let deadline = Wait::up_to(PATIENCE).start();
+        let deadline = Wait::up_to(TIMEOUT).start();
         loop {
             if let Some(id) = cluster.controller() {
                 return id;
@@ -154,9 +155,9 @@ fn soak_short_pauses_leave_the_group_with_a_controller() {
     };
     for round in 0..rounds {
         let ids = cluster.ids();
-        let place = usize::try_from(round).expect("small") % ids.len();
+        let index = usize::try_from(round).expect("small") % ids.len();
         let before = elections(&cluster);
-        let victim = if round % 3 == 2 { ids[place] } else { controller(&cluster) };
+        let victim = if round % 3 == 2 { ids[index] } else { controller(&cluster) };
         let pause = Duration::from_millis(600 + round * 397 % 1150);
         cluster.node(victim).signal(Signal::STOP);
         std::thread::sleep(pause);
@@ -170,7 +171,7 @@ fn soak_short_pauses_leave_the_group_with_a_controller() {
         assert!(begun <= 20, "{begun} elections without a controller\n{}", cluster.logs());
     }
     assert!(elections(&cluster) > 0, "no pause caused an election\n{}", cluster.logs());
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
     cluster.assert_alive();
 }
 
@@ -182,7 +183,7 @@ fn a_leader_that_is_cut_off_calls_no_offset_out_of_range() {
     cluster.create_topic(TOPIC, 1, 3, &[]);
     let leader = cluster.view().expect("answers")[&(TOPIC.to_owned(), 0)].leader.expect("a leader");
     let address = cluster.node(leader).bootstrap().to_owned();
-    let mut connection = Direct::connect(&address, PATIENCE).expect("connects");
+    let mut connection = Direct::connect(&address, TIMEOUT).expect("connects");
     let partition = FetchPartition {
         fetch_offset: Offset(100),
         current_leader_epoch: LeaderEpoch::NONE,
@@ -195,17 +196,17 @@ fn a_leader_that_is_cut_off_calls_no_offset_out_of_range() {
         ..Default::default()
     };
     let request = FetchRequest { max_bytes: 1000, topics: vec![topic], ..Default::default() };
-    let mut ask = || {
-        let answer = connection.call(&request, FETCH_VERSION).expect("an answer");
-        answer.responses[0].partitions[0].error_code
+    let mut query = || {
+        let response = connection.call(&request, FETCH_VERSION).expect("an answer");
+        response.responses[0].partitions[0].error_code
     };
-    assert_eq!(ask(), ErrorCode::OffsetOutOfRange, "whoever leads for certain says so");
+    assert_eq!(query(), ErrorCode::OffsetOutOfRange, "whoever leads for certain says so");
     let others: Vec<i32> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
     others.iter().for_each(|id| cluster.node(*id).signal(Signal::STOP));
-    let deadline = Wait::up_to(PATIENCE).start();
-    while ask() == ErrorCode::OffsetOutOfRange {
+    let deadline = Wait::up_to(TIMEOUT).start();
+    while query() == ErrorCode::OffsetOutOfRange {
         deadline.pause(|| "it still says so");
     }
-    assert_eq!(ask(), ErrorCode::NotLeaderOrFollower);
+    assert_eq!(query(), ErrorCode::NotLeaderOrFollower);
     others.iter().for_each(|id| cluster.node(*id).signal(Signal::CONT));
 }

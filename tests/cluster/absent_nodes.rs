@@ -4,7 +4,7 @@ use crate::common::cluster::Cluster;
 use crate::common::commands::well_text;
 use crate::common::direct;
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use crate::recovery::{restore, segment, snapshot};
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
@@ -174,8 +174,8 @@ fn voters_that_stopped_at_different_times_notice_a_replacement_by_an_unknown_nod
     let copy = live_snapshot(cluster.node(2), "common");
     let folder = scratch("witnesses-");
     let seed = cluster.node(3).ready().rpc.clone();
-    let place = Place::loopback(&folder.path().join("4"));
-    roll_back(cluster.with(Node::start_at(place, &["join", "--seed", &seed], vec![])), &copy);
+    let location = NodeLocation::loopback(&folder.path().join("4"));
+    roll_back(cluster.with(Node::start_at(location, &["join", "--seed", &seed], vec![])), &copy);
 }
 
 // CI has this in `clean_stops_end_only_the_waits_that_rest_on_silence` and
@@ -186,7 +186,7 @@ fn soak_voters_that_wait_for_all_notice_a_replacement_by_an_unknown_node() {
     let folder = scratch("witnesses-");
     let start = |name: &str, how: &[&str]| {
         Node::start_at(
-            Place::loopback(&folder.path().join(name)),
+            NodeLocation::loopback(&folder.path().join(name)),
             how,
             vec![format!("--set={COLD_START}=all")],
         )

@@ -70,8 +70,8 @@ pub fn record(time_ms: i64, key: &str, value: Option<&str>) -> BatchBuilder {
 /// The node that leads a topic's partition.
 pub fn leader(cluster: &Cluster, topic: &str) -> Direct {
     let id = eventually("a leader", || cluster.view().ok()?.get(&(topic.to_owned(), 0))?.leader);
-    let place = cluster.ids().iter().position(|other| *other == id).expect("a node");
-    cluster.nodes()[place].direct()
+    let index = cluster.ids().iter().position(|other| *other == id).expect("a node");
+    cluster.nodes()[index].direct()
 }
 
 /// Writes a batch with `acks=all`, through leader changes.
@@ -133,8 +133,8 @@ impl Transactional {
 
     fn coordinator(cluster: &Cluster, id: &str) -> Direct {
         let node = coordinator_of(cluster, 1, id);
-        let place = cluster.ids().iter().position(|other| *other == node).expect("a node");
-        cluster.nodes()[place].direct()
+        let index = cluster.ids().iter().position(|other| *other == node).expect("a node");
+        cluster.nodes()[index].direct()
     }
 
     /// Returns only once the previous transaction is complete.

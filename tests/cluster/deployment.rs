@@ -5,7 +5,7 @@ use crate::common::node::{command_on, spawn};
 use crate::common::ports::Ports;
 use crate::common::shell::{Output, run};
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use std::path::Path;
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ fn the_images_health_check_needs_no_login_and_fails_unless_the_node_is_ready() {
     for how in [&["init"][..], &["init", "--secure"][..]] {
         let folder = scratch("deployment-");
         let data = folder.path().join("data");
-        let mut node = Node::start_at(Place::loopback(&data), how, Vec::new());
+        let mut node = Node::start_at(NodeLocation::loopback(&data), how, Vec::new());
         WAIT.until("a healthy container", || health_check(&data, &[]).success);
         node.kill_nine();
         let down = health_check(&data, &[]);

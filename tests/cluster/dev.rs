@@ -230,8 +230,8 @@ fn chaos_follows_its_seed_and_loses_nothing() {
 fn a_node_behind_a_mapped_port_works_and_can_be_told_its_address() {
     let (mut cluster, mut links) =
         (Cluster::start_with(1, &["--advertise", "127.0.0.1:1"]), Links::default());
-    let (mapped, stranger) = (links.relay_to(&cluster.bootstrap()), Cluster::start(1));
-    let pair = Pair::new(&mapped, &stranger.bootstrap(), "orders");
+    let (mapped, foreign) = (links.relay_to(&cluster.bootstrap()), Cluster::start(1));
+    let pair = Pair::new(&mapped, &foreign.bootstrap(), "orders");
     pair.run("a topic create $T; put a one; is one values a; a cluster health; says 'advertises 127.0.0.1:1,' a cluster health");
     let console = Rest(cluster.node(1).ready().admin.clone());
     assert!(console.get("/api/v1/topics").ok().to_string().contains("orders"));

@@ -2,7 +2,7 @@
 
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::wait::eventually;
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 
 const ADVICE: &str = "cargo install --locked";
 
@@ -41,8 +41,8 @@ fn the_variable_of_the_unit_tests_plants_no_bug_in_a_node() {
     let folder = scratch("development-");
     let within = ["env", "PURLIN_TEST_MUTANT=ExtensionsUndecodable"].map(String::from).into();
     let first = Node::init(&[]);
-    let place = Place { within, ..Place::loopback(folder.path()) };
-    let second = Node::start_at(place, &["join", "--seed", &first.ready().rpc], Vec::new());
+    let location = NodeLocation { within, ..NodeLocation::loopback(folder.path()) };
+    let second = Node::start_at(location, &["join", "--seed", &first.ready().rpc], Vec::new());
     let create = ["topic", "create", "orders", "-r", "2", "--config", "retention.ms=5000"];
     well_text(&mut purlin_at(first.bootstrap(), &create));
     eventually("its replica", || second.data().join("logs/orders-0").exists().then_some(()));

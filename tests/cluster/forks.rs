@@ -12,11 +12,11 @@ use std::time::Duration;
 const HEALTH: [&str; 2] = ["cluster", "health"];
 
 /// Starts a node whose history the cluster has lost. It must end, and health must name it.
-pub fn assert_reported(cluster: &mut Cluster, witness: i32) {
-    let mut start = cluster.node(witness).command(&["start"]);
+pub fn assert_reported(cluster: &mut Cluster, bystander: i32) {
+    let mut start = cluster.node(bystander).command(&["start"]);
     let ended = run(&mut start, LIMIT).expect("the node ends by itself");
     assert!(!ended.success && ended.all().contains("changes were lost"), "{}", ended.all());
-    let copy = format!("the only copy of their records is on node {witness};");
+    let copy = format!("the only copy of their records is on node {bystander};");
     cluster.wait_for_output(&HEALTH, &copy);
     cluster.wait_for_code("history_forked");
     let health = cluster.command(&HEALTH).expect_err("not healthy");
@@ -25,8 +25,8 @@ pub fn assert_reported(cluster: &mut Cluster, witness: i32) {
 }
 
 /// Runs the export that health advises, for one topic, and writes its records back.
-fn write_back(cluster: &mut Cluster, witness: i32, topic: &str) {
-    let data = cluster.node(witness).data().to_owned();
+fn write_back(cluster: &mut Cluster, bystander: i32, topic: &str) {
+    let data = cluster.node(bystander).data().to_owned();
     let mut export = purlin_at(&cluster.bootstrap(), &["log", "export", "--missing", "--data-dir"]);
     let exported = well_text(export.arg(&data));
     let of_topic = |line: &&str| line.contains(&format!("\"topic\":\"{topic}\""));
@@ -66,9 +66,10 @@ fn health_names_the_intact_voter_and_its_advice_recovers_the_records() {
 
     // Neither a replacement, nor restarts of either side, touch the copy or end the report.
     cluster.output("cluster config set purlin.rebalance.node.timeout.ms=1000 --node 2");
-    let place = crate::common::Place::loopback(&cluster.node(2).data().with_extension("new"));
+    let location =
+        crate::common::NodeLocation::loopback(&cluster.node(2).data().with_extension("new"));
     let seed = cluster.node(1).ready().rpc.clone();
-    let mut cluster = cluster.with(Node::start_at(place, &["join", "--seed", &seed], vec![]));
+    let mut cluster = cluster.with(Node::start_at(location, &["join", "--seed", &seed], vec![]));
     cluster.wait_until("the new replica", LIMIT, |view| {
         let now = &view[&("t".to_owned(), 0)];
         now.is_whole() && !now.replicas.contains(&2)

@@ -20,7 +20,7 @@ fn sound() -> History {
         id: id(number),
         partition: i32::try_from(number % 2).expect("small"),
         intended_us: number * 1000,
-        answered_us: number * 1000 + 500,
+        responded_us: number * 1000 + 500,
         outcome: Outcome::Acknowledged(i64::try_from(number / 2).expect("small")),
     };
     let mut reading = Reading { reader: "reader".to_owned(), ..Reading::default() };
@@ -32,8 +32,8 @@ fn sound() -> History {
     let mark = |at: u64, node: i32, offset: i64| Watermark {
         node,
         partition: 0,
-        asked_us: at,
-        answered_us: at + 10,
+        requested_us: at,
+        responded_us: at + 10,
         offset,
     };
     History {
@@ -164,7 +164,7 @@ fn a_high_watermark_that_goes_back_is_found() {
     });
     assert_eq!(faults, [], "a zombie may be behind");
     let faults = after(|history| {
-        history.watermarks[1].asked_us = 5;
+        history.watermarks[1].requested_us = 5;
         history.watermarks[1].offset = 0;
     });
     assert_eq!(faults, [], "two questions at the same time may be answered in any order");

@@ -2,22 +2,23 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::wait::eventually;
-use crate::common::{Node, Place, scratch};
+use crate::common::{Node, NodeLocation, scratch};
 use purlin_base::protocol::messages::metadata::MetadataRequest;
 use serde_json::{Value, json};
 
 /// Three nodes, the third with a planted bug, after a topic with a config was created.
 fn with_bug_in_node_3(bug: &str, check: impl FnOnce(&mut Cluster)) {
     let folder = scratch("health-");
-    let mut places = ["1", "2", "3"].map(|name| Place::loopback(&folder.path().join(name)));
-    places[2].within = crate::common::with_bug(bug);
+    let mut locations =
+        ["1", "2", "3"].map(|name| NodeLocation::loopback(&folder.path().join(name)));
+    locations[2].within = crate::common::with_bug(bug);
     // A single voter keeps the faulty node from becoming the controller.
     let extra = ["--set", "purlin.metadata.voters=1"].map(String::from).to_vec();
-    let [first, others @ ..] = places;
+    let [first, others @ ..] = locations;
     let mut nodes = vec![Node::start_at(first, &["init"], extra.clone())];
     let seed = nodes[0].ready().rpc.clone();
     nodes.extend(
-        others.map(|place| Node::start_at(place, &["join", "--seed", &seed], extra.clone())),
+        others.map(|location| Node::start_at(location, &["join", "--seed", &seed], extra.clone())),
     );
     let mut cluster = Cluster::of(nodes);
     cluster.wait_healthy();
@@ -56,8 +57,11 @@ fn single_replicas_are_a_warning_once_there_are_several_nodes() {
     assert_eq!(cluster.json("cluster health")["warnings"], json!([]));
 
     let (folder, seed) = (scratch("health-"), cluster.node(1).ready().rpc.clone());
-    let _second =
-        Node::start_at(Place::loopback(folder.path()), &["join", "--seed", &seed], Vec::new());
+    let _second = Node::start_at(
+        NodeLocation::loopback(folder.path()),
+        &["join", "--seed", &seed],
+        Vec::new(),
+    );
     let health = ["cluster", "health"];
     cluster.wait_for_output(
         &health,

@@ -1,5 +1,6 @@
 //! Tests of the real binary that need neither root nor third-party software.
 
+mod absent_nodes;
 mod access;
 mod audit;
 mod backup;
@@ -48,7 +49,6 @@ mod stored_leniently;
 mod tiering;
 mod transactions;
 mod wal;
-mod witnesses;
 
 use purlin_test_support as common;
 use purlin_test_support::seed;

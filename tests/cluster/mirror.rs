@@ -10,7 +10,7 @@ use crate::common::cluster::Cluster;
 use crate::common::mirror::{self, Pair, QUICK_CLEANER};
 use crate::common::neighbours::connect;
 use crate::common::script::Site;
-use crate::common::{Node, Place, msg, scratch, wire};
+use crate::common::{Node, NodeLocation, msg, scratch, wire};
 use purlin_admin_api::tags::MIRROR_TAG;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::describe_cluster::{
@@ -314,8 +314,8 @@ fn s16_another_cluster_at_the_address_is_not_copied_and_nothing_expires() {
     let pair = Pair::new(source.bootstrap(), target.bootstrap(), "t");
     pair.run("a topic create t -p 1 -c retention.ms=1; put a old; mirror; same");
     source.kill_nine();
-    let place = Place::loopback(&pair.shell.folder.path().join("other"));
-    let _other = Node::start_at(place, &["init", "--kafka", source.bootstrap()], Vec::new());
+    let location = NodeLocation::loopback(&pair.shell.folder.path().join("other"));
+    let _other = Node::start_at(location, &["init", "--kafka", source.bootstrap()], Vec::new());
     pair.run(r#"
         soon a topic create t -p 1; put a new new
         soon says 'another cluster' m describe; fails 'another cluster' m verify; fails 'another cluster' m update --from $A; is old values b
@@ -328,7 +328,7 @@ fn s18_logins_rights_and_secrets() {
     let folder = scratch("mirror-");
     let [source, target] = ["a", "b"].map(|name| {
         Node::start_at(
-            Place::loopback(&folder.path().join(name)),
+            NodeLocation::loopback(&folder.path().join(name)),
             &["init", "--secure"],
             SMALL.map(str::to_owned).into(),
         )
@@ -468,7 +468,7 @@ fn s22_many_partitions_share_connections_and_a_rate_limit() {
     let source = Node::start_on(
         &crate::common::binary(),
         ports,
-        Place::loopback(&folder.path().join("data")),
+        NodeLocation::loopback(&folder.path().join("data")),
         &["init"],
         vec!["--advertise".to_owned(), relay.clone()],
     );

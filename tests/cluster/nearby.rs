@@ -4,7 +4,7 @@ use crate::common::cluster::Cluster;
 use crate::common::direct::Direct;
 use crate::common::wait::eventually;
 use crate::common::wire::{Topic, fetch_request, row_of};
-use crate::common::{Node, Place, scratch};
+use crate::common::{Node, NodeLocation, scratch};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::fetch::{FetchRequest, PartitionData};
 use purlin_base::types::{NodeId, TopicId};
@@ -20,7 +20,7 @@ fn near(offset: i64) -> FetchRequest {
     FetchRequest { rack_id: "b".into(), max_wait_ms: 0, ..fetch_request(&topic, offset) }
 }
 
-fn ask(connection: &mut Direct, request: &FetchRequest) -> PartitionData {
+fn send_request(connection: &mut Direct, request: &FetchRequest) -> PartitionData {
     row_of(&connection.call(request, VERSION).expect("a response"))
 }
 
@@ -37,10 +37,12 @@ fn assert_sent_back(row: &PartitionData) {
 /// Waits until the leader offers the follower, and that serves. Returns the connection with the offer.
 fn wait_for_offer(cluster: &mut Cluster) -> Direct {
     let mut follower = cluster.node(2).direct();
-    eventually("the follower serves", || has_records(&ask(&mut follower, &near(0))).then_some(()));
+    eventually("the follower serves", || {
+        has_records(&send_request(&mut follower, &near(0))).then_some(())
+    });
     let mut leader = cluster.node(1).direct();
     eventually("an offer", || {
-        (ask(&mut leader, &near(0)).preferred_read_replica == FOLLOWER).then_some(())
+        (send_request(&mut leader, &near(0)).preferred_read_replica == FOLLOWER).then_some(())
     });
     leader
 }
@@ -51,14 +53,14 @@ fn a_follower_in_maintenance_or_out_of_sync_sends_its_consumers_to_the_leader() 
     let folder = scratch("nearby-");
     let first = Cluster::start(1);
     let seed = first.nodes()[0].ready().rpc.clone();
-    let place = Place::loopback(&folder.path().join("2"));
+    let location = NodeLocation::loopback(&folder.path().join("2"));
     let rack = vec!["--rack".to_owned(), "b".to_owned()];
-    let mut cluster = first.with(Node::start_at(place, &["join", "--seed", &seed], rack));
+    let mut cluster = first.with(Node::start_at(location, &["join", "--seed", &seed], rack));
     cluster.fill("t", &[1, 2]);
 
     // The leader cannot know why a consumer has come back, so it serves it.
     let mut returned = wait_for_offer(&mut cluster);
-    assert!(has_records(&ask(&mut returned, &near(0))));
+    assert!(has_records(&send_request(&mut returned, &near(0))));
 
     // An idle partition keeps its consumer. The long poll continues a session, and names nothing.
     let mut parked = cluster.node(2).direct();
@@ -77,7 +79,10 @@ fn a_follower_in_maintenance_or_out_of_sync_sends_its_consumers_to_the_leader() 
     parked.send(&poll, VERSION).expect("sent");
     cluster.output("node maintenance 2");
     assert_sent_back(&row_of(&parked.receive::<FetchRequest>(VERSION).expect("the poll ends")));
-    assert!(has_records(&ask(&mut cluster.node(1).direct(), &near(0))), "nothing is offered");
+    assert!(
+        has_records(&send_request(&mut cluster.node(1).direct(), &near(0))),
+        "nothing is offered"
+    );
     assert!(has_records(&parked.fetch("t", 0)), "a consumer without a rack misses nothing");
     cluster.output("node maintenance 2 --undo");
     wait_for_offer(&mut cluster);
@@ -93,10 +98,15 @@ fn a_follower_in_maintenance_or_out_of_sync_sends_its_consumers_to_the_leader() 
     cluster.restart(2);
     let mut behind = cluster.node(2).direct();
     let debugging = FetchRequest { replica_id: NodeId(-2), rack_id: "".into(), ..near(0) };
-    eventually("the replica is open", || has_records(&ask(&mut behind, &debugging)).then_some(()));
-    assert_sent_back(&ask(&mut behind, &near(0)));
+    eventually("the replica is open", || {
+        has_records(&send_request(&mut behind, &debugging)).then_some(())
+    });
+    assert_sent_back(&send_request(&mut behind, &near(0)));
     assert_eq!(behind.fetch("t", 0).error_code, ErrorCode::NotLeaderOrFollower);
-    assert!(has_records(&ask(&mut cluster.node(1).direct(), &near(0))), "nothing is offered");
+    assert!(
+        has_records(&send_request(&mut cluster.node(1).direct(), &near(0))),
+        "nothing is offered"
+    );
     cluster.output(&format!("cluster config unset {RATE}"));
     wait_for_offer(&mut cluster);
 }

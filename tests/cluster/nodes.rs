@@ -5,10 +5,10 @@ use crate::common::cluster::Cluster;
 use crate::common::ports::Ports;
 use crate::common::shell::run;
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, node, purlin, scratch};
+use crate::common::{Node, NodeLocation, node, purlin, scratch};
 use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use purlin_rpc::Identity;
-use purlin_rpc::handshake::{Reason, Refusal, answer_bytes};
+use purlin_rpc::handshake::{Reason, Refusal, response_bytes};
 use serde_json::Value;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -115,11 +115,11 @@ fn soak_a_join_that_is_killed_at_any_moment_goes_on_as_the_same_node() {
     }
     let whole = data.join("meta.properties").exists() && !data.join("joining").exists();
     let how: &[&str] = if whole { &["start"] } else { &["join", "--seed", &seed] };
-    let joined = Node::start_at(Place::loopback(&data), how, Vec::new());
+    let joined = Node::start_at(NodeLocation::loopback(&data), how, Vec::new());
     assert_eq!(joined.ready().node, "2", "one directory, one id");
     drop(joined);
     let next = Node::start_at(
-        Place::loopback(&folder.path().join("next")),
+        NodeLocation::loopback(&folder.path().join("next")),
         &["join", "--seed", &seed],
         Vec::new(),
     );
@@ -158,8 +158,11 @@ fn seeds_that_are_none_are_named_with_what_is_wrong() {
     assert!(code == 2 && text.contains("HOST:PORT"), "{code}: {text}");
     // The next try with the right one works in the same directory.
     let data = folder.path().join("nobody");
-    let joined =
-        Node::start_at(Place::loopback(&data), &["join", "--seed", &node.ready().rpc], Vec::new());
+    let joined = Node::start_at(
+        NodeLocation::loopback(&data),
+        &["join", "--seed", &node.ready().rpc],
+        Vec::new(),
+    );
     assert_eq!(joined.ready().cluster, node.ready().cluster);
 }
 
@@ -168,7 +171,7 @@ fn seeds_that_are_none_are_named_with_what_is_wrong() {
 fn a_seed_of_a_newer_release_is_refused_by_name_at_once() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let seed = listener.local_addr().expect("bound").to_string();
-    let asked = std::thread::spawn(move || {
+    let requested = std::thread::spawn(move || {
         let identity = Identity {
             cluster_id: ClusterId([1; 16]),
             node_id: NodeId(1),
@@ -177,14 +180,14 @@ fn a_seed_of_a_newer_release_is_refused_by_name_at_once() {
         };
         let mut refusal = Refusal::new(identity, Reason::Version, "other protocol versions");
         refusal.versions = (7, 9);
-        let answer = answer_bytes(&Err(refusal));
+        let response = response_bytes(&Err(refusal));
         for _ in 0..5 {
             let (mut socket, _) = listener.accept().expect("a caller");
             let mut preamble = [0; 8];
             socket.read_exact(&mut preamble).expect("a hello");
             let mut hello = vec![0; usize::from(u16::from_be_bytes([preamble[6], preamble[7]]))];
             socket.read_exact(&mut hello).expect("the whole hello");
-            socket.write_all(&answer).expect("answered");
+            socket.write_all(&response).expect("answered");
         }
     });
     let folder = scratch("newer-");
@@ -197,7 +200,7 @@ fn a_seed_of_a_newer_release_is_refused_by_name_at_once() {
         assert!(!text.contains("rpc address"), "not a matter of ports: {text}");
     }
     // One call each, after the joiner's three probes: nothing was tried again.
-    asked.join().expect("five calls");
+    requested.join().expect("five calls");
 }
 
 #[test]
@@ -216,7 +219,8 @@ fn init_founds_no_second_cluster_beside_its_seeds() {
         assert!(text.contains(part.as_str()), "{part} in {text}");
     }
     // Nothing was left that would be in the way of it.
-    let joined = Node::start_at(Place::loopback(&data), &["join", "--seed", &seed], Vec::new());
+    let joined =
+        Node::start_at(NodeLocation::loopback(&data), &["join", "--seed", &seed], Vec::new());
     assert_eq!(joined.ready().cluster, first.ready().cluster);
 }
 
@@ -275,7 +279,8 @@ fn soak_a_node_that_lost_its_disk_gets_a_new_id_or_is_refused_with_the_way_out()
     assert_eq!(code, 2, "{text}");
     assert!(text.contains("--node-id") && text.contains("purlin node remove 3"), "{text}");
     std::fs::remove_dir_all(&data).expect("removed");
-    let fresh = Node::start_at(Place::loopback(&data), &["join", "--seed", &seed], Vec::new());
+    let fresh =
+        Node::start_at(NodeLocation::loopback(&data), &["join", "--seed", &seed], Vec::new());
     assert_eq!(fresh.ready().node, "4", "a new disk is a new node");
 }
 
@@ -297,7 +302,7 @@ fn soak_two_processes_with_one_id_never_both_serve() {
     assert!(cluster.node(2).terminate().success());
     std::fs::remove_dir_all(&copy).expect("removed");
     copy_dir(cluster.node(2).data(), &copy);
-    let moved = Node::start_at(Place::loopback(&copy), &["start"], Vec::new());
+    let moved = Node::start_at(NodeLocation::loopback(&copy), &["start"], Vec::new());
     assert_eq!(moved.ready().node, "2");
 }
 
@@ -390,9 +395,9 @@ fn more_replicas_come_with_one_command_once_nodes_have_joined() {
     on_first(&["topic", "create", "chosen", "-r", "1"]);
     let folder = scratch("grow-");
     let seed = first.ready().rpc.clone();
-    let place = |name: &str| Place::loopback(&folder.path().join(name));
-    let _second = Node::start_at(place("2"), &["join", "--seed", &seed], Vec::new());
-    let _third = Node::start_at(place("3"), &["join", "--seed", &seed], Vec::new());
+    let location = |name: &str| NodeLocation::loopback(&folder.path().join(name));
+    let _second = Node::start_at(location("2"), &["join", "--seed", &seed], Vec::new());
+    let _third = Node::start_at(location("3"), &["join", "--seed", &seed], Vec::new());
     on_first(&["topic", "alter", "--all", "--replication-factor", "3"]);
     // The command also waits for the replicas that the controller is adding.
     let described = on_first(&["topic", "describe", "orders", "chosen", "-o", "json"]);
@@ -517,10 +522,10 @@ fn dev_is_a_cluster_that_leaves_nothing_behind() {
 #[ignore = "tests/tier long"]
 fn or_start_makes_a_node_once_and_starts_it_from_then_on() {
     let folder = scratch("or-start-");
-    let place = Place::loopback(&folder.path().join("data"));
-    let mut node = Node::start_at(place.clone(), &["init", "--or-start"], Vec::new());
+    let location = NodeLocation::loopback(&folder.path().join("data"));
+    let mut node = Node::start_at(location.clone(), &["init", "--or-start"], Vec::new());
     let cluster = node.ready().cluster.clone();
     assert!(node.terminate().success());
-    let again = Node::start_at(place, &["init", "--or-start"], Vec::new());
+    let again = Node::start_at(location, &["init", "--or-start"], Vec::new());
     assert_eq!(again.ready().cluster, cluster);
 }

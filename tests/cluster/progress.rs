@@ -9,10 +9,10 @@ use purlin_base::types::Offset;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn connect(cluster: &mut Cluster, id: i32) -> Direct {
-    Direct::connect(cluster.node(id).bootstrap(), PATIENCE).unwrap()
+    Direct::connect(cluster.node(id).bootstrap(), TIMEOUT).unwrap()
 }
 
 #[test]
@@ -31,10 +31,10 @@ fn health_reports_writes_that_wait_for_a_replica_in_sync() {
     let health = || {
         let mut command = crate::common::purlin();
         command.args(["cluster", "health", "-o", "json", "-b", &bootstrap]);
-        let said = crate::common::shell::run(&mut command, PATIENCE).unwrap().stdout;
+        let said = crate::common::shell::run(&mut command, TIMEOUT).unwrap().stdout;
         serde_json::from_slice::<serde_json::Value>(&said).unwrap()
     };
-    let wait = Wait::up_to(PATIENCE / 3).every_ms(200);
+    let wait = Wait::up_to(TIMEOUT / 3).every_ms(200);
     let report = wait.last(health, |report| report["stalled"][0].is_string());
     assert_eq!(report["stalled"], serde_json::json!([format!("t-{index}")]), "{report:#}");
     assert!(
@@ -58,7 +58,7 @@ fn requests_that_wait_at_an_isolated_leader_end_with_its_lease() {
         Cluster::start_linked(2, &["--set", "broker.session.timeout.ms=3000"]);
     cluster.fill("t", &[2, 1]);
     let [mut writer, mut reader] = [2, 2].map(|id| connect(&mut cluster, id));
-    links.set_round_trip(PATIENCE * 10);
+    links.set_round_trip(TIMEOUT * 10);
     let began = Instant::now();
     writer.send(&produce("t", 0, "waits", 50_000), PRODUCE_VERSION).unwrap();
     let partitions = vec![FetchPartition { fetch_offset: Offset(3), ..Default::default() }];
@@ -78,7 +78,7 @@ fn soak_writes_resume_after_a_pause_and_a_restarted_node_rejoins() {
     for is_controller in
         [false, true].repeat(crate::common::setting("PURLIN_GAP_ROUNDS", 1) as usize)
     {
-        cluster.elect_preferred(PATIENCE);
+        cluster.elect_preferred(TIMEOUT);
         let controller = cluster.controller().unwrap();
         let node = if is_controller { controller } else { controller % 3 + 1 };
         let view = cluster.view().unwrap();
@@ -91,17 +91,17 @@ fn soak_writes_resume_after_a_pause_and_a_restarted_node_rejoins() {
             })
         };
         cluster.node(node).signal(Signal::STOP);
-        let deadline = Wait::up_to(PATIENCE).every_ms(10).start();
+        let deadline = Wait::up_to(TIMEOUT).every_ms(10).start();
         while !write() {
             deadline.pause(|| cluster.logs());
         }
         let gap = deadline.elapsed();
         cluster.node(node).kill_nine();
         cluster.restart(node);
-        let rejoined = cluster.wait_in_sync(PATIENCE);
+        let rejoined = cluster.wait_in_sync(TIMEOUT);
         cluster.node(node).terminate();
         cluster.restart(node);
-        let rejoined = [rejoined, cluster.wait_in_sync(PATIENCE)];
+        let rejoined = [rejoined, cluster.wait_in_sync(TIMEOUT)];
         println!("controller: {is_controller}; gap {gap:?}; in sync {rejoined:?} after ready");
     }
 }

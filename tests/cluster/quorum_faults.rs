@@ -5,15 +5,15 @@ use crate::common::direct::{self, Direct};
 use crate::common::findings::wait_for_code;
 use crate::common::node::refused;
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, scratch};
+use crate::common::{Node, NodeLocation, scratch};
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
-const WAIT: Wait = Wait::up_to(PATIENCE).every_ms(50);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const WAIT: Wait = Wait::up_to(TIMEOUT).every_ms(50);
 const RAFT_LOG: &str = "metadata/raft/log/00000000000000000000.log";
 const MIB: usize = 1024 * 1024;
 
@@ -89,7 +89,7 @@ fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
         wait_for_code(&[&admin], "peer_rolled_back");
         two.restart();
     });
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
     assert_eq!(cluster.view().expect("metadata").len(), 2);
     cluster.node(1).wait_for_no_code("peer_rolled_back");
     let logs = cluster.logs();
@@ -110,7 +110,7 @@ fn a_voter_recovers_a_corrupt_or_deleted_raft_log_from_its_peers() {
         }
         node.restart();
         WAIT.until("recovery", || node.log().contains("voting again"));
-        cluster.wait_in_sync(PATIENCE);
+        cluster.wait_in_sync(TIMEOUT);
         cluster.node(id).wait_for_no_code("metadata_recovering");
     }
     assert!(!cluster.logs().contains("panic"), "{}", cluster.logs());
@@ -147,25 +147,28 @@ fn damage_to_a_node_level_file_is_harmless_or_refused_without_changes() {
     let data = node.data().to_owned();
     let mut offset = produce(&mut client(node), 1);
     for name in ["lock", "reserve", "node.toml", "meta.properties"] {
-        for damage in ["flip", "zero", "truncate", "delete"] {
+        for corruption in ["flip", "zero", "truncate", "delete"] {
             let path = data.join(name);
             WAIT.until(name, || path.metadata().is_ok_and(|file| file.len() > 0));
             node.kill_nine();
             let intact = std::fs::read(&path).expect("read");
-            match damage {
+            match corruption {
                 "flip" => flip(&path, intact.len() / 2),
                 "zero" => std::fs::write(&path, vec![0; intact.len()]).expect("written"),
                 "truncate" => std::fs::write(&path, "").expect("written"),
                 _ => std::fs::remove_file(&path).expect("removed"),
             }
-            if let ("meta.properties", _) | ("node.toml", "flip" | "zero") = (name, damage) {
+            if let ("meta.properties", _) | ("node.toml", "flip" | "zero") = (name, corruption) {
                 let message = refusal(&data);
-                assert!(message.contains(name) || damage == "delete", "{damage}: {message}");
+                assert!(
+                    message.contains(name) || corruption == "delete",
+                    "{corruption}: {message}"
+                );
                 std::fs::write(&path, &intact).expect("written");
             }
             node.restart();
             offset += 1;
-            assert_eq!(produce(&mut client(node), 1), offset, "{name}: {damage}");
+            assert_eq!(produce(&mut client(node), 1), offset, "{name}: {corruption}");
             if name == "node.toml" {
                 std::fs::write(&path, &intact).expect("written");
             }
@@ -190,7 +193,7 @@ fn the_cluster_works_and_fails_over_at_a_round_trip_of_200_ms() {
     cluster.node(controller).kill_nine();
     WAIT.until("another controller", || cluster.controller().is_some());
     cluster.restart(controller);
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
 }
 
 #[test]
@@ -230,8 +233,8 @@ fn idle_connections_on_every_port_leave_descriptors_for_segment_rolls() {
     purlin_base::env::descriptors::raise_limit();
     let dir = scratch("descriptors-");
     let within = ["sh", "-c", r#"ulimit -n 1024 && exec "$0" "$@""#].map(str::to_owned).to_vec();
-    let place = Place { within, ..Place::loopback(&dir.path().join("data")) };
-    let cluster = Cluster::of(vec![Node::start_at(place, &["init"], Vec::new())]);
+    let location = NodeLocation { within, ..NodeLocation::loopback(&dir.path().join("data")) };
+    let cluster = Cluster::of(vec![Node::start_at(location, &["init"], Vec::new())]);
     cluster.create_topic("orders", 1, 1, &[("segment.bytes", "1048576")]);
     let node = &cluster.nodes()[0];
     let mut producer = client(node);

@@ -8,7 +8,7 @@ mod throttles;
 use crate::common::cluster::{Cluster, View, block_on};
 use crate::common::load::{Load, Plan, Run, Start, native};
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::{Admin, Move};
 use serde_json::Value;
@@ -37,9 +37,10 @@ impl Growing {
     }
 
     fn join(&mut self) {
-        let place = Place::loopback(&self.scratch.path().join(self.joined.len().to_string()));
+        let location =
+            NodeLocation::loopback(&self.scratch.path().join(self.joined.len().to_string()));
         let how = ["join", "--seed", &self.cluster.nodes()[0].ready().rpc];
-        self.joined.push(Node::start_at(place, &how, self.extra.clone()));
+        self.joined.push(Node::start_at(location, &how, self.extra.clone()));
     }
 
     fn status(&self) -> Value {

@@ -2,7 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct, PRODUCE_VERSION};
-use crate::common::scale::{PATIENCE, connect, creation, outnumber_descriptors, write_all};
+use crate::common::scale::{TIMEOUT, connect, creation, outnumber_descriptors, write_all};
 use purlin_base::protocol::messages::create_topics::CreatableReplicaAssignment;
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use purlin_base::protocol::messages::produce::PartitionProduceData;
@@ -49,11 +49,11 @@ fn truncating_many_logs_does_not_rewrite_the_checkpoints_for_each() {
     }
     cluster.node(2).kill_nine();
     cluster.node(3).signal(Signal::CONT);
-    cluster.wait_until("node 2 does not lead", PATIENCE, |view| {
+    cluster.wait_until("node 2 does not lead", TIMEOUT, |view| {
         view.values().all(|one| one.leader != Some(2))
     });
     cluster.restart(2);
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
     let io = fs::read_to_string(format!("/proc/{}/io", cluster.node(2).pid())).expect("it runs");
     let written = io.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok());
     // One set of checkpoints has about 85 KB.

@@ -5,7 +5,7 @@ use crate::common::node::refused;
 use crate::common::ports::Ports;
 use crate::common::shell::{Guard, Output};
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, binary, purlin, scratch};
+use crate::common::{Node, NodeLocation, binary, purlin, scratch};
 use base64::Engine as _;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -26,7 +26,7 @@ fn text(path: &Path) -> &str {
 }
 
 fn start(dir: &Path, how: &[&str]) -> Node {
-    Node::start_at(Place::loopback(dir), how, Vec::new())
+    Node::start_at(NodeLocation::loopback(dir), how, Vec::new())
 }
 
 #[track_caller]
@@ -130,15 +130,15 @@ fn assert_rights_on_votes_and_stops(admin: &Client, node: &str) {
     let as_guest = |words: &str| {
         as_admin(&format!("{words} -X sasl.username=guest -X sasl.password=guest-password"))
     };
-    let is_answer = |output: Output| {
-        let verdict: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        verdict["nodes"].is_array()
+    let is_response = |output: Output| {
+        let result: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        result["nodes"].is_array()
     };
     let can_stop = format!("node can-stop {node} -o json");
     let refusal = as_guest(&can_stop);
     assert_fails(&refusal, 1, "AUTHORIZATION_FAILED");
-    assert!(!is_answer(refusal));
-    WAIT.until("an answer for the administrator", || is_answer(as_admin(&can_stop)));
+    assert!(!is_response(refusal));
+    WAIT.until("an answer for the administrator", || is_response(as_admin(&can_stop)));
 
     let alter = "--user guest --operation AlterConfigs --cluster";
     admin.run(&format!("acl add {alter}"));
@@ -154,7 +154,7 @@ fn assert_rights_on_votes_and_stops(admin: &Client, node: &str) {
 
     let describe = "--user guest --operation describe --cluster";
     admin.run(&format!("acl add {describe}"));
-    WAIT.until("an answer for the guest", || is_answer(as_guest(&can_stop)));
+    WAIT.until("an answer for the guest", || is_response(as_guest(&can_stop)));
     WAIT.until("a checked mark", || as_guest(&mark).code == 0);
     admin.run(&unmark);
     admin.run(&format!("acl remove {alter}"));
@@ -267,8 +267,8 @@ fn a_pre_shared_secret_forms_a_cluster_that_rotates_its_ca() {
             &format!("PURLIN_ADMIN_PASSWORD={password}"),
         ];
         let within = ["env"].into_iter().chain(variables).map(str::to_owned).collect();
-        let place = Place { within, ..Place::loopback(&dir(name)) };
-        Node::start_on(&binary(), ports, place, how, Vec::new())
+        let location = NodeLocation { within, ..NodeLocation::loopback(&dir(name)) };
+        Node::start_on(&binary(), ports, location, how, Vec::new())
     };
     let ports = [(); 3].map(|()| Ports::reserve());
     let [_, seed, _] = &ports[0].addresses("127.0.0.1");
@@ -352,12 +352,12 @@ fn the_documented_steps_lock_out_a_lost_disk() {
     admin.run("node ca rotate");
     admin.run("node ca rotate --finish");
 
-    let ask = format!(
+    let query = format!(
         "node token -b {} -X ssl.ca.location={}",
         first.bootstrap(),
         text(&dir("1/tls/ca.pem"))
     );
-    assert_fails(&finish(&mut lost.command(&ask)), 1, "wrong user name or password");
+    assert_fails(&finish(&mut lost.command(&query)), 1, "wrong user name or password");
     let join = ["join", "--seed", &first.ready().rpc, "--token", late_token.trim()];
     assert_fails(&refused(&dir("3"), &join), 2, "is not the one that the token pins");
 }

@@ -4,7 +4,7 @@ use crate::audit::{create, expiry, leader, record, send};
 use crate::common::cluster::Cluster;
 use crate::common::{now_ms, scratch};
 use purlin_base::protocol::records::{BatchHeader, TimestampKind};
-use purlin_settings::{Dynamic, Listed, Safer, Setting, Verdict};
+use purlin_settings::{ChangeOutcome, Dynamic, Listed, Safer, Setting};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -98,9 +98,9 @@ fn every_broker_setting_is_stored_or_refused_with_advice_as_its_verdict_says() {
         };
         let is_own = row.dynamic == Dynamic::PerBroker;
         let outcome = set(row.name(), value, if is_own { &["--node", "1"] } else { &[] });
-        match (row.verdict(), outcome) {
-            (Verdict::Refused(instead), Err(refusal)) if refusal.contains(instead) => {}
-            (Verdict::Works | Verdict::Ignored, Ok(_)) => {}
+        match (row.change_outcome(), outcome) {
+            (ChangeOutcome::Refused(instead), Err(refusal)) if refusal.contains(instead) => {}
+            (ChangeOutcome::Works | ChangeOutcome::Ignored, Ok(_)) => {}
             other => panic!("{}: {other:?}", row.name()),
         }
     }

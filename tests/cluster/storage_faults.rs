@@ -122,12 +122,13 @@ fn soak_the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online()
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", 1, 3, &[]);
     produce(&cluster, 0..6);
-    let damaged = [(1, 1), (2, 3), (3, 5)].map(|(id, number)| (segment(&mut cluster, id), number));
-    for (segment, number) in &damaged {
+    let corrupted =
+        [(1, 1), (2, 3), (3, 5)].map(|(id, number)| (segment(&mut cluster, id), number));
+    for (segment, number) in &corrupted {
         zero_batch(segment, *number);
     }
     let deadline = Wait::up_to(LIMIT).every_ms(100).start();
-    while damaged.iter().any(|(segment, number)| end_of(segment, *number).is_none()) {
+    while corrupted.iter().any(|(segment, number)| end_of(segment, *number).is_none()) {
         deadline.pause(|| format!("not repaired\n{}", cluster.logs()));
     }
     produce(&cluster, 6..7);

@@ -12,8 +12,8 @@ use serde_json::json;
 const RESTORE_TAG: u32 = 10_001;
 
 fn without_end_mark(batch: &Bytes) -> Bytes {
-    let cut = batch.slice(..batch.len() - 4);
-    patched(&cut, 8, &(cut.len() as i32 - 12).to_be_bytes())
+    let truncated = batch.slice(..batch.len() - 4);
+    patched(&truncated, 8, &(truncated.len() as i32 - 12).to_be_bytes())
 }
 
 #[test]

@@ -399,14 +399,14 @@ fn an_operator_lists_describes_and_aborts_a_transaction() {
 #[ignore = "tests/tier long"]
 fn a_hanging_transaction_is_found_and_aborted() {
     use crate::common::direct::{self, Direct};
-    use crate::common::{Node, Place};
+    use crate::common::{Node, NodeLocation};
     use purlin_base::protocol::records::{BatchBuilder, Compression};
     use purlin_base::types::{Sequence, TimestampMs};
 
     let folder = scratch("hanging-");
     let within = crate::common::with_bug("VerificationSkipped");
-    let place = Place { within, ..Place::loopback(&folder.path().join("data")) };
-    let node = Node::start_at(place, &["init"], Vec::new());
+    let location = NodeLocation { within, ..NodeLocation::loopback(&folder.path().join("data")) };
+    let node = Node::start_at(location, &["init"], Vec::new());
     let at = node.bootstrap();
     block_on(async {
         let topic = Topic::create(at, "t").await;

@@ -7,7 +7,7 @@ use crate::common::load::{Plan, Run, id_in, native};
 use crate::common::node::command_in;
 use crate::common::upgrade::{assert_refused_beside, fill_keyrings, start_nodes, unpack};
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, binary, command_of, scratch, shell};
+use crate::common::{Node, NodeLocation, binary, command_of, scratch, shell};
 use futures::future::join_all;
 use purlin_base::env::disk::RealDisk;
 use purlin_base::types::version::MetadataVersion;
@@ -271,7 +271,7 @@ fn previous_admits_a_secure_node_only_once_it_has_finalised_an_old_fixture() {
 
     // A node that was admitted, and has not finished joining, would prevent this.
     as_admin("cluster upgrade finalize");
-    drop(Node::start_at(Place::loopback(&new), &join, Vec::new()));
+    drop(Node::start_at(NodeLocation::loopback(&new), &join, Vec::new()));
 }
 
 #[test]

@@ -9,7 +9,7 @@
 use crate::common::node::{self, spawn};
 use crate::common::shell::{Guard, run_well};
 use crate::common::wait::Wait;
-use crate::common::{Place, binary, scratch, setting, tools};
+use crate::common::{NodeLocation, binary, scratch, setting, tools};
 use purlin_base::env::shutdown;
 use purlin_client_core::{Address, Security};
 use purlin_torture::disk::{Cut, FileSystem, PowerDisk};
@@ -185,8 +185,9 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
                 let own = [port, controllers[id - 1], admins[id - 1]]
                     .map(|port| format!("127.0.0.1:{port}"));
                 let own = own.each_ref().map(String::as_str);
-                let command =
-                    |how: &[&str]| node::command(&binary(), &Place::loopback(&data), own, how);
+                let command = |how: &[&str]| {
+                    node::command(&binary(), &NodeLocation::loopback(&data), own, how)
+                };
                 let seed = format!("127.0.0.1:{}", controllers[0]);
                 let how = if id == 1 { vec!["init"] } else { vec!["join", "--seed", &seed] };
                 let process = Some(spawn(&mut command(&how), &log));
@@ -202,7 +203,7 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
     let rounds = setting("PURLIN_POWER_ROUNDS", 3);
     let addresses = ports.iter().map(|port| Address::new("127.0.0.1", *port)).collect();
     let options = Options {
-        target: Target::Standing(addresses),
+        target: Target::External(addresses),
         binary: None,
         security: Security::default(),
         is_secure: false,
@@ -232,9 +233,9 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
     let (trigger, stop) = shutdown::channel();
     let load = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-        let mut tell = |step: &str| println!("{step}");
-        let judged = runtime.expect("a runtime").block_on(run(&options, stop, &mut tell));
-        judged.map(|(verdict, _)| verdict)
+        let mut progress = |step: &str| println!("{step}");
+        let checked = runtime.expect("a runtime").block_on(run(&options, stop, &mut progress));
+        checked.map(|(results, _)| results)
     });
     for round in 1..=rounds {
         std::thread::sleep(UP);
@@ -254,11 +255,11 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
         }
     }
     trigger.begin();
-    let verdict = load.join().expect("the load ends");
+    let results = load.join().expect("the load ends");
     nodes.iter_mut().for_each(Node::kill);
-    let verdict = verdict.map_err(|error| println!("the run could not be judged: {error}")).ok()?;
-    println!("{}", report::summary(&verdict));
-    if verdict.unchecked.contains(&Anomaly::LostWrite) {
+    let results = results.map_err(|error| println!("the run could not be judged: {error}")).ok()?;
+    println!("{}", report::summary(&results));
+    if results.unchecked.contains(&Anomaly::LostWrite) {
         return None;
     }
     let file = std::fs::File::open(folder.path().join("results/history.jsonl")).expect("a history");

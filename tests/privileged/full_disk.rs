@@ -5,7 +5,7 @@ use crate::common::neighbours::{connect, megabyte, write};
 use crate::common::share::{configure, records_in};
 use crate::common::wait::eventually;
 use crate::common::wire::{Client, Topic, fetch_request, row_of};
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use purlin_base::protocol::messages::fetch::{FetchRequest, PartitionData};
 use purlin_base::types::{NodeId, TopicId};
 use std::path::Path;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A place on a file system that only the node sees. `mount` is a script that mounts it at `$0`.
-fn mounted(folder: &Path, mount: &str) -> Place {
+fn mounted(folder: &Path, mount: &str) -> NodeLocation {
     let small = folder.join("small");
     std::fs::create_dir(&small).expect("made");
     let script = format!("{mount} && exec \"$@\"");
@@ -29,7 +29,10 @@ fn mounted(folder: &Path, mount: &str) -> Place {
         &script,
         small.to_str().expect("UTF-8"),
     ];
-    Place { within: words.map(str::to_owned).to_vec(), ..Place::loopback(&small.join("data")) }
+    NodeLocation {
+        within: words.map(str::to_owned).to_vec(),
+        ..NodeLocation::loopback(&small.join("data"))
+    }
 }
 
 fn ballast(node: &Node) -> String {
@@ -135,10 +138,10 @@ fn soak_a_follower_without_disk_space_leaves_the_isr_and_comes_back() {
                  head -c 70000000 /dev/zero > \"$0/ballast\"";
     let tight = mounted(folder.path(), mount);
     let extra: Vec<String> = ["--set", "replica.lag.time.max.ms=2000"].map(str::to_owned).to_vec();
-    let place = |name: &str| Place::loopback(&folder.path().join(name));
-    let first = Node::start_at(place("1"), &["init"], extra.clone());
+    let location = |name: &str| NodeLocation::loopback(&folder.path().join(name));
+    let first = Node::start_at(location("1"), &["init"], extra.clone());
     let seed = first.ready().rpc.clone();
-    let second = Node::start_at(place("2"), &["join", "--seed", &seed], extra.clone());
+    let second = Node::start_at(location("2"), &["join", "--seed", &seed], extra.clone());
 
     let third = Node::start_at(tight, &["join", "--seed", &seed], extra);
     let cluster = Cluster::of(vec![first, second, third]);
@@ -156,8 +159,8 @@ fn soak_a_follower_without_disk_space_leaves_the_isr_and_comes_back() {
     }
     drop(stdin);
     assert!(producer.wait().expect("ends").success(), "the others go on\n{}", cluster.logs());
-    let place = ("orders".to_owned(), 0);
-    cluster.wait_until("the full one out of the ISR", LIMIT, |view| view[&place].isr == [1, 2]);
+    let location = ("orders".to_owned(), 0);
+    cluster.wait_until("the full one out of the ISR", LIMIT, |view| view[&location].isr == [1, 2]);
     let health = cluster.command(&["cluster", "health"]).expect_err("degraded");
     assert!(health.contains("orders-0") && health.contains("acks=all: 1 of 1"), "{health}");
     let log = cluster.nodes()[2].log();
@@ -180,9 +183,9 @@ fn a_follower_whose_disk_fills_sends_its_consumers_to_the_leader() {
     let folder = scratch("full-");
     let first = Cluster::start(1);
     let seed = first.nodes()[0].ready().rpc.clone();
-    let place = mounted(folder.path(), "mount -t tmpfs -o size=256m none \"$0\"");
+    let location = mounted(folder.path(), "mount -t tmpfs -o size=256m none \"$0\"");
     let rack = vec!["--rack".to_owned(), "b".to_owned()];
-    let mut cluster = first.with(Node::start_at(place, &["join", "--seed", &seed], rack));
+    let mut cluster = first.with(Node::start_at(location, &["join", "--seed", &seed], rack));
     cluster.fill("t", &[1, 2]);
     let leader = &cluster.nodes()[0];
     let follower = &cluster.nodes()[1];

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 const TOPIC: &str = "ledger";
 const PARTITIONS: i32 = 12;
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Below the 30 s after which the lag limit or the client's timeout would end a stall.
 const RESUMES_WITHIN: Duration = Duration::from_secs(25);
@@ -31,9 +31,10 @@ fn with_site(nodes: usize, body: impl FnOnce(&Site)) {
     in_own_network(|| {
         let folder = scratch("links-");
         let network = Network::new(nodes);
-        let place = |node: usize| network.place(node, &folder.path().join(format!("node-{node}")));
-        let places = (1..=nodes).map(place).collect();
-        let cluster = Cluster::start_plan(Plan { places, extra: Vec::new() });
+        let location =
+            |node: usize| network.location(node, &folder.path().join(format!("node-{node}")));
+        let locations = (1..=nodes).map(location).collect();
+        let cluster = Cluster::start_plan(Plan { locations, extra: Vec::new() });
         assert_eq!(cluster.ids(), (1..=nodes as i32).collect::<Vec<_>>());
         cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
         #[cfg(feature = "librdkafka")]
@@ -41,7 +42,7 @@ fn with_site(nodes: usize, body: impl FnOnce(&Site)) {
         #[cfg(not(feature = "librdkafka"))]
         let load = LoadPlan::native(TOPIC, PARTITIONS);
         let run = Run::start(&cluster.clients(), LoadPlan { rate: 200, ..load });
-        run.load.wait_for_more(100, PATIENCE);
+        run.load.wait_for_more(100, TIMEOUT);
         let site = Site { network, cluster, run };
         body(&site);
         let Site { network, mut cluster, run } = site;
@@ -62,13 +63,13 @@ impl Site {
     fn survive(&self, name: &str, fault: impl FnOnce(&Network)) {
         fault(&self.network);
         let began = Instant::now();
-        self.run.load.wait_for_each(self.run.start.us(), PATIENCE);
+        self.run.load.wait_for_each(self.run.start.us(), TIMEOUT);
         println!("{name}: writes after {:?}", began.elapsed());
         assert!(began.elapsed() < RESUMES_WITHIN, "{name}:\n{}", self.cluster.logs());
     }
 
     fn await_health(&self, wanted: &[&str]) {
-        let deadline = Wait::up_to(PATIENCE).every_ms(200).start();
+        let deadline = Wait::up_to(TIMEOUT).every_ms(200).start();
         loop {
             let said = self.cluster.command(&["cluster", "health"]).unwrap_or_else(|said| said);
             if wanted.iter().all(|part| said.contains(part)) {
@@ -80,16 +81,16 @@ impl Site {
 
     fn heal(&self) {
         self.network.heal();
-        self.cluster.wait_in_sync(PATIENCE);
+        self.cluster.wait_in_sync(TIMEOUT);
         self.await_health(&["healthy"]);
-        self.cluster.elect_preferred(PATIENCE);
+        self.cluster.elect_preferred(TIMEOUT);
     }
 
     /// Adds a firewall rule for what other nodes send to this one's rpc port.
-    fn firewall(&self, node: usize, from: &str, verdict: &str) {
+    fn firewall(&self, node: usize, from: &str, action: &str) {
         let rpc = &self.cluster.nodes()[node - 1].ready().rpc;
         let port = rpc.rsplit(':').next().unwrap();
-        let rule = format!("add rule inet faults in ip saddr {from} tcp dport {port} {verdict}");
+        let rule = format!("add rule inet faults in ip saddr {from} tcp dport {port} {action}");
         let mut nft = Command::new("nsenter");
         nft.args([&format!("--net=/run/netns/n{node}"), "nft", &rule]);
         assert!(nft.status().unwrap().success());
@@ -113,7 +114,7 @@ fn writes_go_around_a_broken_link_and_health_names_it() {
             site.firewall(controller, &format!("10.77.0.{one}"), "reject with tcp reset");
         });
         site.await_health(&[&format!("node {one} to node {controller}")]);
-        site.cluster.wait_in_sync(PATIENCE);
+        site.cluster.wait_in_sync(TIMEOUT);
     });
 }
 
@@ -135,7 +136,7 @@ fn a_leader_without_its_followers_hands_over_and_stays_away() {
         };
         site.cluster.wait_until("another leader", RESUMES_WITHIN, has_moved);
         println!("another leader after {:?}", began.elapsed());
-        site.run.load.wait_for_more(600, PATIENCE);
+        site.run.load.wait_for_more(600, TIMEOUT);
         site.cluster.wait_until("still another leader", RESUMES_WITHIN, has_moved);
     });
 }

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const TOPIC: &str = "ledger";
 const PARTITIONS: i32 = 15;
 const NODES: usize = 5;
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// What the issue allows from healing to writes on every partition.
 const WRITES_WITHIN: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ fn others(node: usize) -> impl Iterator<Item = usize> {
 /// A partition that neither is led nor followed by the controller, if there is one; else any that it
 /// does not lead.
 fn roles(cluster: &Cluster, view: &View) -> Roles {
-    let deadline = Wait::up_to(PATIENCE).every_ms(50).start();
+    let deadline = Wait::up_to(TIMEOUT).every_ms(50).start();
     let controller = loop {
         if let Some(id) = cluster.controller() {
             break id;
@@ -105,9 +105,10 @@ fn splits() {
     let step = if crate::runs_every_combination() { 1 } else { 2 };
     let folder = scratch("network-");
     let network = Network::new(NODES);
-    let place = |node: usize| network.place(node, &folder.path().join(format!("node-{node}")));
+    let location =
+        |node: usize| network.location(node, &folder.path().join(format!("node-{node}")));
     let plan = Plan {
-        places: (1..=NODES).map(place).collect(),
+        locations: (1..=NODES).map(location).collect(),
         extra: ["--set", "purlin.metadata.voters=5"].map(str::to_owned).to_vec(),
     };
     let mut cluster = Cluster::start_plan(plan);
@@ -116,21 +117,21 @@ fn splits() {
         LoadPlan { rate: 200, ..LoadPlan::new(TOPIC, PARTITIONS).impatient().lingering(200) };
     let run = Run::start(&cluster.clients(), load);
     let writers = write_everywhere(cluster.clients(), TOPIC, PARTITIONS, run.start, 100);
-    run.load.wait_for_more(100, PATIENCE);
+    run.load.wait_for_more(100, TIMEOUT);
     println!(
         "split                                         | writes after healing | in sync after"
     );
     for _ in 0..rounds {
         for (name, split) in SPLITS.into_iter().skip(step - 1).step_by(step) {
-            cluster.wait_in_sync(PATIENCE);
+            cluster.wait_in_sync(TIMEOUT);
             let roles = roles(&cluster, &cluster.view().expect("answers"));
             split(&network, &roles);
             std::thread::sleep(lasting);
             network.heal();
             let (healed, healed_us) = (Instant::now(), run.start.us());
-            run.load.wait_for_each(healed_us, PATIENCE);
+            run.load.wait_for_each(healed_us, TIMEOUT);
             let writes = healed.elapsed();
-            cluster.wait_in_sync(PATIENCE);
+            cluster.wait_in_sync(TIMEOUT);
             println!(
                 "{name:45} | {:17} ms | {:10} ms",
                 writes.as_millis(),
@@ -156,12 +157,12 @@ fn packets_are_dropped_as_told() {
         let folder = scratch("network-");
         let network = Network::new(2);
         let data = folder.path().join("data");
-        let node = Node::start_at(network.place(1, &data), &["init"], Vec::new());
+        let node = Node::start_at(network.location(1, &data), &["init"], Vec::new());
         let admin = node.ready().admin.clone();
         assert_eq!(http_get(&admin, "/livez").0, 200, "the test reaches the node");
         // From the other namespace, by the binary itself.
         let list = || {
-            let mut command = crate::common::purlin_within(&network.place(2, &data).within);
+            let mut command = crate::common::purlin_within(&network.location(2, &data).within);
             command.args(["topic", "list", "-b", node.bootstrap()]);
             crate::common::shell::run(&mut command, Duration::from_secs(2))
                 .is_ok_and(|out| out.success)

@@ -2,7 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, purlin_at, well, well_text};
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::process::Command;
 
@@ -36,7 +36,7 @@ fn mounts_of_another_user_keep_their_mode_and_hide_their_records() {
     let [data, backup] = ["data", "backup"].map(|name| folder.path().join(name));
     well(Command::new("install").args(["-d", "-o", "4711", "-m", "777"]).args([&data, &backup]));
     well(Command::new("chmod").arg("755").arg(folder.path()));
-    let mut node = Node::start_at(Place::loopback(&data), &["init"], Vec::new());
+    let mut node = Node::start_at(NodeLocation::loopback(&data), &["init"], Vec::new());
     well(&mut purlin_at(node.bootstrap(), &["topic", "create", "confidential"]));
     // An earlier release has left everything to the umask.
     node.terminate();
@@ -46,9 +46,9 @@ fn mounts_of_another_user_keep_their_mode_and_hide_their_records() {
 
     for mount in [&data, &backup] {
         assert_eq!(mount.metadata().expect("exists").mode() & 0o777, 0o777);
-        let mut stranger = Command::new("setpriv");
-        stranger.args(["--reuid=4712", "--regid=4712", "--clear-groups", "find"]).arg(mount);
-        let readable = finish(stranger.args(["-readable"]).current_dir("/")).text();
+        let mut other_user = Command::new("setpriv");
+        other_user.args(["--reuid=4712", "--regid=4712", "--clear-groups", "find"]).arg(mount);
+        let readable = finish(other_user.args(["-readable"]).current_dir("/")).text();
         assert_eq!(readable.trim(), mount.to_str().expect("UTF-8"));
     }
 }

@@ -355,15 +355,16 @@ impl World {
         let mut found = BTreeMap::new();
         let mut offset = from;
         loop {
-            let answer = self.partition.read(ReadRequest {
+            let response = self.partition.read(ReadRequest {
                 offset,
                 bytes_max: 700,
                 at_least_one: true,
                 isolation: Isolation::ReadUncommitted,
                 current_leader_epoch: LeaderEpoch::NONE,
             });
-            let Ok(answer) = answer else { return found };
-            let bytes = self.runtime.block_on(self.partition.load(answer.records)).expect("loads");
+            let Ok(response) = response else { return found };
+            let bytes =
+                self.runtime.block_on(self.partition.load(response.records)).expect("loads");
             if bytes.is_empty() {
                 return found;
             }

@@ -227,8 +227,8 @@ async fn rpc_copy(peer: BulkPeer, count: usize, depth: usize) {
     let peer = &peer;
     let fetch = |first: usize| async move {
         for number in (first..count).step_by(depth) {
-            let answer = peer.fetch(&request(number), LONG).await.expect("answered");
-            let parts = answer.into_partitions().expect("complete");
+            let response = peer.fetch(&request(number), LONG).await.expect("answered");
+            let parts = response.into_partitions().expect("complete");
             assert_eq!(parts[0].1.len(), FETCH_BYTES);
         }
     };
@@ -286,9 +286,9 @@ fn the_bulk_path_keeps_up_with_a_plain_copy() {
     // First that it is right, which also touches all memory once.
     client.block_on(async {
         for (number, batch) in batches.iter().enumerate() {
-            let answer = peer.fetch(&request(number), LONG).await.expect("answered");
-            assert_eq!(answer.records.len(), 1, "one buffer");
-            assert_eq!(answer.records[0], batch, "the bytes arrive unchanged");
+            let response = peer.fetch(&request(number), LONG).await.expect("answered");
+            assert_eq!(response.records.len(), 1, "one buffer");
+            assert_eq!(response.records[0], batch, "the bytes arrive unchanged");
         }
     });
 

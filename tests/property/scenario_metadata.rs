@@ -273,10 +273,10 @@ fn scenario_08_a_leader_that_was_cut_off_can_no_longer_shrink_its_isr() {
 fn scenario_09_a_request_sent_twice_takes_effect_once() {
     let mut cluster = Cluster::with_topic(&[]);
     let shrink = cluster.prepare(&[1, 2]);
-    let answer = cluster.send(shrink.clone()).expect("up to date");
+    let response = cluster.send(shrink.clone()).expect("up to date");
     // The answer was lost, and the leader asks again: it learns that something has changed.
     assert_eq!(cluster.send(shrink), Err(RefusalKind::InvalidUpdateVersion));
-    assert_eq!(cluster.partition(), answer);
+    assert_eq!(cluster.partition(), response);
 }
 
 #[test]
@@ -479,7 +479,7 @@ fn scenario_25_of_two_processes_with_one_id_only_the_last_registered_counts() {
     liveness.step(1_000, Input::Registered(cluster.view(1)));
     let beat = beat(&first);
     assert_eq!(liveness.step(1_010, Input::Heartbeat(beat)), [], "it keeps no session alive");
-    assert!(liveness.answer(NodeId(1), first.broker_epoch).unknown);
+    assert!(liveness.response(NodeId(1), first.broker_epoch).unknown);
     // While the first lives, it answers at its address: that is what tells.
     let mut cluster = Cluster::with_topic(&[]);
     let mut liveness = self::liveness(&cluster);

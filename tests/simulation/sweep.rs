@@ -5,7 +5,7 @@
 
 use crate::simulation::plan::Mode;
 use crate::simulation::run;
-use crate::simulation::storage::{Damage, Harm, Moment, Target};
+use crate::simulation::storage::{FileFault, Harm, Moment, Target};
 use crate::{number, seed, wrong};
 use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
@@ -16,19 +16,21 @@ const FOLLOWER: i32 = 3;
 fn sweep(node: i32) {
     let (mut failures, mut hit) = (Vec::new(), Vec::new());
     let only = number("PURLIN_SWEEP_CASE");
-    for (case, damage) in (0..).zip(Damage::all(node)) {
-        let (seed, mode) = (seed::get(1).wrapping_mul(1_000).wrapping_add(case), Mode::One(damage));
+    for (case, file_fault) in (0..).zip(FileFault::all(node)) {
+        let (seed, mode) =
+            (seed::get(1).wrapping_mul(1_000).wrapping_add(case), Mode::One(file_fault));
         match only {
             Some(only) if only != case => continue,
             Some(_) => print!("{}", run(seed, mode, &BTreeSet::new(), true).trace),
             None => {}
         }
         let (what, outcome) = wrong(seed, mode, &BTreeSet::new());
-        failures.extend(what.map(|what| format!("PURLIN_SWEEP_CASE={case} {damage:?}: {what}")));
-        hit.extend(outcome.filter(|outcome| outcome.damaged_files > 0).map(|_| damage));
+        failures
+            .extend(what.map(|what| format!("PURLIN_SWEEP_CASE={case} {file_fault:?}: {what}")));
+        hit.extend(outcome.filter(|outcome| outcome.corrupted_files > 0).map(|_| file_fault));
     }
     assert!(failures.is_empty(), "{} cases failed:\n{}", failures.len(), failures.join("\n"));
-    for Damage { target, harm, .. } in Damage::all(node) {
+    for FileFault { target, harm, .. } in FileFault::all(node) {
         let found = hit.iter().any(|one| (one.target, one.harm) == (target, harm));
         assert!(found || only.is_some(), "{harm:?} never found a file of {target:?}");
     }
@@ -48,7 +50,7 @@ fn no_storage_fault_of_a_follower_loses_a_record() {
 
 /// Some seed must fail with the bug, and pass without it.
 fn detects(bug: Mutant, target: Target, harm: Harm) {
-    let mode = Mode::One(Damage { node: FOLLOWER, target, harm, moment: Moment::KillAll });
+    let mode = Mode::One(FileFault { node: FOLLOWER, target, harm, moment: Moment::KillAll });
     let failure = |seed| wrong(seed, mode, &BTreeSet::new()).0;
     let seed = (0..400).find(|seed| bug.with(|| failure(*seed)).is_some());
     assert_eq!(failure(seed.unwrap_or_else(|| panic!("{bug:?} survives {mode:?}"))), None);

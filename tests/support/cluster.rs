@@ -5,7 +5,7 @@ use super::link::Links;
 use super::load::native;
 use super::ports::Ports;
 use super::shell::run;
-use super::{Node, Place, Ready, binary, purlin, scratch, try_http_get};
+use super::{Node, NodeLocation, Ready, binary, purlin, scratch, try_http_get};
 use crate::wait::Wait;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::elect_leaders::ElectLeadersRequest;
@@ -16,12 +16,12 @@ use std::path::Path;
 use std::time::Duration;
 
 /// How long an administrative answer may take.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(30);
 
 /// A cluster to be started.
 pub struct Plan {
     /// Where each node runs; the first one begins the cluster.
-    pub places: Vec<Place>,
+    pub locations: Vec<NodeLocation>,
     /// Arguments of every node.
     pub extra: Vec<String>,
 }
@@ -60,12 +60,12 @@ impl Cluster {
     fn start_in_scratch(
         nodes: usize,
         extra: &[&str],
-        start: impl FnMut(Place, &[&str], Vec<String>) -> Node,
+        start: impl FnMut(NodeLocation, &[&str], Vec<String>) -> Node,
     ) -> Self {
         let scratch = scratch("cluster-");
-        let place = |n| Place::loopback(&scratch.path().join(format!("node-{n}")));
+        let location = |n| NodeLocation::loopback(&scratch.path().join(format!("node-{n}")));
         let plan = Plan {
-            places: (1..=nodes).map(place).collect(),
+            locations: (1..=nodes).map(location).collect(),
             extra: extra.iter().map(|word| (*word).to_owned()).collect(),
         };
         let mut cluster = Self::start_each(plan, start);
@@ -77,23 +77,23 @@ impl Cluster {
     pub fn start_linked(nodes: usize, extra: &[&str]) -> (Self, Links) {
         let mut links = Links::default();
         let mut first = None;
-        let cluster = Self::start_in_scratch(nodes, extra, |place, how, mut extra| {
+        let cluster = Self::start_in_scratch(nodes, extra, |location, how, mut extra| {
             let ports = Ports::reserve();
-            let [_, rpc, _] = ports.addresses(&place.ip);
+            let [_, rpc, _] = ports.addresses(&location.ip);
             let relay = links.relay_to(&rpc);
             // A node that loses its controller tries its seed, so that must not bypass the link.
             let seed: &String = first.get_or_insert_with(|| relay.clone());
             let how = if how == ["init"] { how } else { &["join", "--seed", seed][..] };
             extra.extend(["--advertise-rpc".to_owned(), relay]);
-            Node::start_on(&binary(), ports, place, how, extra)
+            Node::start_on(&binary(), ports, location, how, extra)
         });
         (cluster, links)
     }
 
     /// As [`Self::start`], with another binary, such as that of an earlier release.
     pub fn start_binary(nodes: usize, binary: &Path) -> Self {
-        Self::start_in_scratch(nodes, &[], |place, how, extra| {
-            Node::start_on(binary, Ports::reserve(), place, how, extra)
+        Self::start_in_scratch(nodes, &[], |location, how, extra| {
+            Node::start_on(binary, Ports::reserve(), location, how, extra)
         })
     }
 
@@ -102,13 +102,16 @@ impl Cluster {
         Self::start_each(plan, Node::start_at)
     }
 
-    fn start_each(plan: Plan, mut start: impl FnMut(Place, &[&str], Vec<String>) -> Node) -> Self {
+    fn start_each(
+        plan: Plan,
+        mut start: impl FnMut(NodeLocation, &[&str], Vec<String>) -> Node,
+    ) -> Self {
         let mut nodes: Vec<Node> = Vec::new();
-        for place in plan.places {
+        for location in plan.locations {
             let node = match nodes.first() {
-                None => start(place, &["init"], plan.extra.clone()),
+                None => start(location, &["init"], plan.extra.clone()),
                 Some(first) => {
-                    start(place, &["join", "--seed", &first.ready().rpc], plan.extra.clone())
+                    start(location, &["join", "--seed", &first.ready().rpc], plan.extra.clone())
                 }
             };
             nodes.push(node);
@@ -128,7 +131,7 @@ impl Cluster {
     /// they are ready; until then the metadata hang on the first node alone.
     pub fn wait_for_voters(&self) {
         let voters = |node: &Node| metric(&node.ready().admin, "purlin_metadata_voters");
-        let deadline = Wait::up_to(ANSWER_LIMIT).every_ms(50).start();
+        let deadline = Wait::up_to(RESPONSE_LIMIT).every_ms(50).start();
         while self.nodes.len() >= 3 && !self.nodes.iter().all(|node| voters(node) >= Some(3)) {
             deadline.pause(|| format!("three nodes do not vote\n{}", self.logs()));
         }
@@ -155,8 +158,8 @@ impl Cluster {
 
     /// The node with an id.
     pub fn node(&mut self, id: i32) -> &mut Node {
-        let place = self.position(id);
-        &mut self.nodes[place]
+        let index = self.position(id);
+        &mut self.nodes[index]
     }
 
     /// The node ids, in the order of the plan.
@@ -285,7 +288,7 @@ impl Cluster {
             configs: configs.iter().map(|&(key, value)| (key.into(), value.into())).collect(),
         };
         let created = block_on(async {
-            let cluster = native::connect(&self.bootstrap(), ANSWER_LIMIT).await;
+            let cluster = native::connect(&self.bootstrap(), RESPONSE_LIMIT).await;
             Admin::new(cluster).create_topic(&topic, false).await
         });
         created.unwrap_or_else(|error| panic!("{name}: {error}\n{}", self.logs()));
@@ -302,9 +305,9 @@ impl Cluster {
     pub fn elect_preferred(&self, limit: Duration) {
         let request = ElectLeadersRequest { timeout_ms: 10_000, ..Default::default() };
         let elect = || {
-            Direct::connect(self.nodes[0].bootstrap(), ANSWER_LIMIT)
+            Direct::connect(self.nodes[0].bootstrap(), RESPONSE_LIMIT)
                 .and_then(|mut node| node.call(&request, 2))
-                .is_ok_and(|answer| answer.error_code == ErrorCode::None)
+                .is_ok_and(|response| response.error_code == ErrorCode::None)
         };
         Wait::up_to(limit).every_ms(100).last(elect, |is_accepted| *is_accepted);
         self.wait_until("the first replicas lead", limit, |view| {
@@ -320,7 +323,7 @@ impl Cluster {
     pub fn command(&self, words: &[&str]) -> Result<String, String> {
         let mut command = purlin();
         command.args(words).args(["-b", &self.bootstrap()]);
-        let output = run(&mut command, ANSWER_LIMIT)?;
+        let output = run(&mut command, RESPONSE_LIMIT)?;
         if output.success { Ok(output.text()) } else { Err(format!("{words:?}: {}", output.all())) }
     }
 
@@ -402,8 +405,8 @@ impl Viewer {
     fn look(&mut self) -> Result<View, String> {
         let mut last = String::new();
         for _ in 0..self.addresses.len() {
-            match self.ask() {
-                Ok(answer) => return Ok(view_in(&answer)),
+            match self.query() {
+                Ok(response) => return Ok(view_in(&response)),
                 Err(error) => last = error.to_string(),
             }
             self.connection = None;
@@ -412,7 +415,7 @@ impl Viewer {
         Err(last)
     }
 
-    fn ask(&mut self) -> std::io::Result<MetadataResponse> {
+    fn query(&mut self) -> std::io::Result<MetadataResponse> {
         let connection = match &mut self.connection {
             Some(open) => open,
             closed => {
@@ -424,9 +427,9 @@ impl Viewer {
     }
 }
 
-fn view_in(answer: &MetadataResponse) -> View {
+fn view_in(response: &MetadataResponse) -> View {
     let mut view = View::new();
-    for topic in answer.topics.iter().filter(|topic| !topic.is_internal) {
+    for topic in response.topics.iter().filter(|topic| !topic.is_internal) {
         let name = topic.name.as_ref().expect("a topic has a name").to_string();
         for partition in &topic.partitions {
             let mut isr: Vec<i32> = partition.isr_nodes.iter().map(|node| node.0).collect();

@@ -21,15 +21,15 @@ pub struct Direct {
 }
 
 impl Direct {
-    /// Connects; connecting and each answer may take `patience`.
+    /// Connects; connecting and each answer may take `timeout`.
     ///
     /// # Errors
     /// When nobody listens, or not in time.
-    pub fn connect(address: &str, patience: Duration) -> io::Result<Self> {
+    pub fn connect(address: &str, timeout: Duration) -> io::Result<Self> {
         let address: SocketAddr = address.parse().expect("an address");
-        let stream = TcpStream::connect_timeout(&address, patience)?;
-        stream.set_read_timeout(Some(patience))?;
-        stream.set_write_timeout(Some(patience))?;
+        let stream = TcpStream::connect_timeout(&address, timeout)?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, correlation_id: 0 })
     }
@@ -75,8 +75,8 @@ impl Direct {
     /// # Errors
     /// As [`Self::call`].
     pub fn receive_produced(&mut self) -> io::Result<Result<i64, ErrorCode>> {
-        let answer = self.receive::<ProduceRequest>(PRODUCE_VERSION)?;
-        let row = answer.responses.first().and_then(|topic| topic.partition_responses.first());
+        let response = self.receive::<ProduceRequest>(PRODUCE_VERSION)?;
+        let row = response.responses.first().and_then(|topic| topic.partition_responses.first());
         let row = row.ok_or_else(|| io::Error::other("an answer without a row"))?;
         let written = row.error_code == ErrorCode::None;
         Ok(if written { Ok(row.base_offset.0) } else { Err(row.error_code) })

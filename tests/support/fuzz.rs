@@ -404,7 +404,7 @@ pub fn group_log(data: &[u8]) {
     }
     let mut now = Now { monotonic_ms: 1_000, time: TimestampMs(2_000_000_000_000) };
     let _ = groups.loaded(now, &OneTopic);
-    let mut asked = 0;
+    let mut requested = 0;
     for group in ["g", "h"] {
         for request in [
             GroupRequest::DescribeGroup(group.into()),
@@ -412,10 +412,10 @@ pub fn group_log(data: &[u8]) {
             GroupRequest::ListGroups(Default::default()),
             GroupRequest::DeleteGroup(group.into()),
         ] {
-            asked += 1;
+            requested += 1;
             let caller = Caller { version: 1, ..Caller::default() };
-            let call = Call { ticket: Ticket(asked), caller, request };
-            assert_eq!(groups.handle(now, &OneTopic, call).answers.len(), 1);
+            let call = Call { ticket: Ticket(requested), caller, request };
+            assert_eq!(groups.handle(now, &OneTopic, call).responses.len(), 1);
             now.monotonic_ms += 600_000;
             for _ in 0..3 {
                 let _ = groups.tick(now, &OneTopic);
@@ -501,7 +501,7 @@ pub fn rpc_frame(data: &[u8]) {
 /// The first bytes of a connection between nodes, from either side.
 pub fn rpc_hello(data: &[u8]) {
     let read = futures::executor::block_on(async {
-        let _ = handshake::read_answer(&mut &data[..]).await;
+        let _ = handshake::read_response(&mut &data[..]).await;
         handshake::read_hello(&mut &data[..]).await
     });
     if let Ok((class, hello)) = read {

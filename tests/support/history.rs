@@ -54,7 +54,7 @@ pub struct Sent {
     /// When it was to be sent, by plan, in µs: what waited behind a stall counts as late.
     pub intended_us: u64,
     /// When the outcome was known, in µs; the end of the run for what never was.
-    pub answered_us: u64,
+    pub responded_us: u64,
     /// The outcome.
     pub outcome: Outcome,
 }
@@ -83,9 +83,9 @@ pub struct Watermark {
     /// The partition.
     pub partition: i32,
     /// When the question was sent, in µs.
-    pub asked_us: u64,
+    pub requested_us: u64,
     /// When the answer was there, in µs.
-    pub answered_us: u64,
+    pub responded_us: u64,
     /// The offset.
     pub offset: i64,
 }
@@ -120,7 +120,7 @@ pub enum Fault {
     /// There, and sent by nobody.
     Foreign { id: Id, partition: i32, offset: i64 },
     /// There more than once.
-    Twice { id: Id, places: Vec<(i32, i64)> },
+    Twice { id: Id, positions: Vec<(i32, i64)> },
     /// Behind a later record of the same producer.
     Disorder { partition: i32, earlier: (i64, Id), later: (i64, Id) },
     /// An offset that was shown or acknowledged with two records.
@@ -137,9 +137,9 @@ impl History {
     /// Every fault; none is what a test wants.
     pub fn faults(&self) -> Vec<Fault> {
         let mut faults = Vec::new();
-        let places = self.places();
-        self.check_outcomes(&places, &mut faults);
-        self.check_repetition(&places, &mut faults);
+        let positions = self.positions();
+        self.check_outcomes(&positions, &mut faults);
+        self.check_repetition(&positions, &mut faults);
         self.check_order(&mut faults);
         self.check_consistency(&mut faults);
         for reading in self.readings.iter().chain([&self.end]) {
@@ -185,22 +185,22 @@ impl History {
         faults.iter().filter(|fault| matches!(fault, Fault::Lost { .. })).count()
     }
 
-    fn places(&self) -> BTreeMap<Id, Vec<(i32, i64)>> {
-        let mut places: BTreeMap<Id, Vec<(i32, i64)>> = BTreeMap::new();
+    fn positions(&self) -> BTreeMap<Id, Vec<(i32, i64)>> {
+        let mut positions: BTreeMap<Id, Vec<(i32, i64)>> = BTreeMap::new();
         for (partition, rows) in &self.end.seen {
             for (offset, id) in rows {
-                places.entry(*id).or_default().push((*partition, *offset));
+                positions.entry(*id).or_default().push((*partition, *offset));
             }
         }
-        places
+        positions
     }
 
-    fn check_outcomes(&self, places: &BTreeMap<Id, Vec<(i32, i64)>>, faults: &mut Vec<Fault>) {
+    fn check_outcomes(&self, positions: &BTreeMap<Id, Vec<(i32, i64)>>, faults: &mut Vec<Fault>) {
         let mut known = BTreeSet::new();
         for sent in &self.sent {
             known.insert(sent.id);
             let (id, partition) = (sent.id, sent.partition);
-            let found = places.get(&id).map(Vec::as_slice).unwrap_or_default();
+            let found = positions.get(&id).map(Vec::as_slice).unwrap_or_default();
             match (sent.outcome, found) {
                 (Outcome::Acknowledged(offset), []) => {
                     faults.push(Fault::Lost { id, partition, offset });
@@ -209,7 +209,7 @@ impl History {
                 // first copy is there, and not where.
                 (Outcome::Acknowledged(offset), [first, ..])
                     if (offset >= 0 && !found.contains(&(partition, offset)))
-                        || found.iter().all(|place| place.0 != partition) =>
+                        || found.iter().all(|position| position.0 != partition) =>
                 {
                     faults.push(Fault::Moved { id, partition, offset, found: *first });
                 }
@@ -219,17 +219,17 @@ impl History {
                 _ => {}
             }
         }
-        for (id, found) in places.iter().filter(|(id, _)| !known.contains(id)) {
+        for (id, found) in positions.iter().filter(|(id, _)| !known.contains(id)) {
             for (partition, offset) in found {
                 faults.push(Fault::Foreign { id: *id, partition: *partition, offset: *offset });
             }
         }
     }
 
-    fn check_repetition(&self, places: &BTreeMap<Id, Vec<(i32, i64)>>, faults: &mut Vec<Fault>) {
-        for (id, found) in places {
+    fn check_repetition(&self, positions: &BTreeMap<Id, Vec<(i32, i64)>>, faults: &mut Vec<Fault>) {
+        for (id, found) in positions {
             if found.len() > 1 && !self.careless.contains(&id.producer) {
-                faults.push(Fault::Twice { id: *id, places: found.clone() });
+                faults.push(Fault::Twice { id: *id, positions: found.clone() });
             }
         }
     }
@@ -253,26 +253,26 @@ impl History {
     /// Compares what acknowledgements and readers said of an offset with what is there.
     fn check_consistency(&self, faults: &mut Vec<Fault>) {
         let mut there: BTreeMap<(i32, i64), Id> = BTreeMap::new();
-        let mut differs = |place: (i32, i64), one: Id, other: Option<Id>, who: &str| {
-            let (partition, offset) = place;
+        let mut differs = |position: (i32, i64), one: Id, other: Option<Id>, who: &str| {
+            let (partition, offset) = position;
             let who = who.to_owned();
             faults.push(Fault::Inconsistent { partition, offset, one, other, who });
         };
         for (partition, rows) in &self.end.seen {
             for (offset, id) in rows {
-                let place = (*partition, *offset);
-                if let Some(other) = there.insert(place, *id).filter(|other| other != id) {
-                    differs(place, *id, Some(other), "the end");
+                let position = (*partition, *offset);
+                if let Some(other) = there.insert(position, *id).filter(|other| other != id) {
+                    differs(position, *id, Some(other), "the end");
                 }
             }
         }
         for reading in &self.readings {
             for (partition, rows) in &reading.seen {
                 for (offset, id) in rows {
-                    let place = (*partition, *offset);
-                    let other = there.get(&place).copied();
+                    let position = (*partition, *offset);
+                    let other = there.get(&position).copied();
                     if other != Some(*id) {
-                        differs(place, *id, other, &reading.reader);
+                        differs(position, *id, other, &reading.reader);
                     }
                 }
             }
@@ -281,9 +281,9 @@ impl History {
         // there is nothing at all, it is lost, which is said elsewhere.
         for sent in &self.sent {
             let Outcome::Acknowledged(offset) = sent.outcome else { continue };
-            let place = (sent.partition, offset);
-            if let Some(other) = there.get(&place).copied().filter(|other| *other != sent.id) {
-                differs(place, sent.id, Some(other), "its producer");
+            let position = (sent.partition, offset);
+            if let Some(other) = there.get(&position).copied().filter(|other| *other != sent.id) {
+                differs(position, sent.id, Some(other), "its producer");
             }
         }
     }
@@ -300,14 +300,16 @@ impl History {
             }
         }
         for ((partition, _), marks) in groups {
-            let mut answered = marks.clone();
-            answered.sort_by_key(|mark| mark.answered_us);
-            let mut asked = marks;
-            asked.sort_by_key(|mark| mark.asked_us);
-            let mut known = answered.into_iter().peekable();
+            let mut responded = marks.clone();
+            responded.sort_by_key(|mark| mark.responded_us);
+            let mut requested = marks;
+            requested.sort_by_key(|mark| mark.requested_us);
+            let mut known = responded.into_iter().peekable();
             let mut highest: Option<Watermark> = None;
-            for mark in asked {
-                while let Some(before) = known.next_if(|known| known.answered_us < mark.asked_us) {
+            for mark in requested {
+                while let Some(before) =
+                    known.next_if(|known| known.responded_us < mark.requested_us)
+                {
                     if highest.is_none_or(|highest| highest.offset < before.offset) {
                         highest = Some(before);
                     }
@@ -343,8 +345,8 @@ pub fn longest_gap_us(sent: &[Sent], from_us: u64, to_us: u64) -> u64 {
     let mut times: BTreeMap<i32, Vec<u64>> = BTreeMap::new();
     for sent in sent {
         let times = times.entry(sent.partition).or_insert_with(|| vec![from_us, to_us]);
-        if sent.is_acknowledged() && (from_us..=to_us).contains(&sent.answered_us) {
-            times.push(sent.answered_us);
+        if sent.is_acknowledged() && (from_us..=to_us).contains(&sent.responded_us) {
+            times.push(sent.responded_us);
         }
     }
     let mut longest = 0;
@@ -363,7 +365,7 @@ pub fn latencies_us(sent: &[Sent], from_us: u64, to_us: u64) -> Vec<u64> {
         .iter()
         .filter(|sent| sent.is_acknowledged() && (from_us..=to_us).contains(&sent.intended_us));
     let mut all: Vec<u64> =
-        within.map(|sent| sent.answered_us.saturating_sub(sent.intended_us)).collect();
+        within.map(|sent| sent.responded_us.saturating_sub(sent.intended_us)).collect();
     all.sort_unstable();
     all
 }

@@ -37,7 +37,7 @@ pub mod upgrade;
 pub mod wait;
 pub mod wire;
 
-pub use node::{Node, Place, Ready};
+pub use node::{Node, NodeLocation, Ready};
 pub use purlin_base::testing::seed;
 
 use purlin_base::development::bug_variables;
@@ -158,9 +158,9 @@ pub fn try_http_get(address: &str, path: &str) -> std::io::Result<(u16, String)>
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     let status = head.split_whitespace().nth(1).and_then(|code| code.parse().ok()).unwrap_or(0);
     Ok((status, body.to_owned()))
 }

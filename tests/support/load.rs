@@ -22,10 +22,10 @@ use std::time::{Duration, Instant};
 const READ_STALL_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long a watcher waits for an answer of one node.
-const WATCH_PATIENCE: Duration = Duration::from_millis(500);
+const WATCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a writer at one node waits for an answer.
-const WRITE_PATIENCE: Duration = Duration::from_millis(2000);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(2000);
 
 /// The client library that writes and reads.
 #[derive(Debug, Clone, Copy)]
@@ -127,11 +127,11 @@ struct Shared {
 }
 
 impl Shared {
-    /// Records the offset of the record at `place`, or why the client gave up on it.
-    fn resolve(&self, place: usize, result: Result<i64, String>) {
+    /// Records the offset of the record at `index`, or why the client gave up on it.
+    fn resolve(&self, index: usize, result: Result<i64, String>) {
         let now = self.start.us();
-        let record = &mut whole(&self.sent)[place];
-        record.answered_us = now;
+        let record = &mut whole(&self.sent)[index];
+        record.responded_us = now;
         match result {
             Ok(offset) => {
                 record.outcome = Outcome::Acknowledged(offset);
@@ -239,7 +239,7 @@ impl Load {
         let end = self.start.us();
         let mut sent = std::mem::take(&mut *whole(&self.shared.sent));
         for record in sent.iter_mut().filter(|record| record.outcome == Outcome::Unknown) {
-            record.answered_us = end;
+            record.responded_us = end;
         }
         sent
     }
@@ -290,13 +290,13 @@ fn send_by_plan(shared: &Shared, plan: &Plan, mut send: impl FnMut(i32, Id, usiz
         }
         let id = Id { producer: plan.producer, number };
         let partition = i32::try_from(number % partitions).expect("small");
-        let place = {
-            let (outcome, answered_us) = (Outcome::Unknown, u64::MAX);
+        let index = {
+            let (outcome, responded_us) = (Outcome::Unknown, u64::MAX);
             let mut sent = whole(&shared.sent);
-            sent.push(Sent { id, partition, intended_us, answered_us, outcome });
+            sent.push(Sent { id, partition, intended_us, responded_us, outcome });
             sent.len() - 1
         };
-        send(partition, id, place);
+        send(partition, id, index);
         number += 1;
     }
 }
@@ -349,18 +349,18 @@ pub fn watch_watermarks(
     let request = latest_offsets(topic, partitions);
     Watch::start(move |stop| {
         std::thread::scope(|scope| {
-            let asking = nodes.iter().map(|(node, address)| {
+            let querying = nodes.iter().map(|(node, address)| {
                 let request = &request;
-                scope.spawn(move || ask_along(*node, address, request, start, stop))
+                scope.spawn(move || query_along(*node, address, request, start, stop))
             });
-            let asking: Vec<_> = asking.collect();
-            let answers = asking.into_iter().flat_map(|thread| thread.join().expect("answers"));
-            answers.collect()
+            let querying: Vec<_> = querying.collect();
+            let responses = querying.into_iter().flat_map(|thread| thread.join().expect("answers"));
+            responses.collect()
         })
     })
 }
 
-fn ask_along(
+fn query_along(
     node: i32,
     address: &str,
     request: &ListOffsetsRequest,
@@ -372,19 +372,19 @@ fn ask_along(
     while !stop.load(Ordering::SeqCst) {
         std::thread::sleep(Duration::from_millis(25));
         if connection.is_none() {
-            connection = Direct::connect(address, WATCH_PATIENCE).ok();
+            connection = Direct::connect(address, WATCH_TIMEOUT).ok();
         }
         let Some(direct) = connection.as_mut() else { continue };
-        let asked_us = start.us();
-        let Ok(answer) = direct.call(request, 7) else {
+        let requested_us = start.us();
+        let Ok(response) = direct.call(request, 7) else {
             connection = None;
             continue;
         };
-        let answered_us = start.us();
-        for row in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        let responded_us = start.us();
+        for row in response.topics.iter().flat_map(|topic| &topic.partitions) {
             if row.error_code == ErrorCode::None && row.offset.0 >= 0 {
                 let (partition, offset) = (row.partition_index.0, row.offset.0);
-                found.push(Watermark { node, partition, asked_us, answered_us, offset });
+                found.push(Watermark { node, partition, requested_us, responded_us, offset });
             }
         }
     }
@@ -428,7 +428,7 @@ fn write_along(
     while !stop.load(Ordering::SeqCst) {
         std::thread::sleep(Duration::from_millis(20));
         if connection.is_none() {
-            connection = Direct::connect(address, WRITE_PATIENCE).ok();
+            connection = Direct::connect(address, WRITE_TIMEOUT).ok();
         }
         let Some(direct) = connection.as_mut() else { continue };
         let id = Id { producer, number: all.len() as u64 };
@@ -436,9 +436,9 @@ fn write_along(
         let partition = partition.expect("small");
         let intended_us = start.us();
         let request = produce(topic, partition, &value_of(id, 100), 1000);
-        let answer =
+        let response =
             direct.send(&request, PRODUCE_VERSION).and_then(|()| direct.receive_produced());
-        let outcome = match answer {
+        let outcome = match response {
             Ok(Ok(offset)) => Outcome::Acknowledged(offset),
             Ok(Err(_)) => Outcome::Unknown,
             Err(_) => {
@@ -446,7 +446,7 @@ fn write_along(
                 Outcome::Unknown
             }
         };
-        all.push(Sent { id, partition, intended_us, answered_us: start.us(), outcome });
+        all.push(Sent { id, partition, intended_us, responded_us: start.us(), outcome });
     }
     all
 }

@@ -1,6 +1,6 @@
 //! What noisy neighbours send, for the isolation tests and their benchmark.
 
-use crate::rest::{Answer, answer_in, framed, tunnelled};
+use crate::rest::{RestResponse, framed, response_in, tunnelled};
 use crate::wire::{
     Client, Topic, eventually, fetch_partition, fetch_request, now, produce_request,
 };
@@ -77,8 +77,10 @@ pub fn frozen_readers(address: &str, topic: &Topic, count: usize) -> Vec<Client>
 }
 
 /// A registry request over the Kafka port, repeated while the registry starts.
-pub fn registry(client: &mut Client, line: &str, body: &Value) -> Answer {
-    eventually(|| Some(answer_in(&client.call(&tunnelled(line, body), 1))).filter(|it| it.0 < 500))
+pub fn registry(client: &mut Client, line: &str, body: &Value) -> RestResponse {
+    eventually(|| {
+        Some(response_in(&client.call(&tunnelled(line, body), 1))).filter(|it| it.0 < 500)
+    })
 }
 
 /// A topic with full validation, and a compressed batch for it.

@@ -5,7 +5,7 @@
 //! outside is touched, and whatever becomes of the test, the kernel clears all away with its last
 //! process. Needs root, `ip`, `nft` and `unshare`; `tests/tier privileged` installs them.
 
-use super::{Place, tools};
+use super::{NodeLocation, tools};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -57,9 +57,9 @@ impl Network {
     }
 
     /// Where a node runs, with this data directory.
-    pub fn place(&self, node: usize, data: &Path) -> Place {
+    pub fn location(&self, node: usize, data: &Path) -> NodeLocation {
         use purlin_torture::network::Network as Made;
-        Place { data: data.to_owned(), ip: Made::address(node), within: Made::within(node) }
+        NodeLocation { data: data.to_owned(), ip: Made::address(node), within: Made::within(node) }
     }
 
     /// From now on no packet of `from` reaches `to`. The other way stays as it is.

@@ -30,9 +30,14 @@ pub fn set_suite_settings(settings: &'static [(&str, &str)]) {
 
 /// `purlin node HOW…` at a place, with its addresses for clients, nodes and operators.
 /// An address in `how` replaces the one given here.
-pub fn command(binary: &Path, place: &Place, addresses: [&str; 3], how: &[&str]) -> Command {
-    let mut command = command_of(binary, &place.within);
-    command.arg("node").args(how).arg("--data-dir").arg(&place.data).stdin(Stdio::null());
+pub fn command(
+    binary: &Path,
+    location: &NodeLocation,
+    addresses: [&str; 3],
+    how: &[&str],
+) -> Command {
+    let mut command = command_of(binary, &location.within);
+    command.arg("node").args(how).arg("--data-dir").arg(&location.data).stdin(Stdio::null());
     // `--kafka` would move the first listener.
     let has_listeners = how.iter().any(|word| word.starts_with("listeners="));
     for (flag, address) in ["--kafka", "--rpc", "--admin"].into_iter().zip(addresses) {
@@ -46,12 +51,12 @@ pub fn command(binary: &Path, place: &Place, addresses: [&str; 3], how: &[&str])
 /// As [`command`], on reserved ports of the loopback.
 pub fn command_on(ports: &Ports, data: &Path, how: &[&str]) -> Command {
     let addresses = ports.addresses("127.0.0.1");
-    command(&binary(), &Place::loopback(data), addresses.each_ref().map(String::as_str), how)
+    command(&binary(), &NodeLocation::loopback(data), addresses.each_ref().map(String::as_str), how)
 }
 
 /// As [`command`], on ports of the loopback that the kernel chooses.
 pub fn command_in(data: &Path, how: &[&str]) -> Command {
-    command(&binary(), &Place::loopback(data), ["127.0.0.1:0"; 3], how)
+    command(&binary(), &NodeLocation::loopback(data), ["127.0.0.1:0"; 3], how)
 }
 
 /// Runs a start that must end before the node is ready.
@@ -105,7 +110,7 @@ impl Ready {
 
 /// Where a node runs.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct NodeLocation {
     /// The data directory.
     pub data: PathBuf,
     /// The address that its three ports are bound to.
@@ -115,7 +120,7 @@ pub struct Place {
     pub within: Vec<String>,
 }
 
-impl Place {
+impl NodeLocation {
     /// On the loopback, with this data directory.
     pub fn loopback(data: &Path) -> Self {
         Self { data: data.to_owned(), ip: "127.0.0.1".to_owned(), within: Vec::new() }
@@ -128,7 +133,7 @@ pub struct Node {
     binary: PathBuf,
     ports: Ports,
     ready: Ready,
-    place: Place,
+    location: NodeLocation,
     log: Arc<Mutex<Vec<String>>>,
     extra: Vec<String>,
     scratch: Option<tempfile::TempDir>,
@@ -138,36 +143,36 @@ impl Node {
     /// `purlin node init` in a fresh directory, on free ports, with `extra` arguments.
     pub fn init(extra: &[&str]) -> Self {
         let scratch = scratch("node-");
-        let place = Place::loopback(&scratch.path().join("data"));
+        let location = NodeLocation::loopback(&scratch.path().join("data"));
         let extra: Vec<String> = extra.iter().map(|word| (*word).to_owned()).collect();
-        let mut node = Self::start_at(place, &["init"], extra);
+        let mut node = Self::start_at(location, &["init"], extra);
         node.scratch = Some(scratch);
         node
     }
 
     /// `purlin node init` in a directory of the caller's, on free ports.
     pub fn init_in(data: &Path) -> Self {
-        Self::start_at(Place::loopback(data), &["init"], Vec::new())
+        Self::start_at(NodeLocation::loopback(data), &["init"], Vec::new())
     }
 
     /// `purlin node HOW…` at a place, on free ports, with `extra` arguments, which later starts get
     /// too.
-    pub fn start_at(place: Place, how: &[&str], extra: Vec<String>) -> Self {
-        Self::start_on(&binary(), Ports::reserve(), place, how, extra)
+    pub fn start_at(location: NodeLocation, how: &[&str], extra: Vec<String>) -> Self {
+        Self::start_on(&binary(), Ports::reserve(), location, how, extra)
     }
 
     /// As [`Self::start_at`], with a given binary and ports.
     pub fn start_on(
         binary: &Path,
         ports: Ports,
-        place: Place,
+        location: NodeLocation,
         how: &[&str],
         extra: Vec<String>,
     ) -> Self {
         let log = Arc::new(Mutex::new(Vec::new()));
         let flags = [suite_flags(how, &extra), extra.clone()].concat();
-        let (child, ready) = launch(binary, how, &place, &ports, &flags, &log);
-        Self { child, binary: binary.to_owned(), ports, ready, place, log, extra, scratch: None }
+        let (child, ready) = launch(binary, how, &location, &ports, &flags, &log);
+        Self { child, binary: binary.to_owned(), ports, ready, location, log, extra, scratch: None }
     }
 
     /// Later starts use this binary.
@@ -187,7 +192,7 @@ impl Node {
 
     /// The data directory.
     pub fn data(&self) -> &Path {
-        &self.place.data
+        &self.location.data
     }
 
     /// The process id.
@@ -236,7 +241,7 @@ impl Node {
     /// Starts the stopped node again on the same data and the same ports.
     pub fn restart(&mut self) {
         let (child, ready) =
-            launch(&self.binary, &["start"], &self.place, &self.ports, &self.extra, &self.log);
+            launch(&self.binary, &["start"], &self.location, &self.ports, &self.extra, &self.log);
         assert_eq!(ready, self.ready, "a restarted node must be the same node on the same ports");
         self.child = child;
     }
@@ -245,13 +250,13 @@ impl Node {
     pub fn restart_with(&mut self, arguments: &[&str]) {
         let how = [&["start"], arguments].concat();
         (self.child, self.ready) =
-            launch(&self.binary, &how, &self.place, &self.ports, &self.extra, &self.log);
+            launch(&self.binary, &how, &self.location, &self.ports, &self.extra, &self.log);
     }
 
     /// `purlin node HOW…` for this node's directory and addresses.
     pub fn command(&self, how: &[&str]) -> Command {
         let Ready { kafka, rpc, admin, .. } = &self.ready;
-        command(&self.binary, &Place::loopback(self.data()), [kafka, rpc, admin], how)
+        command(&self.binary, &NodeLocation::loopback(self.data()), [kafka, rpc, admin], how)
     }
 
     /// Starts the stopped node without waiting for it. Its output goes to [`Self::spawned_log`].
@@ -316,13 +321,13 @@ fn suite_flags(how: &[&str], extra: &[String]) -> Vec<String> {
 fn launch(
     binary: &Path,
     how: &[&str],
-    place: &Place,
+    location: &NodeLocation,
     ports: &Ports,
     extra: &[String],
     log: &Arc<Mutex<Vec<String>>>,
 ) -> (Child, Ready) {
-    let addresses = ports.addresses(&place.ip);
-    let mut child = command(binary, place, addresses.each_ref().map(String::as_str), how)
+    let addresses = ports.addresses(&location.ip);
+    let mut child = command(binary, location, addresses.each_ref().map(String::as_str), how)
         .args(extra)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -340,8 +345,8 @@ fn launch(
         // Keep the pipe open and empty, so that the node never meets a full one.
         lines.for_each(drop);
     });
-    let answer = line_in.recv_timeout(Duration::from_millis(READY_MS_MAX));
-    let ready = answer.ok().as_deref().and_then(Ready::parse);
+    let response = line_in.recv_timeout(Duration::from_millis(READY_MS_MAX));
+    let ready = response.ok().as_deref().and_then(Ready::parse);
     let Some(ready) = ready else {
         let _ = child.kill();
         let status = child.wait();

@@ -1,7 +1,7 @@
 //! A pipeline under test: a steady input, the programs that process it, faults, and an exact
 //! comparison of the committed output with the input.
 
-use super::site::{PATIENCE, Site};
+use super::site::{Site, TIMEOUT};
 use crate::direct::Direct;
 use crate::load::librdkafka::producer_config;
 use crate::shell::Guard;
@@ -119,7 +119,7 @@ impl Reader {
         let mut reader = Self::new(bootstrap, topic, partitions, isolation);
         let started = Instant::now();
         while (0..partitions).any(|partition| !reader.at_end.contains(&partition)) {
-            assert!(started.elapsed() < PATIENCE, "{topic}: only {:?} ended", reader.at_end);
+            assert!(started.elapsed() < TIMEOUT, "{topic}: only {:?} ended", reader.at_end);
             reader.poll();
         }
         reader
@@ -164,8 +164,8 @@ fn end_offsets(bootstrap: &str, topic: &str, partitions: i32, isolation_level: i
         topics,
         ..Default::default()
     };
-    let ask = |address| Direct::connect(address, PATIENCE).ok()?.call(&request, 7).ok();
-    let ends: BTreeMap<i32, i64> = (bootstrap.split(',').filter_map(ask))
+    let query = |address| Direct::connect(address, TIMEOUT).ok()?.call(&request, 7).ok();
+    let ends: BTreeMap<i32, i64> = (bootstrap.split(',').filter_map(query))
         .flat_map(|response| response.topics)
         .flat_map(|topic| topic.partitions)
         .filter(|row| row.error_code == ErrorCode::None)
@@ -281,7 +281,7 @@ impl Pipeline {
                 assert!(ended.is_none(), "{name} exited with {ended:?} while waiting for {what}");
             }
             assert!(
-                started.elapsed() < PATIENCE,
+                started.elapsed() < TIMEOUT,
                 "timed out waiting for {what}; {:?}",
                 difference(&(self.expected)(self.lines()), &self.follower.table)
             );

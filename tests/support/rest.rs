@@ -13,9 +13,9 @@ pub const JSON: &str = "content-type: application/vnd.schemaregistry.v1+json\r\n
 
 /// A status and a body. A body that is not JSON becomes a string.
 #[derive(Debug, Clone)]
-pub struct Answer(pub u16, pub Value);
+pub struct RestResponse(pub u16, pub Value);
 
-impl Answer {
+impl RestResponse {
     fn new(status: u16, body: &str) -> Self {
         Self(status, serde_json::from_str(body).unwrap_or_else(|_| body.into()))
     }
@@ -46,7 +46,7 @@ pub fn exchange(
     line: &str,
     headers: &str,
     body: &str,
-) -> io::Result<Answer> {
+) -> io::Result<RestResponse> {
     let length = body.len();
     let head =
         format!("{line} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {length}");
@@ -56,7 +56,7 @@ pub fn exchange(
     let status = response.get(9..12).and_then(|status| status.parse().ok());
     let parts = status.zip(response.split_once("\r\n\r\n"));
     let (status, (_, body)) = parts.ok_or_else(|| io::Error::other("no response"))?;
-    Ok(Answer::new(status, body))
+    Ok(RestResponse::new(status, body))
 }
 
 fn text(body: &Value) -> String {
@@ -69,8 +69,8 @@ pub struct Rest(pub String);
 
 impl Rest {
     /// From the answer to `GET /purlin/v1/url`.
-    pub fn at(answer: Answer) -> Self {
-        let url = answer.ok()["url"].as_str().expect("a URL").to_owned();
+    pub fn at(response: RestResponse) -> Self {
+        let url = response.ok()["url"].as_str().expect("a URL").to_owned();
         Self(url.split_once("://").expect("a scheme").1.to_owned())
     }
 
@@ -80,25 +80,25 @@ impl Rest {
         Ok(stream)
     }
 
-    pub fn try_call(&self, line: &str, body: &Value) -> io::Result<Answer> {
+    pub fn try_call(&self, line: &str, body: &Value) -> io::Result<RestResponse> {
         exchange(&mut self.connect()?, line, JSON, &text(body))
     }
 
     /// Repeats a request that timed out, as clients do, since the machine may be starved.
-    pub fn call(&self, line: &str, body: &Value) -> Answer {
-        let mut answers = (0..5).map(|_| self.try_call(line, body).expect("a response"));
-        answers.find(|answer| answer.1["error_code"] != 50002).expect("five timeouts")
+    pub fn call(&self, line: &str, body: &Value) -> RestResponse {
+        let mut responses = (0..5).map(|_| self.try_call(line, body).expect("a response"));
+        responses.find(|response| response.1["error_code"] != 50002).expect("five timeouts")
     }
 
-    pub fn get(&self, path: &str) -> Answer {
+    pub fn get(&self, path: &str) -> RestResponse {
         self.call(&format!("GET {path}"), &Value::Null)
     }
 
-    pub fn delete(&self, path: &str) -> Answer {
+    pub fn delete(&self, path: &str) -> RestResponse {
         self.call(&format!("DELETE {path}"), &Value::Null)
     }
 
-    pub fn register(&self, subject: &str, schema: &Value) -> Answer {
+    pub fn register(&self, subject: &str, schema: &Value) -> RestResponse {
         self.call(&format!("POST /subjects/{subject}/versions"), schema)
     }
 
@@ -122,13 +122,13 @@ pub fn tunnelled(line: &str, body: &Value) -> DescribeClusterRequest {
     request
 }
 
-pub fn answer_in(response: &DescribeClusterResponse) -> Answer {
+pub fn response_in(response: &DescribeClusterResponse) -> RestResponse {
     let [(REGISTRY_TAG, json)] = response.unknown_tagged_fields.as_slice() else {
         panic!("no answer of the registry: {response:?}")
     };
     let reply: Value = serde_json::from_slice(json).unwrap();
     let status = u16::try_from(reply["status"].as_u64().unwrap()).unwrap();
-    Answer::new(status, reply["body"].as_str().unwrap())
+    RestResponse::new(status, reply["body"].as_str().unwrap())
 }
 
 /// The body for an Avro record with these fields.

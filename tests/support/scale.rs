@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, Plan, metric};
 use crate::direct::{self, Direct, PRODUCE_VERSION};
 use crate::wait::Wait;
-use crate::{Node, Place, scratch};
+use crate::{Node, NodeLocation, scratch};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use purlin_base::protocol::messages::metadata::MetadataRequest;
@@ -15,18 +15,18 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-pub const PATIENCE: Duration = Duration::from_secs(300);
+pub const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Waits for a step, and prints how long it took.
 #[track_caller]
 fn timed(what: &str, done: impl FnMut() -> bool) {
     let began = Instant::now();
-    Wait::up_to(PATIENCE).every_ms(200).until(what, done);
+    Wait::up_to(TIMEOUT).every_ms(200).until(what, done);
     println!("{what}: {} ms", began.elapsed().as_millis());
 }
 
 pub fn connect(node: &Node) -> Direct {
-    Direct::connect(node.bootstrap(), PATIENCE).expect("the node listens")
+    Direct::connect(node.bootstrap(), TIMEOUT).expect("the node listens")
 }
 
 pub fn creation(topics: &[(&str, i32)], validate_only: bool) -> CreateTopicsRequest {
@@ -89,7 +89,10 @@ pub fn outnumber_descriptors(total: i32, limit: usize, idle: usize) {
     let dir = scratch("scale-");
     let script = format!(r#"ulimit -n {limit} && exec "$0" "$@""#);
     let within = ["sh", "-c", &script].map(str::to_owned).to_vec();
-    let place = |name| Place { within: within.clone(), ..Place::loopback(&dir.path().join(name)) };
+    let location = |name| NodeLocation {
+        within: within.clone(),
+        ..NodeLocation::loopback(&dir.path().join(name))
+    };
     // Kills are noticed without a timeout, and a busy machine must not look like a failure.
     let settings = [
         "log.cleaner.backoff.ms=500",
@@ -98,7 +101,7 @@ pub fn outnumber_descriptors(total: i32, limit: usize, idle: usize) {
     ];
     let extra = settings.iter().flat_map(|setting| ["--set", setting]).map(str::to_owned).collect();
     let mut cluster =
-        Cluster::start_plan(Plan { places: ["1", "2", "3"].map(place).into(), extra });
+        Cluster::start_plan(Plan { locations: ["1", "2", "3"].map(location).into(), extra });
 
     // These clients come first, and the logs get what they leave.
     let mut clients: Vec<_> = (0..idle).map(|_| connect(&cluster.nodes()[0])).collect();
@@ -137,13 +140,13 @@ pub fn outnumber_descriptors(total: i32, limit: usize, idle: usize) {
     cluster.node(ids[2]).kill_nine();
     write_all(&mut nodes[..2], "plain", plain, "key", "third");
     cluster.restart(ids[2]);
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
     assert!(cluster.node(ids[1]).terminate().success());
     cluster.restart(ids[1]);
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
     // Only the two restarted nodes are left to serve.
     cluster.node(ids[0]).kill_nine();
-    cluster.wait_until("new leaders", PATIENCE, |view| {
+    cluster.wait_until("new leaders", TIMEOUT, |view| {
         view.values().all(|one| one.leader.is_some_and(|leader| leader != ids[0]))
     });
     let small = records(plain, &["first", "second", "third"]);

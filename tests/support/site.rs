@@ -16,7 +16,7 @@ use std::time::Duration;
 const OFFSETS: &str = "__consumer_offsets";
 
 /// How long anything that the brokers do by themselves may take.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Each node leads a partition of each coordinators' topic. The default of 50 would slow every restart.
 const FEW_SHARDS: [&str; 2] =
@@ -118,13 +118,13 @@ impl Site {
     }
 
     /// The answer of the first node that gives one.
-    fn ask<R: Request>(&self, request: &R, version: i16) -> Result<R::Response, String> {
+    fn send_request<R: Request>(&self, request: &R, version: i16) -> Result<R::Response, String> {
         let mut last = "nobody asked".to_owned();
         for address in self.bootstrap().split(',') {
-            let answer = Direct::connect(address, Duration::from_secs(10))
+            let response = Direct::connect(address, Duration::from_secs(10))
                 .and_then(|mut node| node.call(request, version));
-            match answer {
-                Ok(answer) => return Ok(answer),
+            match response {
+                Ok(response) => return Ok(response),
                 Err(error) => last = format!("{address}: {error}"),
             }
         }
@@ -132,7 +132,7 @@ impl Site {
     }
 
     /// Asks again and again until `found` finds what it wants.
-    pub fn ask_until<R: Request, T>(
+    pub fn request_until<R: Request, T>(
         &self,
         what: &str,
         request: &R,
@@ -142,19 +142,19 @@ impl Site {
     where
         R::Response: std::fmt::Debug,
     {
-        let deadline = Wait::up_to(PATIENCE).every_ms(50).start();
+        let deadline = Wait::up_to(TIMEOUT).every_ms(50).start();
         loop {
-            let answer = self.ask(request, version);
-            if let Some(found) = answer.as_ref().ok().and_then(&found) {
+            let response = self.send_request(request, version);
+            if let Some(found) = response.as_ref().ok().and_then(&found) {
                 return found;
             }
-            deadline.pause(|| format!("{what}: {answer:?}\n{}", self.logs()));
+            deadline.pause(|| format!("{what}: {response:?}\n{}", self.logs()));
         }
     }
 
     fn wait_in_sync(&self) {
-        self.ask_until("replicas in sync", &MetadataRequest::default(), 12, |answer| {
-            let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        self.request_until("replicas in sync", &MetadataRequest::default(), 12, |response| {
+            let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             let whole = partitions
                 .all(|one| one.leader_id.0 >= 0 && one.isr_nodes.len() == one.replica_nodes.len());
             whole.then_some(())
@@ -163,30 +163,30 @@ impl Site {
 
     /// Names that begin as wished and belong to one partition of the coordinators' topic, so that
     /// one node coordinates all these groups.
-    pub fn names_of_one_shard(&self, wished: &[&str]) -> Vec<String> {
+    pub fn names_of_one_shard(&self, prefixes: &[&str]) -> Vec<String> {
         // The first question makes the topic.
         self.coordinator(&["any".to_owned()]);
         let partitions =
-            self.ask_until("the offsets topic", &MetadataRequest::default(), 12, |answer| {
+            self.request_until("the offsets topic", &MetadataRequest::default(), 12, |response| {
                 let name = |topic: &&_| is_named(topic, OFFSETS);
-                answer.topics.iter().find(name).map(|topic| topic.partitions.len())
+                response.topics.iter().find(name).map(|topic| topic.partitions.len())
             });
         let partitions = i32::try_from(partitions).expect("a count");
         let of_shard = |begin: &&str| {
             let mut names = (0..).map(|number| format!("{begin}-{number}"));
             names.find(|name| shard_of(name, partitions) == 0).expect("one of many")
         };
-        wished.iter().map(of_shard).collect()
+        prefixes.iter().map(of_shard).collect()
     }
 
     /// The node that coordinates all these groups.
     pub fn coordinator(&self, groups: &[String]) -> i32 {
         let keys = groups.iter().map(|name| Str::from(name.as_str())).collect();
         let request = FindCoordinatorRequest { coordinator_keys: keys, ..Default::default() };
-        self.ask_until("one coordinator", &request, 4, |answer| {
-            let first = answer.coordinators.first()?.node_id;
+        self.request_until("one coordinator", &request, 4, |response| {
+            let first = response.coordinators.first()?.node_id;
             let same = |one: &_| is_found(one) == Some(first.0);
-            answer.coordinators.iter().all(same).then_some(first.0)
+            response.coordinators.iter().all(same).then_some(first.0)
         })
     }
 

@@ -4,7 +4,7 @@ use crate::commands::{LIMIT, finish};
 use crate::ports::Ports;
 use crate::shell::run_well;
 use crate::wait::Wait;
-use crate::{Node, Place};
+use crate::{Node, NodeLocation};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -58,10 +58,13 @@ pub fn start_nodes(
         let starting = Vec::from_iter(nodes.iter().map(|node| {
             // A stored bucket URL may be relative to the node's working directory.
             let within = vec!["env".to_owned(), format!("--chdir={}", folder.display())];
-            let place = Place { within, ..Place::loopback(&folder.join(format!("node-{node}"))) };
+            let location = NodeLocation {
+                within,
+                ..NodeLocation::loopback(&folder.join(format!("node-{node}")))
+            };
             let ports = ports(base_port, *node);
             let flags = flags.iter().map(ToString::to_string).collect();
-            scope.spawn(move || Node::start_on(binary, ports, place, &["start"], flags))
+            scope.spawn(move || Node::start_on(binary, ports, location, &["start"], flags))
         }));
         starting.into_iter().map(|node| node.join().expect("the node starts")).collect()
     })

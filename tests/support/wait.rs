@@ -12,10 +12,10 @@ pub const LIMIT: Duration = Duration::from_secs(60);
 /// A pause grows to ten intervals at most, and not beyond this.
 const GROWN_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Polls until `ask` returns something.
+/// Polls until `attempt` returns something.
 #[track_caller]
-pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
-    Wait::up_to(LIMIT).eventually(what, ask)
+pub fn eventually<T>(what: &str, attempt: impl FnMut() -> Option<T>) -> T {
+    Wait::up_to(LIMIT).eventually(what, attempt)
 }
 
 /// How long and how often to poll. Polls that are costly, or have long failed, come less often.
@@ -42,10 +42,10 @@ impl Wait {
         Deadline { wait: self, started: Instant::now(), resumed_ms: AtomicU64::new(0) }
     }
 
-    /// Polls until `ask` returns something.
+    /// Polls until `attempt` returns something.
     #[track_caller]
-    pub fn eventually<T>(self, what: &str, ask: impl FnMut() -> Option<T>) -> T {
-        match self.last(ask, Option::is_some) {
+    pub fn eventually<T>(self, what: &str, attempt: impl FnMut() -> Option<T>) -> T {
+        match self.last(attempt, Option::is_some) {
             Some(found) => found,
             None => self.fail(what),
         }

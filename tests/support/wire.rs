@@ -28,7 +28,7 @@ use purlin_node::RunningNode;
 use purlin_settings::config::{HostPort, NodeConfig, StartMode};
 
 /// How long a test waits for an answer before it counts as none.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node of its own, in a directory of its own.
 pub struct TestNode {
@@ -143,8 +143,8 @@ impl Client {
 
     /// Uses a connection of the caller's, such as one from another address.
     pub fn over(stream: TcpStream) -> Self {
-        stream.set_read_timeout(Some(PATIENCE)).expect("set");
-        stream.set_write_timeout(Some(PATIENCE)).expect("set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
+        stream.set_write_timeout(Some(TIMEOUT)).expect("set");
         stream.set_nodelay(true).expect("set");
         Self { stream, correlation_id: 0 }
     }
@@ -186,7 +186,7 @@ impl Client {
         match self.stream.read_exact(&mut length) {
             Ok(()) => {}
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                panic!("no answer in {PATIENCE:?}")
+                panic!("no answer in {TIMEOUT:?}")
             }
             Err(_) => return None,
         }
@@ -387,6 +387,6 @@ pub fn patched(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
 
 /// Asks again until the answer is there. A node in this process is cheap to ask often.
 #[track_caller]
-pub fn eventually<T>(ask: impl FnMut() -> Option<T>) -> T {
-    Wait::up_to(PATIENCE).every_ms(5).eventually("an answer", ask)
+pub fn eventually<T>(attempt: impl FnMut() -> Option<T>) -> T {
+    Wait::up_to(TIMEOUT).every_ms(5).eventually("an answer", attempt)
 }

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 /// What a module that shares its crate may import. For a crate of one module, the manifest says so.
-const ARROWS: &[(&str, &str)] = &[
+const DEPENDENCIES: &[(&str, &str)] = &[
     ("types", ""),
     ("env", "types"),
     ("protocol", "types"),
@@ -122,7 +122,7 @@ const PURE: &[&str] = &[
 ];
 
 /// Paths that only `env` may name, and who else may, with the reason.
-const DOORS: &[(&[&str], &[&str])] = &[
+const INTERFACES: &[(&[&str], &[&str])] = &[
     // The settings file is read before there is a node; the commands read and write users' files; torture
     // writes its results, and damages the files of its own nodes. Connectors, certificates and keys are users' files.
     // A jq process opens its pipes as files.
@@ -200,9 +200,9 @@ fn report(complaints: &[String], rule: &str) {
 }
 
 /// The row of the table for a module path: the longest one that fits.
-fn room<'a>(module: &[String], rooms: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+fn table_row<'a>(module: &[String], table_rows: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let path = module.join("::");
-    rooms
+    table_rows
         .filter(|name| path == **name || path.starts_with(&format!("{name}::")))
         .max_by_key(|name| name.len())
 }
@@ -211,9 +211,9 @@ fn starts_with(path: &[String], prefix: &[&str]) -> bool {
     path.len() >= prefix.len() && path.iter().zip(prefix).all(|(have, want)| have == want)
 }
 
-fn arrows_against_the_floors(source: &Source) -> Vec<String> {
-    let rooms = || ARROWS.iter().map(|(name, _)| *name);
-    let Some(from) = room(&source.module, rooms()) else {
+fn dependencies_against_the_layers(source: &Source) -> Vec<String> {
+    let table_rows = || DEPENDENCIES.iter().map(|(name, _)| *name);
+    let Some(from) = table_row(&source.module, table_rows()) else {
         let module = source.module[0].as_str();
         if source.test_only
             || scan::is_crate_of_one_module(module)
@@ -224,7 +224,7 @@ fn arrows_against_the_floors(source: &Source) -> Vec<String> {
         }
         return vec![format!("{}:1: add this module to the table", source.name)];
     };
-    let row = ARROWS.iter().find(|(name, _)| *name == from).expect("found above").1;
+    let row = DEPENDENCIES.iter().find(|(name, _)| *name == from).expect("found above").1;
     let allowed: Vec<&str> = row.split(' ').collect();
     let mut complaints = Vec::new();
     let is_flat = scan::FLAT_CRATES.contains(&from);
@@ -233,14 +233,14 @@ fn arrows_against_the_floors(source: &Source) -> Vec<String> {
         let target = &path.segments[1..];
         let Some(first) = target.first() else { continue };
         // Macros and the shared modules belong to no room.
-        if !rooms().any(|name| name == first) && !scan::is_crate_of_one_module(first) {
+        if !table_rows().any(|name| name == first) && !scan::is_crate_of_one_module(first) {
             continue;
         }
         // Tests of any module may draw seeded random numbers.
         if source.test_only && starts_with(target, &["env", "rng"]) {
             continue;
         }
-        let to = room(target, rooms()).unwrap_or(first);
+        let to = table_row(target, table_rows()).unwrap_or(first);
         let own = to == from || to.starts_with(&format!("{from}::"));
         if !own && !allowed.contains(&to) && !allowed.contains(&first.as_str()) {
             complaints.push(format!(
@@ -266,7 +266,7 @@ fn scanned(folder: &str) -> &'static [Source] {
 fn imports_go_down_only() {
     let mut complaints = Vec::new();
     for source in scanned("src") {
-        complaints.extend(arrows_against_the_floors(source));
+        complaints.extend(dependencies_against_the_layers(source));
     }
     report(
         &complaints,
@@ -297,7 +297,7 @@ fn no_log_target_names_a_member() {
 }
 
 fn impurities(source: &Source) -> Vec<String> {
-    if room(&source.module, PURE.iter().copied()).is_none() || source.test_only {
+    if table_row(&source.module, PURE.iter().copied()).is_none() || source.test_only {
         return Vec::new();
     }
     let mut complaints = Vec::new();
@@ -323,7 +323,7 @@ fn impurities(source: &Source) -> Vec<String> {
 }
 
 #[test]
-fn pure_rooms_are_pure() {
+fn pure_modules_are_pure() {
     let mut complaints = Vec::new();
     for source in scanned("src") {
         complaints.extend(impurities(source));
@@ -339,11 +339,11 @@ fn is_portable(path: &[String]) -> bool {
     })
 }
 
-fn doors(source: &Source) -> Vec<String> {
+fn interfaces(source: &Source) -> Vec<String> {
     let mut complaints = Vec::new();
     let here = source.module.first().map_or("lib", String::as_str);
     for path in source.paths.iter().filter(|path| !path.in_test && !source.test_only) {
-        for (forbidden, keepers) in DOORS {
+        for (forbidden, keepers) in INTERFACES {
             let hit = starts_with(&path.segments, forbidden) && !keepers.contains(&here);
             if hit && !is_portable(&path.segments) {
                 complaints.push(format!(
@@ -375,7 +375,7 @@ fn doors(source: &Source) -> Vec<String> {
 fn the_world_is_reached_through_env_only() {
     let mut complaints = Vec::new();
     for source in scanned("src") {
-        complaints.extend(doors(source));
+        complaints.extend(interfaces(source));
     }
     report(
         &complaints,
@@ -628,12 +628,14 @@ mod faults {
             "mod inner { use super::super::metadata; }",
             "macro_rules! m { () => { $crate::metadata::x() } }",
         ] {
-            let found =
-                arrows_against_the_floors(&source("src/core/replication/partition/mod.rs", text));
+            let found = dependencies_against_the_layers(&source(
+                "src/core/replication/partition/mod.rs",
+                text,
+            ));
             assert_eq!(found.len(), 1, "{text}: {found:?}");
             assert!(found[0].starts_with("src/core/replication/partition/mod.rs:1: "), "{found:?}");
         }
-        let found = arrows_against_the_floors(&source(
+        let found = dependencies_against_the_layers(&source(
             "src/core/metadata/state/topics.rs",
             "use super::super::image::Image;",
         ));
@@ -644,16 +646,19 @@ mod faults {
             "mod tests { use super::metadata; }",
             "use crate::partition::Table;",
         ] {
-            let found =
-                arrows_against_the_floors(&source("src/core/replication/partition/mod.rs", text));
+            let found = dependencies_against_the_layers(&source(
+                "src/core/replication/partition/mod.rs",
+                text,
+            ));
             assert!(found.is_empty(), "{text}: {found:?}");
         }
     }
 
     #[test]
     fn a_flat_crate_is_one_module() {
-        let found =
-            |text| arrows_against_the_floors(&source("src/extensions/http/read/a.rs", text)).len();
+        let found = |text| {
+            dependencies_against_the_layers(&source("src/extensions/http/read/a.rs", text)).len()
+        };
         assert_eq!(["use purlin_net::rpc::Pool;", "use crate::rpc::Own;"].map(found), [1, 0]);
     }
 
@@ -689,8 +694,8 @@ mod faults {
             r#"fn f() { disk.open("/proc/self/status") }"#,
             r#"fn f() { cfg!(target_os = "linux") }"#,
         ] {
-            assert_eq!(doors(&source("src/core/storage/segment.rs", text)).len(), 1, "{text}");
-            assert_eq!(doors(&source("src/core/base/env/disk.rs", text)).len(), 0, "{text}");
+            assert_eq!(interfaces(&source("src/core/storage/segment.rs", text)).len(), 1, "{text}");
+            assert_eq!(interfaces(&source("src/core/base/env/disk.rs", text)).len(), 0, "{text}");
         }
     }
 

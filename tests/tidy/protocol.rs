@@ -14,7 +14,7 @@ const RULES_IN: [&str; 9] = [
     "src/core/metadata/state/handover",
     "src/core/metadata/ownership",
     "src/core/metadata/raft/rules.rs",
-    "src/core/metadata/raft/hearing.rs",
+    "src/core/metadata/raft/vote_check.rs",
     "src/core/metadata/raft/divergence.rs",
 ];
 

@@ -49,8 +49,8 @@ impl TestCluster {
 
     /// Stops a node, as SIGTERM does.
     pub(crate) fn stop(&mut self, id: i32) {
-        let place = usize::try_from(id - 1).expect("from 1");
-        self.nodes[place].take().expect("running").stop().expect("a clean stop");
+        let index = usize::try_from(id - 1).expect("from 1");
+        self.nodes[index].take().expect("running").stop().expect("a clean stop");
     }
 
     /// A topic of three replicas, led by node 1 first; made through node `by`.

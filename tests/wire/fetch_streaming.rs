@@ -90,7 +90,7 @@ fn fetch_around(node: &TestNode, both: [&Backlog; 2], fault: impl FnOnce()) -> [
     socket.read_exact(&mut frame).expect("as many bytes as were announced");
     let decoded = decode_response::<FetchRequest>(Bytes::from(frame), VERSION);
     let (_, response) = decoded.expect("a response that decodes");
-    [0, 1].map(|place| response.responses[place].partitions[0].clone())
+    [0, 1].map(|index| response.responses[index].partitions[0].clone())
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn a_fault_in_the_middle_of_a_response_costs_only_the_rest_of_its_partition() {
     let topics = [BATCHES, BATCHES, BATCHES, 5].map(|batches| Backlog::write(&node, batches));
     // The restart empties the tail cache. The scrub would find the faults before the fetches do.
     node.restart_with(&[("purlin.scrub.bytes.per.second", "0")]);
-    let [corrupt, cut, deleted, healthy] = topics.map(|topic| Backlog::warm(&node, topic));
+    let [corrupt, truncated, deleted, healthy] = topics.map(|topic| Backlog::warm(&node, topic));
     let segment = RealDisk.open(&healthy.segment, OpenMode::Read).expect("opens");
     // Where reads cannot promise not to wait, a response is read whole before it begins.
     let is_streamed = segment.read_resident_at(&mut [0], 0).is_some();
@@ -125,12 +125,14 @@ fn a_fault_in_the_middle_of_a_response_costs_only_the_rest_of_its_partition() {
     assert_eq!(error_at(&corrupt, FAULTY), ErrorCode::KafkaStorageError);
 
     let truncate = || {
-        open(&cut).and_then(|file| file.set_len(cut.faulty_position() + 500)).expect("truncated");
+        open(&truncated)
+            .and_then(|file| file.set_len(truncated.faulty_position() + 500))
+            .expect("truncated");
     };
     // The whole piece that reaches beyond the file's end is given up.
     let expected = if is_streamed { FAULTY - 1..=FAULTY } else { BATCHES..=BATCHES };
-    assert!(expected.contains(&batches_around(&cut, &truncate)));
-    assert_eq!(error_at(&cut, FAULTY), ErrorCode::KafkaStorageError);
+    assert!(expected.contains(&batches_around(&truncated, &truncate)));
+    assert_eq!(error_at(&truncated, FAULTY), ErrorCode::KafkaStorageError);
 
     let delete = || {
         let topic_names = vec![deleted.topic.name.clone()];

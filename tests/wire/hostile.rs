@@ -128,9 +128,9 @@ fn half_frames_cost_nothing() {
     let topic = honest.create("half", 1, &[]);
     let request = produce_request(&topic, Some(batch(&["x"])), -1);
     let whole = purlin_base::protocol::header::encode_request(&request, 9, 1, None).concat();
-    for cut in 0..whole.len() {
+    for length in 0..whole.len() {
         let mut client = Client::shared();
-        client.try_send_raw(&whole[..cut]);
+        client.try_send_raw(&whole[..length]);
     }
     assert_eq!(honest.fetch(&topic, 0).high_watermark.0, 0, "nothing was appended");
     honest_works(&mut honest);

@@ -114,8 +114,8 @@ fn trap_2_controller_and_brokers_are_the_same_on_every_node(cluster: &TestCluste
         let described = cluster.client(by).call(&DescribeClusterRequest::default(), 2);
         assert_eq!(described.controller_id, response.controller_id);
         assert_eq!(described.brokers.len(), 3);
-        let asked = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
-        let voters = cluster.client(by).call(&asked, 2);
+        let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
+        let voters = cluster.client(by).call(&request, 2);
         assert_eq!((voters.error_code, voters.brokers.len()), (ErrorCode::None, 3));
     }
     assert_eq!(controllers.len(), 1, "{controllers:?}");

@@ -208,8 +208,8 @@ fn trap_1_framing_pipelined_appends_keep_their_order() {
         })
         .collect();
     for (n, correlation_id) in (0i64..).zip(sent) {
-        let (answered, response) = client.receive::<ProduceRequest>(9);
-        assert_eq!(answered, correlation_id);
+        let (responded, response) = client.receive::<ProduceRequest>(9);
+        assert_eq!(responded, correlation_id);
         let row = &response.responses[0].partition_responses[0];
         assert_eq!((row.error_code, row.base_offset.0), (ErrorCode::None, n * 2));
     }

@@ -332,8 +332,8 @@ fn trap_5_ids_v13_codes() {
     client.produce(&topic, batch(&["0"]));
     let known = row_of(&client.call(&fetch_request(&topic, 0), 13));
     assert_eq!(base_offsets(&records(&known)), [0]);
-    let stranger = Topic { id: TopicId([5; 16]), ..topic };
-    let unknown = row_of(&client.call(&fetch_request(&stranger, 0), 13));
+    let unknown_id = Topic { id: TopicId([5; 16]), ..topic };
+    let unknown = row_of(&client.call(&fetch_request(&unknown_id, 0), 13));
     assert_eq!(unknown.error_code, ErrorCode::UnknownTopicId);
 }
 

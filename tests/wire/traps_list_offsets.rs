@@ -73,12 +73,12 @@ fn trap_6_time_batch_base_returned_off_by_one_or_wrong() {
         }
         for record in 0..15 {
             let time = start.0 + record * 1000;
-            for asked in [time - 999, time] {
-                let found = at_time(&mut client, &topic, asked);
+            for requested in [time - 999, time] {
+                let found = at_time(&mut client, &topic, requested);
                 assert_eq!(
                     (found.offset.0, found.timestamp),
                     (record, time),
-                    "{codec:?}, asked for {asked}"
+                    "{codec:?}, asked for {requested}"
                 );
             }
         }

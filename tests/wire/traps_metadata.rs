@@ -217,12 +217,12 @@ fn trap_2_fields_small_defaults() {
     assert_eq!(response.cluster_authorized_operations, i32::MIN);
     assert_eq!(one(&response).topic_authorized_operations, i32::MIN);
     assert!(!one(&response).is_internal);
-    let asked = MetadataRequest {
+    let request = MetadataRequest {
         include_cluster_authorized_operations: true,
         include_topic_authorized_operations: true,
         ..named(&[&topic.name])
     };
-    let response = client.call(&asked, 10);
+    let response = client.call(&request, 10);
     assert!(response.cluster_authorized_operations > 0);
     assert!(one(&response).topic_authorized_operations > 0);
 }

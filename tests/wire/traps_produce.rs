@@ -70,10 +70,10 @@ fn trap_3_shape_batch_checks() {
     assert_eq!(row.error_code, ErrorCode::InvalidRecord, "null records");
     assert!(row.error_message.is_some());
 
-    let mut damaged = good.to_vec();
-    let last = damaged.len() - 1;
-    damaged[last] ^= 1;
-    assert_eq!(refused(&mut client, &topic, Bytes::from(damaged)), ErrorCode::CorruptMessage);
+    let mut corrupted = good.to_vec();
+    let last = corrupted.len() - 1;
+    corrupted[last] ^= 1;
+    assert_eq!(refused(&mut client, &topic, Bytes::from(corrupted)), ErrorCode::CorruptMessage);
     // Nothing of all that was stored.
     assert_eq!(client.produce(&topic, good).base_offset.0, 0);
 }

@@ -50,7 +50,7 @@ pub struct Intent {
     pub target: (String, i32),
     pub producer: Producer,
     /// The batch is not below this offset.
-    pub floor: Offset,
+    pub min_offset: Offset,
     /// The offsets of the batch's dead letters, ascending.
     letters: Vec<Offset>,
     /// Those that only earlier batches of this producer had, the last to be left out first.
@@ -61,10 +61,10 @@ impl Intent {
     pub fn new(
         target: (String, i32),
         producer: Producer,
-        floor: Offset,
+        min_offset: Offset,
         letters: Vec<Offset>,
     ) -> Self {
-        Self { target, producer, floor, letters, omitted: Vec::new() }
+        Self { target, producer, min_offset, letters, omitted: Vec::new() }
     }
 
     pub fn letters(&self) -> &[Offset] {
@@ -73,12 +73,17 @@ impl Intent {
 
     /// The metadata of a committed offset.
     pub fn to_text(&self) -> String {
-        let Self { target: (topic, partition), producer: (id, epoch), floor, letters, omitted } =
-            self;
+        let Self {
+            target: (topic, partition),
+            producer: (id, epoch),
+            min_offset,
+            letters,
+            omitted,
+        } = self;
         let list = |all: &[Offset]| String::from_iter(all.iter().map(|it| format!(" {it}")));
         let comma = if omitted.is_empty() { "" } else { "," };
         format!(
-            "{topic} {partition} {} {} {floor}{}{comma}{}",
+            "{topic} {partition} {} {} {min_offset}{}{comma}{}",
             id.0,
             epoch.0,
             list(letters),
@@ -94,11 +99,11 @@ impl Intent {
         let (topic, rest) = text.split_once(' ')?;
         let (batch, omitted) = rest.split_once(',').unwrap_or((rest, ""));
         let batch = numbers(batch)?;
-        let (&[partition, id, epoch, floor], letters) = batch.split_first_chunk()?;
+        let (&[partition, id, epoch, min_offset], letters) = batch.split_first_chunk()?;
         Some(Self {
             target: (topic.to_owned(), partition.0.try_into().ok()?),
             producer: (ProducerId(id.0), ProducerEpoch(epoch.0.try_into().ok()?)),
-            floor,
+            min_offset,
             letters: letters.to_vec(),
             omitted: numbers(omitted)?,
         })

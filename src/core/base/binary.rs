@@ -381,8 +381,8 @@ mod tests {
     fn check_golden(layout: impl Config, golden: &[u8]) {
         assert_eq!(encode(&sample(), layout), golden);
         assert_eq!(decode::<Sample>(golden, layout).unwrap(), sample());
-        for cut in 0..golden.len() {
-            assert!(decode::<Sample>(&golden[..cut], layout).is_err());
+        for length in 0..golden.len() {
+            assert!(decode::<Sample>(&golden[..length], layout).is_err());
         }
         let longer = [golden, &[0]].concat();
         assert!(decode::<Sample>(&longer, layout).is_err());

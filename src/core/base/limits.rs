@@ -36,7 +36,7 @@ pub const DECODED_BYTES_PER_FRAME_BYTE: usize = 16;
 pub const OPEN_SEGMENT_FILES_MAX: usize = 512;
 
 /// Zeros that are written at a time behind the last batch of a segment, as room for the next ones.
-pub const SEGMENT_ROOM_BYTES_MAX: u64 = 256 * 1024;
+pub const SEGMENT_PREALLOCATION_BYTES_MAX: u64 = 256 * 1024;
 
 /// Registered brokers.
 pub const METADATA_BROKERS_MAX: usize = 1_000;

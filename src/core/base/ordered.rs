@@ -46,30 +46,30 @@ pub trait SortDyn<T> {
 
 impl<T> SortDyn<T> for [T] {
     fn sort_dyn_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
-        let places = sorted_places(self.len(), &mut |a, b| compare(&self[a], &self[b]));
-        permute(places, &mut |a, b| self.swap(a, b));
+        let indexes = sorted_indexes(self.len(), &mut |a, b| compare(&self[a], &self[b]));
+        permute(indexes, &mut |a, b| self.swap(a, b));
     }
 }
 
 #[inline(never)]
-fn sorted_places(count: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
-    let mut places = Vec::from_iter(0..count);
-    places.sort_by(|a, b| compare(*a, *b));
-    places
+fn sorted_indexes(count: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
+    let mut indexes = Vec::from_iter(0..count);
+    indexes.sort_by(|a, b| compare(*a, *b));
+    indexes
 }
 
-/// Brings the item at `sources[place]` to each place, by following the cycles.
+/// Brings the item at `sources[index]` to each place, by following the cycles.
 #[inline(never)]
 fn permute(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for first in 0..sources.len() {
-        let mut place = first;
+        let mut index = first;
         loop {
-            let source = std::mem::replace(&mut sources[place], place);
-            if source == first || source == place {
+            let source = std::mem::replace(&mut sources[index], index);
+            if source == first || source == index {
                 break;
             }
-            swap(place, source);
-            place = source;
+            swap(index, source);
+            index = source;
         }
     }
 }
@@ -83,7 +83,7 @@ mod tests {
     fn results_are_those_of_the_standard_library() {
         let mut rng = Seeded::new(1);
         for count in 0..200 {
-            let mut items = Vec::from_iter((0..count).map(|place| (rng.below(20), place)));
+            let mut items = Vec::from_iter((0..count).map(|index| (rng.below(20), index)));
             let mut expected = items.clone();
             assert_eq!(BTreeMap::of(items.clone()), BTreeMap::from_iter(items.clone()));
             items.sort_dyn_by_key(|item| item.0);

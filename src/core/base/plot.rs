@@ -86,9 +86,9 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
     let colours = COLOURS.iter().cycle().skip(usize::from(curves.len() == 1));
     for ((name, values), colour) in curves.iter().zip(colours) {
         let name = escaped(name);
-        let point = |(place, value): (usize, &Option<f64>)| {
+        let point = |(index, value): (usize, &Option<f64>)| {
             // In the middle of the time that it stands for.
-            let (x, y) = ((place as f64 + 0.5) / values.len() as f64 * WIDTH, y_of((*value)?));
+            let (x, y) = ((index as f64 + 0.5) / values.len() as f64 * WIDTH, y_of((*value)?));
             Some(format!("{x:.1},{y:.1}"))
         };
         let points: Vec<Option<String>> = values.iter().enumerate().map(point).collect();
@@ -126,19 +126,19 @@ fn round_up(value: f64) -> f64 {
 /// Pictures made by [`curves`], each below its heading, as one SVG file that needs no page.
 #[must_use]
 pub fn sheet(pictures: &[(&str, String)]) -> String {
-    let top_of = |place: usize| MARGIN + place as f64 * (LABELLED_HEIGHT + MARGIN);
+    let top_of = |index: usize| MARGIN + index as f64 * (LABELLED_HEIGHT + MARGIN);
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{}\" height=\"{}\"><style>{STYLE}</style>\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n",
         WIDTH + 2.0 * MARGIN,
         top_of(pictures.len())
     );
-    for (place, (heading, picture)) in pictures.iter().enumerate() {
+    for (index, (heading, picture)) in pictures.iter().enumerate() {
         let _ = writeln!(
             svg,
             "<g transform=\"translate({MARGIN} {})\"><text y=\"-6\" style=\"font-size:14px\">{}</text>\
              <svg width=\"{WIDTH}\" height=\"{LABELLED_HEIGHT}\">{picture}</svg></g>",
-            top_of(place),
+            top_of(index),
             escaped(heading)
         );
     }

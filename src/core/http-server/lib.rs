@@ -22,7 +22,7 @@ mod unread;
 pub use codings::check_transfer_coding;
 pub use delivery::Delivery;
 pub use login::{CurrentRules, Guard, Login, LoginError, Voucher};
-pub use responses::{NoRoom, Responses, STALL, WAIT_MAX, owner};
+pub use responses::{ResponsePoolBusy, Responses, STALL, WAIT_MAX, owner};
 pub use stray::NoLength;
 
 use axum::Router;

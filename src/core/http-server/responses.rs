@@ -55,7 +55,7 @@ const PORTS: usize = 3;
 /// A request has waited too long for its turn, or for room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this node is busy with other large responses")]
-pub struct NoRoom;
+pub struct ResponsePoolBusy;
 
 /// One port's part of the pool `listings`.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ impl Responses {
 
     /// Responds to a request that changes nothing, because `build` may run several times. If the
     /// response grows with the cluster, `turns` must bound how many are built at once.
-    pub async fn build<E: From<NoRoom> + Send + 'static>(
+    pub async fn build<E: From<ResponsePoolBusy> + Send + 'static>(
         &self,
         owner: &str,
         turns: Option<&Turns>,
@@ -118,12 +118,16 @@ impl Responses {
 
     /// Pays for the response to a request that must not run twice. After an error the request has
     /// had its effect, and its response is lost.
-    pub async fn charge(&self, owner: &str, response: Response) -> Result<Response, NoRoom> {
+    pub async fn charge(
+        &self,
+        owner: &str,
+        response: Response,
+    ) -> Result<Response, ResponsePoolBusy> {
         let Some(bytes) = self.price(&response) else { return Ok(response) };
         let lease = match self.pool.try_take(bytes) {
             Some(lease) => lease,
             None => {
-                let _place = self.kept.try_acquire().map_err(|_| NoRoom)?;
+                let _permit = self.kept.try_acquire().map_err(|_| ResponsePoolBusy)?;
                 self.reserve(owner, bytes, Instant::now() + WAIT_MAX).await?
             }
         };
@@ -140,12 +144,17 @@ impl Responses {
         (bytes > UNCHARGED_BYTES_MAX).then(|| bytes.min(self.price_max()))
     }
 
-    async fn reserve(&self, owner: &str, bytes: usize, deadline: Instant) -> Result<Lease, NoRoom> {
+    async fn reserve(
+        &self,
+        owner: &str,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<Lease, ResponsePoolBusy> {
         let wait = async {
             let _first = self.line.take(owner).await;
             self.pool.take(bytes.min(self.price_max())).await
         };
-        timeout_at(deadline, wait).await.map_err(|_| NoRoom)
+        timeout_at(deadline, wait).await.map_err(|_| ResponsePoolBusy)
     }
 
     /// The lease goes with the bytes, because hyper drops a body long before it has sent them.
@@ -164,13 +173,13 @@ fn failed() -> Response {
 
 /// The turn belongs to a task of its own. Otherwise a client that leaves would free it, while its
 /// work goes on in another thread.
-async fn in_turn<E: From<NoRoom> + Send + 'static>(
+async fn in_turn<E: From<ResponsePoolBusy> + Send + 'static>(
     turns: &Turns,
     owner: &str,
     deadline: Instant,
     mut work: BoxFuture<'static, Result<Response, E>>,
 ) -> Result<Response, E> {
-    let turn = timeout_at(deadline, turns.take(owner)).await.map_err(|_| NoRoom)?;
+    let turn = timeout_at(deadline, turns.take(owner)).await.map_err(|_| ResponsePoolBusy)?;
     let running = spawn::spawn("http response", async move {
         let _turn = turn;
         let finished = timeout(TURN_MAX, &mut work).await;
@@ -193,7 +202,7 @@ mod tests {
 
     const LARGE: usize = 1 << 20;
 
-    type Outcome = Result<Response, NoRoom>;
+    type Outcome = Result<Response, ResponsePoolBusy>;
 
     /// Has room for two [`LARGE`] responses, each of which exceeds it.
     fn smallest() -> Responses {
@@ -249,7 +258,7 @@ mod tests {
         let mut waiting = pin!(get(&responses, "b", LARGE));
         assert!(poll!(&mut waiting).is_pending());
         assert!(charged.must_yield(STALL) && !charged.must_yield(STALL / 2));
-        assert_eq!(waiting.await.err(), Some(NoRoom));
+        assert_eq!(waiting.await.err(), Some(ResponsePoolBusy));
     }
 
     #[tokio::test(start_paused = true)]
@@ -293,7 +302,7 @@ mod tests {
             kept.push(waiting);
         }
         let began = Instant::now();
-        assert_eq!(responses.charge("a", sized(LARGE)).await.err(), Some(NoRoom));
+        assert_eq!(responses.charge("a", sized(LARGE)).await.err(), Some(ResponsePoolBusy));
         assert!(responses.charge("a", sized(UNCHARGED_BYTES_MAX)).await.is_ok());
         assert_eq!(began.elapsed(), Duration::ZERO);
         drop(held);

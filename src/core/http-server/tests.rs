@@ -7,7 +7,7 @@ use purlin_base::types::memory::MemoryBudget;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::io::AsyncReadExt as _;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn start(limits: Limits) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -21,7 +21,7 @@ async fn start(limits: Limits) -> SocketAddr {
 async fn status(socket: &mut TcpStream, rest: &str) -> Option<u16> {
     socket.write_all(format!("GET / HTTP/1.1\r\n{rest}").as_bytes()).await.ok()?;
     let mut response = [0; 1024];
-    let count = timeout(PATIENCE, socket.read(&mut response)).await.expect("in time").ok()?;
+    let count = timeout(TIMEOUT, socket.read(&mut response)).await.expect("in time").ok()?;
     std::str::from_utf8(response[..count].get(9..12)?).ok()?.parse().ok()
 }
 
@@ -85,8 +85,9 @@ impl Handler for Large {
     fn call(self: Arc<Self>, _: Request, _: &Peer) -> BoxFuture<'static, Response> {
         Box::pin(async move {
             self.requests.fetch_add(1, Relaxed);
-            let build =
-                || async { Ok::<_, NoRoom>(vec![0_u8; LARGE_BYTES].into_response()) }.boxed();
+            let build = || {
+                async { Ok::<_, ResponsePoolBusy>(vec![0_u8; LARGE_BYTES].into_response()) }.boxed()
+            };
             self.responses.build("", None, build).await.expect("room")
         })
     }

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 /// Milliseconds by which the controller's own session is shorter than the others, at most.
-const CONTROLLER_SESSION_CUT_MS_MAX: u64 = 300;
+const CONTROLLER_SESSION_REDUCTION_MS_MAX: u64 = 300;
 
 /// Nothing was heard yet.
 const NEVER: i64 = -1;
@@ -20,49 +20,49 @@ pub(super) fn confirmation_age_ms_max(session_timeout_ms: u64) -> u64 {
 
 /// How much shorter the controller's own session is. Its successor can then fence it that much
 /// sooner, which makes up for part of the election.
-pub(super) fn own_session_cut_ms(session_timeout_ms: u64) -> u64 {
-    (session_timeout_ms / 10 * 3).min(CONTROLLER_SESSION_CUT_MS_MAX)
+pub(super) fn own_session_reduction_ms(session_timeout_ms: u64) -> u64 {
+    (session_timeout_ms / 10 * 3).min(CONTROLLER_SESSION_REDUCTION_MS_MAX)
 }
 
 /// The last question that the controller answered with "you are not fenced".
 #[derive(Debug)]
 pub(super) struct Contact {
-    asked_ms: AtomicI64,
+    requested_ms: AtomicI64,
     ever: AtomicBool,
-    patience_ms: i64,
+    timeout_ms: i64,
     session_ms: i64,
-    own_cut_ms: i64,
+    own_reduction_ms: i64,
 }
 
 impl Contact {
     /// Nothing heard, with sessions of so many milliseconds.
     pub(super) fn new(session_timeout_ms: u64) -> Self {
         // The session and as much again: on a busy machine heartbeats are late without harm.
-        let patience_ms = i64::try_from(session_timeout_ms.saturating_mul(2)).unwrap_or(i64::MAX);
+        let timeout_ms = i64::try_from(session_timeout_ms.saturating_mul(2)).unwrap_or(i64::MAX);
         let session_ms = session_timeout_ms - confirmation_age_ms_max(session_timeout_ms);
         let session_ms = i64::try_from(session_ms).unwrap_or(i64::MAX);
         Self {
-            asked_ms: AtomicI64::new(NEVER),
+            requested_ms: AtomicI64::new(NEVER),
             ever: AtomicBool::new(false),
-            patience_ms,
+            timeout_ms,
             session_ms,
-            own_cut_ms: own_session_cut_ms(session_timeout_ms).cast_signed(),
+            own_reduction_ms: own_session_reduction_ms(session_timeout_ms).cast_signed(),
         }
     }
 
     /// The controller answered a heartbeat that was sent at that time (monotonic milliseconds).
-    pub(super) fn heard(&self, asked_ms: i64, fenced: bool) {
+    pub(super) fn heard(&self, requested_ms: i64, fenced: bool) {
         self.ever.fetch_or(!fenced, Ordering::AcqRel);
         if fenced {
-            self.asked_ms.store(NEVER, Ordering::Release);
+            self.requested_ms.store(NEVER, Ordering::Release);
         } else {
-            self.asked_ms.fetch_max(asked_ms, Ordering::AcqRel);
+            self.requested_ms.fetch_max(requested_ms, Ordering::AcqRel);
         }
     }
 
-    /// The time from which a session counts that this node granted itself at `asked_ms`.
-    pub(super) fn own_session_start(&self, asked_ms: i64) -> i64 {
-        asked_ms - self.own_cut_ms
+    /// The time from which a session counts that this node granted itself at `requested_ms`.
+    pub(super) fn own_session_start(&self, requested_ms: i64) -> i64 {
+        requested_ms - self.own_reduction_ms
     }
 
     /// Whether the controller has unfenced this process at any time.
@@ -72,7 +72,7 @@ impl Contact {
 
     /// Whether others may have taken over what this node leads.
     pub(super) fn is_lost(&self, now_ms: i64) -> bool {
-        self.is_older(self.patience_ms, now_ms)
+        self.is_older(self.timeout_ms, now_ms)
     }
 
     /// Whether the session may have ended already: the strict reading, for answers that must not be
@@ -82,8 +82,8 @@ impl Contact {
     }
 
     fn is_older(&self, span_ms: i64, now_ms: i64) -> bool {
-        let asked_ms = self.asked_ms.load(Ordering::Acquire);
-        asked_ms == NEVER || now_ms.saturating_sub(asked_ms) > span_ms
+        let requested_ms = self.requested_ms.load(Ordering::Acquire);
+        requested_ms == NEVER || now_ms.saturating_sub(requested_ms) > span_ms
     }
 }
 
@@ -109,6 +109,6 @@ mod tests {
         contact.heard(9_000, false);
         assert!(!contact.is_lost(9_000));
         contact.heard(contact.own_session_start(10_000), false);
-        assert!(contact.may_be_over(10_000 + 1_000 - own_session_cut_ms(1_000) as i64));
+        assert!(contact.may_be_over(10_000 + 1_000 - own_session_reduction_ms(1_000) as i64));
     }
 }

@@ -7,21 +7,21 @@ mod migration;
 mod serve;
 mod start;
 
-pub use migration::ask_version;
+pub use migration::query_version;
 pub use start::{start, start_node};
 
 use super::Error;
 use super::contact::Contact;
 use super::controller::{
-    self, Admission, Admitted, Asker, ControlAnswer, ControlCall, Heartbeat, HeartbeatAnswer,
-    Quorum,
+    self, Admission, Admitted, BrokerHeartbeatResponse, ControlCall, ControlResponse,
+    ControllerClient, Heartbeat, Quorum,
 };
-use super::doubt::Doubts;
 use super::image::Image;
 use super::proposer::{self, Proposer};
 use super::publisher::Subscription;
 use super::raft::{self, Running, Voter};
 use super::state::{Command, Refusal, RegisterBroker, Response};
+use super::suspicion::SuspectedNodes;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS, REGISTRATION_MS_MAX};
 use purlin_base::env::clock::Clock;
 use purlin_base::types::{BrokerEpoch, NodeId};
@@ -41,7 +41,7 @@ pub struct Handle(Arc<Inner>);
 
 struct Inner {
     proposer: Arc<Proposer>,
-    asker: Asker,
+    controller_client: ControllerClient,
     raft_service: raft::Service,
     voter: Arc<Voter>,
     control_service: Arc<controller::Service>,
@@ -49,7 +49,7 @@ struct Inner {
     /// Calls to the controller that may be open at once.
     calls: Semaphore,
     contact: Contact,
-    doubts: Arc<Doubts>,
+    suspects: Arc<SuspectedNodes>,
     clock: Arc<dyn Clock>,
     /// What has to be taken down in the end.
     running: Mutex<Option<Running>>,
@@ -147,8 +147,8 @@ impl Handle {
         within: Duration,
     ) -> Result<Response, Error> {
         let deadline = Instant::now() + within;
-        match self.ask(call, within).await? {
-            ControlAnswer::Proposed { response, applied_count } => {
+        match self.send_request(call, within).await? {
+            ControlResponse::Proposed { response, applied_count } => {
                 self.wait_applied(applied_count, deadline).await?;
                 Ok(response)
             }
@@ -165,8 +165,8 @@ impl Handle {
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
         let deadline = Instant::now() + within;
         proposer::check_size(&updates)?;
-        match self.ask(ControlCall::SetNamedConfigs(updates), within).await? {
-            ControlAnswer::Proposed {
+        match self.send_request(ControlCall::SetNamedConfigs(updates), within).await? {
+            ControlResponse::Proposed {
                 response: Response::AlterConfigs(results),
                 applied_count,
             } => {
@@ -177,11 +177,11 @@ impl Handle {
         }
     }
 
-    pub(crate) async fn ask(
+    pub(crate) async fn send_request(
         &self,
         call: ControlCall,
         within: Duration,
-    ) -> Result<ControlAnswer, Error> {
+    ) -> Result<ControlResponse, Error> {
         if let Some(reason) = self.0.voter.divergence() {
             return Err(Error::Failed(reason));
         }
@@ -189,7 +189,7 @@ impl Handle {
         let counts = !matches!(call, ControlCall::Heartbeat(_));
         let permit = counts.then(|| self.0.calls.try_acquire()).transpose();
         let _permit = permit.map_err(|_| Error::Overloaded)?;
-        self.0.asker.ask(call, within).await
+        self.0.controller_client.send_request(call, within).await
     }
 
     /// If this node holds a history that the cluster has lost, has the controller record that.
@@ -198,7 +198,8 @@ impl Handle {
         Box::pin(async move {
             let call = ControlCall::Diverged(self.0.proposer.node_id);
             let within = Duration::from_millis(DIVERGENCE_REPORT_MS_MAX);
-            self.0.voter.divergence().is_some() && self.0.asker.ask(call, within).await.is_ok()
+            self.0.voter.divergence().is_some()
+                && self.0.controller_client.send_request(call, within).await.is_ok()
         })
     }
 
@@ -221,7 +222,7 @@ impl Handle {
     /// be asked; whether they do.
     pub async fn wait_taken_up(&self, node: NodeId, applied_count: u64, within: Duration) -> bool {
         let Ok(_permit) = self.0.calls.try_acquire() else { return false };
-        self.0.asker.ask_taken_up(node, applied_count, within).await
+        self.0.controller_client.query_taken_up(node, applied_count, within).await
     }
 
     /// Waits until so many entries are applied here.
@@ -257,7 +258,7 @@ impl Handle {
     pub fn faults(&self) -> Faults {
         Faults {
             sync_overdue: self.0.proposer.log.overdue(),
-            disk_full: self.0.proposer.log.waits_for_room(),
+            disk_full: self.0.proposer.log.waits_for_disk_space(),
             recovering: self.0.voter.is_recovering(),
             rolled_back: self.0.voter.rolled_back(),
         }
@@ -283,8 +284,11 @@ impl Handle {
     /// # Errors
     /// See [`Error`]; nothing is changed by it.
     pub async fn quorum(&self) -> Result<Quorum, Error> {
-        match self.ask(ControlCall::Quorum, Duration::from_millis(CONTROL_CALL_MS_MAX)).await? {
-            ControlAnswer::Quorum(quorum) => Ok(quorum),
+        match self
+            .send_request(ControlCall::Quorum, Duration::from_millis(CONTROL_CALL_MS_MAX))
+            .await?
+        {
+            ControlResponse::Quorum(quorum) => Ok(quorum),
             other => Err(out_of_kind(&other)),
         }
     }
@@ -306,8 +310,8 @@ impl Handle {
     pub async fn matches_controller(&self) -> Option<bool> {
         let before = self.image();
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        let answer = self.ask(ControlCall::Digest, within).await.ok()?;
-        let ControlAnswer::Digest { applied_count, digest } = answer else { return None };
+        let response = self.send_request(ControlCall::Digest, within).await.ok()?;
+        let ControlResponse::Digest { applied_count, digest } = response else { return None };
         self.wait_applied(applied_count, Instant::now() + within).await.ok()?;
         let image =
             [before, self.image()].into_iter().find(|i| i.applied_count() == applied_count)?;
@@ -318,32 +322,34 @@ impl Handle {
     ///
     /// # Errors
     /// See [`Error`]; the next heartbeat comes anyway.
-    pub async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatAnswer, Error> {
+    pub async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<BrokerHeartbeatResponse, Error> {
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        let asked_ms = self.0.clock.elapsed_ms();
+        let requested_ms = self.0.clock.elapsed_ms();
         let proposer = &self.0.proposer;
-        let asks_itself = proposer.controller() == Some(proposer.node_id);
+        let is_local_call = proposer.controller() == Some(proposer.node_id);
         let leaving = heartbeat.wants_shutdown;
-        match self.ask(ControlCall::Heartbeat(heartbeat), within).await? {
-            ControlAnswer::Heartbeat(answer) => {
-                let fenced = !matches!(answer, HeartbeatAnswer::Known { fenced: false, .. });
+        match self.send_request(ControlCall::Heartbeat(heartbeat), within).await? {
+            ControlResponse::Heartbeat(response) => {
+                let fenced =
+                    !matches!(response, BrokerHeartbeatResponse::Known { fenced: false, .. });
                 // A controller that stood still and goes on does not know yet that there is another,
                 // which has fenced it: it must not vouch for itself.
-                if !fenced && asks_itself {
+                if !fenced && is_local_call {
                     proposer.confirm_leadership(Duration::ZERO, within).await?;
                 }
                 // A demoted node that cannot apply its demotion must not name itself as leader.
-                let stale = matches!(answer, HeartbeatAnswer::Known { may_stop: true, .. })
-                    && !leaving
-                    && self.image().state().is_active(proposer.node_id);
+                let stale =
+                    matches!(response, BrokerHeartbeatResponse::Known { may_stop: true, .. })
+                        && !leaving
+                        && self.image().state().is_active(proposer.node_id);
                 // It may have become the controller during the call.
-                let is_own = asks_itself || proposer.controller() == Some(proposer.node_id);
-                let start_ms = match is_own && self.0.voter.has_rivals() {
-                    true => self.0.contact.own_session_start(asked_ms),
-                    false => asked_ms,
+                let is_own = is_local_call || proposer.controller() == Some(proposer.node_id);
+                let start_ms = match is_own && self.0.voter.has_other_voters() {
+                    true => self.0.contact.own_session_start(requested_ms),
+                    false => requested_ms,
                 };
                 self.0.contact.heard(start_ms, fenced || stale);
-                Ok(answer)
+                Ok(response)
             }
             other => Err(out_of_kind(&other)),
         }
@@ -352,8 +358,8 @@ impl Handle {
     /// Nodes whose connections just broke. The controller is looking; what the image says that
     /// they lead may be others' in a moment.
     #[must_use]
-    pub fn in_doubt(&self) -> BTreeSet<NodeId> {
-        self.0.doubts.of(self.0.clock.monotonic_ms())
+    pub fn suspected_nodes(&self) -> BTreeSet<NodeId> {
+        self.0.suspects.of(self.0.clock.monotonic_ms())
     }
 
     /// Waits until more than so many entries are applied; false when that takes longer than
@@ -395,14 +401,14 @@ impl Handle {
     ) -> Result<Result<BrokerEpoch, Refusal>, Error> {
         let within = Duration::from_millis(REGISTRATION_MS_MAX);
         let deadline = Instant::now() + within;
-        match self.ask(ControlCall::Register(registration), within).await? {
-            ControlAnswer::Registered { outcome: Err(refusal), applied_count } => {
+        match self.send_request(ControlCall::Register(registration), within).await? {
+            ControlResponse::Registered { outcome: Err(refusal), applied_count } => {
                 // A removed node may get no more entries, and must still hear the refusal.
                 let notice = Duration::from_millis(crate::limits::quorum::REMOVAL_NOTICE_MS_MAX);
                 let _ = self.wait_applied(applied_count, Instant::now() + notice).await;
                 Ok(Err(refusal))
             }
-            ControlAnswer::Registered { outcome, applied_count } => {
+            ControlResponse::Registered { outcome, applied_count } => {
                 self.wait_applied(applied_count, deadline).await?;
                 Ok(outcome)
             }
@@ -417,8 +423,8 @@ impl Handle {
     /// See [`Error`]; the inner result is the refusal, with the way out.
     pub async fn admit(&self, admission: Admission) -> Result<Result<Admitted, Refusal>, Error> {
         let within = Duration::from_millis(REGISTRATION_MS_MAX);
-        match self.ask(ControlCall::Admit(admission), within).await? {
-            ControlAnswer::Admitted(outcome) => Ok(outcome),
+        match self.send_request(ControlCall::Admit(admission), within).await? {
+            ControlResponse::Admitted(outcome) => Ok(outcome),
             other => Err(out_of_kind(&other)),
         }
     }
@@ -453,8 +459,8 @@ impl Handle {
     /// # Errors
     /// [`Error::Failed`] when the group does not work any more.
     pub async fn trigger_snapshot(&self) -> Result<(), Error> {
-        let asked = self.0.proposer.raft.trigger().snapshot().await;
-        asked.map_err(|error| Error::Failed(error.to_string()))
+        let result = self.0.proposer.raft.trigger().snapshot().await;
+        result.map_err(|error| Error::Failed(error.to_string()))
     }
 
     /// Stops this node's part of the group, with everything written down for a fast start. Doing
@@ -486,6 +492,6 @@ impl Handle {
     }
 }
 
-fn out_of_kind(answer: &ControlAnswer) -> Error {
-    Error::Unknown(format!("unexpected response from the controller: {answer:?}"))
+fn out_of_kind(response: &ControlResponse) -> Error {
+    Error::Unknown(format!("unexpected response from the controller: {response:?}"))
 }

@@ -13,7 +13,6 @@
 
 mod contact;
 pub mod controller;
-mod doubt;
 mod enforced;
 mod handle;
 mod image;
@@ -28,16 +27,17 @@ mod raft;
 mod random_lives;
 pub mod state;
 pub mod stop_check;
+mod suspicion;
 mod wire;
 
 pub use controller::LocalNode;
 pub use controller::{
-    Admission, Admitted, Heartbeat, HeartbeatAnswer, Quorum, QuorumReplica, admission_answer,
-    admission_call,
+    Admission, Admitted, BrokerHeartbeatResponse, Heartbeat, Quorum, QuorumReplica, admission_call,
+    admission_response,
 };
-pub use handle::{Handle, Status, ask_version, start, start_node};
+pub use handle::{Handle, Status, query_version, start, start_node};
 pub use image::Image;
-pub use peers::{Answer, NoPeers, Peers, RaftCall};
+pub use peers::{NoPeers, Peers, RaftCall, ResponseFuture};
 pub use publisher::Subscription;
 pub use raft::dump::{describe_entry, describe_file, without_login};
 pub use raft::repair::repair_log;

@@ -36,7 +36,7 @@ pub const METADATA_PROPOSAL_TIMEOUT_MS: u64 = 30_000;
 /// Milliseconds for which a Metadata request waits for news of a leader whose connections just
 /// broke. The controller needs about 10 to find out; a client that is told too early what is no
 /// longer true asks again after a second.
-pub const METADATA_DOUBT_MS: i64 = 250;
+pub const METADATA_SUSPICION_MS: i64 = 250;
 
 /// Milliseconds between two looks of a controller for whether a quorum still answers it.
 pub const METADATA_QUORUM_LOOK_MS: u64 = 250;

@@ -24,13 +24,14 @@ pub enum RaftCall {
 }
 
 /// What comes of a call.
-pub type Answer = BoxFuture<'static, Result<Payload, purlin_rpc::Error>>;
+pub type ResponseFuture = BoxFuture<'static, Result<Payload, purlin_rpc::Error>>;
 
 /// Calls to other nodes.
 pub trait Peers: Send + Sync + fmt::Debug + 'static {
     /// Makes a Raft call to a node, on the connection that is kept for Raft, and waits up to
     /// `within` for the answer.
-    fn raft(&self, node: NodeId, address: &str, call: RaftCall, within: Duration) -> Answer;
+    fn raft(&self, node: NodeId, address: &str, call: RaftCall, within: Duration)
+    -> ResponseFuture;
 
     /// Waits up to `within` for a connection that control calls to a node can be made on; sends
     /// nothing.
@@ -42,7 +43,13 @@ pub trait Peers: Send + Sync + fmt::Debug + 'static {
     ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>>;
 
     /// Makes a control call to a node, and waits up to `within` for the answer.
-    fn control(&self, node: NodeId, address: &str, call: Payload, within: Duration) -> Answer;
+    fn control(
+        &self,
+        node: NodeId,
+        address: &str,
+        call: Payload,
+        within: Duration,
+    ) -> ResponseFuture;
 
     /// Asks who answers at an address, with little patience.
     fn probe(&self, address: &str) -> BoxFuture<'static, Alive>;
@@ -52,7 +59,13 @@ pub trait Peers: Send + Sync + fmt::Debug + 'static {
 }
 
 impl Peers for purlin_rpc::Pool {
-    fn raft(&self, node: NodeId, address: &str, call: RaftCall, within: Duration) -> Answer {
+    fn raft(
+        &self,
+        node: NodeId,
+        address: &str,
+        call: RaftCall,
+        within: Duration,
+    ) -> ResponseFuture {
         let peer = Self::raft(self, node, address);
         Box::pin(async move {
             match call {
@@ -73,7 +86,13 @@ impl Peers for purlin_rpc::Pool {
         Box::pin(async move { peer.connect(within).await })
     }
 
-    fn control(&self, node: NodeId, address: &str, call: Payload, within: Duration) -> Answer {
+    fn control(
+        &self,
+        node: NodeId,
+        address: &str,
+        call: Payload,
+        within: Duration,
+    ) -> ResponseFuture {
         let peer = Self::control(self, node, address);
         Box::pin(async move { peer.control(call, within).await })
     }
@@ -93,7 +112,7 @@ impl Peers for purlin_rpc::Pool {
 pub struct NoPeers;
 
 impl Peers for NoPeers {
-    fn raft(&self, _: NodeId, address: &str, _: RaftCall, _: Duration) -> Answer {
+    fn raft(&self, _: NodeId, address: &str, _: RaftCall, _: Duration) -> ResponseFuture {
         nobody(address)
     }
 
@@ -106,7 +125,7 @@ impl Peers for NoPeers {
         nobody(address)
     }
 
-    fn control(&self, _: NodeId, address: &str, _: Payload, _: Duration) -> Answer {
+    fn control(&self, _: NodeId, address: &str, _: Payload, _: Duration) -> ResponseFuture {
         nobody(address)
     }
 

@@ -9,7 +9,7 @@ use super::controller::Handovers;
 use super::peers::Peers;
 use super::publisher::Publisher;
 use super::raft::{self, LogView};
-use super::state::handover::Clearance;
+use super::state::handover::ApprovedTransfers;
 use super::state::proposal::Proposal;
 use super::state::{Response, codec};
 use crate::limits::{METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS};
@@ -36,7 +36,7 @@ pub(super) struct Written {
 pub(super) enum Urgency {
     Planned,
     /// It replaces only the running leaders that are drained already.
-    Immediate(Clearance),
+    Immediate(ApprovedTransfers),
 }
 
 /// This node's engine, as proposals need it.
@@ -202,12 +202,12 @@ impl Proposer {
         }
         check_size(&command)?;
         let _permit = self.permits.try_acquire().map_err(|_| Error::Overloaded)?;
-        let (clearance, _turn) = match urgency {
+        let (approved_transfers, _turn) = match urgency {
             Urgency::Planned => Box::pin(self.handovers.prepare(self, &command)).await.unzip(),
-            Urgency::Immediate(clearance) => (Some(clearance), None),
+            Urgency::Immediate(approved_transfers) => (Some(approved_transfers), None),
         };
         let command =
-            command.cleared(self.publisher.image().state(), clearance.unwrap_or_default());
+            command.cleared(self.publisher.image().state(), approved_transfers.unwrap_or_default());
         check_size(&command)?;
         let is_replaced = || self.log.is_stalled() && !self.leads();
         if is_replaced() {

@@ -58,8 +58,8 @@ fn live(version: MetadataVersion, seed: u64, steps: usize) {
     // The same commands give the same state and the same answers, anywhere.
     let mut again = State::default();
     for (index, command, response) in life.log {
-        let answer = apply(&mut again, index, command, &mut Delta::default());
-        assert_eq!(answer, response);
+        let replayed = apply(&mut again, index, command, &mut Delta::default());
+        assert_eq!(replayed, response);
     }
     assert_eq!(again, life.script.state);
     let hash = |state: &State| {
@@ -113,8 +113,8 @@ impl Life {
                 }
                 let lost = |id: &NodeId| failed == Some(*id) && p.offline.contains(id);
                 whole.retain(|id| p.replicas.contains(id) && !lost(id));
-                let asked = matches!(command, Command::AlterPartitions(_));
-                let recovers = !asked
+                let requested = matches!(command, Command::AlterPartitions(_));
+                let recovers = !requested
                     && old.is_some_and(|old| {
                         let eligible = |id: &NodeId| old.isr.contains(id) || old.elr.contains(id);
                         p.leader.is_some_and(|leader| !eligible(&leader))
@@ -128,7 +128,7 @@ impl Life {
                 }
                 // The protocol lets in who has caught up; a first leader has everything.
                 let grown = |id: &&NodeId| !old.is_some_and(|old| old.isr.contains(*id));
-                if asked || old.is_none() || recovers {
+                if requested || old.is_none() || recovers {
                     whole.extend(p.isr.iter().filter(grown).copied());
                 }
                 let eligible = p.isr.iter().chain(&p.elr);

@@ -5,7 +5,7 @@
 //! the controller hears from after the question was asked.
 
 use super::state::State;
-use super::state::stop_cost::{Answer, Question, Roster, Stop};
+use super::state::stop_cost::{Question, Roster, Stop, StopCheckResponse};
 use super::{Handle, Quorum};
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
@@ -101,7 +101,7 @@ fn active_nodes(state: &State) -> Vec<NodeId> {
 
 impl Handle {
     /// What stopping some nodes would cost. It takes about one Raft heartbeat, and four seconds at most.
-    pub fn stop_check(&self, question: Question) -> BoxFuture<'_, Answer> {
+    pub fn stop_check(&self, question: Question) -> BoxFuture<'_, StopCheckResponse> {
         Box::pin(async move {
             let expected = active_nodes(self.image().state());
             let describe = || {
@@ -109,27 +109,29 @@ impl Handle {
                 async move { Some(Description::of(&handle.quorum().await.ok()?)) }
             };
             let Some(call) = RollCall::take(&expected, describe).await else {
-                return Answer::without_quorum();
+                return StopCheckResponse::without_quorum();
             };
             if !self.wait_beyond(call.quorum.applied_count.saturating_sub(1), CATCH_UP_MAX).await {
-                return Answer::Unknown(
+                return StopCheckResponse::Unknown(
                     "the node that was asked is behind the controller".to_owned(),
                 );
             }
             let image = self.image();
-            let judge = move || {
+            let evaluate = move || {
                 let state = image.state();
                 let racks = state.brokers().map(|broker| (broker.id, broker.rack.as_deref()));
                 let nodes = match question.nodes(&racks.collect_tree()) {
                     Ok(nodes) => nodes,
-                    Err(cause) => return Answer::Invalid(cause),
+                    Err(cause) => return StopCheckResponse::Invalid(cause),
                 };
                 let roster = question.roster(Roster::of(state), &call.responded);
                 let cost = Stop::new(&nodes, roster).cost_in(state, &call.quorum.voters);
-                Answer::Known { nodes, cost }
+                StopCheckResponse::Known { nodes, cost }
             };
-            let answer = spawn::blocking("stop check", judge).await;
-            answer.unwrap_or_else(|| Answer::Unknown("the check failed on this node".to_owned()))
+            let response = spawn::blocking("stop check", evaluate).await;
+            response.unwrap_or_else(|| {
+                StopCheckResponse::Unknown("the check failed on this node".to_owned())
+            })
         })
     }
 }

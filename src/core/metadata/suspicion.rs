@@ -7,7 +7,7 @@
 //! Invariant: a doubt is a hint about clients' patience, and passes by itself: nothing that must
 //! be right depends on it.
 
-use crate::limits::METADATA_DOUBT_MS;
+use crate::limits::METADATA_SUSPICION_MS;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
@@ -15,26 +15,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Who is in doubt since when, in monotonic milliseconds; one entry for each node at most.
 #[derive(Debug, Default)]
-pub(super) struct Doubts(Mutex<BTreeMap<NodeId, i64>>);
+pub(super) struct SuspectedNodes(Mutex<BTreeMap<NodeId, i64>>);
 
-impl Doubts {
+impl SuspectedNodes {
     /// A connection with this node broke.
     pub(super) fn raise(&self, node: NodeId, now_ms: i64) {
-        let mut doubts = self.0.lock();
-        doubts.retain(|_, since_ms| is_fresh(*since_ms, now_ms));
-        doubts.insert(node, now_ms);
+        let mut suspects = self.0.lock();
+        suspects.retain(|_, since_ms| is_fresh(*since_ms, now_ms));
+        suspects.insert(node, now_ms);
     }
 
     /// The nodes that are in doubt now.
     pub(super) fn of(&self, now_ms: i64) -> BTreeSet<NodeId> {
-        let doubts = self.0.lock();
-        let fresh = doubts.iter().filter(|(_, since_ms)| is_fresh(**since_ms, now_ms));
+        let suspects = self.0.lock();
+        let fresh = suspects.iter().filter(|(_, since_ms)| is_fresh(**since_ms, now_ms));
         fresh.map(|(node, _)| *node).collect_tree()
     }
 }
 
 fn is_fresh(since_ms: i64, now_ms: i64) -> bool {
-    now_ms.saturating_sub(since_ms) < METADATA_DOUBT_MS
+    now_ms.saturating_sub(since_ms) < METADATA_SUSPICION_MS
 }
 
 #[cfg(test)]
@@ -43,13 +43,13 @@ mod tests {
 
     #[test]
     fn doubts_pass_by_themselves() {
-        let doubts = Doubts::default();
-        assert!(doubts.of(0).is_empty());
-        doubts.raise(NodeId(2), 1_000);
-        doubts.raise(NodeId(3), 1_000 + METADATA_DOUBT_MS - 1);
-        assert_eq!(doubts.of(1_000 + METADATA_DOUBT_MS - 1), [NodeId(2), NodeId(3)].into());
-        assert_eq!(doubts.of(1_000 + METADATA_DOUBT_MS), [NodeId(3)].into());
-        doubts.raise(NodeId(2), 10_000);
-        assert_eq!(doubts.of(10_000), [NodeId(2)].into());
+        let suspects = SuspectedNodes::default();
+        assert!(suspects.of(0).is_empty());
+        suspects.raise(NodeId(2), 1_000);
+        suspects.raise(NodeId(3), 1_000 + METADATA_SUSPICION_MS - 1);
+        assert_eq!(suspects.of(1_000 + METADATA_SUSPICION_MS - 1), [NodeId(2), NodeId(3)].into());
+        assert_eq!(suspects.of(1_000 + METADATA_SUSPICION_MS), [NodeId(3)].into());
+        suspects.raise(NodeId(2), 10_000);
+        assert_eq!(suspects.of(10_000), [NodeId(2)].into());
     }
 }

@@ -36,9 +36,9 @@ pub(super) fn unpack<T: DeserializeOwned>(payload: &Payload) -> Result<T, Error>
 
 #[cfg(test)]
 mod tests {
-    use super::super::controller::{ControlAnswer, ControlCall};
+    use super::super::controller::{ControlCall, ControlResponse};
     use super::super::state::{AllocateProducerIds, Command, Response};
-    use super::super::{Admission, Admitted, Error, Heartbeat, HeartbeatAnswer};
+    use super::super::{Admission, Admitted, BrokerHeartbeatResponse, Error, Heartbeat};
     use super::*;
     use purlin_base::types::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
 
@@ -63,8 +63,8 @@ mod tests {
             unpack::<u64>(&newer),
             Err(purlin_rpc::Error::Version { found: 2, known: 1 })
         ));
-        let cut = Payload::encode(&()).with_raw(vec![Bytes::from_static(b"\x01")]);
-        assert!(matches!(unpack::<u64>(&cut), Err(purlin_rpc::Error::Malformed(_))));
+        let truncated = Payload::encode(&()).with_raw(vec![Bytes::from_static(b"\x01")]);
+        assert!(matches!(unpack::<u64>(&truncated), Err(purlin_rpc::Error::Malformed(_))));
         assert!(unpack::<u64>(&Payload::encode(&())).is_err());
     }
 
@@ -84,7 +84,7 @@ mod tests {
             Admission { directory: DirectoryId([b'd'; 16]), wanted: None, rpc: "h:1".to_owned() };
         let command = AllocateProducerIds { node_id: NodeId(3), broker_epoch: BrokerEpoch(9) };
         let admitted = Admitted { node_id: NodeId(4), cluster_id: ClusterId([b'c'; 16]) };
-        let known = HeartbeatAnswer::Known { fenced: true, may_stop: false };
+        let known = BrokerHeartbeatResponse::Known { fenced: true, may_stop: false };
         let lost = Error::Timeout(5);
         let response = Response::Nothing;
         let found = [
@@ -93,11 +93,11 @@ mod tests {
             bytes(&ControlCall::Admit(admission)),
             bytes(&ControlCall::Quorum),
             bytes(&ControlCall::TakenUp { applied_count: 7 }),
-            bytes(&ControlAnswer::Proposed { response, applied_count: 7 }),
-            bytes(&ControlAnswer::Heartbeat(known)),
-            bytes(&ControlAnswer::Admitted(Ok(admitted))),
-            bytes(&ControlAnswer::failed(&lost)),
-            bytes(&ControlAnswer::TakenUp),
+            bytes(&ControlResponse::Proposed { response, applied_count: 7 }),
+            bytes(&ControlResponse::Heartbeat(known)),
+            bytes(&ControlResponse::Admitted(Ok(admitted))),
+            bytes(&ControlResponse::failed(&lost)),
+            bytes(&ControlResponse::TakenUp),
         ];
         let (i, d, c) = ("i".repeat(16), "d".repeat(16), "c".repeat(16));
         let expected = [

@@ -1,7 +1,7 @@
 //! Reaching another node: name, socket, handshake.
 
 use super::handshake::{
-    self, Class, Hello, Identity, NoAnswer, Reason, Refusal, VERSIONS, Welcome,
+    self, Class, Hello, Identity, NoResponse, Reason, Refusal, VERSIONS, Welcome,
 };
 use super::protocol::Sighting;
 use super::relay::{Order, Relay};
@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Alive {
     /// A node answers, of whatever cluster.
-    Answers(Identity),
+    Responds(Identity),
     /// Nothing listens there: the machine answered that the port is closed.
     Refused,
     /// No answer in time, or one that says nothing about the process.
@@ -92,12 +92,12 @@ pub(super) async fn dial_by(
 type Greeted = (Socket, Result<Welcome, Refusal>);
 
 /// Why a hello got no answer.
-enum Unanswered {
+enum HelloError {
     Connect(io::Error),
     /// The connection ended during the TLS handshake, as that of a plaintext node does.
     Closed(io::Error),
     Untrusted(String),
-    Answer(NoAnswer),
+    Response(NoResponse),
 }
 
 pub(super) async fn greet_in_time(
@@ -112,22 +112,22 @@ pub(super) async fn greet_in_time(
     let reason = match timeout_at(until, greet(address, class, hello, trust, detour, until)).await {
         Ok(Ok(greeted)) => return Ok(greeted),
         Err(_) => format!("no response within {limit_ms} ms"),
-        Ok(Err(Unanswered::Connect(error))) => plain(&error),
-        Ok(Err(Unanswered::Untrusted(reason))) => reason,
-        Ok(Err(Unanswered::Closed(error))) => format!(
+        Ok(Err(HelloError::Connect(error))) => plain(&error),
+        Ok(Err(HelloError::Untrusted(reason))) => reason,
+        Ok(Err(HelloError::Closed(error))) => format!(
             "the TLS handshake was cut off ({}); if that node serves, and is not secure yet, \
              start this one with --allow-plaintext",
             plain(&error)
         ),
-        Ok(Err(Unanswered::Answer(NoAnswer::Nothing(error)))) => format!(
+        Ok(Err(HelloError::Response(NoResponse::Nothing(error)))) => format!(
             "it closed the connection without a response ({}); \
              if that goes on, it may not be a node's rpc port",
             plain(&error)
         ),
-        Ok(Err(Unanswered::Answer(NoAnswer::Other(reason)))) => {
+        Ok(Err(HelloError::Response(NoResponse::Other(reason)))) => {
             return Err(Error::NotANode { address: address.to_owned(), reason });
         }
-        Ok(Err(Unanswered::Answer(NoAnswer::TooNew))) => {
+        Ok(Err(HelloError::Response(NoResponse::TooNew))) => {
             return Err(Error::ProtocolVersion {
                 address: address.to_owned(),
                 theirs: "newer than this release knows".to_owned(),
@@ -147,7 +147,7 @@ async fn greet(
     trust: Option<&Trust>,
     detour: Detour<'_>,
     until: Instant,
-) -> Result<Greeted, Unanswered> {
+) -> Result<Greeted, HelloError> {
     let bytes = handshake::hello_bytes(class, hello);
     let open = || async {
         match detour {
@@ -156,16 +156,16 @@ async fn greet(
         }
     };
     if let Some(trust) = trust {
-        let socket = open().await.map_err(Unanswered::Connect)?;
+        let socket = open().await.map_err(HelloError::Connect)?;
         match greet_over_tls(socket, &bytes, &hello.rpc, trust).await {
-            Err(Unanswered::Closed(_)) if trust.allows_plaintext() => {}
+            Err(HelloError::Closed(_)) if trust.allows_plaintext() => {}
             outcome => return outcome,
         }
     }
-    let mut socket = open().await.map_err(Unanswered::Connect)?;
-    socket.write_all(&bytes).await.map_err(Unanswered::Connect)?;
-    let answer = handshake::read_answer(&mut socket).await.map_err(Unanswered::Answer)?;
-    Ok((Box::new(socket), answer))
+    let mut socket = open().await.map_err(HelloError::Connect)?;
+    socket.write_all(&bytes).await.map_err(HelloError::Connect)?;
+    let response = handshake::read_response(&mut socket).await.map_err(HelloError::Response)?;
+    Ok((Box::new(socket), response))
 }
 
 async fn greet_over_tls(
@@ -173,34 +173,34 @@ async fn greet_over_tls(
     hello: &[u8],
     own_rpc: &str,
     trust: &Trust,
-) -> Result<Greeted, Unanswered> {
+) -> Result<Greeted, HelloError> {
     let credentials = trust.credentials();
     let connecting = tls::connect(socket, credentials.client(tls::peer_protocols(own_rpc)));
     let mut stream = connecting.await.map_err(|error| {
-        tls::explain(&error).map_or(Unanswered::Closed(error), Unanswered::Untrusted)
+        tls::explain(&error).map_or(HelloError::Closed(error), HelloError::Untrusted)
     })?;
-    let peer = tls::peer(&credentials, stream.get_ref().1).map_err(Unanswered::Untrusted)?;
+    let peer = tls::peer(&credentials, stream.get_ref().1).map_err(HelloError::Untrusted)?;
     // TLS 1.3 rejects a client certificate after the handshake. Only the read tells why.
     if stream.write_all(hello).await.is_ok() {
         let _ = stream.flush().await;
     }
-    let answer = handshake::read_answer(&mut stream).await.map_err(|missing| {
+    let response = handshake::read_response(&mut stream).await.map_err(|missing| {
         let rejection = match &missing {
-            NoAnswer::Nothing(error) => tls::explain(error),
+            NoResponse::Nothing(error) => tls::explain(error),
             _ => None,
         };
-        rejection.map_or(Unanswered::Answer(missing), Unanswered::Untrusted)
+        rejection.map_or(HelloError::Response(missing), HelloError::Untrusted)
     })?;
-    let claimed = identity_in(&answer).node_id;
+    let claimed = identity_in(&response).node_id;
     if peer.node != Some(claimed) {
         let reason = format!("it claims to be node {claimed}, but its certificate is for {peer}");
-        return Err(Unanswered::Untrusted(tls::counted("wrong_name", reason)));
+        return Err(HelloError::Untrusted(tls::counted("wrong_name", reason)));
     }
-    Ok((Box::new(stream), answer))
+    Ok((Box::new(stream), response))
 }
 
-fn identity_in(answer: &Result<Welcome, Refusal>) -> &Identity {
-    match answer {
+fn identity_in(response: &Result<Welcome, Refusal>) -> &Identity {
+    match response {
         Ok(Welcome { identity, .. }) | Err(Refusal { identity, .. }) => identity,
     }
 }
@@ -317,8 +317,8 @@ pub async fn sight(address: &str, trust: Option<&Trust>) -> Option<Sighting> {
     let connected_by = Instant::now() + Duration::from_millis(2 * RPC_PROBE_MS);
     let greeting = greet(address, Class::Probe, &hello, trust, None, connected_by);
     let within = Duration::from_millis(RPC_CONNECT_MS_MAX);
-    let (_, answer) = timeout(within, greeting).await.ok()?.ok()?;
-    Some(Sighting::of(answer))
+    let (_, response) = timeout(within, greeting).await.ok()?.ok()?;
+    Some(Sighting::of(response))
 }
 
 /// The node at `address`, if it accepts plaintext. An error if no node listens there.
@@ -335,9 +335,9 @@ pub(super) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Erro
 
 /// Who is at `address`, within `RPC_PROBE_MS`, or twice that for the round trips of TLS.
 pub(super) async fn probe(address: &str, trust: Option<&Trust>) -> Alive {
-    let patience = Duration::from_millis(RPC_PROBE_MS) * if trust.is_some() { 2 } else { 1 };
-    let until = Instant::now() + patience;
-    timeout(patience, probe_now(address, trust, until)).await.unwrap_or(Alive::Unknown)
+    let time_limit = Duration::from_millis(RPC_PROBE_MS) * if trust.is_some() { 2 } else { 1 };
+    let until = Instant::now() + time_limit;
+    timeout(time_limit, probe_now(address, trust, until)).await.unwrap_or(Alive::Unknown)
 }
 
 async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> Alive {
@@ -345,21 +345,21 @@ async fn probe_now(address: &str, trust: Option<&Trust>, until: Instant) -> Aliv
     // A process that dies resets what waited to be accepted, and only the next attempt is refused.
     for _ in 0..3 {
         match greet(address, Class::Probe, &hello, trust, None, until).await {
-            Ok((_, answer)) => return Alive::Answers(identity_in(&answer).clone()),
-            Err(Unanswered::Connect(error)) => match error.kind() {
+            Ok((_, response)) => return Alive::Responds(identity_in(&response).clone()),
+            Err(HelloError::Connect(error)) => match error.kind() {
                 io::ErrorKind::ConnectionRefused => return Alive::Refused,
                 io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => continue,
                 _ => return Alive::Unknown,
             },
-            Err(Unanswered::Closed(_) | Unanswered::Answer(NoAnswer::Nothing(_))) => {}
+            Err(HelloError::Closed(_) | HelloError::Response(NoResponse::Nothing(_))) => {}
             Err(_) => return Alive::Unknown,
         }
-        tokio::time::sleep(patience_between()).await;
+        tokio::time::sleep(probe_pause()).await;
     }
     Alive::Unknown
 }
 
-fn patience_between() -> Duration {
+fn probe_pause() -> Duration {
     Duration::from_millis(RPC_PROBE_MS / 25)
 }
 
@@ -368,8 +368,8 @@ fn patience_between() -> Duration {
 pub(super) async fn name_the_port(address: &str, error: Error) -> Error {
     let silent =
         matches!(&error, Error::Unreachable { reason, .. } if reason.starts_with("it closed"));
-    let patience = Duration::from_millis(RPC_CONNECT_MS_MAX);
-    if silent && timeout(patience, speaks_kafka(address)).await.unwrap_or(false) {
+    let time_limit = Duration::from_millis(RPC_CONNECT_MS_MAX);
+    if silent && timeout(time_limit, speaks_kafka(address)).await.unwrap_or(false) {
         return Error::NotANode {
             address: address.to_owned(),
             reason: "a Kafka client port listens there".to_owned(),
@@ -383,7 +383,7 @@ async fn speaks_kafka(address: &str) -> bool {
     const QUESTION: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, b'P', b'R', b'L', b'N', 0xff, 0xff];
     let until = Instant::now() + Duration::from_millis(RPC_CONNECT_MS_MAX);
     let Ok(mut socket) = connect(address, until).await else { return false };
-    let mut answer = [0; 8];
-    let asked = socket.write_all(&QUESTION).await.is_ok();
-    asked && socket.read_exact(&mut answer).await.is_ok() && answer.ends_with(b"PRLN")
+    let mut response = [0; 8];
+    let is_sent = socket.write_all(&QUESTION).await.is_ok();
+    is_sent && socket.read_exact(&mut response).await.is_ok() && response.ends_with(b"PRLN")
 }

@@ -53,7 +53,7 @@ pub enum Kind {
     /// Nobody waits for the answer any more.
     Cancel,
     /// The answer to a call.
-    Answer,
+    CallResponse,
     /// The call was not carried out; the head says why.
     Declined,
     /// "I am still here."
@@ -65,7 +65,7 @@ impl Kind {
         match self {
             Self::Request => 1,
             Self::Cancel => 2,
-            Self::Answer => 3,
+            Self::CallResponse => 3,
             Self::Declined => 4,
             Self::Ping => 5,
         }
@@ -75,7 +75,7 @@ impl Kind {
         match number {
             1 => Some(Self::Request),
             2 => Some(Self::Cancel),
-            3 => Some(Self::Answer),
+            3 => Some(Self::CallResponse),
             4 => Some(Self::Declined),
             5 => Some(Self::Ping),
             _ => None,

@@ -15,7 +15,7 @@ const WAIT_MAX: Duration = Duration::from_millis(RPC_WRITE_STALL_MS_MAX / 5 * 4)
 
 /// One connection's access to the turn. The default admits every frame at once.
 #[derive(Default)]
-pub(super) struct Turnstile {
+pub(super) struct FrameSemaphore {
     /// A frame that exceeds it takes all of it. Others take nothing.
     budget: Option<Budget>,
     turn: Turn,
@@ -29,7 +29,7 @@ enum Turn {
     Admitted(Option<Lease>),
 }
 
-impl Turnstile {
+impl FrameSemaphore {
     pub(super) fn new(budget: Option<Budget>) -> Self {
         Self { budget, turn: Turn::Unasked }
     }

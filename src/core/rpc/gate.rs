@@ -1,7 +1,7 @@
 //! What a secure node requires of a connection before it reads the hello.
 
 use super::exchange;
-use super::handshake::{Identity, Refusal, read_hello, write_answer};
+use super::handshake::{Identity, Refusal, read_hello, write_response};
 use super::tls::{self, Socket};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::NodeId;
@@ -65,7 +65,7 @@ impl Gate {
             }
             let reason = tls::counted("plaintext", "it sent plaintext, but this port requires TLS");
             if read_hello(&mut socket).await.is_ok() {
-                let _ = write_answer(&mut socket, &Err(Refusal::tls_required(own.clone()))).await;
+                let _ = write_response(&mut socket, &Err(Refusal::tls_required(own.clone()))).await;
             }
             return Err(reason);
         }

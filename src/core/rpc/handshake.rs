@@ -205,7 +205,7 @@ impl Refusal {
 
 /// Why a caller's first bytes led to nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Stranger {
+pub enum HelloError {
     /// They are not ours.
     #[error("{0}")]
     Other(&'static str),
@@ -220,7 +220,7 @@ pub enum Stranger {
     Incomplete(String),
 }
 
-impl From<io::Error> for Stranger {
+impl From<io::Error> for HelloError {
     fn from(error: io::Error) -> Self {
         Self::Incomplete(error.to_string())
     }
@@ -229,23 +229,23 @@ impl From<io::Error> for Stranger {
 /// Reads what a caller says first.
 ///
 /// # Errors
-/// [`Stranger`].
-pub async fn read_hello<Io: AsyncRead + Unpin>(io: &mut Io) -> Result<(Class, Hello), Stranger> {
+/// [`HelloError`].
+pub async fn read_hello<Io: AsyncRead + Unpin>(io: &mut Io) -> Result<(Class, Hello), HelloError> {
     let mut preamble = [0; PREAMBLE_BYTES];
     io.read_exact(&mut preamble).await?;
     let [m0, m1, m2, m3, layout, class, l0, l1] = preamble;
     if [m0, m1, m2, m3] != MAGIC {
-        return Err(Stranger::Other(who_calls_with(preamble)));
+        return Err(HelloError::Other(who_calls_with(preamble)));
     }
-    let class = Class::from_number(class).filter(|_| layout == LAYOUT).ok_or(Stranger::TooNew)?;
+    let class = Class::from_number(class).filter(|_| layout == LAYOUT).ok_or(HelloError::TooNew)?;
     let head = read_head(io, u16::from_be_bytes([l0, l1])).await?;
     let hello: Hello = match Payload::from_parts(head, Vec::new()).decode() {
         Ok(hello) => hello,
-        Err(Error::Version { .. }) => return Err(Stranger::TooNew),
-        Err(error) => return Err(Stranger::Malformed(error.to_string())),
+        Err(Error::Version { .. }) => return Err(HelloError::TooNew),
+        Err(error) => return Err(HelloError::Malformed(error.to_string())),
     };
     if hello.rpc.len() > RPC_ADDRESS_BYTES_MAX {
-        return Err(Stranger::Malformed("its address is too long".to_owned()));
+        return Err(HelloError::Malformed("its address is too long".to_owned()));
     }
     Ok((class, hello))
 }
@@ -278,8 +278,8 @@ pub fn hello_bytes(class: Class, hello: &Hello) -> Vec<u8> {
 
 /// The bytes of the answer to a hello.
 #[must_use]
-pub fn answer_bytes(answer: &Result<Welcome, Refusal>) -> Vec<u8> {
-    match answer {
+pub fn response_bytes(response: &Result<Welcome, Refusal>) -> Vec<u8> {
+    match response {
         Ok(welcome) => message(0, Payload::encode(welcome)),
         Err(refusal) => message(1, Payload::encode(refusal)),
     }
@@ -289,17 +289,17 @@ pub fn answer_bytes(answer: &Result<Welcome, Refusal>) -> Vec<u8> {
 ///
 /// # Errors
 /// When the connection broke.
-pub async fn write_answer<Io: AsyncWrite + Unpin>(
+pub async fn write_response<Io: AsyncWrite + Unpin>(
     io: &mut Io,
-    answer: &Result<Welcome, Refusal>,
+    response: &Result<Welcome, Refusal>,
 ) -> io::Result<()> {
-    io.write_all(&answer_bytes(answer)).await?;
+    io.write_all(&response_bytes(response)).await?;
     io.flush().await
 }
 
 /// Why the answer to a hello could not be read.
 #[derive(Debug, thiserror::Error)]
-pub enum NoAnswer {
+pub enum NoResponse {
     /// The connection broke or was closed before a single byte came.
     #[error("{0}")]
     Nothing(io::Error),
@@ -314,42 +314,43 @@ pub enum NoAnswer {
 /// Reads the answer to a hello.
 ///
 /// # Errors
-/// [`NoAnswer`].
-pub async fn read_answer<Io: AsyncRead + Unpin>(
+/// [`NoResponse`].
+pub async fn read_response<Io: AsyncRead + Unpin>(
     io: &mut Io,
-) -> Result<Result<Welcome, Refusal>, NoAnswer> {
+) -> Result<Result<Welcome, Refusal>, NoResponse> {
     let mut preamble = [0; PREAMBLE_BYTES];
     let mut have = 0;
     while let Some(rest) = preamble.get_mut(have..).filter(|rest| !rest.is_empty()) {
         match io.read(rest).await {
             Ok(0) if have == 0 => {
-                return Err(NoAnswer::Nothing(io::ErrorKind::UnexpectedEof.into()));
+                return Err(NoResponse::Nothing(io::ErrorKind::UnexpectedEof.into()));
             }
-            Err(error) if have == 0 => return Err(NoAnswer::Nothing(error)),
+            Err(error) if have == 0 => return Err(NoResponse::Nothing(error)),
             Ok(0) | Err(_) => break,
             Ok(count) => have += count,
         }
         // Who does not begin as a node does is told as soon as that shows: it may send no more.
         let seen = preamble.get(..have.min(MAGIC.len())).unwrap_or_default();
         if !MAGIC.starts_with(seen) {
-            return Err(NoAnswer::Other(who_answers_with(
+            return Err(NoResponse::Other(who_responds_with(
                 preamble.get(..have).unwrap_or_default(),
             )));
         }
     }
     let [_, _, _, _, layout, outcome, l0, l1] = preamble;
     if have < PREAMBLE_BYTES {
-        return Err(NoAnswer::Other("its response ends too early".to_owned()));
+        return Err(NoResponse::Other("its response ends too early".to_owned()));
     }
     if layout != LAYOUT || outcome > 1 {
-        return Err(NoAnswer::TooNew);
+        return Err(NoResponse::TooNew);
     }
-    let broken = |error: io::Error| NoAnswer::Other(format!("its response is truncated: {error}"));
+    let broken =
+        |error: io::Error| NoResponse::Other(format!("its response is truncated: {error}"));
     let head = read_head(io, u16::from_be_bytes([l0, l1])).await.map_err(broken)?;
     let payload = Payload::from_parts(head, Vec::new());
     let malformed = |error: Error| match error {
-        Error::Version { .. } => NoAnswer::TooNew,
-        error => NoAnswer::Other(format!("its response is malformed: {error}")),
+        Error::Version { .. } => NoResponse::TooNew,
+        error => NoResponse::Other(format!("its response is malformed: {error}")),
     };
     Ok(match outcome {
         0 => Ok(payload.decode().map_err(malformed)?),
@@ -377,7 +378,7 @@ fn who_calls_with(bytes: [u8; PREAMBLE_BYTES]) -> &'static str {
 }
 
 /// Guesses what answers where a node's rpc port should be.
-fn who_answers_with(bytes: &[u8]) -> String {
+fn who_responds_with(bytes: &[u8]) -> String {
     if bytes.starts_with(b"HTTP") {
         "an HTTP server listens there".to_owned()
     } else if matches!(bytes, [0x15 | 0x16, 0x03, ..]) {

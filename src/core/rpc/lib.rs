@@ -26,6 +26,7 @@ mod envelope;
 mod error;
 mod exchange;
 pub mod frame;
+mod frame_semaphore;
 pub mod fuzzing;
 mod gate;
 mod handlers;
@@ -46,7 +47,6 @@ mod tests;
 mod tls;
 mod transport;
 mod tunnel;
-mod turnstile;
 
 pub use calls::{Addresses, Message, Peers, Reply, Request, Service};
 pub use dial::who_responds;

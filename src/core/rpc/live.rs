@@ -3,10 +3,10 @@
 //! Invariant: at any time all open connections of a node id are with one incarnation. Two processes
 //! with one id are never both listened to.
 
+use super::frame_semaphore::FrameSemaphore;
 use super::handshake::Class;
 use super::protocol::Protocol;
 use super::transport::End;
-use super::turnstile::Turnstile;
 use purlin_base::env::budget::Budget;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{IncarnationId, NodeId};
@@ -61,14 +61,14 @@ struct Entry {
 
 /// Another incarnation that holds the node id.
 #[derive(Debug)]
-pub(super) struct Rival {
+pub(super) struct CompetingIncarnation {
     pub(super) incarnation: IncarnationId,
     pub(super) rpc: String,
 }
 
 /// A connection's place in the table; given back when it is dropped.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct ConnectionSlot {
     live: Arc<Live>,
     number: u64,
     news: Disconnected,
@@ -110,7 +110,7 @@ impl Live {
         rpc: &str,
         class: Class,
         end: End,
-    ) -> Result<Place, Rival> {
+    ) -> Result<ConnectionSlot, CompetingIncarnation> {
         let mut table = self.table.lock();
         table.next += 1;
         let number = table.next;
@@ -120,11 +120,14 @@ impl Live {
             connections: BTreeMap::new(),
         });
         if entry.incarnation != incarnation {
-            return Err(Rival { incarnation: entry.incarnation, rpc: entry.rpc.clone() });
+            return Err(CompetingIncarnation {
+                incarnation: entry.incarnation,
+                rpc: entry.rpc.clone(),
+            });
         }
         entry.connections.insert(number, end);
         let news = Disconnected { node, incarnation, rpc: entry.rpc.clone(), class };
-        Ok(Place { live: Arc::clone(self), number, news })
+        Ok(ConnectionSlot { live: Arc::clone(self), number, news })
     }
 
     /// All nodes with open connections.
@@ -155,9 +158,9 @@ impl Live {
     }
 }
 
-impl Place {
-    pub(super) fn turnstile(&self) -> Turnstile {
-        Turnstile::new(self.live.table.lock().huge_frames.clone())
+impl ConnectionSlot {
+    pub(super) fn frame_semaphore(&self) -> FrameSemaphore {
+        FrameSemaphore::new(self.live.table.lock().huge_frames.clone())
     }
 
     /// Tells that the connection ended, unless it was this side that ended it.
@@ -169,7 +172,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut table = self.live.table.lock();
         if let Some(entry) = table.nodes.get_mut(&self.news.node) {

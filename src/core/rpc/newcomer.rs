@@ -3,7 +3,7 @@
 //! The answer is a refusal as busy whose cluster id is zero, so any other caller tries again later.
 
 use super::dial::{self, greet_in_time, hello_of_nobody, name_the_port, refused};
-use super::handshake::{Class, Identity, Reason, Refusal, read_hello, write_answer};
+use super::handshake::{Class, Identity, Reason, Refusal, read_hello, write_response};
 use super::{Error, starting};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -32,10 +32,12 @@ pub enum Affiliation {
 impl Newcomer {
     /// Tells callers that this process has no cluster, until the future is dropped.
     pub fn respond(self, listener: &TcpListener) -> BoxFuture<'_, ()> {
-        Box::pin(starting::accept_each(listener, move |socket, _| self.answer(socket).boxed()))
+        Box::pin(starting::accept_each(listener, move |socket, _| {
+            self.serve_connection(socket).boxed()
+        }))
     }
 
-    async fn answer(self, mut socket: TcpStream) -> Option<()> {
+    async fn serve_connection(self, mut socket: TcpStream) -> Option<()> {
         let (class, hello) = read_hello(&mut socket).await.ok()?;
         // Members probe without an incarnation, and would take any answer for that of a node.
         if class == Class::Probe && hello.incarnation == IncarnationId::ZERO {
@@ -48,14 +50,14 @@ impl Newcomer {
             version: dial::release(),
         };
         let refusal = Refusal::new(identity, Reason::Busy, "it has no cluster yet");
-        write_answer(&mut socket, &Err(refusal)).await.ok()
+        write_response(&mut socket, &Err(refusal)).await.ok()
     }
 
     /// Asks the process at `address` for its cluster. The answer is not authenticated.
     ///
     /// # Errors
     /// See [`Error`]. No error says whether there is a cluster.
-    pub fn ask(self, address: &str) -> BoxFuture<'_, Result<Affiliation, Error>> {
+    pub fn query(self, address: &str) -> BoxFuture<'_, Result<Affiliation, Error>> {
         Box::pin(async move {
             let hello = hello_of_nobody(self.incarnation, "");
             let identity = match greet_in_time(address, Class::Probe, &hello, None, None).await {

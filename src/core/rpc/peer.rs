@@ -2,11 +2,11 @@
 
 use super::dial::{dial_by, hello_of, probe};
 use super::handshake::{Class, Hello, Identity};
-use super::live::{Live, OURS, Place};
+use super::live::{ConnectionSlot, Live, OURS};
 use super::pool::Origin;
 use super::relay::{self, Order, Relay};
 use super::service::{
-    Answer, Call, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
+    Call, CallResponse, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
     ReplicaResponse, Ticket, WireRequest, WireResponse, context_until,
 };
 use super::tls::Socket;
@@ -225,13 +225,12 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         let (socket, welcome) = dial_by(&self.address, self.class, &hello, trust, detour).await?;
         let end = End::default();
         let incarnation = welcome.identity.incarnation;
-        let place =
-            claim(&self.live, self.node, incarnation, &self.address, self.class, &end).await;
-        let place = place.map_err(|reason| Error::Refused {
+        let slot = claim(&self.live, self.node, incarnation, &self.address, self.class, &end).await;
+        let slot = slot.map_err(|reason| Error::Refused {
             address: self.address.clone(),
             reason: format!("two processes are node {}: {reason}", self.node),
         })?;
-        let channel = start(socket, self.class, end.clone(), Some(place));
+        let channel = start(socket, self.class, end.clone(), Some(slot));
         Ok(Arc::new(Link { channel, end, since: Instant::now() }))
     }
 
@@ -245,7 +244,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         payload: Payload,
         deadline: Duration,
         make: fn(Call) -> Req,
-        take: fn(Resp) -> Option<Answer>,
+        take: fn(Resp) -> Option<CallResponse>,
     ) -> Result<Payload, Error> {
         fits(&payload, self.class)?;
         let until = Instant::now() + deadline.min(Duration::from_millis(RPC_DEADLINE_MS_MAX));
@@ -304,20 +303,20 @@ pub(super) async fn claim(
     rpc: &str,
     class: Class,
     end: &End,
-) -> Result<Place, String> {
+) -> Result<ConnectionSlot, String> {
     // Once for the rival, and once more for one that came meanwhile.
     for _ in 0..3 {
-        let rival = match live.claim(node, incarnation, rpc, class, end.clone()) {
-            Ok(place) => return Ok(place),
-            Err(rival) => rival,
+        let competitor = match live.claim(node, incarnation, rpc, class, end.clone()) {
+            Ok(slot) => return Ok(slot),
+            Err(competitor) => competitor,
         };
-        match probe(&rival.rpc, live.trust.as_deref()).await {
-            Alive::Answers(found)
-                if found.incarnation == rival.incarnation && found.node_id == node =>
+        match probe(&competitor.rpc, live.trust.as_deref()).await {
+            Alive::Responds(found)
+                if found.incarnation == competitor.incarnation && found.node_id == node =>
             {
-                return Err(format!("{DUPLICATE} {}", rival.rpc));
+                return Err(format!("{DUPLICATE} {}", competitor.rpc));
             }
-            _ => live.evict(node, Some(rival.incarnation)),
+            _ => live.evict(node, Some(competitor.incarnation)),
         }
     }
     Err("several processes claim that id at once".to_owned())
@@ -328,11 +327,12 @@ pub(super) fn start<Req: WireRequest, Resp: WireResponse>(
     socket: Socket,
     class: Class,
     end: End,
-    place: Option<Place>,
+    slot: Option<ConnectionSlot>,
 ) -> Channel<Req, Resp> {
     let transport = Transport::new(socket, frame_bytes_max(class), end.clone());
     let (client, dispatch) = if class == Class::Bulk {
-        let transport = transport.behind(place.as_ref().map(Place::turnstile).unwrap_or_default());
+        let transport = transport
+            .behind(slot.as_ref().map(ConnectionSlot::frame_semaphore).unwrap_or_default());
         let (client, dispatch) = bulk::Client::new(transport, end.clone());
         (Channel::Bulk(client), dispatch.boxed())
     } else {
@@ -351,8 +351,8 @@ pub(super) fn start<Req: WireRequest, Resp: WireResponse>(
         // Nobody calls any more, if nothing else was said.
         end.set(OURS.to_owned());
         purlin_base::debug!(?class, reason = end.reason(), "a connection to a node ended");
-        if let Some(place) = place {
-            place.vacate(&end);
+        if let Some(slot) = slot {
+            slot.vacate(&end);
         }
     });
     client
@@ -365,7 +365,7 @@ pub(super) async fn call_over<Req: WireRequest, Resp: WireResponse>(
     payload: &Payload,
     until: Instant,
     make: fn(Call) -> Req,
-    take: fn(Resp) -> Option<Answer>,
+    take: fn(Resp) -> Option<CallResponse>,
 ) -> Result<Payload, Error> {
     let ticket = Ticket::default();
     let call = make(Call { payload: payload.clone(), ticket: ticket.clone() });
@@ -422,7 +422,7 @@ macro_rules! call {
                 $deadline,
                 |call| $request::$call { call },
                 |response| match response {
-                    $response::$call(answer) => Some(answer),
+                    $response::$call(reply) => Some(reply),
                     _ => None,
                 },
             )
@@ -552,9 +552,9 @@ impl BulkPeer {
         request: &replica::FetchRequest,
         deadline: Duration,
     ) -> Result<replica::FetchResponse, Error> {
-        let answer =
+        let reply =
             call!(self.0, request.encode(), deadline, ReplicaRequest, ReplicaResponse, Fetch)?;
-        replica::FetchResponse::decode(answer)
+        replica::FetchResponse::decode(reply)
     }
 
     /// Reports what was flushed.
@@ -577,7 +577,7 @@ impl BulkPeer {
         deadline: Duration,
     ) -> Result<bytes::Bytes, Error> {
         let request = Payload::encode(request);
-        let answer = call!(self.0, request, deadline, ReplicaRequest, ReplicaResponse, ReadRange)?;
-        Ok(answer.into_raw().concat().into())
+        let reply = call!(self.0, request, deadline, ReplicaRequest, ReplicaResponse, ReadRange)?;
+        Ok(reply.into_raw().concat().into())
     }
 }

@@ -261,16 +261,16 @@ pub async fn admit(
         Err(error) => return Err(name_the_port(seed, error).await),
     };
     let channel = start(socket, Class::Control, End::default(), None);
-    let answer = call_over(
+    let reply = call_over(
         &channel,
         seed,
         &request,
         until,
         |call| ClusterRequest::Admit { call },
         |response| match response {
-            ClusterResponse::Admit(answer) => Some(answer),
+            ClusterResponse::Admit(reply) => Some(reply),
             _ => None,
         },
     );
-    Ok((welcome.identity, answer.await?))
+    Ok((welcome.identity, reply.await?))
 }

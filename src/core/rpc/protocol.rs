@@ -71,8 +71,8 @@ pub struct Sighting {
 
 impl Sighting {
     /// Reads the response to a probe that offered every version.
-    pub(super) fn of(answer: Result<Welcome, Refusal>) -> Self {
-        let (identity, newest) = match answer {
+    pub(super) fn of(response: Result<Welcome, Refusal>) -> Self {
+        let (identity, newest) = match response {
             Ok(welcome) => (welcome.identity, welcome.version),
             // A refusal may name all that the release can speak, whatever the node is doing.
             Err(refusal) => (refusal.identity, refusal.versions.1.min(STARTING)),

@@ -223,12 +223,12 @@ async fn copy(
     from: &mut (dyn AsyncRead + Unpin + Send),
     to: &mut (dyn AsyncWrite + Unpin + Send),
 ) -> io::Result<()> {
-    let patience = Duration::from_millis(RELAY_SILENCE_MS);
+    let time_limit = Duration::from_millis(RELAY_SILENCE_MS);
     let mut buffer = vec![0; RELAY_BUFFER_BYTES];
     loop {
-        match timeout(patience, from.read(&mut buffer)).await?? {
+        match timeout(time_limit, from.read(&mut buffer)).await?? {
             0 => return Ok(()),
-            count => timeout(patience, to.write_all(&buffer[..count])).await??,
+            count => timeout(time_limit, to.write_all(&buffer[..count])).await??,
         }
     }
 }

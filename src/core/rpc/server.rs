@@ -2,10 +2,10 @@
 
 use super::gate::{Gate, Passed};
 use super::handshake::{
-    Class, Hello, Reason, Refusal, Stranger, VERSIONS, Welcome, answer_bytes, read_hello,
-    write_answer,
+    Class, Hello, HelloError, Reason, Refusal, VERSIONS, Welcome, read_hello, response_bytes,
+    write_response,
 };
-use super::live::{OURS, Place};
+use super::live::{ConnectionSlot, OURS};
 use super::peer::claim;
 use super::service::{
     Calls, Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
@@ -40,7 +40,7 @@ use tokio::runtime;
 use tokio::time::{Instant, timeout_at};
 
 /// Warnings about strangers on the rpc port are at least so far apart, in milliseconds.
-const RPC_STRANGER_WARNING_MS: u64 = 10_000;
+const RPC_BAD_HELLO_WARNING_MS: u64 = 10_000;
 
 /// Answers other nodes on the rpc port.
 #[derive(Debug)]
@@ -138,7 +138,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
                 inner.warn(from, reason);
                 // As far as the socket takes it at once; nobody waits for one too many.
                 let refusal = Refusal::new((*inner.identity).clone(), Reason::Busy, reason);
-                let _ = socket.try_write(&answer_bytes(&Err(refusal)));
+                let _ = socket.try_write(&response_bytes(&Err(refusal)));
             }
         }
     }
@@ -206,7 +206,7 @@ impl<R, C, P> Inner<R, C, P> {
     /// Says that somebody was turned away, at bounded cost: hostile callers must not fill the log.
     fn warn(&self, from: SocketAddr, reason: &str) {
         let mut crowd = self.crowd.lock();
-        let quiet = Duration::from_millis(RPC_STRANGER_WARNING_MS);
+        let quiet = Duration::from_millis(RPC_BAD_HELLO_WARNING_MS);
         if crowd.warned.is_none_or(|warned| warned.elapsed() >= quiet) {
             crowd.warned = Some(Instant::now());
             drop(crowd);
@@ -324,7 +324,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             () = shutdown.wait() => return,
             shaken = shaking => shaken,
         };
-        let (mut socket, (class, caller, place)) = match shaken {
+        let (mut socket, (class, caller, slot)) = match shaken {
             Ok(Ok(Some(shaken))) => shaken,
             Ok(Ok(None)) => return,
             Ok(Err(reason)) => return self.warn(from, &reason),
@@ -336,13 +336,13 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         }
         let has_records = matches!(class, Class::Bulk | Class::Probe);
         let Some(runtime) = self.bulk.clone().filter(|_| has_records) else {
-            return self.serve(socket, class, caller, place, end, seat, shutdown).await;
+            return self.serve(socket, class, caller, slot, end, seat, shutdown).await;
         };
         let _inside = runtime.enter();
         // Registered anew, or this runtime would have to wake that one for each frame.
         match socket.move_here() {
             Ok(()) => {
-                let connection = self.serve(socket, class, caller, place, end, seat, shutdown);
+                let connection = self.serve(socket, class, caller, slot, end, seat, shutdown);
                 spawn::spawn("rpc bulk connection", connection);
             }
             Err(error) => purlin_base::warn!(%from, %error, "a connection for records was lost"),
@@ -356,41 +356,41 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         from: SocketAddr,
         peer: Option<&Subject>,
         end: &End,
-    ) -> Result<Option<(Class, Caller, Option<Place>)>, String> {
+    ) -> Result<Option<(Class, Caller, Option<ConnectionSlot>)>, String> {
         let (class, hello) = match read_hello(socket).await {
             Ok((class, hello)) => (class, Hello { rpc: reachable(hello.rpc, from), ..hello }),
-            Err(stranger) => {
-                let refusal = match &stranger {
-                    Stranger::TooNew => Some(Reason::Version),
-                    Stranger::Malformed(_) => Some(Reason::Malformed),
-                    Stranger::Other(_) | Stranger::Incomplete(_) => None,
+            Err(hello_error) => {
+                let refusal = match &hello_error {
+                    HelloError::TooNew => Some(Reason::Version),
+                    HelloError::Malformed(_) => Some(Reason::Malformed),
+                    HelloError::Other(_) | HelloError::Incomplete(_) => None,
                 };
                 if let Some(reason) = refusal {
-                    let refusal = self.refusal(reason, stranger.to_string());
-                    let _ = write_answer(socket, &Err(refusal)).await;
+                    let refusal = self.refusal(reason, hello_error.to_string());
+                    let _ = write_response(socket, &Err(refusal)).await;
                 }
-                return Err(stranger.to_string());
+                return Err(hello_error.to_string());
             }
         };
         // A tunnel passes the checks of any other connection between members.
         let checked = if tunnel::is_requested(class, &hello) { Class::Bulk } else { class };
         let admitted = match self.look_at(checked, &hello, peer) {
-            Ok(version) => self.enter(checked, &hello, end).await.map(|place| (version, place)),
+            Ok(version) => self.enter(checked, &hello, end).await.map(|slot| (version, slot)),
             Err(refusal) => Err(refusal),
         };
-        let (answer, place) = match admitted {
-            Ok((version, place)) => {
+        let (response, slot) = match admitted {
+            Ok((version, slot)) => {
                 let identity = (*self.identity).clone();
-                (Ok(Welcome { identity, version }), place)
+                (Ok(Welcome { identity, version }), slot)
             }
             Err(refusal) => (Err(refusal), None),
         };
-        write_answer(socket, &answer).await.map_err(|error| error.to_string())?;
-        match answer {
+        write_response(socket, &response).await.map_err(|error| error.to_string())?;
+        match response {
             Ok(_) if checked == Class::Probe => Ok(None),
             Ok(_) => {
                 let Hello { node_id, incarnation, rpc, .. } = hello;
-                Ok(Some((class, Caller { node: node_id, incarnation, rpc }, place)))
+                Ok(Some((class, Caller { node: node_id, incarnation, rpc }, slot)))
             }
             Err(refusal) => Err(match hello.node_id {
                 Some(node) => format!("node {node} at {}: {}", hello.rpc, refusal.text),
@@ -464,7 +464,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         class: Class,
         hello: &Hello,
         end: &End,
-    ) -> Result<Option<Place>, Refusal> {
+    ) -> Result<Option<ConnectionSlot>, Refusal> {
         let (Some(node), true) = (hello.node_id, class != Class::Probe) else { return Ok(None) };
         claim(&self.pool.live, node, hello.incarnation, &hello.rpc, class, end)
             .await
@@ -478,7 +478,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         socket: Socket,
         class: Class,
         caller: Caller,
-        place: Option<Place>,
+        slot: Option<ConnectionSlot>,
         end: End,
         seat: Seat<R, C, P>,
         mut shutdown: Shutdown,
@@ -515,8 +515,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             () = serving => {}
         }
         purlin_base::debug!(?class, reason = end.reason(), "a connection of a node ended");
-        if let Some(place) = place {
-            place.vacate(&end);
+        if let Some(slot) = slot {
+            slot.vacate(&end);
         }
         drop(seat);
     }

@@ -44,61 +44,61 @@ pub(super) struct Call {
 }
 
 /// What comes back.
-pub(super) type Answer = Result<Payload, Declined>;
+pub(super) type CallResponse = Result<Payload, Declined>;
 
 /// Between any two nodes.
 #[tarpc::service(derive = [])]
 pub(super) trait Cluster {
     /// Who are you?
-    async fn identify(call: Call) -> Answer;
+    async fn identify(call: Call) -> CallResponse;
     /// Registration, heartbeats, forwarded proposals.
-    async fn control(call: Call) -> Answer;
+    async fn control(call: Call) -> CallResponse;
     /// Admission of a process without a number.
-    async fn admit(call: Call) -> Answer;
+    async fn admit(call: Call) -> CallResponse;
     /// Verification of transactional writes, and markers.
-    async fn transaction(call: Call) -> Answer;
+    async fn transaction(call: Call) -> CallResponse;
     /// A request to the schema registry's leader.
-    async fn registry(call: Call) -> Answer;
+    async fn registry(call: Call) -> CallResponse;
     /// A step of a restore point, or a probe of the bucket.
-    async fn bucket(call: Call) -> Answer;
+    async fn bucket(call: Call) -> CallResponse;
     /// A step of a mirror, or its status.
-    async fn mirror(call: Call) -> Answer;
+    async fn mirror(call: Call) -> CallResponse;
     /// The node's wall clock.
-    async fn clock(call: Call) -> Answer;
+    async fn clock(call: Call) -> CallResponse;
     /// A step of a replica audit.
-    async fn audit(call: Call) -> Answer;
+    async fn audit(call: Call) -> CallResponse;
     /// A check of the link, and an exchange of routes.
-    async fn ping(call: Call) -> Answer;
+    async fn ping(call: Call) -> CallResponse;
     /// A ticket for one relayed connection.
-    async fn ticket(call: Call) -> Answer;
+    async fn ticket(call: Call) -> CallResponse;
     /// Dead letters and figures of share groups.
-    async fn delivery(call: Call) -> Answer;
+    async fn delivery(call: Call) -> CallResponse;
     /// The administrator's login, for a node that has none.
-    async fn login(call: Call) -> Answer;
+    async fn login(call: Call) -> CallResponse;
     /// The ends and the next records of partitions, for the positions of groups.
-    async fn lag(call: Call) -> Answer;
+    async fn lag(call: Call) -> CallResponse;
 }
 
 /// Between members of the Raft group.
 #[tarpc::service(derive = [])]
 pub(super) trait Raft {
     /// Entries, or a heartbeat.
-    async fn append_entries(call: Call) -> Answer;
+    async fn append_entries(call: Call) -> CallResponse;
     /// A vote.
-    async fn vote(call: Call) -> Answer;
+    async fn vote(call: Call) -> CallResponse;
     /// A piece of a snapshot.
-    async fn install_snapshot(call: Call) -> Answer;
+    async fn install_snapshot(call: Call) -> CallResponse;
 }
 
 /// From followers to leaders of partitions.
 #[tarpc::service(derive = [])]
 pub(super) trait Replica {
     /// Records, please.
-    async fn fetch(call: Call) -> Answer;
+    async fn fetch(call: Call) -> CallResponse;
     /// This much is flushed.
-    async fn report(call: Call) -> Answer;
+    async fn report(call: Call) -> CallResponse;
     /// Batches for a repair, from any replica.
-    async fn read_range(call: Call) -> Answer;
+    async fn read_range(call: Call) -> CallResponse;
 }
 
 /// A service's requests on the wire.
@@ -110,8 +110,8 @@ pub(super) trait WireRequest: tarpc::RequestName + Sized + Send + 'static {
 
 /// A service's answers on the wire.
 pub(super) trait WireResponse: Sized + Send + 'static {
-    fn into_parts(self) -> (u8, Answer);
-    fn from_parts(number: u8, answer: Answer) -> Option<Self>;
+    fn into_parts(self) -> (u8, CallResponse);
+    fn from_parts(number: u8, reply: CallResponse) -> Option<Self>;
 }
 
 macro_rules! numbered {
@@ -126,11 +126,11 @@ macro_rules! numbered {
             }
         }
         impl WireResponse for $response {
-            fn into_parts(self) -> (u8, Answer) {
-                match self { $(Self::$call(answer) => ($number, answer),)* }
+            fn into_parts(self) -> (u8, CallResponse) {
+                match self { $(Self::$call(reply) => ($number, reply),)* }
             }
-            fn from_parts(number: u8, answer: Answer) -> Option<Self> {
-                match number { $($number => Some(Self::$call(answer)),)* _ => None }
+            fn from_parts(number: u8, reply: CallResponse) -> Option<Self> {
+                match number { $($number => Some(Self::$call(reply)),)* _ => None }
             }
         }
     };
@@ -216,13 +216,13 @@ impl<R: WireRequest> Incoming for ClientMessage<R> {
 
 impl<R: WireResponse> Outgoing for Response<R> {
     fn into_frame(self) -> Option<Frame> {
-        let (call, answer) = match self.message {
+        let (call, reply) = match self.message {
             Ok(response) => response.into_parts(),
             // tarpc itself turned the call away: too many at once.
             Err(error) => (0, Err(Declined(error.to_string()))),
         };
-        let (kind, (head, raw)) = match answer {
-            Ok(payload) => (Kind::Answer, payload.into_parts()),
+        let (kind, (head, raw)) = match reply {
+            Ok(payload) => (Kind::CallResponse, payload.into_parts()),
             Err(Declined(reason)) => (Kind::Declined, (Bytes::from(reason), Vec::new())),
         };
         Some(Frame { kind, call, id: self.request_id, deadline_ms: 0, head, raw })
@@ -233,7 +233,7 @@ impl<R: WireResponse> Incoming for Response<R> {
     fn from_frame(frame: Frame) -> Result<Self, FrameError> {
         let unknown = FrameError::Malformed("its service has no such call");
         let message = match frame.kind {
-            Kind::Answer => {
+            Kind::CallResponse => {
                 let payload = Payload::from_parts(frame.head, frame.raw);
                 Ok(R::from_parts(frame.call, Ok(payload)).ok_or(unknown)?)
             }
@@ -284,102 +284,102 @@ impl<H> Calls<H> {
 }
 
 impl<C: ControlHandler> Cluster for Calls<C> {
-    async fn identify(self, _: Context, _: Call) -> Answer {
+    async fn identify(self, _: Context, _: Call) -> CallResponse {
         Ok(Payload::encode(&*self.own))
     }
 
-    async fn control(self, _: Context, call: Call) -> Answer {
+    async fn control(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.control(self.caller, call.payload).await
     }
 
-    async fn admit(self, _: Context, call: Call) -> Answer {
+    async fn admit(self, _: Context, call: Call) -> CallResponse {
         self.handler.admit(self.caller, call.payload).await
     }
 
-    async fn transaction(self, _: Context, call: Call) -> Answer {
+    async fn transaction(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.transaction(self.caller, call.payload).await
     }
 
-    async fn mirror(self, _: Context, call: Call) -> Answer {
+    async fn mirror(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.mirror(self.caller, call.payload).await
     }
 
-    async fn lag(self, _: Context, call: Call) -> Answer {
+    async fn lag(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.lag(self.caller, call.payload).await
     }
 
-    async fn login(self, _: Context, call: Call) -> Answer {
+    async fn login(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.login(self.caller, call.payload).await
     }
 
-    async fn bucket(self, _: Context, call: Call) -> Answer {
+    async fn bucket(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.bucket(self.caller, call.payload).await
     }
 
-    async fn registry(self, _: Context, call: Call) -> Answer {
+    async fn registry(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.registry(self.caller, call.payload).await
     }
 
-    async fn clock(self, _: Context, _: Call) -> Answer {
+    async fn clock(self, _: Context, _: Call) -> CallResponse {
         self.check_member()?;
         let time = self.handler.wall_clock();
         Ok(Payload::encode(&time.ok_or_else(|| Declined("this node shows no clock".to_owned()))?))
     }
 
-    async fn audit(self, _: Context, call: Call) -> Answer {
+    async fn audit(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.audit(self.caller, call.payload).await
     }
 
-    async fn delivery(self, _: Context, call: Call) -> Answer {
+    async fn delivery(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.delivery(self.caller, call.payload).await
     }
 
-    async fn ping(self, _: Context, call: Call) -> Answer {
+    async fn ping(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         self.handler.ping(self.caller, call.payload)
     }
 
-    async fn ticket(self, _: Context, call: Call) -> Answer {
+    async fn ticket(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
         Ok(Payload::encode(&self.relay.issue(call.payload.decode()?)?))
     }
 }
 
 impl<R: RaftHandler> Raft for Calls<R> {
-    async fn append_entries(self, _: Context, call: Call) -> Answer {
+    async fn append_entries(self, _: Context, call: Call) -> CallResponse {
         self.handler.append_entries(self.caller, call.payload).await
     }
 
-    async fn vote(self, _: Context, call: Call) -> Answer {
+    async fn vote(self, _: Context, call: Call) -> CallResponse {
         self.handler.vote(self.caller, call.payload).await
     }
 
-    async fn install_snapshot(self, _: Context, call: Call) -> Answer {
+    async fn install_snapshot(self, _: Context, call: Call) -> CallResponse {
         self.handler.install_snapshot(self.caller, call.payload).await
     }
 }
 
 impl<P: ReplicaHandler> Replica for Calls<P> {
-    async fn fetch(self, _: Context, call: Call) -> Answer {
+    async fn fetch(self, _: Context, call: Call) -> CallResponse {
         let request = replica::FetchRequest::decode(&call.payload)?;
         Ok(self.handler.fetch(self.caller, request).await.encode())
     }
 
-    async fn report(self, _: Context, call: Call) -> Answer {
+    async fn report(self, _: Context, call: Call) -> CallResponse {
         let report = replica::Report::decode(&call.payload)?;
         Ok(Payload::encode(&self.handler.report(self.caller, report).await))
     }
 
-    async fn read_range(self, _: Context, call: Call) -> Answer {
+    async fn read_range(self, _: Context, call: Call) -> CallResponse {
         let read = self.handler.read_range(self.caller, call.payload.decode()?).await;
         let batches = read.map_err(|error| Declined(error.to_string()))?;
         Ok(Payload::encode(&()).with_raw(vec![batches]))

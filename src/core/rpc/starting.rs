@@ -4,7 +4,7 @@
 //! other. It accepts no call, so no other node counts it as the owner of its id.
 
 use super::gate::Gate;
-use super::handshake::{Class, Identity, Reason, Refusal, Welcome, read_hello, write_answer};
+use super::handshake::{Class, Identity, Reason, Refusal, Welcome, read_hello, write_response};
 use super::protocol::STARTING;
 use super::tls::Socket;
 use crate::limits::{RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX};
@@ -67,10 +67,10 @@ async fn respond(
         None => Box::new(socket),
     };
     let (class, hello) = read_hello(&mut socket).await.ok()?;
-    let answer = if class == Class::Probe && hello.cluster_id.is_none() {
+    let response = if class == Class::Probe && hello.cluster_id.is_none() {
         Ok(Welcome { identity: own.clone(), version: hello.versions.1.min(STARTING) })
     } else {
         Err(Refusal::new(own.clone(), Reason::Busy, "the node is starting"))
     };
-    write_answer(&mut socket, &answer).await.ok()
+    write_response(&mut socket, &response).await.ok()
 }

@@ -7,8 +7,8 @@
 //! A broken connection is a stream that ends; [`End`] says why.
 
 use super::frame::{Frame, FrameReader, FrameWriter, Kind};
+use super::frame_semaphore::FrameSemaphore;
 use super::service::{Incoming, Outgoing};
-use super::turnstile::Turnstile;
 use crate::limits::{RPC_PING_MS, RPC_SILENCE_MS_MAX, RPC_WRITE_STALL_MS_MAX};
 use futures::{Sink, Stream};
 use std::convert::Infallible;
@@ -60,7 +60,7 @@ impl End {
 pub(super) struct Transport<Io, In, Out> {
     io: Io,
     reader: FrameReader,
-    turnstile: Turnstile,
+    frame_semaphore: FrameSemaphore,
     writer: FrameWriter,
     length_max: usize,
     beat: Pin<Box<Sleep>>,
@@ -82,7 +82,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         Self {
             io,
             reader: FrameReader::new(length_max),
-            turnstile: Turnstile::default(),
+            frame_semaphore: FrameSemaphore::default(),
             writer: FrameWriter::default(),
             length_max,
             beat: Box::pin(sleep(BEAT)),
@@ -94,8 +94,8 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         }
     }
 
-    pub(super) fn behind(self, turnstile: Turnstile) -> Self {
-        Self { turnstile, ..self }
+    pub(super) fn behind(self, frame_semaphore: FrameSemaphore) -> Self {
+        Self { frame_semaphore, ..self }
     }
 
     /// Whether a part of a large frame has arrived.
@@ -155,14 +155,14 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         loop {
             match self.reader.next_frame() {
                 Ok(Some(frame)) if frame == Frame::ping() => continue,
-                Ok(Some(frame)) => return Poll::Ready(Some(self.turnstile.pass(frame))),
+                Ok(Some(frame)) => return Poll::Ready(Some(self.frame_semaphore.pass(frame))),
                 Ok(None) => {}
                 Err(error) => {
                     self.break_off(error, cx);
                     return Poll::Ready(None);
                 }
             }
-            ready!(self.turnstile.poll_admit(self.reader.arriving_bytes(), cx));
+            ready!(self.frame_semaphore.poll_admit(self.reader.arriving_bytes(), cx));
             match self.reader.poll_fill(&mut self.io, cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Ok(0)) => {
@@ -242,7 +242,7 @@ where
             },
             Poll::Ready(None) => Poll::Ready(None),
             Poll::Pending => {
-                this.poll_beat(cx, !this.turnstile.is_waiting());
+                this.poll_beat(cx, !this.frame_semaphore.is_waiting());
                 if this.end.reason().is_some() { Poll::Ready(None) } else { Poll::Pending }
             }
         }

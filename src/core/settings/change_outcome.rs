@@ -7,7 +7,7 @@ use super::{Dynamic, Owner, Setting};
 
 /// The outcome of a change to a running node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ChangeOutcome {
     Works,
     /// The value is stored and described, and changes nothing.
     Ignored,
@@ -67,35 +67,37 @@ pub static ABSENT: &[(&str, &str)] = &[
 
 impl Setting {
     /// For a broker setting.
-    pub fn verdict(&self) -> Verdict {
+    pub fn change_outcome(&self) -> ChangeOutcome {
         match self.dynamic {
-            Dynamic::ReadOnly => Verdict::Refused(self.instead.unwrap_or(match self.owner {
+            Dynamic::ReadOnly => ChangeOutcome::Refused(self.instead.unwrap_or(match self.owner {
                 Owner::Derived => "the node sets it from its flags and its data directory",
                 _ if self.is_reloadable() => {
                     "change it in the node's config file, and reload the node"
                 }
                 _ => "change it in the node's config file or with --set, and restart the node",
             })),
-            _ if self.is_unused => Verdict::Ignored,
-            _ => Verdict::Works,
+            _ if self.is_unused => ChangeOutcome::Ignored,
+            _ => ChangeOutcome::Works,
         }
     }
 }
 
 /// The verdict on a broker setting, also with the prefix of a listener. `None` if the name is unknown.
-pub fn verdict(name: &str) -> Option<Verdict> {
+pub fn change_outcome(name: &str) -> Option<ChangeOutcome> {
     let Some(prefixed) = name.strip_prefix("listener.name.") else { return plain(name) };
     let (_listener, name) = prefixed.split_once('.')?;
     // The name of a SASL mechanism can follow that of the listener.
     Some(match plain(name).or_else(|| plain(name.split_once('.')?.1))? {
-        refused @ Verdict::Refused(_) => refused,
-        _ => Verdict::Refused("set it without the prefix, for all listeners together"),
+        refused @ ChangeOutcome::Refused(_) => refused,
+        _ => ChangeOutcome::Refused("set it without the prefix, for all listeners together"),
     })
 }
 
-fn plain(name: &str) -> Option<Verdict> {
+fn plain(name: &str) -> Option<ChangeOutcome> {
     let absent = || ABSENT.iter().find(|(absent, _)| *absent == name);
-    super::broker(name).map(Setting::verdict).or_else(|| Some(Verdict::Refused(absent()?.1)))
+    super::broker(name)
+        .map(Setting::change_outcome)
+        .or_else(|| Some(ChangeOutcome::Refused(absent()?.1)))
 }
 
 #[cfg(test)]
@@ -115,12 +117,12 @@ mod tests {
             ("listener.name.web.plain.sasl.jaas.config", "purlin user create"),
             ("listener.name.web.max.connections", "without the prefix"),
         ] {
-            let found = verdict(name);
+            let found = change_outcome(name);
             assert!(
-                matches!(found, Some(Verdict::Refused(text)) if text.contains(advice)),
+                matches!(found, Some(ChangeOutcome::Refused(text)) if text.contains(advice)),
                 "{found:?}"
             );
         }
-        assert_eq!(verdict("listener.name.web.no.such.key"), None);
+        assert_eq!(change_outcome("listener.name.web.no.such.key"), None);
     }
 }

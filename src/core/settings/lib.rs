@@ -3,6 +3,7 @@
 
 pub mod address_limits;
 pub mod broker;
+mod change_outcome;
 pub mod config;
 mod definition;
 pub mod group;
@@ -11,13 +12,12 @@ pub mod limits;
 mod setting;
 pub mod topic;
 mod value;
-mod verdict;
 
+pub use change_outcome::{ABSENT, ChangeOutcome, change_outcome};
 pub use definition::{ConfigKind, Dynamic, Synonym, Valid};
 pub use key::{ClusterWide, Group, Key, Only, PerBroker, ReadOnly, Scope, Source, Topic, Value};
 pub use setting::{Listed, Owner, Safer, Setting, Unset};
 pub use value::{canonical, entries, partition_rate};
-pub use verdict::{ABSENT, Verdict, verdict};
 
 use std::collections::BTreeMap;
 

@@ -45,7 +45,7 @@ pub struct Setting {
     /// Settings that it must not exceed, and what happens if it does.
     pub ceilings: (&'static [&'static Self], Str),
     /// Values below this are accepted, as by Kafka; the text says what they do.
-    pub floor: Option<(i64, Str)>,
+    pub effective_min: Option<(i64, Str)>,
     /// Other names of its values, each with the usual one.
     aliases: &'static [(Str, Str)],
     /// Whether its values, which are in lower case, may be written in any.
@@ -135,7 +135,7 @@ pub(super) const fn define(
         unset: Unset::Default,
         bounds: None,
         ceilings: (&[], ""),
-        floor: None,
+        effective_min: None,
         aliases: &[],
         takes_any_case: false,
         is_reloadable: false,
@@ -180,7 +180,7 @@ impl Setting {
     }
 
     pub(super) const fn warn_below(self, least: i64, effect: Str) -> Self {
-        Self { floor: Some((least, effect)), ..self }
+        Self { effective_min: Some((least, effect)), ..self }
     }
 
     pub(super) const fn listed(self, listed: Listed) -> Self {

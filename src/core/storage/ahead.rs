@@ -17,7 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 #[derive(Debug)]
 pub struct AheadPlan {
     plan: ReadPlan,
-    room: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
 /// Batches that somebody will ask for, probably.
@@ -29,7 +29,7 @@ pub struct Piece {
     /// As in the plan.
     moves: MoveWatch,
     /// Given back when dropped.
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl ReadPlan {
@@ -39,10 +39,10 @@ impl ReadPlan {
     pub fn ahead(&self, log: &Log, next: Offset) -> Option<AheadPlan> {
         let mut plan = self.read_on(log, next).filter(|plan| !plan.is_cached())?;
         let bytes = u32::try_from(plan.bytes_max).ok()?;
-        let room = Arc::clone(&log.dir.shared.ahead_bytes).try_acquire_many_owned(bytes).ok()?;
+        let permit = Arc::clone(&log.dir.shared.ahead_bytes).try_acquire_many_owned(bytes).ok()?;
         // No more than there is room for.
         plan.at_least_one = false;
-        Some(AheadPlan { plan, room })
+        Some(AheadPlan { plan, permit })
     }
 
     /// The batches of a piece, if this plan would read them too, or some of them and others.
@@ -68,6 +68,6 @@ impl AheadPlan {
         let bytes = self.plan.execute().ok()?;
         let last = BatchIter::new(&bytes).map_while(Result::ok).last()?;
         let next = last.0.next_offset();
-        Some(Piece { bytes, next, moves: self.plan.moves, _room: self.room })
+        Some(Piece { bytes, next, moves: self.plan.moves, _permit: self.permit })
     }
 }

@@ -194,7 +194,7 @@ impl Log {
     ///
     /// # Errors
     /// [`AppendError::DiskFull`].
-    pub fn check_room(&self, origin: Origin) -> Result<(), AppendError> {
+    pub fn check_disk_space(&self, origin: Origin) -> Result<(), AppendError> {
         let admitted = self.dir.shared.space.admit(SMALL_BATCH_BYTES, origin);
         admitted.map_err(AppendError::DiskFull)
     }
@@ -469,8 +469,10 @@ impl Log {
 
     /// Seals the segment that is written to, and begins the next at `base`.
     pub(super) fn roll(&mut self, base: Offset) -> io::Result<()> {
-        let place = self.segments.len();
-        self.dir.require_order(self.segments.check_place(place, base)).map_err(io::Error::other)?;
+        let segment_index = self.segments.len();
+        self.dir
+            .require_order(self.segments.check_order_at(segment_index, base))
+            .map_err(io::Error::other)?;
         // Opened first: once the next segment exists, sealing must not fail for lack of a descriptor.
         if let Some(old) = self.segments.back() {
             old.files.log_for_writing()?;
@@ -482,7 +484,9 @@ impl Log {
             let files = old.finish()?;
             self.unsynced.note_files(files);
         }
-        self.dir.require_order(self.segments.insert(place, next)).map_err(io::Error::other)?;
+        self.dir
+            .require_order(self.segments.insert(segment_index, next))
+            .map_err(io::Error::other)?;
         // A hint, guarded by a checksum: without it the next open reads more.
         if let Err(error) = self.derived().write_snapshot() {
             purlin_base::warn!(%error, dir = %self.dir.display(), "no producer snapshot was written");

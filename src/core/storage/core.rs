@@ -44,21 +44,21 @@ pub struct RecoveryReport {
     /// Bytes of batches that were read and checked.
     pub scanned_bytes: u64,
     /// Bytes that were cut off, because they were no whole, undamaged batch.
-    pub cut_bytes: u64,
+    pub truncated_bytes: u64,
     /// Segments that were removed, because they lay behind a cut.
     pub removed_segments: usize,
     /// Index, epoch and producer files that were rebuilt from batches.
     pub rebuilt_files: usize,
     /// Batches below the flushed checkpoint that are damaged, with undamaged ones behind them.
     /// They are kept, and reading them gives an error.
-    pub damaged_batches: usize,
+    pub corrupt_batches: usize,
     /// Whether the log now ends below the flushed checkpoint: something that was durable is gone.
     /// Also set when that checkpoint is missing and whole segments had to go. A replica of which
     /// this is true must not be elected before it has copied what it lost.
     pub lost_flushed: bool,
     /// The first damaged batch that was kept, or that an earlier run has found. A replica with one
     /// must not be elected while another has the records.
-    pub damaged_from: Option<Offset>,
+    pub corrupt_from: Option<Offset>,
 }
 
 /// A segment that retention, truncation or DeleteRecords removed.
@@ -91,7 +91,7 @@ pub struct Log {
 
     // What only faults, recovery and background work change.
     pub(super) moves: Moves,
-    pub(super) damage: Ledger,
+    pub(super) corruption: Ledger,
     pub(super) checkpoints: Checkpoints,
     pub(super) txn_basis: TxnBasis,
     pub(super) compacted: Progress,
@@ -267,7 +267,7 @@ impl Log {
     }
 
     pub fn ledger(&self) -> &Ledger {
-        &self.damage
+        &self.corruption
     }
 
     pub fn segments(&self) -> &Segments {

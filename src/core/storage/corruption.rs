@@ -15,7 +15,7 @@ use std::ops::Range;
 
 /// How certain it is that a range held durable records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DamageKind {
+pub enum CorruptionKind {
     /// A power loss during unacknowledged writes looks the same.
     Suspect,
     /// The records were flushed, or no interrupted write explains their state.
@@ -24,50 +24,53 @@ pub enum DamageKind {
 
 /// Offsets that a log once had and cannot serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Damage {
+pub struct CorruptRange {
     /// The first offset.
     pub from: Offset,
     /// The offset after the last.
     pub upto: Offset,
     /// How certain the loss is.
-    pub kind: DamageKind,
+    pub kind: CorruptionKind,
 }
 
 impl Log {
     /// The first offset of the first batch that is known to be damaged.
     #[must_use]
     #[inline]
-    pub fn damaged_from(&self) -> Option<Offset> {
+    pub fn corrupt_from(&self) -> Option<Offset> {
         let first_hole = self.holes().next().map(|hole| hole.from);
-        first_hole.into_iter().chain(self.damage.reported()).min()
+        first_hole.into_iter().chain(self.corruption.reported()).min()
     }
 
     /// The ranges that the log cannot serve, in order. One that begins at the log end offset is a
     /// tail that recovery truncated or found missing.
     #[must_use]
-    pub fn damage(&self) -> Vec<Damage> {
-        let kind = DamageKind::Corrupt;
-        let reported = self.damage.reported().map(|from| Damage { from, upto: from.next(), kind });
+    pub fn corruption(&self) -> Vec<CorruptRange> {
+        let kind = CorruptionKind::Corrupt;
+        let reported =
+            self.corruption.reported().map(|from| CorruptRange { from, upto: from.next(), kind });
         let mut all: Vec<_> = self.holes().chain(reported).chain(self.missing_tail()).collect();
-        all.sort_dyn_by_key(|damage| damage.from);
+        all.sort_dyn_by_key(|corruption| corruption.from);
         all
     }
 
     /// The ranges that have a placeholder and wait for repair.
-    pub fn holes(&self) -> impl Iterator<Item = Damage> {
-        let live = self.damage.holes().iter().filter(|(_, upto)| **upto > self.segments.start());
-        live.map(|(from, upto)| Damage {
+    pub fn holes(&self) -> impl Iterator<Item = CorruptRange> {
+        let live =
+            self.corruption.holes().iter().filter(|(_, upto)| **upto > self.segments.start());
+        live.map(|(from, upto)| CorruptRange {
             from: self.segments.start().max(*from),
             upto: *upto,
-            kind: DamageKind::Corrupt,
+            kind: CorruptionKind::Corrupt,
         })
     }
 
     /// Where the adjacent holes from `from` on end; `from` itself if it lies in none.
     #[must_use]
     pub fn end_of_holes(&self, from: Offset) -> Offset {
-        let extend =
-            |upto: Offset, hole: Damage| if hole.from <= upto { upto.max(hole.upto) } else { upto };
+        let extend = |upto: Offset, hole: CorruptRange| {
+            if hole.from <= upto { upto.max(hole.upto) } else { upto }
+        };
         self.holes().fold(from, extend)
     }
 
@@ -78,11 +81,11 @@ impl Log {
         let held = self.segments.start()..self.segments.end();
         let mut from = self.end_of_holes(offsets.start);
         while from < offsets.end && held.contains(&from) {
-            let place = self.segments.place_of(from);
-            let upto = match self.segments.item_at(place, from, &self.damage) {
+            let segment_index = self.segments.index_of(from);
+            let upto = match self.segments.item_at(segment_index, from, &self.corruption) {
                 Ok(Some(Item::Hole(hole))) => hole.offsets.end,
                 // The log ends in a gap from compaction, which holds no record.
-                Ok(None) => self.segments.end_of(place),
+                Ok(None) => self.segments.end_of(segment_index),
                 Ok(Some(Item::Batch { .. })) | Err(_) => return false,
             };
             from = self.end_of_holes(upto);
@@ -90,26 +93,27 @@ impl Log {
         from >= offsets.end
     }
 
-    pub(crate) fn missing_tail(&self) -> Option<Damage> {
-        let missing = self.damage.missing().filter(|missing| missing.upto > self.segments.end())?;
-        Some(Damage { from: self.segments.end(), ..missing })
+    pub(crate) fn missing_tail(&self) -> Option<CorruptRange> {
+        let missing =
+            self.corruption.missing().filter(|missing| missing.upto > self.segments.end())?;
+        Some(CorruptRange { from: self.segments.end(), ..missing })
     }
 
     /// Remembers, durably, that the batch at `offset` is damaged.
     ///
     /// # Errors
     /// Those of the disk; it is remembered in memory all the same.
-    pub fn mark_damaged(&mut self, offset: Offset) -> Result<(), Error> {
-        if !self.damage.knows(offset) {
-            self.damage.report(offset.max(self.segments.start()));
+    pub fn mark_corrupt(&mut self, offset: Offset) -> Result<(), Error> {
+        if !self.corruption.knows(offset) {
+            self.corruption.report(offset.max(self.segments.start()));
         }
-        self.damage.save(&self.dir)
+        self.corruption.save(&self.dir)
     }
 
     /// Forgets the missing tail: the leader has committed nothing that this log lacks.
     pub fn forget_missing_tail(&mut self) -> Result<(), Error> {
-        if self.damage.forget_missing() {
-            spawn::in_place(|| self.damage.save(&self.dir))
+        if self.corruption.forget_missing() {
+            spawn::in_place(|| self.corruption.save(&self.dir))
         } else {
             Ok(())
         }
@@ -118,8 +122,8 @@ impl Log {
     /// Gives up the missing tail, as the leader of `epoch`. If it was durable, the loss is recorded
     /// and the log continues after it, so that its offsets are not assigned twice.
     pub fn skip_missing_tail(&mut self, epoch: LeaderEpoch) -> Result<(), Error> {
-        let Some(Damage { from, upto, kind }) = self.missing_tail() else { return Ok(()) };
-        if kind == DamageKind::Suspect {
+        let Some(CorruptRange { from, upto, kind }) = self.missing_tail() else { return Ok(()) };
+        if kind == CorruptionKind::Suspect {
             return self.forget_missing_tail();
         }
         self.dir.quarantine(from..upto, Reason::Lost, &[])?;
@@ -138,7 +142,7 @@ impl Log {
     /// Whether it has neither damage nor a missing tail.
     #[inline]
     pub fn is_whole(&self) -> bool {
-        self.damaged_from().is_none() && self.missing_tail().is_none()
+        self.corrupt_from().is_none() && self.missing_tail().is_none()
     }
 }
 
@@ -173,10 +177,10 @@ mod tests {
             let epoch = LeaderEpoch(0);
             log.append_as_leader(builder.build(), epoch, Origin::Client).expect("appended");
         }
-        assert_eq!(log.damaged_from(), None);
-        log.mark_damaged(Offset(2)).expect("written");
-        log.mark_damaged(Offset(1)).expect("written");
-        log.mark_damaged(Offset(2)).expect("nothing to do");
+        assert_eq!(log.corrupt_from(), None);
+        log.mark_corrupt(Offset(2)).expect("written");
+        log.mark_corrupt(Offset(1)).expect("written");
+        log.mark_corrupt(Offset(2)).expect("nothing to do");
         let path = Path::new("/d/t-0/damaged-from");
         let file = disk.open(path, OpenMode::Read).expect("there");
         let mut text = [0; 16];
@@ -184,11 +188,11 @@ mod tests {
         assert_eq!(&text[..read], b"0\n1\n1\n");
         log.close().expect("closed");
         let mut log = open(&disk);
-        assert_eq!(log.damaged_from(), Some(Offset(1)));
+        assert_eq!(log.corrupt_from(), Some(Offset(1)));
         log.truncate_to(Offset(2)).expect("cut");
-        assert_eq!(log.damaged_from(), Some(Offset(1)), "still there");
+        assert_eq!(log.corrupt_from(), Some(Offset(1)), "still there");
         log.truncate_to(Offset(1)).expect("cut");
-        assert_eq!(log.damaged_from(), None);
+        assert_eq!(log.corrupt_from(), None);
         assert!(!disk.exists(path).expect("looked"));
         // Nonsense says that there was some damage, not where.
         let file = disk.open(path, OpenMode::CreateOrTruncate).expect("made");
@@ -196,7 +200,7 @@ mod tests {
         file.sync_data().expect("synced");
         log.close().expect("closed");
         let mut log = open(&disk);
-        assert_eq!(log.damaged_from(), Some(Offset(0)));
+        assert_eq!(log.corrupt_from(), Some(Offset(0)));
         log.reset_to(Offset(5)).expect("reset");
         assert!(!disk.exists(path).expect("looked"));
     }

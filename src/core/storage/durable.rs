@@ -127,7 +127,7 @@ impl Log {
                 start: self.segments.start(),
                 first_base: self
                     .segments
-                    .get(self.segments.place_of(self.segments.start()))?
+                    .get(self.segments.index_of(self.segments.start()))?
                     .base(),
                 flushed,
                 last_epoch: self.epochs.epoch_for(flushed.plus(-1)).unwrap_or(LeaderEpoch::NONE),
@@ -147,7 +147,7 @@ impl Log {
 
     /// Withdraws the promise for offsets below `start`, before they are deleted.
     pub(super) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
-        let first_base = self.segments[self.segments.place_of(start)].base();
+        let first_base = self.segments[self.segments.index_of(start)].base();
         self.dir.change_durable(|old| Some(Durable { start, first_base, ..old }))
     }
 }

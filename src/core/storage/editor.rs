@@ -21,7 +21,7 @@ use std::sync::Arc;
 pub(super) struct Editor<'a> {
     pub(super) dir: &'a mut LogDir,
     pub(super) segments: &'a mut Segments,
-    pub(super) damage: &'a mut Ledger,
+    pub(super) corruption: &'a mut Ledger,
     pub(super) replaced: &'a mut Option<Replaced>,
     pub(super) unsynced: &'a mut Unsynced,
     pub(super) tail: &'a Tail,
@@ -32,9 +32,9 @@ pub(super) struct Editor<'a> {
 
 impl Log {
     pub(super) fn editor(&mut self) -> Editor<'_> {
-        let Self { dir, segments, damage, replaced, unsynced, tail, moves, member, .. } = self;
+        let Self { dir, segments, corruption, replaced, unsynced, tail, moves, member, .. } = self;
         let checkpoints = &mut self.checkpoints;
-        Editor { dir, segments, damage, replaced, unsynced, tail, moves, member, checkpoints }
+        Editor { dir, segments, corruption, replaced, unsynced, tail, moves, member, checkpoints }
     }
 }
 
@@ -55,27 +55,32 @@ impl Editor<'_> {
     }
 
     /// The place of a segment that was read without the lock, if it is still as it was.
-    pub(super) fn unchanged_place(
+    pub(super) fn index_if_unchanged(
         &self,
         files: &Arc<SegmentFiles>,
         moves: &MoveWatch,
     ) -> Result<usize, Error> {
         self.dir.check_failure()?;
-        let place = self.segments.place_of(files.base);
-        let is_unchanged = !moves.has_moved() && Arc::ptr_eq(&self.segments[place].files, files);
-        if is_unchanged { Ok(place) } else { Err(Error::Moved) }
+        let segment_index = self.segments.index_of(files.base);
+        let is_unchanged =
+            !moves.has_moved() && Arc::ptr_eq(&self.segments[segment_index].files, files);
+        if is_unchanged { Ok(segment_index) } else { Err(Error::Moved) }
     }
 
-    pub(super) fn insert_segment(&mut self, place: usize, base: Offset) -> Result<(), Error> {
-        self.dir.require_order(self.segments.check_place(place, base))?;
+    pub(super) fn insert_segment(
+        &mut self,
+        segment_index: usize,
+        base: Offset,
+    ) -> Result<(), Error> {
+        self.dir.require_order(self.segments.check_order_at(segment_index, base))?;
         let segment = Segment::create(self.dir, base).map_err(Error::io(self.dir))?;
         self.unsynced.note_names();
-        self.dir.require_order(self.segments.insert(place, segment))
+        self.dir.require_order(self.segments.insert(segment_index, segment))
     }
 
     /// Forgets damage outside the log, and a missing tail that is durable again.
-    pub(super) fn settle_damage(&mut self) -> Result<(), Error> {
-        self.damage.settle(self.segments.start()..self.segments.end(), self.segments.flushed());
-        self.damage.save(self.dir)
+    pub(super) fn settle_corruption(&mut self) -> Result<(), Error> {
+        self.corruption.settle(self.segments.start()..self.segments.end(), self.segments.flushed());
+        self.corruption.save(self.dir)
     }
 }

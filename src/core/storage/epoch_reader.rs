@@ -10,7 +10,7 @@ use super::walk::{Hole, Item};
 use purlin_base::types::{LeaderEpoch, Offset};
 
 /// A batch that is to be treated as a hole.
-pub(super) struct Doubt {
+pub(super) struct UnverifiedBatch {
     pub(super) segment: Offset,
     pub(super) hole: Hole,
     /// A crash before its first flush explains it.
@@ -36,7 +36,7 @@ struct Pending {
     previous: Option<LeaderEpoch>,
 }
 
-enum Verdict {
+enum InferredEpoch {
     Certain(LeaderEpoch),
     /// With the best guess.
     Contradicted(LeaderEpoch),
@@ -57,7 +57,7 @@ pub(super) struct EpochReader {
     /// The base offset of the last segment.
     last_segment: Offset,
     pending: Option<Pending>,
-    doubts: Vec<Doubt>,
+    unverified: Vec<UnverifiedBatch>,
 }
 
 impl EpochReader {
@@ -89,7 +89,7 @@ impl EpochReader {
             repairable,
             last_segment,
             pending: None,
-            doubts: Vec::new(),
+            unverified: Vec::new(),
         }
     }
 
@@ -132,20 +132,24 @@ impl EpochReader {
         if end <= self.verified_upto || has_none {
             return;
         }
-        let verdict = match self.judge(&batch, after) {
-            Verdict::Certain(epoch) if self.is_superseded(&batch, epoch) => {
-                Verdict::Contradicted(epoch)
+        let inferred = match self.infer_epoch(&batch, after) {
+            InferredEpoch::Certain(epoch) if self.is_superseded(&batch, epoch) => {
+                InferredEpoch::Contradicted(epoch)
             }
-            verdict => verdict,
+            inferred => inferred,
         };
-        match verdict {
-            Verdict::Certain(epoch) => self.epochs.assign(epoch, batch.base),
-            doubted if self.repairable.is_some_and(|from| from < end) => {
-                let is_torn = matches!(doubted, Verdict::Unrecorded);
-                self.doubts.push(Doubt { segment: batch.segment, hole: batch.span, is_torn });
+        match inferred {
+            InferredEpoch::Certain(epoch) => self.epochs.assign(epoch, batch.base),
+            unverified if self.repairable.is_some_and(|from| from < end) => {
+                let is_torn = matches!(unverified, InferredEpoch::Unrecorded);
+                self.unverified.push(UnverifiedBatch {
+                    segment: batch.segment,
+                    hole: batch.span,
+                    is_torn,
+                });
             }
-            Verdict::Contradicted(guess) => self.epochs.assign(guess, batch.base),
-            Verdict::Unrecorded => self.epochs.assign(batch.epoch, batch.base),
+            InferredEpoch::Contradicted(guess) => self.epochs.assign(guess, batch.base),
+            InferredEpoch::Unrecorded => self.epochs.assign(batch.epoch, batch.base),
         }
     }
 
@@ -160,18 +164,20 @@ impl EpochReader {
         batch.segment < self.last_segment && (has_newer || was_another)
     }
 
-    fn judge(&self, batch: &Pending, after: Option<LeaderEpoch>) -> Verdict {
+    fn infer_epoch(&self, batch: &Pending, after: Option<LeaderEpoch>) -> InferredEpoch {
         let (found, end, before) = (batch.epoch, batch.span.offsets.end, self.epochs.latest());
         let flushed = self.durable.filter(|it| it.flushed == end).map(|it| it.last_epoch);
         let recorded = self.starts.get(&batch.base).copied().or(flushed);
         let is_too_old = !found.is_known() || Some(found) < before;
         match (recorded, before) {
             (Some(recorded), _) if recorded == found || Some(recorded) == after || is_too_old => {
-                return Verdict::Certain(recorded);
+                return InferredEpoch::Certain(recorded);
             }
-            (_, Some(before)) if Some(before) == after => return Verdict::Certain(before),
-            (Some(recorded), _) => return Verdict::Contradicted(recorded),
-            _ if [before, batch.previous].contains(&Some(found)) => return Verdict::Certain(found),
+            (_, Some(before)) if Some(before) == after => return InferredEpoch::Certain(before),
+            (Some(recorded), _) => return InferredEpoch::Contradicted(recorded),
+            _ if [before, batch.previous].contains(&Some(found)) => {
+                return InferredEpoch::Certain(found);
+            }
             _ => {}
         }
         let covering = self.starts.range(..batch.base).next_back().map(|(_, epoch)| *epoch);
@@ -181,26 +187,26 @@ impl EpochReader {
         let is_too_new = (after.is_some_and(|after| after < found) && before <= after)
             || self.durable.is_some_and(|it| end < it.flushed && it.last_epoch < found);
         if !is_too_old && (is_confirmed || (after == Some(found) && !starts_later)) {
-            Verdict::Certain(found)
+            InferredEpoch::Certain(found)
         } else if is_too_old || is_too_new || starts_later {
             let newest =
                 self.durable.filter(|it| end < it.flushed).map_or(found, |it| it.last_epoch);
-            Verdict::Contradicted(before.unwrap_or(if found <= newest {
+            InferredEpoch::Contradicted(before.unwrap_or(if found <= newest {
                 found
             } else {
                 LeaderEpoch::NONE
             }))
         } else if covering.is_some() {
-            Verdict::Unrecorded
+            InferredEpoch::Unrecorded
         } else {
-            Verdict::Certain(found)
+            InferredEpoch::Certain(found)
         }
     }
 
     /// Follows the last batch. The doubts are in log order.
-    pub(super) fn take_doubts(&mut self) -> Vec<Doubt> {
+    pub(super) fn take_unverified(&mut self) -> Vec<UnverifiedBatch> {
         self.settle(None);
-        std::mem::take(&mut self.doubts)
+        std::mem::take(&mut self.unverified)
     }
 
     pub(super) fn finish(mut self, end: Offset) -> Epochs {
@@ -233,9 +239,10 @@ mod tests {
             let header = BatchHeader::parse(&batch).expect("a header");
             reader.observe(start, &Item::Batch { position: at as u64 * 61, header });
         }
-        let doubts = reader.take_doubts().iter().map(|it| it.hole.offsets.start.0).collect();
+        let unverified =
+            reader.take_unverified().iter().map(|it| it.hole.offsets.start.0).collect();
         let epochs = reader.finish(end).between(start, end);
-        (epochs.iter().map(|(epoch, start)| (epoch.0, start.0)).collect(), doubts)
+        (epochs.iter().map(|(epoch, start)| (epoch.0, start.0)).collect(), unverified)
     }
 
     #[test]
@@ -243,8 +250,8 @@ mod tests {
         for stray in [65544, 0] {
             for has_peers in [false, true] {
                 assert_eq!(read(&[8, 8, stray, 8, 9], has_peers), (vec![(8, 0), (9, 4)], vec![]));
-                let doubts = Vec::from_iter(has_peers.then_some(2));
-                assert_eq!(read(&[8, 8, stray, 9], has_peers), (vec![(8, 0), (9, 3)], doubts));
+                let unverified = Vec::from_iter(has_peers.then_some(2));
+                assert_eq!(read(&[8, 8, stray, 9], has_peers), (vec![(8, 0), (9, 3)], unverified));
             }
             assert_eq!(read(&[8, stray, 8, 9], false).0, [(8, 0), (9, 3)]);
         }

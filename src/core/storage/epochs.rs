@@ -259,17 +259,17 @@ mod tests {
     #[test]
     fn an_epoch_ends_where_the_next_begins() {
         let epochs = epochs(&[(2, 10), (4, 20), (7, 30)]);
-        let ask = |epoch| {
+        let query = |epoch| {
             let (found, end) = epochs.end_offset(LeaderEpoch(epoch), Offset(45));
             (found.0, end.0)
         };
-        assert_eq!(ask(7), (7, 45));
-        assert_eq!(ask(6), (4, 30));
-        assert_eq!(ask(4), (4, 30));
-        assert_eq!(ask(2), (2, 20));
-        assert_eq!(ask(1), (1, 10), "older than all that is left");
-        assert_eq!(ask(8), (-1, -1));
-        assert_eq!(ask(-1), (-1, -1));
+        assert_eq!(query(7), (7, 45));
+        assert_eq!(query(6), (4, 30));
+        assert_eq!(query(4), (4, 30));
+        assert_eq!(query(2), (2, 20));
+        assert_eq!(query(1), (1, 10), "older than all that is left");
+        assert_eq!(query(8), (-1, -1));
+        assert_eq!(query(-1), (-1, -1));
     }
 
     #[test]
@@ -306,16 +306,16 @@ mod tests {
 
     #[test]
     fn both_ends_can_be_cut() {
-        let mut cut = epochs(&[(1, 0), (2, 10), (3, 20)]);
-        cut.dirty = false;
-        cut.truncate_from_start(Offset(15));
-        assert_eq!(entries(&cut), [(2, 15), (3, 20)]);
-        assert!(cut.dirty);
-        assert_eq!(cut.epoch_for(Offset(14)), None);
-        assert_eq!(cut.epoch_for(Offset(19)), Some(LeaderEpoch(2)));
-        assert_eq!(cut.epoch_for(Offset(99)), Some(LeaderEpoch(3)));
-        cut.truncate_from_start(Offset(20));
-        assert_eq!(entries(&cut), [(3, 20)]);
+        let mut truncated = epochs(&[(1, 0), (2, 10), (3, 20)]);
+        truncated.dirty = false;
+        truncated.truncate_from_start(Offset(15));
+        assert_eq!(entries(&truncated), [(2, 15), (3, 20)]);
+        assert!(truncated.dirty);
+        assert_eq!(truncated.epoch_for(Offset(14)), None);
+        assert_eq!(truncated.epoch_for(Offset(19)), Some(LeaderEpoch(2)));
+        assert_eq!(truncated.epoch_for(Offset(99)), Some(LeaderEpoch(3)));
+        truncated.truncate_from_start(Offset(20));
+        assert_eq!(entries(&truncated), [(3, 20)]);
     }
 
     /// `PURLIN_TEST_SEED=3 PURLIN_CUT=183 cargo test --test property log_compaction -- --include-ignored` found offsets without an epoch.

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The offset is below the log start offset or above the log end offset.
-    #[error("offset {asked} is outside of the log, which spans {start} to {end}")]
+    #[error("offset {requested} is outside of the log, which spans {start} to {end}")]
     OutOfRange {
         /// What was asked for.
-        asked: Offset,
+        requested: Offset,
         /// The log start offset.
         start: Offset,
         /// The log end offset.

@@ -166,7 +166,7 @@ impl Log {
         let mut files = self.unsynced.take_files();
         let last = self.segments.len().saturating_sub(1);
         let mut unopened = None;
-        for (place, segment) in self.segments.iter_mut().enumerate() {
+        for (segment_index, segment) in self.segments.iter_mut().enumerate() {
             if segment.dirty {
                 match segment.files.log_for_writing() {
                     Ok(file) => files.push(file),
@@ -174,7 +174,7 @@ impl Log {
                 }
                 segment.dirty = false;
             }
-            if place < last {
+            if segment_index < last {
                 segment.files.unpin();
             }
         }

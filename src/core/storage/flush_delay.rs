@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The steps of that delay. With their ratio, at most one sync in five delays a commit in vain.
 const FLUSH_DELAY_GROWTH_MICROS: u64 = 30;
-const FLUSH_DELAY_CUT_MICROS: u64 = 120;
+const FLUSH_DELAY_DECREASE_MICROS: u64 = 120;
 
 #[derive(Debug, Default)]
 pub(super) struct FlushDelay {
@@ -36,7 +36,7 @@ impl FlushDelay {
         let notes = [&self.has_leader, &self.has_timed_out, &self.was_last];
         let micros = match notes.map(|it| it.swap(false, Relaxed)) {
             [false, ..] => micros,
-            [_, true, true] => micros.saturating_sub(FLUSH_DELAY_CUT_MICROS),
+            [_, true, true] => micros.saturating_sub(FLUSH_DELAY_DECREASE_MICROS),
             _ => (micros + FLUSH_DELAY_GROWTH_MICROS).min(*FLUSH_DELAY_MICROS.end()),
         };
         self.micros.store(micros, Relaxed);

@@ -9,8 +9,8 @@ use super::flush::{FlushJob, Group};
 use super::flush_batch;
 use super::flush_delay::FlushDelay;
 use super::pipelining::Pipelining;
-use super::streams::{Lane, Logged, Next, Turn};
-use purlin_base::env::doorbell::Doorbell;
+use super::streams::{Logged, Next, StreamQueue, Turn};
+use purlin_base::env::batch_waker::BatchWaker;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::sync::{Condvar, Mutex, MutexGuard};
 use purlin_base::env::{spawn, wakeups};
@@ -96,7 +96,7 @@ struct Queue {
     /// For the other threads: requests, and the rest of small flushes.
     waiting: VecDeque<(RunningInstant, Target)>,
     handed_over: VecDeque<(RunningInstant, Step)>,
-    streams: Lane<(RunningInstant, Target)>,
+    streams: StreamQueue<(RunningInstant, Target)>,
     prefers_requests: bool,
     is_collecting: bool,
     /// Threads that work on `waiting` and `handed_over`.
@@ -134,7 +134,7 @@ struct Work {
     delay: FlushDelay,
     /// Ends the collecting thread's wait for `due`.
     urgent: Condvar,
-    doorbell: OnceLock<Arc<Doorbell>>,
+    batch_waker: OnceLock<Arc<BatchWaker>>,
 }
 
 /// Stops the threads when the last handle goes.
@@ -199,9 +199,9 @@ impl Flusher {
         Self(Arc::new(Handle(Arc::new(Work::new(0)))))
     }
 
-    /// Leaves the wake-ups after a flush to the runtime of `doorbell`. Only the first call counts.
-    pub fn wake_through(&self, doorbell: Arc<Doorbell>) {
-        let _ = self.0.0.doorbell.set(doorbell);
+    /// Leaves the wake-ups after a flush to the runtime of `batch_waker`. Only the first call counts.
+    pub fn wake_through(&self, batch_waker: Arc<BatchWaker>) {
+        let _ = self.0.0.batch_waker.set(batch_waker);
     }
 
     /// Makes all logs change between the write-ahead log and their segments, four times a second.
@@ -230,12 +230,12 @@ impl Flusher {
     /// Asks for a flush of all that `target` has appended so far. Asking again before it has
     /// begun costs nothing.
     pub fn request(&self, target: Arc<dyn FlushTarget>) {
-        self.ask(target, 0, false);
+        self.schedule(target, 0, false);
     }
 
     /// As [`Self::request`], for `bytes` in all. A small flush that `can_wait`, because its commit
     /// needs followers too, may be delayed to share a sync.
-    pub fn ask(&self, target: Arc<dyn FlushTarget>, bytes: u64, can_wait: bool) {
+    pub fn schedule(&self, target: Arc<dyn FlushTarget>, bytes: u64, can_wait: bool) {
         if !flush_batch::hold(self, &target, bytes, can_wait) {
             self.enqueue([(&target, bytes)].into_iter(), false);
         }
@@ -325,14 +325,14 @@ impl Work {
             more_streams: Condvar::new(),
             delay: FlushDelay::default(),
             urgent: Condvar::new(),
-            doorbell: OnceLock::new(),
+            batch_waker: OnceLock::new(),
         }
     }
 
     /// Runs `finish`, which ends flushes, and then wakes in one trip all who waited for them.
     fn announce(&self, finish: impl FnOnce()) {
-        match self.doorbell.get() {
-            Some(doorbell) => doorbell.together(finish),
+        match self.batch_waker.get() {
+            Some(batch_waker) => batch_waker.together(finish),
             None => wakeups::together(finish),
         }
     }

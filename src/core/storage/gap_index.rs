@@ -219,9 +219,9 @@ mod tests {
         assert!(writer.finish().expect("sync"));
         let mut index = GapIndex::new(disk.open(&path, OpenMode::Read).ok());
         for n in (0..5000).chain((0..5000).rev().step_by(7)) {
-            let verdicts = [(0, 0), (0, 1), (1, 0)]
+            let outcomes = [(0, 0), (0, 1), (1, 0)]
                 .map(|(at, by)| index.confirms(61 * n + at, &batch(3 * n + by)));
-            assert_eq!(verdicts, [Some(true), Some(false), None], "batch {n}");
+            assert_eq!(outcomes, [Some(true), Some(false), None], "batch {n}");
         }
     }
 }

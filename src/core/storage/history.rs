@@ -1,7 +1,7 @@
 //! A log's part in keeping one history on all replicas (decision 050).
 
 use super::core::Log;
-use super::damage::{Damage, DamageKind};
+use super::corruption::{CorruptRange, CorruptionKind};
 use super::dir::LogDir;
 use super::error::Error;
 use super::files;
@@ -22,17 +22,17 @@ impl Log {
     /// Records that the offsets up to `upto` were committed, and that this log lacks them.
     pub fn note_missing(&mut self, upto: Offset) {
         if self.segments.end() < upto {
-            self.damage.add_missing(Damage {
+            self.corruption.add_missing(CorruptRange {
                 from: self.segments.end(),
                 upto,
-                kind: DamageKind::Corrupt,
+                kind: CorruptionKind::Corrupt,
             });
         }
     }
 
     /// Marks the whole log as damaged, so that no scrub or restart takes it for intact again.
     pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
-        let marked = self.mark_damaged(self.segments.start());
+        let marked = self.mark_corrupt(self.segments.start());
         let path = self.dir.join(COPY_AFRESH);
         files::replace_small(&*self.dir.disk, &path, &[]).map_err(Error::io(&path))?;
         marked
@@ -40,7 +40,7 @@ impl Log {
 
     /// Whether [`Self::owe_fresh_copy`] was called on the present contents.
     pub fn owes_fresh_copy(&self) -> bool {
-        self.damage.reported().is_some()
+        self.corruption.reported().is_some()
             && self.dir.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)
     }
 }

@@ -41,7 +41,7 @@ impl JobMemory {
     }
 
     /// Pays for a batch, unless it is small. Blocks the thread.
-    pub(super) fn pay(
+    pub(super) fn reserve(
         &self,
         bytes: usize,
         queueing: Queueing,
@@ -67,7 +67,7 @@ impl JobMemory {
             Ok(small) => return Ok(small),
             Err(bytes) => bytes,
         };
-        let lease = self.pay(bytes, queueing)?;
+        let lease = self.reserve(bytes, queueing)?;
         Ok(plan.execute().map(|batch| match lease {
             Some(lease) => lease.attach(batch),
             None => batch,
@@ -84,12 +84,12 @@ mod tests {
     #[test]
     fn small_batches_are_free_and_large_ones_share_the_memory() {
         let memory = JobMemory::new(MemoryBudget::new(192 * MIB as u64));
-        let pay = |mib| memory.pay(mib * MIB, Queueing::Never);
-        let both = [pay(10), pay(10)].map(|lease| lease.expect("room for two"));
-        assert!(pay(10).is_err() && pay(40).is_err());
+        let reserve = |mib| memory.reserve(mib * MIB, Queueing::Never);
+        let both = [reserve(10), reserve(10)].map(|lease| lease.expect("room for two"));
+        assert!(reserve(10).is_err() && reserve(40).is_err());
         drop(both);
-        let _alone = pay(40).expect("a batch above the pool is loaded alone");
-        assert!(pay(3).is_err());
-        assert!(matches!(pay(1), Ok(None)));
+        let _alone = reserve(40).expect("a batch above the pool is loaded alone");
+        assert!(reserve(3).is_err());
+        assert!(matches!(reserve(1), Ok(None)));
     }
 }

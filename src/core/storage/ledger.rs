@@ -8,7 +8,7 @@
 
 use super::append::is_full;
 use super::checkpoint::{encode_rows, parse_rows};
-use super::damage::{Damage, DamageKind};
+use super::corruption::{CorruptRange, CorruptionKind};
 use super::dir::LogDir;
 use super::error::Error;
 use super::files;
@@ -41,7 +41,7 @@ struct Content {
     /// The ranges that have a placeholder, or that the disk cannot read: from, upto.
     holes: BTreeMap<Offset, Offset>,
     /// What recovery truncated or found missing at the end.
-    missing: Option<Damage>,
+    missing: Option<CorruptRange>,
     /// Recovery writes its guesses to the epoch checkpoint too, so only this tells them from facts.
     epochs_proven_upto: Option<Offset>,
 }
@@ -97,7 +97,7 @@ impl Ledger {
     }
 
     /// Notes that a corrupt range at or above `from` may hide the start of an epoch.
-    pub(super) fn doubt_epochs_from(&mut self, from: Offset) {
+    pub(super) fn mark_epochs_unverified_from(&mut self, from: Offset) {
         self.epochs_proven_upto = self.epochs_proven_upto.min(from);
     }
 
@@ -105,7 +105,7 @@ impl Ledger {
     /// record of what an earlier start guessed.
     pub(super) fn meet_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
         if hole.end > log_start && self.hole_at(hole.start).is_none() {
-            self.doubt_epochs_from(hole.start);
+            self.mark_epochs_unverified_from(hole.start);
         }
     }
 
@@ -165,15 +165,18 @@ impl Ledger {
         self.known.holes.len() < before
     }
 
-    pub(super) fn missing(&self) -> Option<Damage> {
+    pub(super) fn missing(&self) -> Option<CorruptRange> {
         self.known.missing
     }
 
     /// Adds to the missing tail that an earlier recovery found.
-    pub(super) fn add_missing(&mut self, new: Damage) {
+    pub(super) fn add_missing(&mut self, new: CorruptRange) {
         let old = self.known.missing.filter(|old| old.upto > new.from).unwrap_or(new);
-        self.known.missing =
-            Some(Damage { upto: old.upto.max(new.upto), kind: old.kind.max(new.kind), ..new });
+        self.known.missing = Some(CorruptRange {
+            upto: old.upto.max(new.upto),
+            kind: old.kind.max(new.kind),
+            ..new
+        });
     }
 
     /// Returns whether there was one.
@@ -210,8 +213,12 @@ impl Content {
                 "reported" => found.reported = Some(from),
                 "epochs" => found.epochs_proven_upto = Some(upto),
                 "hole" => _ = found.holes.insert(from, upto),
-                "missing" => found.missing = Some(Damage { from, upto, kind: DamageKind::Corrupt }),
-                _ => found.missing = Some(Damage { from, upto, kind: DamageKind::Suspect }),
+                "missing" => {
+                    found.missing = Some(CorruptRange { from, upto, kind: CorruptionKind::Corrupt })
+                }
+                _ => {
+                    found.missing = Some(CorruptRange { from, upto, kind: CorruptionKind::Suspect })
+                }
             }
         }
         // This verifies the labels and checksums.
@@ -222,8 +229,8 @@ impl Content {
     fn encode(&self) -> Option<String> {
         let mut ranges: Vec<_> =
             self.holes.iter().map(|(from, upto)| ("hole", *from, *upto)).collect();
-        ranges.extend(self.missing.map(|Damage { from, upto, kind }| {
-            (if kind == DamageKind::Corrupt { "missing" } else { "suspect" }, from, upto)
+        ranges.extend(self.missing.map(|CorruptRange { from, upto, kind }| {
+            (if kind == CorruptionKind::Corrupt { "missing" } else { "suspect" }, from, upto)
         }));
         let lowest = ranges.iter().map(|range| range.1).chain(self.reported).min()?;
         ranges.extend(self.epochs_proven_upto.map(|upto| ("epochs", Offset::ZERO, upto)));

@@ -53,7 +53,7 @@ impl Log {
         self.is_flushed()
             && !self.is_flushing()
             && self.recovery_point() == self.segments.end()
-            && self.damage.is_empty()
+            && self.corruption.is_empty()
             && !self.needs_repair()
     }
 
@@ -70,7 +70,7 @@ impl Log {
         if active.positions.has_waiting() || active.times.has_waiting() {
             active.write_waiting();
         }
-        self.editor().settle_damage()?;
+        self.editor().settle_corruption()?;
         self.repair_indexes()?;
         self.derived().update_txn_checksums();
         if self.checkpoints.is_writing() {
@@ -80,7 +80,7 @@ impl Log {
         let is_unused = self.segments.end() == Offset::ZERO && self.checkpoints.epochs_crc() == 0;
         let is_due = self.epochs.dirty && !is_unused;
         // Guessed epochs may be written only after the record that they are guesses.
-        if is_due && !self.damage.is_saved() {
+        if is_due && !self.corruption.is_saved() {
             return Ok(None);
         }
         let epochs = is_due.then(|| (self.epochs.encode(), self.epochs.version()));
@@ -152,7 +152,7 @@ impl Log {
             self.write_epochs()?;
         }
         self.flush_now()?;
-        self.editor().settle_damage()?;
+        self.editor().settle_corruption()?;
         self.record_flushed();
         for segment in self.segments.iter() {
             segment.files.close();

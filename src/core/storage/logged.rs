@@ -1,7 +1,7 @@
 //! A log's use of the write-ahead log: which flushes go there, and when its entries must end.
 
 use super::core::Log;
-use super::wal::{Entry, Place, Wal};
+use super::wal::{Entry, EntryLocation, Wal};
 use std::sync::Arc;
 
 impl Log {
@@ -28,14 +28,14 @@ impl Log {
         if batches.iter().map(|batch| batch.len() as u64).sum::<u64>() != bytes {
             return None;
         }
-        let place = Place {
+        let location = EntryLocation {
             from: self.segments.flushed(),
             upto: self.segments.end(),
             segment: active.base(),
             position: active.size.checked_sub(bytes)?,
             epoch: self.epochs.epoch_for(self.segments.end().plus(-1))?,
         };
-        self.member.as_ref()?.entry(active.files.pinned()?, place, batches)
+        self.member.as_ref()?.entry(active.files.pinned()?, location, batches)
     }
 
     /// Whether a background sync has failed, which the next flush reports.

@@ -23,7 +23,7 @@ impl Log {
         target: TimestampMs,
         upto: Offset,
     ) -> Result<Option<TimestampedOffset>, Error> {
-        for segment in self.segments.iter().skip(self.segments.place_of(self.segments.start())) {
+        for segment in self.segments.iter().skip(self.segments.index_of(self.segments.start())) {
             if segment.base() >= upto {
                 break;
             }
@@ -51,7 +51,7 @@ impl Log {
     pub fn max_timestamp(&self, upto: Offset) -> Result<Option<TimestampedOffset>, Error> {
         let mut bounds = BinaryHeap::new();
         for (at, segment) in
-            self.segments.iter().enumerate().skip(self.segments.place_of(self.segments.start()))
+            self.segments.iter().enumerate().skip(self.segments.index_of(self.segments.start()))
         {
             if segment.base() >= upto || segment.size == 0 {
                 continue;
@@ -121,7 +121,7 @@ impl Log {
         mut look: impl FnMut(&BatchHeader, &[u8]) -> Result<Option<T>, Error>,
     ) -> Result<Option<T>, Error> {
         let file = segment.files.log().map_err(segment.io())?;
-        let extent = self.segments.extent(self.segments.place_of(segment.base()));
+        let extent = self.segments.extent(self.segments.index_of(segment.base()));
         let mut walker = Walker::at(&*file, extent, start)
             .map_err(segment.io())?
             .checked(GapIndex::of(&segment.files));
@@ -135,7 +135,8 @@ impl Log {
                     }
                 }
                 Some(Item::Hole(hole)) if hole.offsets.start < upto.min(hole.offsets.end) => {
-                    let is_new = !self.damage.knows(hole.offsets.start.max(self.segments.start()));
+                    let is_new =
+                        !self.corruption.knows(hole.offsets.start.max(self.segments.start()));
                     segment.files.needs_scrub.fetch_or(is_new, Ordering::Relaxed);
                     return Err(segment.corrupt(hole.offsets.start, hole.describe()));
                 }

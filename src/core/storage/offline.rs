@@ -3,7 +3,7 @@
 use super::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
 use super::config::LogConfig;
 use super::core::{Log, OpenHints};
-use super::damage::{Damage, DamageKind};
+use super::corruption::{CorruptRange, CorruptionKind};
 use super::durable::{Durable, Key, key_of};
 use super::error::Error;
 use super::files::{FileKind, copy_range, parse_name, path_of};
@@ -11,8 +11,8 @@ use super::gap_index::GapIndex;
 use super::ledger::Ledger;
 use super::open::{Listing, is_set_aside};
 use super::read_only::ReadOnly;
+use super::recovery_scan::{Action, Evidence, RecoveryScan, Redundancy};
 use super::shared::Shared;
-use super::survey::{Action, Evidence, Redundancy, Survey};
 use super::unreadable::BadBlocks;
 use super::wal::{self, Contents, Overlay, WalBounds};
 use super::walk::{Extent, Jumps};
@@ -35,7 +35,7 @@ pub struct Inspection {
     pub end: Offset,
     pub intact_bytes: u64,
     /// An incomplete last write is no damage.
-    pub damage: Vec<Damage>,
+    pub corruption: Vec<CorruptRange>,
     /// Whether the directory is gone.
     pub is_missing: bool,
     /// The segments that have bad blocks.
@@ -133,8 +133,8 @@ impl OfflineLogs {
         let stored: BTreeSet<_> = entries.iter().map(|one| one.0).collect_tree();
         let unmatched =
             identified.iter().filter(|(id, name)| !stored.contains(&(*id, name.partition)));
-        let doubtful = present.iter().filter(|name| !named.contains(name));
-        let explained: BTreeSet<_> = (doubtful.chain(unmatched.map(|one| &one.1)))
+        let unconfirmed = present.iter().filter(|name| !named.contains(name));
+        let explained: BTreeSet<_> = (unconfirmed.chain(unmatched.map(|one| &one.1)))
             .chain(self.missing.keys())
             .map(|name| name.partition)
             .collect_tree();
@@ -241,9 +241,9 @@ fn inspect(
     let mut listing = Listing::read(disk, dir)?;
     let overlaid = overlay.as_ref().and_then(|one| parse_name(one.path.file_name()?.to_str()?));
     if let Some((base, _)) = overlaid
-        && let Err(place) = listing.bases.binary_search(&base)
+        && let Err(segment_index) = listing.bases.binary_search(&base)
     {
-        listing.bases.insert(place, base);
+        listing.bases.insert(segment_index, base);
     }
     let overlay =
         overlay.map(|one| (one.path.clone(), Arc::new(ReadOnly(one)) as Arc<dyn DiskFile>));
@@ -251,11 +251,11 @@ fn inspect(
     let recorded_start = super::open::recorded_start(hints, durable);
     let first = listing.bases.first().copied().unwrap_or(recorded_start);
     let start = recorded_start.max(listing.missing_first(hints, durable, false).unwrap_or(first));
-    let mut survey = Survey::starting_at(first);
-    for (place, base) in listing.bases.iter().copied().enumerate() {
-        if !survey.covers(base) {
+    let mut scan = RecoveryScan::starting_at(first);
+    for (segment_index, base) in listing.bases.iter().copied().enumerate() {
+        if !scan.covers(base) {
             let path = path_of(dir, base, FileKind::Log);
-            let end = evidence.end(listing.bases.get(place + 1).copied());
+            let end = evidence.end(listing.bases.get(segment_index + 1).copied());
             let file = match &overlay {
                 Some((overlaid, file)) if *overlaid == path => Arc::clone(file),
                 _ => disk.open(&path, OpenMode::Read).map_err(Error::io(&path))?,
@@ -263,38 +263,38 @@ fn inspect(
             let bad = BadBlocks::new(path.clone(), Arc::default());
             let extent = Extent { base, size: file.len().map_err(Error::io(&path))?, end };
             let gaps = disk.open(&path_of(dir, base, FileKind::GapIndex), OpenMode::Read);
-            survey
-                .read(&*bad.around(file), GapIndex::new(gaps.ok()), extent, None, |_| {})
+            scan.read(&*bad.around(file), GapIndex::new(gaps.ok()), extent, None, |_| {})
                 .map_err(Error::io(&path))?;
             unreadable.extend((!bad.is_empty()).then_some(path));
         }
     }
-    let intact_bytes = survey.intact_bytes;
-    let plan = survey.decide(&evidence);
-    let mut damage = vec![Damage { from: start, upto: first, kind: DamageKind::Corrupt }];
+    let intact_bytes = scan.intact_bytes;
+    let plan = scan.decide(&evidence);
+    let mut corruption =
+        vec![CorruptRange { from: start, upto: first, kind: CorruptionKind::Corrupt }];
     for (finding, action) in plan.actions {
         let kind = match action {
-            Action::Isolate => DamageKind::Corrupt,
+            Action::Isolate => CorruptionKind::Corrupt,
             Action::Skip(kind) => kind,
             Action::Trim | Action::Truncate => continue,
         };
         let offsets = finding.hole.offsets;
-        damage.push(Damage { from: offsets.start.max(start), upto: offsets.end, kind });
+        corruption.push(CorruptRange { from: offsets.start.max(start), upto: offsets.end, kind });
     }
     let mut ledger = Ledger::read(shared, disk, dir)?;
     if let Some(missing) = plan.missing {
         ledger.add_missing(missing);
     }
     let end = plan.end.max(start);
-    damage.extend(ledger.missing().map(|missing| Damage { from: end, ..missing }));
-    damage.retain(|damage| damage.from < damage.upto);
-    Ok(Inspection { start, end, intact_bytes, damage, is_missing: false, unreadable })
+    corruption.extend(ledger.missing().map(|missing| CorruptRange { from: end, ..missing }));
+    corruption.retain(|corruption| corruption.from < corruption.upto);
+    Ok(Inspection { start, end, intact_bytes, corruption, is_missing: false, unreadable })
 }
 
 impl Inspection {
     /// Whether a repair would change nothing.
     pub fn is_intact(&self) -> bool {
-        self.damage.is_empty() && !self.is_missing && self.unreadable.is_empty()
+        self.corruption.is_empty() && !self.is_missing && self.unreadable.is_empty()
     }
 }
 
@@ -318,6 +318,6 @@ impl Log {
         }
         self.skip_missing_tail(self.latest_epoch().unwrap_or(LeaderEpoch::NONE))?;
         self.flush_now()?;
-        self.editor().settle_damage()
+        self.editor().settle_corruption()
     }
 }

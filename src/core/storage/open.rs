@@ -5,7 +5,7 @@
 use super::compact::end_replacements;
 use super::config::LogConfig;
 use super::core::{Log, OpenHints, RecoveryReport};
-use super::damage::DamageKind;
+use super::corruption::CorruptionKind;
 use super::dir::LogDir;
 use super::durable::{Durable, Key, key_of};
 use super::epoch_reader::Disputed;
@@ -16,10 +16,10 @@ use super::ledger::Ledger;
 use super::producers::Producers;
 use super::quarantine::Reason;
 use super::recover::unless_full;
+use super::recovery_scan::{Evidence, Redundancy};
 use super::segment::Segment;
 use super::segments::Segments;
 use super::shared::Shared;
-use super::survey::{Evidence, Redundancy};
 use super::tail::Tail;
 use super::wal::Member;
 use super::walk::{Hole, Jumps};
@@ -133,7 +133,7 @@ impl Log {
             _ => Jumps::Possible,
         };
         let evidence = Evidence::new(&hints, durable, jumps);
-        let damage = Ledger::read(&shared, &*disk, dir)?;
+        let corruption = Ledger::read(&shared, &*disk, dir)?;
         let (path, has_peers) = (dir.to_owned(), hints.redundancy == Redundancy::Replicated);
         let log = Self {
             dir: LogDir { disk, path, clock, shared, key, has_peers, failure: Default::default() },
@@ -147,7 +147,7 @@ impl Log {
             unsynced: Default::default(),
             departs_at: None,
             checkpoints: Default::default(),
-            damage,
+            corruption,
             txn_basis: Default::default(),
             compacted: Default::default(),
             replaced: None,
@@ -219,20 +219,20 @@ impl Recovery {
         }
         // Or the recovery point would go back, and what lies above it could be lost unnoticed.
         unless_full(log.checkpoint())?;
-        log.editor().settle_damage()?;
+        log.editor().settle_corruption()?;
         log.record_flushed();
         if is_old && log.dir.has_full_layout() {
             unless_full(old_logs::remove_mark(&log.dir))?;
         }
-        report.damaged_from = log.damaged_from();
+        report.corrupt_from = log.corrupt_from();
         report.lost_flushed |=
-            log.missing_tail().is_some_and(|tail| tail.kind == DamageKind::Corrupt);
-        if report.cut_bytes > 0 || report.removed_segments > 0 || report.damaged_batches > 0 {
+            log.missing_tail().is_some_and(|tail| tail.kind == CorruptionKind::Corrupt);
+        if report.truncated_bytes > 0 || report.removed_segments > 0 || report.corrupt_batches > 0 {
             purlin_base::warn!(
                 dir = %log.dir.display(),
-                truncated_bytes = report.cut_bytes,
+                truncated_bytes = report.truncated_bytes,
                 removed_segments = report.removed_segments,
-                corrupt_batches = report.damaged_batches,
+                corrupt_batches = report.corrupt_batches,
                 "recovered a log"
             );
         }
@@ -277,9 +277,9 @@ impl Recovery {
         }
         let now = self.log.dir.clock.now();
         let interval = u64::from(self.log.config.index_interval_bytes);
-        for (place, base) in bases.into_iter().enumerate() {
+        for (segment_index, base) in bases.into_iter().enumerate() {
             let segment = Segment::existing(&self.log.dir, base, now)?;
-            self.log.dir.require_order(self.log.segments.insert(place, segment))?;
+            self.log.dir.require_order(self.log.segments.insert(segment_index, segment))?;
         }
         for segment in self.log.segments.iter_mut() {
             let has = |kind| names.contains(&index_name(segment.base(), kind));
@@ -303,8 +303,8 @@ impl Recovery {
             unless_full(self.log.editor().isolate(base, &hole, Reason::Corrupt))?;
         }
         self.log.segments.clamp_start();
-        if let Some(from) = self.log.damage.reported() {
-            self.log.damage.report(from.max(self.log.segments.start()));
+        if let Some(from) = self.log.corruption.reported() {
+            self.log.corruption.report(from.max(self.log.segments.start()));
         }
         Ok(())
     }

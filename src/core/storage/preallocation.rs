@@ -17,7 +17,7 @@ use super::scan::{Scanner, Step};
 use super::segment::Segment;
 use crate::limits::{SCAN_BUFFER_BYTES, SEGMENT_AHEAD_BYTES_MAX};
 use purlin_base::env::disk::DiskFile;
-use purlin_base::limits::SEGMENT_ROOM_BYTES_MAX;
+use purlin_base::limits::SEGMENT_PREALLOCATION_BYTES_MAX;
 use purlin_base::types::Offset;
 use std::io;
 
@@ -35,7 +35,7 @@ pub(super) fn blocks_ahead(size: u64) -> u64 {
 impl Segment {
     /// Writes bytes behind the last batch, which [`Self::note`] then has to be told of. Room
     /// is of no use where a write-ahead log takes the small syncs.
-    pub(super) fn write(&mut self, bytes: &[u8], wants_room: bool) -> io::Result<()> {
+    pub(super) fn write(&mut self, bytes: &[u8], should_preallocate: bool) -> io::Result<()> {
         let file = self.files.log_for_writing()?;
         self.set_blocks_aside(&*file, bytes.len() as u64);
         let written = file.write_all_at(bytes, self.size);
@@ -47,7 +47,7 @@ impl Segment {
             return written;
         }
         let Err(error) =
-            written.and_then(|()| self.make_room(&*file, bytes.len() as u64, wants_room))
+            written.and_then(|()| self.preallocate(&*file, bytes.len() as u64, should_preallocate))
         else {
             return Ok(());
         };
@@ -72,7 +72,7 @@ impl Segment {
     }
 
     /// Writes zeros behind bytes that have just been written, if they have made the file longer.
-    fn make_room(
+    fn preallocate(
         &mut self,
         file: &dyn DiskFile,
         written_bytes: u64,
@@ -83,14 +83,14 @@ impl Segment {
             return Ok(());
         }
         self.length = end;
-        let room = end.min(SEGMENT_ROOM_BYTES_MAX);
+        let zero_bytes = end.min(SEGMENT_PREALLOCATION_BYTES_MAX);
         // Where others wait for the next sync already, it serves many, and its price matters less.
-        let is_worth_it = is_wanted && !self.dirty && room >= APPENDS_MIN * written_bytes;
-        if !is_worth_it || !self.files.can_spare(room) {
+        let is_worth_it = is_wanted && !self.dirty && zero_bytes >= APPENDS_MIN * written_bytes;
+        if !is_worth_it || !self.files.can_spare(zero_bytes) {
             return Ok(());
         }
-        self.length += room;
-        match file.write_all_at(&vec![0; room as usize], end) {
+        self.length += zero_bytes;
+        match file.write_all_at(&vec![0; zero_bytes as usize], end) {
             // It goes without, or with a part of it.
             Err(error) if is_full(&error) => Ok(()),
             result => result,
@@ -113,7 +113,7 @@ impl Segment {
                 Step::Bad { position, .. } => break position,
             }
         };
-        if last == next && is_room(&*file, end, self.size).map_err(self.io())? {
+        if last == next && is_zero_filled(&*file, end, self.size).map_err(self.io())? {
             self.size = end;
             self.trim().map_err(self.io())?;
         }
@@ -151,7 +151,7 @@ impl super::Log {
 }
 
 /// Whether a file has nothing but zeros between two positions.
-pub(crate) fn is_room(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<bool> {
+pub(crate) fn is_zero_filled(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<bool> {
     let mut buffer = vec![0; SCAN_BUFFER_BYTES];
     let mut at = from;
     while at < end {

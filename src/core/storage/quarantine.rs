@@ -9,7 +9,7 @@ use super::core::Log;
 use super::dir::LogDir;
 use super::error::Error;
 use super::files::{FileKind, copy_range, parse_name, unless_missing};
-use super::room::is_room;
+use super::preallocation::is_zero_filled;
 use super::segment_files::SegmentFiles;
 use super::segments::Segments;
 use super::walk::{End, Extent, Item, Walker};
@@ -117,7 +117,7 @@ impl Quarantined {
                 Item::Batch { position, header } => {
                     visit(&header, walker.bytes(position, header.total_bytes())?)?
                 }
-                Item::Hole(hole) if is_room(&*file, hole.bytes.start, hole.bytes.end)? => {}
+                Item::Hole(hole) if is_zero_filled(&*file, hole.bytes.start, hole.bytes.end)? => {}
                 Item::Hole(hole) => skipped += hole.bytes.end - hole.bytes.start,
             }
         }
@@ -379,20 +379,20 @@ impl Log {
         if offset >= self.segments.end() {
             return Ok(());
         }
-        let place = self.segments.place_of(offset);
-        let (position, _) = self.truncation_point(place, offset)?;
+        let segment_index = self.segments.index_of(offset);
+        let (position, _) = self.truncation_point(segment_index, offset)?;
         self.dir.quarantine(
             offset..self.segments.end(),
             reason,
-            &self.segments.pieces_from(place, position),
+            &self.segments.pieces_from(segment_index, position),
         )
     }
 }
 
 impl Segments {
-    /// The log's bytes from a position of the segment at `place` on.
-    pub(super) fn pieces_from(&self, place: usize, mut position: u64) -> Vec<Piece<'_>> {
-        let segments = self.range(place..);
+    /// The log's bytes from a position of the segment at `segment_index` on.
+    pub(super) fn pieces_from(&self, segment_index: usize, mut position: u64) -> Vec<Piece<'_>> {
+        let segments = self.range(segment_index..);
         segments
             .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))
             .collect()

@@ -124,7 +124,7 @@ impl Log {
     ) -> Result<ReadPlan, Error> {
         if from < self.segments.start() || from > self.segments.end() {
             return Err(Error::OutOfRange {
-                asked: from,
+                requested: from,
                 start: self.segments.start(),
                 end: self.segments.end(),
             });
@@ -169,10 +169,10 @@ impl Log {
         upto: Offset,
     ) -> Result<Vec<AbortedTransaction>, Error> {
         let mut found = Vec::new();
-        for segment in self.segments.iter().skip(self.segments.place_of(from)) {
+        for segment in self.segments.iter().skip(self.segments.index_of(from)) {
             let entries = txn_index::verified(segment).map_err(segment.io())?;
-            let damaged = "the transaction index is corrupt".to_owned();
-            let entries = entries.ok_or_else(|| segment.corrupt(segment.base(), damaged))?;
+            let corrupted = "the transaction index is corrupt".to_owned();
+            let entries = entries.ok_or_else(|| segment.corrupt(segment.base(), corrupted))?;
             let overlaps = |entry: &&AbortedTransaction| {
                 entry.last_offset >= from && entry.first_offset < upto
             };
@@ -403,10 +403,10 @@ impl ReadPlan {
             next = header.next_offset();
             let required = self.required_epochs();
             // The caller has checked the first batch, and the next read will check this one.
-            let is_doubted = taken > 0
+            let is_unverified = taken > 0
                 && is_foreign(required, &header)
                 && !vouches(required, BatchHeader::parse(&rest[header.total_bytes()..]).ok());
-            if header.last_offset() >= self.upto || is_doubted {
+            if header.last_offset() >= self.upto || is_unverified {
                 break;
             }
             if let Some(epoch) =
@@ -533,18 +533,19 @@ impl<'a> Window<'a> {
 
 impl Segments {
     fn views(&self, from: Offset) -> Vec<View> {
-        let view = |place: usize| View {
-            files: Arc::clone(&self[place].files),
-            extent: self.extent(place),
-            hint: self[place].positions.last_waiting(|entry| entry.offset <= from),
+        let view = |segment_index: usize| View {
+            files: Arc::clone(&self[segment_index].files),
+            extent: self.extent(segment_index),
+            hint: self[segment_index].positions.last_waiting(|entry| entry.offset <= from),
         };
-        let has_offsets = |place: &usize| self.end_of(*place) > self[*place].base();
-        (self.place_of(from)..self.len()).filter(has_offsets).take(2).map(view).collect()
+        let has_offsets =
+            |segment_index: &usize| self.end_of(*segment_index) > self[*segment_index].base();
+        (self.index_of(from)..self.len()).filter(has_offsets).take(2).map(view).collect()
     }
 
     /// Whether [`Log::aborted_transactions`] may have to read a file.
     pub fn has_txn_index_from(&self, from: Offset) -> bool {
-        let mut later = self.range(self.place_of(from)..);
+        let mut later = self.range(self.index_of(from)..);
         later.any(|segment| segment.has_txn_index || segment.files.is_txn_index_suspect())
     }
 }

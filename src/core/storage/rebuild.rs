@@ -76,31 +76,31 @@ impl Derived<'_> {
     pub(super) fn rebuild_producers_and_aborted(
         &mut self,
         from: Offset,
-        place: usize,
+        segment_index: usize,
     ) -> Result<(), Error> {
         self.dir.remove_snapshots(|offset| offset > from)?;
         if self.txn_basis.has_checksums() {
             // New checksums end an owed rebuild, so outdated snapshots must be gone before.
             self.dir.sync()?;
         }
-        self.replay(Some(place))?;
+        self.replay(Some(segment_index))?;
         self.record_txn_checksums();
         Ok(())
     }
 
-    /// As [`Self::rebuild_producers_and_aborted`], from a checkpoint in the segment at `place`.
+    /// As [`Self::rebuild_producers_and_aborted`], from a checkpoint in the segment at `segment_index`.
     pub(super) fn resume_producers_and_aborted(
         &mut self,
-        place: usize,
+        segment_index: usize,
         resume: Resume,
     ) -> Result<(), Error> {
-        let (base, now) = (self.segments[place].base(), self.dir.clock.now());
+        let (base, now) = (self.segments[segment_index].base(), self.dir.clock.now());
         self.dir.remove_snapshots(|offset| offset > base)?;
         *self.producers = resume.producers;
         self.dir.list_keys(self.producers);
         self.txn_basis.note_replay(resume.cursor.1);
-        self.replay_from(place, resume.cursor, Some(resume.aborted), now)?;
-        for later in place + 1..self.segments.len() {
+        self.replay_from(segment_index, resume.cursor, Some(resume.aborted), now)?;
+        for later in segment_index + 1..self.segments.len() {
             self.replay_segment(later, base, true, now)?;
         }
         self.record_txn_checksums();
@@ -131,9 +131,9 @@ impl Derived<'_> {
         if !self.producers.is_empty() {
             self.fill_windows(from)?;
         }
-        for place in self.segments.place_of(from)..self.segments.len() {
-            let index = index_from.is_some_and(|index_from| place >= index_from);
-            self.replay_segment(place, from, index, now)?;
+        for segment_index in self.segments.index_of(from)..self.segments.len() {
+            let index = index_from.is_some_and(|index_from| segment_index >= index_from);
+            self.replay_segment(segment_index, from, index, now)?;
         }
         self.close_compacted_transactions(first..from)
     }
@@ -152,12 +152,12 @@ impl Derived<'_> {
 
     fn replay_segment(
         &mut self,
-        place: usize,
+        segment_index: usize,
         from: Offset,
         index: bool,
         now: TimestampMs,
     ) -> Result<(), Error> {
-        let Some(segment) = self.segments.get(place) else {
+        let Some(segment) = self.segments.get(segment_index) else {
             return Ok(());
         };
         let cursor = if from <= segment.base() {
@@ -167,21 +167,23 @@ impl Derived<'_> {
             found
                 .map(|(at, header)| (at, if at == 0 { segment.base() } else { header.base_offset }))
         };
-        cursor.map_or(Ok(()), |cursor| self.replay_from(place, cursor, index.then(Vec::new), now))
+        cursor.map_or(Ok(()), |cursor| {
+            self.replay_from(segment_index, cursor, index.then(Vec::new), now)
+        })
     }
 
     /// Replays a segment from a position and its offset on. With `earlier`, the aborted transactions
     /// before that, it also writes the transaction index.
     fn replay_from(
         &mut self,
-        place: usize,
+        segment_index: usize,
         cursor: (u64, Offset),
         earlier: Option<Vec<AbortedTransaction>>,
         now: TimestampMs,
     ) -> Result<(), Error> {
-        let segment = &self.segments[place];
+        let segment = &self.segments[segment_index];
         let file = segment.files.log().map_err(segment.io())?;
-        let mut walker = Walker::resume(&*file, self.segments.extent(place), cursor);
+        let mut walker = Walker::resume(&*file, self.segments.extent(segment_index), cursor);
         let (index, mut found) = (earlier.is_some(), earlier.unwrap_or_default());
         while let Some(item) = walker.step().map_err(segment.io())? {
             let (position, header) = match item {
@@ -208,16 +210,16 @@ impl Derived<'_> {
             let replayed = self.producers.replay(&mut walker, position, &header, now);
             found.extend(replayed.map_err(|error| segment.io()(error))?);
         }
-        if index { self.write_txn_index(place, &found) } else { Ok(()) }
+        if index { self.write_txn_index(segment_index, &found) } else { Ok(()) }
     }
 
     /// A snapshot keeps one batch per producer. The others of each window lie shortly before it.
     fn fill_windows(&mut self, upto: Offset) -> Result<(), Error> {
         let mut left = PRODUCER_WINDOW_SCAN_BYTES;
-        let mut place = self.segments.partition_point(|segment| segment.base() < upto);
-        while left > 0 && place > 0 {
-            place -= 1;
-            let headers = match self.segments.get(place) {
+        let mut segment_index = self.segments.partition_point(|segment| segment.base() < upto);
+        while left > 0 && segment_index > 0 {
+            segment_index -= 1;
+            let headers = match self.segments.get(segment_index) {
                 Some(segment) => idempotent_before(segment, upto, &mut left)?,
                 None => Vec::new(),
             };
@@ -283,17 +285,18 @@ impl Producers {
 impl Segments {
     /// Where the open transaction of `id` begins if compacted batches do not count. `None` if no batch is left.
     fn surviving_start(&self, id: ProducerId, start: Offset) -> Result<Option<Offset>, Error> {
-        let first = self.place_of(start);
+        let first = self.index_of(start);
         let (mut next, mut is_compacted) =
             (self.get(first).map_or(start, Segment::base).max(start), false);
-        for (place, segment) in self.iter().enumerate().skip(first) {
+        for (segment_index, segment) in self.iter().enumerate().skip(first) {
             let file = segment.files.log().map_err(segment.io())?;
             let from = if next > segment.base() {
                 segment.scan_start(next).map_err(segment.io())?
             } else {
                 0
             };
-            let mut walker = Walker::at(&*file, self.extent(place), from).map_err(segment.io())?;
+            let mut walker =
+                Walker::at(&*file, self.extent(segment_index), from).map_err(segment.io())?;
             while let Some(item) = walker.seek(next).map_err(segment.io())? {
                 // A corrupt range may hold its batches.
                 let Item::Batch { header, .. } = item else { return Ok(Some(start)) };

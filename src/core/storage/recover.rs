@@ -7,19 +7,19 @@
 
 use super::append::is_full;
 use super::checkpoint::read_topic_id;
-use super::damage::DamageKind;
+use super::corruption::CorruptionKind;
 use super::epoch_reader::EpochReader;
 use super::error::Error;
 use super::files::copy_range;
 use super::gap_index::GapIndex;
 use super::open::Recovery;
 use super::page_window::{Access, whole_steps};
+use super::preallocation::is_zero_filled;
 use super::quarantine::Reason;
+use super::recovery_scan::{Action, Evidence, Finding, Plan, RecoveryScan, Redundancy};
 use super::resume::Resume;
-use super::room::is_room;
 use super::segment::{Indexed, Segment};
 use super::segments::Segments;
-use super::survey::{Action, Evidence, Finding, Plan, Redundancy, Survey};
 use super::walk::{Item, Walker};
 use crate::limits::storage::RESYNC_BYTES_MAX;
 use purlin_base::types::Offset;
@@ -35,9 +35,9 @@ impl Recovery {
         let checkpoint = self.hints.flushed_checkpoint.unwrap_or(Offset::ZERO);
         let point =
             self.durable.map_or(checkpoint, |durable| durable.recovery_point.min(checkpoint));
-        let damaged_txn_index = self.load_txn_checksums()?;
-        let unclean = clean_end.is_none().then(|| self.log.segments.place_of(point));
-        let Some(first) = unclean.into_iter().chain(damaged_txn_index).min() else {
+        let corrupt_txn_index = self.load_txn_checksums()?;
+        let unclean = clean_end.is_none().then(|| self.log.segments.index_of(point));
+        let Some(first) = unclean.into_iter().chain(corrupt_txn_index).min() else {
             self.log.segments.set_end(clean_end.unwrap_or(self.log.segments.end()));
             self.load_epochs(self.log.segments.end())?;
             self.log.epochs.truncate_from_end(self.log.segments.end());
@@ -56,22 +56,22 @@ impl Recovery {
         let from = resume.as_ref().map_or(base, |resume| resume.cursor.1);
         let verified_upto = self.load_epochs(from)?;
         let mut epochs = self.epoch_reader(self.log.epochs.clone(), verified_upto)?;
-        let (survey, leftovers) = self.survey(first, resume.as_ref(), &mut epochs)?;
-        let plan = survey.decide(&self.evidence);
+        let (scan, leftovers) = self.scan(first, resume.as_ref(), &mut epochs)?;
+        let plan = scan.decide(&self.evidence);
         self.check_readable(&plan)?;
         self.log.segments.set_end(plan.end);
         self.log.epochs = epochs.finish(plan.end);
         self.log.unsynced.note_names();
         if let Some(missing) = plan.missing {
-            self.log.damage.add_missing(missing);
-            self.log.damage.save(&self.log.dir)?;
+            self.log.corruption.add_missing(missing);
+            self.log.corruption.save(&self.log.dir)?;
         }
-        for place in leftovers.into_iter().rev() {
-            let segment = &self.log.segments[place];
+        for segment_index in leftovers.into_iter().rev() {
+            let segment = &self.log.segments[segment_index];
             let offsets = segment.base()..segment.base();
             let whole = (&*segment.files, 0..segment.size);
             self.log.dir.quarantine(offsets, Reason::Suspect, &[whole])?;
-            self.log.segments.delete(place)?;
+            self.log.segments.delete(segment_index)?;
         }
         self.carry_out(&plan)?;
         self.log.dir.lower_durable(self.log.segments.end())?;
@@ -99,8 +99,8 @@ impl Recovery {
         }
         let removals = plan.actions.iter().filter(|(_, action)| *action != Action::Isolate);
         for (finding, action) in removals {
-            let place = self.log.segments.place_of(finding.base);
-            let segment = &self.log.segments[place];
+            let segment_index = self.log.segments.index_of(finding.base);
+            let segment = &self.log.segments[segment_index];
             let bytes = finding.hole.bytes.start..segment.size;
             // Skipping a hole rewrites its whole segment.
             if matches!(action, Action::Skip(_)) || segment.files.bad_blocks.overlaps(&bytes) {
@@ -112,21 +112,22 @@ impl Recovery {
 
     /// Reads the segments from `first` on, and rebuilds their indexes, which are only hints. Also
     /// returns the places of segments that earlier ones overlap.
-    fn survey(
+    fn scan(
         &mut self,
         first: usize,
         resume: Option<&Resume>,
         epochs: &mut EpochReader,
-    ) -> Result<(Survey, Vec<usize>), Error> {
+    ) -> Result<(RecoveryScan, Vec<usize>), Error> {
         let interval = u64::from(self.log.config.index_interval_bytes);
-        let mut survey = Survey::starting_at(self.log.segments[first].base());
+        let mut scan = RecoveryScan::starting_at(self.log.segments[first].base());
         let mut leftovers = Vec::new();
         let log_start = self.log.segments.start();
-        for place in first..self.log.segments.len() {
-            let end = self.evidence.end(self.log.segments.get(place + 1).map(Segment::base));
-            let segment = &mut self.log.segments[place];
-            if survey.covers(segment.base()) {
-                leftovers.push(place);
+        for segment_index in first..self.log.segments.len() {
+            let end =
+                self.evidence.end(self.log.segments.get(segment_index + 1).map(Segment::base));
+            let segment = &mut self.log.segments[segment_index];
+            if scan.covers(segment.base()) {
+                leftovers.push(segment_index);
                 continue;
             }
             let file = segment.files.log().map_err(segment.io())?;
@@ -136,7 +137,7 @@ impl Recovery {
                 if let Item::Hole(hole) = item
                     && hole.has_placeholder
                 {
-                    self.log.damage.meet_placeholder(&hole.offsets, log_start);
+                    self.log.corruption.meet_placeholder(&hole.offsets, log_start);
                 }
                 if let Item::Batch { position, header } = item {
                     indexed.add(*position, header, header.max_timestamp, interval);
@@ -144,10 +145,9 @@ impl Recovery {
                     segment.files.passed(read, Access::Read, &self.log.readers);
                 }
             };
-            let resume = resume.filter(|_| place == first);
+            let resume = resume.filter(|_| segment_index == first);
             let cursor = resume.map(|resume| resume.cursor);
-            survey
-                .read(&*file, GapIndex::of(&segment.files), segment.extent(end), cursor, observe)
+            scan.read(&*file, GapIndex::of(&segment.files), segment.extent(end), cursor, observe)
                 .map_err(segment.io())?;
             segment.dirty = true;
             self.report.rebuilt_files += 2;
@@ -159,11 +159,11 @@ impl Recovery {
                 segment.files.distrust(&error.to_string());
             }
         }
-        survey.add_doubts(epochs.take_doubts());
-        self.report.scanned_bytes = survey.intact_bytes;
-        let surveyed = self.log.segments[first].base();
-        self.log.damage.retain_holes(|from| from < surveyed);
-        Ok((survey, leftovers))
+        scan.add_unverified(epochs.take_unverified());
+        self.report.scanned_bytes = scan.intact_bytes;
+        let scanned_from = self.log.segments[first].base();
+        self.log.corruption.retain_holes(|from| from < scanned_from);
+        Ok((scan, leftovers))
     }
 
     /// Works from the end, because skipping a hole moves the bytes after it.
@@ -174,12 +174,12 @@ impl Recovery {
                 Action::Trim => self.log.editor().trim_hole(*base, hole)?,
                 Action::Truncate => self.truncate_at(finding, plan)?,
                 Action::Isolate => {
-                    self.report.damaged_batches +=
+                    self.report.corrupt_batches +=
                         usize::from(hole.offsets.end > self.log.segments.start());
                     unless_full(self.log.editor().isolate(*base, hole, Reason::Corrupt))?;
                 }
                 Action::Skip(kind) => {
-                    let is_loss = kind == DamageKind::Corrupt;
+                    let is_loss = kind == CorruptionKind::Corrupt;
                     let isolated = self.log.editor().isolate(*base, hole, reason_of(kind));
                     unless_full(
                         isolated.and_then(|()| self.log.skip_hole(hole.offsets.start, is_loss)),
@@ -191,16 +191,16 @@ impl Recovery {
     }
 
     fn truncate_at(&mut self, finding: &Finding, plan: &Plan) -> Result<(), Error> {
-        let (place, position) =
-            (self.log.segments.place_of(finding.base), finding.hole.bytes.start);
-        let segment = &self.log.segments[place];
+        let (segment_index, position) =
+            (self.log.segments.index_of(finding.base), finding.hole.bytes.start);
+        let segment = &self.log.segments[segment_index];
         let file = segment.files.log().map_err(segment.io())?;
-        let mut pieces = self.log.segments.pieces_from(place, position);
-        if is_room(&*file, position, segment.size).map_err(segment.io())? {
+        let mut pieces = self.log.segments.pieces_from(segment_index, position);
+        if is_zero_filled(&*file, position, segment.size).map_err(segment.io())? {
             pieces.remove(0);
         }
-        self.report.cut_bytes = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();
-        if self.report.cut_bytes > 0 {
+        self.report.truncated_bytes = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();
+        if self.report.truncated_bytes > 0 {
             if let Some(discards) = self.log.dir.shared.discards() {
                 discards.record(self.log.dir.file_name().and_then(|name| name.to_str()))?;
             }
@@ -209,10 +209,10 @@ impl Recovery {
             self.log.dir.quarantine(plan.end..upto, reason, &pieces)?;
         }
         self.report.removed_segments =
-            self.log.segments.delete_back_to(place + 1, &mut self.log.unsynced)?;
+            self.log.segments.delete_back_to(segment_index + 1, &mut self.log.unsynced)?;
         let segment = self.log.segments.active();
-        if self.report.cut_bytes > 0 {
-            return segment.cut(position, plan.end);
+        if self.report.truncated_bytes > 0 {
+            return segment.truncate(position, plan.end);
         }
         segment.size = position;
         segment.trim().map_err(segment.io())
@@ -222,7 +222,7 @@ impl Recovery {
     /// and marks them clean: recovery has read them as intact, but no sync would ever store them.
     fn rewrite_unproven(&mut self, flushed: Offset) -> Result<(), Error> {
         let mut budget = RESYNC_BYTES_MAX;
-        let first = self.log.segments.place_of(flushed);
+        let first = self.log.segments.index_of(flushed);
         for segment in self.log.segments.iter_mut().skip(first).rev() {
             if budget == 0 || Mutant::FailedSyncForgotten.is_active() {
                 break;
@@ -244,10 +244,10 @@ impl Recovery {
     }
 }
 
-fn reason_of(kind: DamageKind) -> Reason {
+fn reason_of(kind: CorruptionKind) -> Reason {
     match kind {
-        DamageKind::Suspect => Reason::Suspect,
-        DamageKind::Corrupt => Reason::Corrupt,
+        CorruptionKind::Suspect => Reason::Suspect,
+        CorruptionKind::Corrupt => Reason::Corrupt,
     }
 }
 

@@ -50,7 +50,7 @@ impl Recovery {
             let saved_upto = vouched.map_or(Offset::ZERO, |durable| durable.recovery_point);
             self.disputed = Disputed {
                 epochs: std::mem::take(&mut parsed),
-                upto: saved_upto.min(self.log.damage.epochs_proven_upto()),
+                upto: saved_upto.min(self.log.corruption.epochs_proven_upto()),
             };
         }
         let upto = verified_upto.unwrap_or(upto);
@@ -62,13 +62,13 @@ impl Recovery {
         let is_complete = verified_upto.is_some() && has_first;
         let proof = vouched.filter(|_| agrees && has_first);
         let proven_upto = proof.map_or(Offset::ZERO, |durable| durable.recovery_point);
-        self.log.damage.doubt_epochs_from(proven_upto);
-        for (place, segment) in self.log.segments.iter().enumerate() {
+        self.log.corruption.mark_epochs_unverified_from(proven_upto);
+        for (segment_index, segment) in self.log.segments.iter().enumerate() {
             if is_complete || segment.base() >= known_from {
                 break;
             }
             // Only the next segment shows which offsets an unreadable end has held.
-            let next = self.log.segments.get(place + 1).map(Segment::base);
+            let next = self.log.segments.get(segment_index + 1).map(Segment::base);
             let file = segment.files.log().map_err(segment.io())?;
             let mut walker =
                 Walker::new(&*file, segment.extent(next.map_or(End::UNKNOWN, End::Sealed)));
@@ -88,19 +88,21 @@ impl Recovery {
                         if self.log.dir.key.is_none() || from >= hole.offsets.end.min(known_from) {
                             continue;
                         }
-                        if !self.log.damage.knows(from) {
-                            self.log.damage.report(from);
-                        } else if next.is_some() && self.log.damage.hole_at(from).is_none() {
+                        if !self.log.corruption.knows(from) {
+                            self.log.corruption.report(from);
+                        } else if next.is_some() && self.log.corruption.hole_at(from).is_none() {
                             // The report ends with the first hole, but the doubt must outlast this one too.
-                            self.log.damage.add_hole(hole.offsets.start, hole.offsets.end);
+                            self.log.corruption.add_hole(hole.offsets.start, hole.offsets.end);
                         }
                     }
                 }
             }
         }
-        for doubt in reader.take_doubts() {
-            unless_full(self.log.editor().isolate(doubt.segment, &doubt.hole, Reason::Corrupt))?;
-            self.log.damage.report_once(doubt.hole.offsets.start.max(self.log.segments.start()));
+        for batch in reader.take_unverified() {
+            unless_full(self.log.editor().isolate(batch.segment, &batch.hole, Reason::Corrupt))?;
+            self.log
+                .corruption
+                .report_once(batch.hole.offsets.start.max(self.log.segments.start()));
         }
         self.log.epochs = reader.finish(Offset(i64::MAX));
         self.report.rebuilt_files += usize::from(!self.log.epochs.is_empty());
@@ -124,7 +126,7 @@ impl Recovery {
     /// because that epoch may have lost both its batches and its entry.
     pub(super) fn prove_epochs(&mut self, starts: &Starts) {
         let log = &mut self.log;
-        let mut upto = log.damage.epochs_proven_upto().max(log.segments.start());
+        let mut upto = log.corruption.epochs_proven_upto().max(log.segments.start());
         for &[(epoch, start), (next, end)] in log.epochs_with_records().array_windows() {
             let has_begun = start < upto || (start == upto && starts.get(&start) == Some(&epoch));
             if has_begun && next == epoch.next() && starts.get(&end) == Some(&next) {
@@ -132,7 +134,7 @@ impl Recovery {
             }
         }
         let upto = log.departs_at.map_or(upto, |departure| departure.min(upto));
-        log.damage.prove_epochs(upto, log.segments.end());
+        log.corruption.prove_epochs(upto, log.segments.end());
     }
 
     pub(super) fn epoch_reader(
@@ -167,7 +169,7 @@ impl Segments {
     /// Whether the last batch before `upto` has the epoch that the file says. If not, its segment
     /// may be an older copy, with records that were truncated since.
     fn ends_as(&self, file: &Epochs, upto: Offset) -> Result<bool, Error> {
-        let segment = &self[self.place_of(upto.plus(-1))];
+        let segment = &self[self.index_of(upto.plus(-1))];
         let log = segment.files.log().map_err(segment.io())?;
         let start = segment.scan_start(upto.plus(-1)).map_err(segment.io())?;
         let (mut walker, epochs, mut agrees) =
@@ -195,7 +197,7 @@ impl Segments {
                     .is_none_or(|epoch| epoch == header.leader_epoch)
         };
         for probe in probes.filter(|probe| (self.start()..upto).contains(probe)) {
-            let segment = &self[self.place_of(probe)];
+            let segment = &self[self.index_of(probe)];
             let Some((_, header)) = segment.locate(probe)? else { continue };
             if agrees(&header) {
                 continue;

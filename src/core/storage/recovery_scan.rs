@@ -4,9 +4,9 @@
 //! never touches bytes below the flushed offset, and it does not flip bits.
 
 use super::core::OpenHints;
-use super::damage::{Damage, DamageKind};
+use super::corruption::{CorruptRange, CorruptionKind};
 use super::durable::Durable;
-use super::epoch_reader::Doubt;
+use super::epoch_reader::UnverifiedBatch;
 use super::gap_index::GapIndex;
 use super::walk::{End, Extent, Hole, Item, Jumps, MAGIC_AT, Walker};
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
@@ -80,7 +80,7 @@ pub(super) enum Action {
     /// Durable records are corrupt: keep their place until they are repaired.
     Isolate,
     /// They may never have been durable, and there is no peer to ask: let readers skip them.
-    Skip(DamageKind),
+    Skip(CorruptionKind),
     /// End the log here.
     Truncate,
 }
@@ -92,12 +92,12 @@ pub(super) struct Plan {
     pub(super) actions: Vec<(Finding, Action)>,
     pub(super) end: Offset,
     /// Offsets from `end` on that the log once had.
-    pub(super) missing: Option<Damage>,
+    pub(super) missing: Option<CorruptRange>,
 }
 
 /// Gathers holes, segment by segment.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct RecoveryScan {
     findings: Vec<Finding>,
     /// The offset after the last intact batch.
     intact_end: Offset,
@@ -105,7 +105,7 @@ pub(super) struct Survey {
     pub(super) intact_bytes: u64,
 }
 
-impl Survey {
+impl RecoveryScan {
     pub(super) fn starting_at(base: Offset) -> Self {
         Self { findings: Vec::new(), intact_end: base, last_base: base, intact_bytes: 0 }
     }
@@ -145,8 +145,8 @@ impl Survey {
     }
 
     /// Counts batches that were read as holes after all.
-    pub(super) fn add_doubts(&mut self, doubts: Vec<Doubt>) {
-        for Doubt { segment, hole, is_torn } in doubts.into_iter().rev() {
+    pub(super) fn add_unverified(&mut self, unverified: Vec<UnverifiedBatch>) {
+        for UnverifiedBatch { segment, hole, is_torn } in unverified.into_iter().rev() {
             if hole.offsets.end == self.intact_end {
                 self.intact_end = hole.offsets.start;
             }
@@ -177,9 +177,12 @@ impl Survey {
                 break;
             }
         }
-        let kind =
-            if is_corrupt || end < flushed { DamageKind::Corrupt } else { DamageKind::Suspect };
-        let missing = (end < reached).then_some(Damage { from: end, upto: reached, kind });
+        let kind = if is_corrupt || end < flushed {
+            CorruptionKind::Corrupt
+        } else {
+            CorruptionKind::Suspect
+        };
+        let missing = (end < reached).then_some(CorruptRange { from: end, upto: reached, kind });
         Plan { actions, end, missing }
     }
 
@@ -197,12 +200,12 @@ impl Survey {
         } else if evidence.redundancy != Redundancy::Sole {
             Action::Truncate
         } else if finding.shape != Shape::Torn {
-            Action::Skip(DamageKind::Corrupt)
+            Action::Skip(CorruptionKind::Corrupt)
         } else if evidence.is_current {
             // Unacknowledged. Keeping later batches would break their producers' order.
             Action::Truncate
         } else {
-            Action::Skip(DamageKind::Suspect)
+            Action::Skip(CorruptionKind::Suspect)
         }
     }
 }

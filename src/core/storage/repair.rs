@@ -151,21 +151,21 @@ impl Log {
     /// [`Error::Moved`] if it is not isolated: it is then reported, to be located again.
     pub fn start_repair(&mut self, offset: Offset) -> Result<RepairJob, Error> {
         self.dir.check_failure()?;
-        let place = self.segments.place_of(offset);
-        match self.segments.item_at(place, offset, &self.damage)? {
-            Some(Item::Hole(hole)) if self.segments.is_isolated(place, &hole) => {
-                self.repair_job(place, hole)
+        let segment_index = self.segments.index_of(offset);
+        match self.segments.item_at(segment_index, offset, &self.corruption)? {
+            Some(Item::Hole(hole)) if self.segments.is_isolated(segment_index, &hole) => {
+                self.repair_job(segment_index, hole)
             }
             _ => {
-                self.damage.report_once(offset);
+                self.corruption.report_once(offset);
                 Err(Error::Moved)
             }
         }
     }
 
-    fn repair_job(&self, place: usize, hole: Hole) -> Result<RepairJob, Error> {
+    fn repair_job(&self, segment_index: usize, hole: Hole) -> Result<RepairJob, Error> {
         let (source, extent) =
-            (Arc::clone(&self.segments[place].files), self.segments.extent(place));
+            (Arc::clone(&self.segments[segment_index].files), self.segments.extent(segment_index));
         let disk = Arc::clone(&self.dir.disk);
         if disk.space(&self.dir).map_err(Error::io(&self.dir))?.available_bytes < extent.size {
             return Err(Error::io(&self.dir)(io::ErrorKind::StorageFull.into()));
@@ -198,18 +198,18 @@ impl Log {
 
     /// Puts a repaired segment in place, after [`RepairJob::copy_rest`].
     pub fn finish_repair(&mut self, mut job: RepairJob) -> Result<(), Error> {
-        let place = self.editor().unchanged_place(&job.source, &job.moves)?;
+        let segment_index = self.editor().index_if_unchanged(&job.source, &job.moves)?;
         // Producer state that was replayed across the hole lacks its batches.
         let must_rebuild =
             job.has_transactions || self.txn_basis.was_replayed_below(job.hole.offsets.end);
         if must_rebuild {
-            self.derived().owe_rebuild(place)?;
+            self.derived().owe_rebuild(segment_index)?;
         }
         let has_new_epochs =
             job.epochs.iter().any(|(epoch, start)| self.epochs.epoch_for(*start) != Some(*epoch));
         self.editor().swap_in(&mut job, has_new_epochs)?;
         let (base, from) = (job.extent.base, job.hole.offsets.start);
-        self.damage.retain_holes(|start| start != from);
+        self.corruption.retain_holes(|start| start != from);
         let has_empty_epoch =
             self.epochs.latest() != self.epochs.epoch_for(self.segments.end().plus(-1));
         let ends = job.epochs.iter().skip(1).map(|next| next.1).chain([job.written_upto]);
@@ -227,12 +227,12 @@ impl Log {
             self.editor().isolate(base, &rest, Reason::Corrupt)?;
         }
         if must_rebuild {
-            let rebuilt = self.derived().rebuild_producers_and_aborted(base, place);
+            let rebuilt = self.derived().rebuild_producers_and_aborted(base, segment_index);
             self.dir.or_fail(rebuilt)?;
         }
         self.dir.shared.counts.repaired_ranges.fetch_add(1, Ordering::Relaxed);
         purlin_base::info!(dir = %self.dir.display(), %from, upto = %job.wanted.start, "repaired a corrupt range");
-        self.damage.save(&self.dir)
+        self.corruption.save(&self.dir)
     }
 
     /// Gives up the hole that holds `offset`, so that readers skip it. Records a loss if `is_loss`.
@@ -245,19 +245,19 @@ impl Log {
             self.dir.quarantine(lost, Reason::Lost, &[])?;
         }
         self.editor().swap_in(&mut job, false)?;
-        self.damage.retain_holes(|start| start != job.hole.offsets.start);
+        self.corruption.retain_holes(|start| start != job.hole.offsets.start);
         if self.producers.is_undecided() {
             self.derived().rebuild_producers()?;
         }
-        self.damage.save(&self.dir)
+        self.corruption.save(&self.dir)
     }
 
     /// Writes a segment back from its open handle, after its file was deleted or replaced.
-    pub(super) fn restore_unlinked(&mut self, place: usize) -> Result<(), Error> {
-        let base = self.segments[place].base();
+    pub(super) fn restore_unlinked(&mut self, segment_index: usize) -> Result<(), Error> {
+        let base = self.segments[segment_index].base();
         purlin_base::error!(dir = %self.dir.display(), %base, "an open segment was deleted or replaced; restoring it");
         let nothing = Hole { bytes: 0..0, offsets: base..base, has_placeholder: false };
-        let mut job = self.repair_job(place, nothing)?;
+        let mut job = self.repair_job(segment_index, nothing)?;
         job.copy_rest()?;
         self.editor().swap_in(&mut job, false)
     }
@@ -265,7 +265,7 @@ impl Log {
 
 impl Editor<'_> {
     fn swap_in(&mut self, job: &mut RepairJob, has_new_epochs: bool) -> Result<(), Error> {
-        let place = self.unchanged_place(&job.source, &job.moves)?;
+        let segment_index = self.index_if_unchanged(&job.source, &job.moves)?;
         let (base, written, upto) = (job.extent.base, job.written_upto, job.hole.offsets.end);
         self.dir.require(
             written <= upto,
@@ -274,7 +274,7 @@ impl Editor<'_> {
         self.settle_replaced()?;
         // The job may have opened the file before the first of these appends.
         job.source.write_staged().map_err(Error::io(&job.source.path(FileKind::Log)))?;
-        let appended = job.extent.size..self.segments[place].size;
+        let appended = job.extent.size..self.segments[segment_index].size;
         if !appended.is_empty() {
             job.copy_tail(appended).map_err(Error::io(&job.path))?;
         }
@@ -292,9 +292,10 @@ impl Editor<'_> {
         self.dir.disk.rename(&job.path, &path).map_err(Error::io(&path))?;
         let files = SegmentFiles::new(self.dir, job.extent.base);
         files.pin(Arc::clone(&job.output));
-        let mut segment = Segment::with_files(files, job.size, self.segments[place].created);
-        segment.has_txn_index = self.segments[place].has_txn_index;
-        segment.txn_crc = self.segments[place].txn_crc;
+        let mut segment =
+            Segment::with_files(files, job.size, self.segments[segment_index].created);
+        segment.has_txn_index = self.segments[segment_index].has_txn_index;
+        segment.txn_crc = self.segments[segment_index].txn_crc;
         segment.files.set_txn_index_suspect(job.source.is_txn_index_suspect());
         // Other bad blocks were copied as corrupt bytes.
         let needs_scrub = !job.source.bad_blocks.is_empty() || job.source.has_gap_index();
@@ -303,7 +304,7 @@ impl Editor<'_> {
         if let Err(error) = segment.replace_indexes(std::mem::take(&mut job.indexed)) {
             segment.files.distrust(&error.to_string());
         }
-        self.dir.require_order(self.segments.replace(place..place + 1, segment))?;
+        self.dir.require_order(self.segments.replace(segment_index..segment_index + 1, segment))?;
         // The peer may have compacted aborted records away, and the rebuilt index then forgets them.
         self.tail.drop_before(upto);
         self.unsynced.note_names();

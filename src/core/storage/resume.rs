@@ -100,7 +100,7 @@ impl Log {
         self.derived().note_txn_indexes();
         let active = self.segments.back()?;
         let is_due = active.size >= self.checkpoints.resume_position(active.base()) + interval;
-        if !is_due || !self.damage.is_empty() || self.producers.is_undecided() {
+        if !is_due || !self.corruption.is_empty() || self.producers.is_undecided() {
             return None;
         }
         let (at, last) = active.locate(self.segments.end().plus(-1)).ok()??;
@@ -125,13 +125,13 @@ impl Log {
 }
 
 impl Recovery {
-    /// The checkpoint in the segment at `place`, if it can be trusted.
-    pub(super) fn read_resume(&self, place: usize) -> Result<Option<Resume>, Error> {
-        let Some(durable) = self.durable.filter(|_| self.log.damage.is_empty()) else {
+    /// The checkpoint in the segment at `segment_index`, if it can be trusted.
+    pub(super) fn read_resume(&self, segment_index: usize) -> Result<Option<Resume>, Error> {
+        let Some(durable) = self.durable.filter(|_| self.log.corruption.is_empty()) else {
             return Ok(None);
         };
         let bytes = self.log.dir.read_derived(&self.log.dir.join(FILE))?;
-        let segment = &self.log.segments[place];
+        let segment = &self.log.segments[segment_index];
         let Some(content) = bytes.and_then(|bytes| decode(&bytes)).filter(|content| {
             content.segment == segment.base()
                 && content.position <= segment.size

@@ -37,9 +37,9 @@ impl Log {
     }
 
     pub fn retention(&self, now: TimestampMs, high_watermark: Offset) -> Retainer<'_> {
-        let Self { segments, damage, ages, config, dir, .. } = self;
+        let Self { segments, corruption, ages, config, dir, .. } = self;
         let clock = &*dir.clock;
-        Retainer { segments, damage, ages, config, clock, now, high_watermark, pauses: None }
+        Retainer { segments, corruption, ages, config, clock, now, high_watermark, pauses: None }
     }
 
     /// Removes the segments below the log start, and forgets producers that were not heard for long.
@@ -100,7 +100,7 @@ impl Log {
 #[derive(Debug)]
 pub struct Retainer<'a> {
     segments: &'a Segments,
-    damage: &'a Ledger,
+    corruption: &'a Ledger,
     ages: &'a Ages,
     config: &'a LogConfig,
     clock: &'a dyn Clock,
@@ -142,19 +142,24 @@ impl<'a> Retainer<'a> {
         let Some(now) = self.clock.expiry_time(self.now).filter(|_| ms >= 0) else {
             return Ok(count);
         };
-        for (place, segment) in self.segments.iter().enumerate() {
-            if segment.size == 0 && place + 1 == self.segments.len() {
+        for (segment_index, segment) in self.segments.iter().enumerate() {
+            if segment.size == 0 && segment_index + 1 == self.segments.len() {
                 break;
             }
             let mut newest = segment.max()?.timestamp;
-            if self.damage.holes().values().any(|upto| *upto == self.segments.end_of(place)) {
+            if self
+                .corruption
+                .holes()
+                .values()
+                .any(|upto| *upto == self.segments.end_of(segment_index))
+            {
                 // Its newest records are unreadable, and are about as old as the next ones.
-                let next = self.segments.get(place + 1).map(Segment::first_timestamp);
+                let next = self.segments.get(segment_index + 1).map(Segment::first_timestamp);
                 newest =
                     next.transpose()?.flatten().map_or(TimestampMs::NONE, |next| next.max(newest));
             }
             if self.config.timestamp_kind == TimestampKind::LogAppendTime {
-                let later = self.segments.end_of(place)..self.high_watermark;
+                let later = self.segments.end_of(segment_index)..self.high_watermark;
                 newest = self.ages.appended(self.clock, now, newest, later);
             }
             // Without timestamps, the time since the segment was made or the log was opened.
@@ -168,7 +173,7 @@ impl<'a> Retainer<'a> {
             let first = segment.base().max(self.segments.start());
             let aged_from = pauses.map_or(newest, |pauses| pauses.aged_from(first, newest));
             let old = now.since(aged_from).0 > ms;
-            if !old || self.segments.end_of(place) > self.high_watermark {
+            if !old || self.segments.end_of(segment_index) > self.high_watermark {
                 break;
             }
             count += 1;
@@ -182,9 +187,9 @@ impl<'a> Retainer<'a> {
         };
         let mut beyond = self.segments.size_bytes().saturating_sub(bytes_max);
         let mut count = 0;
-        for (place, segment) in self.segments.iter().enumerate() {
+        for (segment_index, segment) in self.segments.iter().enumerate() {
             let goes = segment.size > 0 && beyond >= segment.size;
-            if !goes || self.segments.end_of(place) > self.high_watermark {
+            if !goes || self.segments.end_of(segment_index) > self.high_watermark {
                 break;
             }
             beyond -= segment.size;
@@ -225,7 +230,7 @@ impl Editor<'_> {
         {
             self.dir.remove_snapshots(|offset| offset < first)?;
         }
-        self.settle_damage()
+        self.settle_corruption()
     }
 }
 
@@ -240,6 +245,6 @@ impl Segments {
     /// Segments at the front that end at or before `start`; the last is kept.
     fn segments_below(&self, start: Offset) -> usize {
         let last = self.len().saturating_sub(1);
-        (0..last).take_while(|place| self.end_of(*place) <= start).count()
+        (0..last).take_while(|segment_index| self.end_of(*segment_index) <= start).count()
     }
 }

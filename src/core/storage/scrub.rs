@@ -9,8 +9,8 @@ use super::index_check::IndexCheck;
 use super::ledger::Ledger;
 use super::moves::MoveWatch;
 use super::placeholder::placeholder;
+use super::preallocation::is_zero_filled;
 use super::quarantine::Reason;
-use super::room::is_room;
 use super::segment::Segment;
 use super::segment_files::SegmentFiles;
 use super::segments::Segments;
@@ -157,20 +157,23 @@ impl Log {
                 || segment.files.bad_blocks.has_news()
                 || segment.files.needs_scrub.load(Ordering::Relaxed)
         };
-        self.damaged_from().is_some() || self.segments.iter().any(is_suspect)
+        self.corrupt_from().is_some() || self.segments.iter().any(is_suspect)
     }
 
     /// Prepares to verify the segment that holds `offset`.
     pub fn start_scrub(&self, offset: Offset) -> ScrubJob {
-        let place = self.segments.place_of(offset.max(self.segments.start()));
+        let segment_index = self.segments.index_of(offset.max(self.segments.start()));
         ScrubJob {
-            files: Arc::clone(&self.segments[place].files),
-            extent: self.segments.extent(place),
+            files: Arc::clone(&self.segments[segment_index].files),
+            extent: self.segments.extent(segment_index),
             epochs: self.required_epochs(),
             moves: self.moves.watch(),
-            reported: self.damage.reported().filter(|from| self.segments.place_of(*from) == place),
-            evicts: place + 1 < self.segments.len()
-                && self.segments[place].files.is_cold(self.dir.clock.now()),
+            reported: self
+                .corruption
+                .reported()
+                .filter(|from| self.segments.index_of(*from) == segment_index),
+            evicts: segment_index + 1 < self.segments.len()
+                && self.segments[segment_index].files.is_cold(self.dir.clock.now()),
             holes: Vec::new(),
             file: FileState::Present,
             has_wrong_index: false,
@@ -187,7 +190,7 @@ impl Log {
     /// # Errors
     /// [`Error::Moved`] if the segment changed in the meantime, and those of the disk.
     pub fn finish_scrub(&mut self, job: &ScrubJob) -> Result<(), Error> {
-        let place = self.editor().unchanged_place(&job.files, &job.moves)?;
+        let segment_index = self.editor().index_if_unchanged(&job.files, &job.moves)?;
         self.dir.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);
         if job.file != FileState::Present {
             // The whole directory may be gone.
@@ -198,9 +201,9 @@ impl Log {
         }
         match job.file {
             FileState::Present => {}
-            FileState::Unlinked => self.restore_unlinked(place)?,
+            FileState::Unlinked => self.restore_unlinked(segment_index)?,
             FileState::Missing => {
-                let segment = &mut self.segments[place];
+                let segment = &mut self.segments[segment_index];
                 let path = segment.files.path(FileKind::Log);
                 self.dir.disk.open(&path, OpenMode::CreateNew).map_err(Error::io(&path))?;
                 (segment.size, segment.length) = (0, 0);
@@ -211,7 +214,7 @@ impl Log {
         for hole in &job.holes {
             if !hole.offsets.is_empty() {
                 if hole.has_placeholder {
-                    self.damage.meet_placeholder(&hole.offsets, self.segments.start());
+                    self.corruption.meet_placeholder(&hole.offsets, self.segments.start());
                 }
                 self.editor().isolate(base, hole, Reason::Corrupt)?;
             } else if job.next().is_some() && !job.files.bad_blocks.overlaps(&hole.bytes) {
@@ -219,24 +222,24 @@ impl Log {
             }
         }
         let scrubbed = base..job.extent.end.offset().unwrap_or(base);
-        let had_holes = self.damage.retain_holes(|from| {
+        let had_holes = self.corruption.retain_holes(|from| {
             !scrubbed.contains(&from) || job.holes.iter().any(|hole| hole.offsets.start == from)
         });
-        let was_damaged = had_holes || !job.files.bad_blocks.is_empty();
-        self.check_derived(place, job, was_damaged && job.holes.is_empty())?;
-        self.damage.locate(job.reported);
-        self.editor().settle_damage()
+        let was_corrupt = had_holes || !job.files.bad_blocks.is_empty();
+        self.check_derived(segment_index, job, was_corrupt && job.holes.is_empty())?;
+        self.corruption.locate(job.reported);
+        self.editor().settle_corruption()
     }
 
     /// Has what is derived from a scrubbed segment rebuilt where it is wrong. If the segment
     /// `has_healed` by itself, all of it may lack the batches that could not be read.
     fn check_derived(
         &mut self,
-        place: usize,
+        segment_index: usize,
         job: &ScrubJob,
         has_healed: bool,
     ) -> Result<(), Error> {
-        let segment = &self.segments[place];
+        let segment = &self.segments[segment_index];
         if let Some(NewGapIndex { path, written: Some(Ok(true)), .. }) = &job.gap_index {
             let index = segment.files.path(FileKind::GapIndex);
             self.dir.disk.rename(path, &index).map_err(Error::io(path))?;
@@ -248,7 +251,7 @@ impl Log {
             segment.files.distrust("it does not match the batches");
             self.repair_indexes()?;
         }
-        let segment = &self.segments[place];
+        let segment = &self.segments[segment_index];
         let path = segment.files.path(FileKind::TxnIndex);
         if segment.has_txn_index && !self.dir.disk.exists(&path).map_err(Error::io(&path))? {
             // A descriptor that is still open hides the deletion from reads.
@@ -257,11 +260,12 @@ impl Log {
         txn_index::verified(segment).map_err(segment.io())?;
         if has_healed {
             segment.files.bad_blocks.clear();
-            if self.txn_basis.was_replayed_below(self.segments.end_of(place))
+            if self.txn_basis.was_replayed_below(self.segments.end_of(segment_index))
                 || self.txn_basis.has_checksums()
             {
-                self.derived().owe_rebuild(place)?;
-                let rebuilt = self.derived().rebuild_producers_and_aborted(job.extent.base, place);
+                self.derived().owe_rebuild(segment_index)?;
+                let rebuilt =
+                    self.derived().rebuild_producers_and_aborted(job.extent.base, segment_index);
                 self.dir.or_fail(rebuilt)?;
             }
         }
@@ -278,29 +282,33 @@ impl Editor<'_> {
         reason: Reason,
     ) -> Result<(), Error> {
         let (from, upto) = (hole.offsets.start, hole.offsets.end);
-        let is_new = self.damage.add_hole(from, upto);
+        let is_new = self.corruption.add_hole(from, upto);
         if hole.has_placeholder {
             return Ok(());
         }
         self.dir.shared.counts.corrupt_ranges.fetch_add(u64::from(is_new), Ordering::Relaxed);
-        if self.segments[self.segments.place_of(base)].files.bad_blocks.overlaps(&hole.bytes) {
+        if self.segments[self.segments.index_of(base)].files.bad_blocks.overlaps(&hole.bytes) {
             purlin_base::error!(dir = %self.dir.display(), %from, %upto, "the disk cannot read a range");
-            return self.damage.save(self.dir);
+            return self.corruption.save(self.dir);
         }
         purlin_base::error!(dir = %self.dir.display(), %from, %upto, ?reason, "found an unreadable range");
-        self.damage.save(self.dir)?;
-        let (mut place, mut bytes) = (self.segments.place_of(base), hole.bytes.clone());
-        self.dir.quarantine(from..upto, reason, &[(&self.segments[place].files, bytes.clone())])?;
+        self.corruption.save(self.dir)?;
+        let (mut segment_index, mut bytes) = (self.segments.index_of(base), hole.bytes.clone());
+        self.dir.quarantine(
+            from..upto,
+            reason,
+            &[(&self.segments[segment_index].files, bytes.clone())],
+        )?;
         self.begin_move()?;
         if bytes.is_empty() && from > base {
             // Whole segments may be missing, whose batches would not fit into this one.
             self.settle_replaced()?;
-            (place, bytes) = (place + 1, 0..0);
-            self.insert_segment(place, from)?;
+            (segment_index, bytes) = (segment_index + 1, 0..0);
+            self.insert_segment(segment_index, from)?;
         }
         // Only a hole at the end of the file can be shorter than a header.
         bytes.end = bytes.end.max(bytes.start + HEADER_BYTES);
-        let segment = &mut self.segments[place];
+        let segment = &mut self.segments[segment_index];
         let file = segment.files.log_for_writing().map_err(segment.io())?;
         let header = placeholder(from..upto, bytes.end - bytes.start);
         file.write_all_at(&header, bytes.start).map_err(segment.io())?;
@@ -316,36 +324,36 @@ impl Editor<'_> {
 
     /// Removes bytes that follow the last batch of a complete segment.
     pub(super) fn trim_hole(&mut self, base: Offset, hole: &Hole) -> Result<(), Error> {
-        let place = self.segments.place_of(base);
-        let segment = &self.segments[place];
+        let segment_index = self.segments.index_of(base);
+        let segment = &self.segments[segment_index];
         let file = segment.files.log().map_err(segment.io())?;
-        if !is_room(&*file, hole.bytes.start, hole.bytes.end).map_err(segment.io())? {
+        if !is_zero_filled(&*file, hole.bytes.start, hole.bytes.end).map_err(segment.io())? {
             self.dir.quarantine(
                 hole.offsets.clone(),
                 Reason::Torn,
                 &[(&segment.files, hole.bytes.clone())],
             )?;
         }
-        let segment = &mut self.segments[place];
+        let segment = &mut self.segments[segment_index];
         segment.size = hole.bytes.start;
         segment.trim().map_err(segment.io())
     }
 }
 
 impl Segments {
-    /// The first batch or hole of the segment at `place` that ends after `offset`.
+    /// The first batch or hole of the segment at `segment_index` that ends after `offset`.
     pub(super) fn item_at(
         &self,
-        place: usize,
+        segment_index: usize,
         offset: Offset,
-        damage: &Ledger,
+        corruption: &Ledger,
     ) -> Result<Option<Item>, Error> {
-        let segment = &self[place];
+        let segment = &self[segment_index];
         let seek = || {
             // An index entry inside a hole must not hide the hole's start.
-            let from = damage.hole_at(offset).map_or(offset, |from| from.plus(-1));
+            let from = corruption.hole_at(offset).map_or(offset, |from| from.plus(-1));
             let start = segment.scan_start(from)?;
-            Walker::at(&*segment.files.log()?, self.extent(place), start)?
+            Walker::at(&*segment.files.log()?, self.extent(segment_index), start)?
                 .checked(GapIndex::of(&segment.files))
                 .seek(offset)
         };
@@ -361,8 +369,8 @@ impl Segments {
         suspect.map(Segment::base).collect()
     }
 
-    /// Whether a hole in the segment at `place` is ready for its repair.
-    pub(super) fn is_isolated(&self, place: usize, hole: &Hole) -> bool {
-        hole.has_placeholder || self[place].files.bad_blocks.overlaps(&hole.bytes)
+    /// Whether a hole in the segment at `segment_index` is ready for its repair.
+    pub(super) fn is_isolated(&self, segment_index: usize, hole: &Hole) -> bool {
+        hole.has_placeholder || self[segment_index].files.bad_blocks.overlaps(&hole.bytes)
     }
 }

@@ -7,8 +7,8 @@ use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::{self, Gaps};
 use super::index::{PositionEntry, TimeEntry};
+use super::preallocation::blocks_ahead;
 use super::resume::Resume;
-use super::room::blocks_ahead;
 use super::scan::{Scanner, Step};
 use super::segment_files::SegmentFiles;
 use super::walk::{End, Extent, Walker};
@@ -392,7 +392,7 @@ impl Segment {
     }
 
     /// Cuts the log file at a position, durably, and the offset and time indexes with it.
-    pub(super) fn cut(&mut self, position: u64, end: Offset) -> Result<(), Error> {
+    pub(super) fn truncate(&mut self, position: u64, end: Offset) -> Result<(), Error> {
         let file = self.files.log_for_writing().map_err(self.io())?;
         file.set_len(position).map_err(self.io())?;
         // Not left to the next flush: what is appended next would lie where old bytes lay, and a

@@ -58,10 +58,11 @@ impl Segments {
 
     /// About the bytes from the log start on. The first segment counts by its share of offsets.
     pub fn live_bytes(&self) -> u64 {
-        let place = self.place_of(self.start());
-        let (first, end) = (&self[place], self.get(place + 1).map_or(self.end(), Segment::base));
+        let segment_index = self.index_of(self.start());
+        let (first, end) =
+            (&self[segment_index], self.get(segment_index + 1).map_or(self.end(), Segment::base));
         let share = end.since(self.start()) as f64 / end.since(first.base()).max(1) as f64;
-        let later: u64 = self.iter().skip(place + 1).map(|segment| segment.size).sum();
+        let later: u64 = self.iter().skip(segment_index + 1).map(|segment| segment.size).sum();
         later + (first.size as f64 * share) as u64
     }
 
@@ -74,40 +75,48 @@ impl Segments {
     }
 
     /// The place of the segment that would hold `offset`.
-    pub(super) fn place_of(&self, offset: Offset) -> usize {
+    pub(super) fn index_of(&self, offset: Offset) -> usize {
         self.partition_point(|segment| segment.base() <= offset).saturating_sub(1)
     }
 
     /// Where the segment at a place ends: where the next begins, or the log end.
-    pub(super) fn end_of(&self, place: usize) -> Offset {
-        self.get(place + 1).map_or(self.end, Segment::base)
+    pub(super) fn end_of(&self, segment_index: usize) -> Offset {
+        self.get(segment_index + 1).map_or(self.end, Segment::base)
     }
 
-    pub(super) fn extent(&self, place: usize) -> Extent {
-        let next = self.get(place + 1).map(Segment::base);
-        self[place].extent(next.map_or(End::Active(self.end), End::Sealed))
+    pub(super) fn extent(&self, segment_index: usize) -> Extent {
+        let next = self.get(segment_index + 1).map(Segment::base);
+        self[segment_index].extent(next.map_or(End::Active(self.end), End::Sealed))
     }
 
     /// Precedes the creation of a segment, which would empty the files of one with the same base.
-    pub(super) fn check_place(&self, place: usize, base: Offset) -> Result<(), Disorder> {
-        let before = place.checked_sub(1).map(|place| self[place].base());
-        let after = self.get(place).map(Segment::base);
+    pub(super) fn check_order_at(
+        &self,
+        segment_index: usize,
+        base: Offset,
+    ) -> Result<(), Disorder> {
+        let before = segment_index.checked_sub(1).map(|segment_index| self[segment_index].base());
+        let after = self.get(segment_index).map(Segment::base);
         let fits = before.is_none_or(|it| it < base) && after.is_none_or(|it| base < it);
         require!(fits, "segment {base} between {before:?} and {after:?}")
     }
 
-    pub(super) fn insert(&mut self, place: usize, segment: Segment) -> Result<(), Disorder> {
-        self.check_place(place, segment.base())?;
-        self.list.insert(place, segment);
+    pub(super) fn insert(
+        &mut self,
+        segment_index: usize,
+        segment: Segment,
+    ) -> Result<(), Disorder> {
+        self.check_order_at(segment_index, segment.base())?;
+        self.list.insert(segment_index, segment);
         Ok(())
     }
 
-    /// Puts a rewritten segment in the `places` of its sources.
-    pub(super) fn replace(&mut self, places: Range<usize>, new: Segment) -> Result<(), Disorder> {
-        let (old, base) = (self[places.start].base(), new.base());
+    /// Puts a rewritten segment in the `indexes` of its sources.
+    pub(super) fn replace(&mut self, indexes: Range<usize>, new: Segment) -> Result<(), Disorder> {
+        let (old, base) = (self[indexes.start].base(), new.base());
         require!(old == base, "segment {base} in the place of {old}")?;
-        self.list.drain(places.start + 1..places.end);
-        self.list[places.start] = new;
+        self.list.drain(indexes.start + 1..indexes.end);
+        self.list[indexes.start] = new;
         Ok(())
     }
 
@@ -118,10 +127,10 @@ impl Segments {
         Ok(self.list.pop_front().expect("invariant: there are two segments"))
     }
 
-    /// Deletes the files of the segment at `place`, and then forgets it.
-    pub(super) fn delete(&mut self, place: usize) -> Result<(), Error> {
-        remove_segment(&self[place])?;
-        self.list.remove(place);
+    /// Deletes the files of the segment at `segment_index`, and then forgets it.
+    pub(super) fn delete(&mut self, segment_index: usize) -> Result<(), Error> {
+        remove_segment(&self[segment_index])?;
+        self.list.remove(segment_index);
         Ok(())
     }
 
@@ -131,12 +140,12 @@ impl Segments {
         count: usize,
         unsynced: &mut Unsynced,
     ) -> Result<usize, Error> {
-        let places = count..self.len();
-        for place in places.clone().rev() {
-            self.delete(place)?;
+        let indexes = count..self.len();
+        for segment_index in indexes.clone().rev() {
+            self.delete(segment_index)?;
             unsynced.note_names();
         }
-        Ok(places.len())
+        Ok(indexes.len())
     }
 
     /// Asserts that batches, given by first and last offset, continue the log, and that the indexes
@@ -219,13 +228,13 @@ impl Deref for Segments {
 impl Index<usize> for Segments {
     type Output = Segment;
 
-    fn index(&self, place: usize) -> &Segment {
-        &self.list[place]
+    fn index(&self, segment_index: usize) -> &Segment {
+        &self.list[segment_index]
     }
 }
 
 impl IndexMut<usize> for Segments {
-    fn index_mut(&mut self, place: usize) -> &mut Segment {
-        &mut self.list[place]
+    fn index_mut(&mut self, segment_index: usize) -> &mut Segment {
+        &mut self.list[segment_index]
     }
 }

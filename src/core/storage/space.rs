@@ -147,13 +147,13 @@ impl Space {
         let spare =
             self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);
         let unused = self.unused_bytes.load(Ordering::Relaxed);
-        let has_room =
+        let has_capacity =
             spare / SET_ASIDE_DIVISOR >= bytes && spare / UNUSED_DIVISOR >= unused + bytes;
-        if has_room {
+        if has_capacity {
             self.unused_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.granted.store(0, Ordering::Relaxed);
         }
-        has_room
+        has_capacity
     }
 
     /// Tells the operator when the disk becomes full, and when there is room again.

@@ -37,24 +37,24 @@ impl Log {
         self.editor().begin_move()?;
         self.editor().settle_replaced()?;
         self.epochs.truncate_from_end(offset);
-        let cut = self.cut_from(offset);
-        self.dir.or_fail(cut)?;
+        let truncated = self.truncate_from(offset);
+        self.dir.or_fail(truncated)?;
         if self.segments.end() < self.segments.start() {
             // The cut batch reached across the log start.
             return self.reset_to(self.segments.start());
         }
-        let settled = self.editor().settle_damage();
+        let settled = self.editor().settle_corruption();
         self.dir.or_fail(settled)
     }
 
-    /// The size of the segment at `place`, and the log end offset, after truncating to `offset`.
+    /// The size of the segment at `segment_index`, and the log end offset, after truncating to `offset`.
     pub(super) fn truncation_point(
         &self,
-        place: usize,
+        segment_index: usize,
         offset: Offset,
     ) -> Result<(u64, Offset), Error> {
-        let segment = &self.segments[place];
-        Ok(match self.segments.item_at(place, offset, &self.damage)? {
+        let segment = &self.segments[segment_index];
+        Ok(match self.segments.item_at(segment_index, offset, &self.corruption)? {
             // Compaction leaves gaps. Above what was compacted the log ends with what is there, or
             // records would be passed over.
             Some(Item::Batch { position, header }) if header.base_offset > offset => {
@@ -63,37 +63,37 @@ impl Log {
             Some(Item::Batch { position, header }) => (position, header.base_offset),
             Some(Item::Hole(hole)) => (hole.bytes.start, hole.offsets.start),
             // The end lies in a gap that compaction left, or at a segment's end.
-            None => (segment.size, self.segments.end_of(place).min(offset)),
+            None => (segment.size, self.segments.end_of(segment_index).min(offset)),
         })
     }
 
     /// The place of the segment that is the active one after truncating to `offset`.
     fn last_place(&self, offset: Offset) -> Result<usize, Error> {
-        let before = self.segments.place_of(offset.plus(-1));
-        let place = self.segments.place_of(offset);
-        if before == place {
-            return Ok(place);
+        let before = self.segments.index_of(offset.plus(-1));
+        let segment_index = self.segments.index_of(offset);
+        if before == segment_index {
+            return Ok(segment_index);
         }
         // Only the next segment shows that this one has lost its end, so that one stays, empty.
         // An append behind the loss would make it look like a gap from compaction.
-        Ok(match self.segments.item_at(before, offset.plus(-1), &self.damage)? {
-            Some(Item::Hole(hole)) if !hole.has_placeholder => place,
+        Ok(match self.segments.item_at(before, offset.plus(-1), &self.corruption)? {
+            Some(Item::Hole(hole)) if !hole.has_placeholder => segment_index,
             _ => before,
         })
     }
 
-    fn cut_from(&mut self, offset: Offset) -> Result<(), Error> {
-        let place = self.last_place(offset)?;
-        let (position, end) = self.truncation_point(place, offset)?;
-        let (base, size) = (self.segments[place].base(), self.segments[place].size);
+    fn truncate_from(&mut self, offset: Offset) -> Result<(), Error> {
+        let segment_index = self.last_place(offset)?;
+        let (position, end) = self.truncation_point(segment_index, offset)?;
+        let (base, size) = (self.segments[segment_index].base(), self.segments[segment_index].size);
         self.dir.require(
             end <= offset && position <= size,
             format_args!("truncating to {offset} at {end}, position {position} of segment {base}"),
         )?;
         self.dir.lower_durable(end)?;
-        self.segments.delete_back_to(place + 1, &mut self.unsynced)?;
+        self.segments.delete_back_to(segment_index + 1, &mut self.unsynced)?;
         if position < self.segments.active().size {
-            self.segments.active().cut(position, end)?;
+            self.segments.active().truncate(position, end)?;
         } else {
             self.segments.active().load_for_writing()?;
         }
@@ -102,20 +102,20 @@ impl Log {
         self.compacted.truncate(end);
         self.unsynced.truncate(end);
         self.epochs.truncate_from_end(end);
-        self.cut_txn_index(end)?;
+        self.truncate_txn_index(end)?;
         if !Mutant::ProducersNotRolledBack.is_active() {
             self.derived().rebuild_producers()?;
         }
         Ok(())
     }
 
-    fn cut_txn_index(&mut self, end: Offset) -> Result<(), Error> {
+    fn truncate_txn_index(&mut self, end: Offset) -> Result<(), Error> {
         let active = self.segments.active();
         if !active.has_txn_index {
             return Ok(());
         }
         let path = active.files.path(FileKind::TxnIndex);
-        let mut cut = || -> io::Result<()> {
+        let mut truncate = || -> io::Result<()> {
             let entries =
                 if active.size == 0 { Some(Vec::new()) } else { txn_index::verified(active)? };
             // A corrupt index is not used until it is rebuilt from the batches that remain.
@@ -123,7 +123,7 @@ impl Log {
             entries.retain(|entry| entry.last_offset < end);
             txn_index::replace(active, &entries)?.sync_data()
         };
-        cut().map_err(Error::io(&path))
+        truncate().map_err(Error::io(&path))
     }
 
     /// Drops everything; the log then starts and ends at `offset`. Durable on return.
@@ -139,7 +139,8 @@ impl Log {
         self.dir.check_failure()?;
         self.editor().begin_move()?;
         self.editor().settle_replaced()?;
-        let reset = self.drop_all(offset, snapshot).and_then(|()| self.editor().settle_damage());
+        let reset =
+            self.drop_all(offset, snapshot).and_then(|()| self.editor().settle_corruption());
         self.dir.or_fail(reset)?;
         self.record_flushed();
         // Without its entry, a start would take the offsets below for lost.
@@ -156,7 +157,7 @@ impl Log {
         self.dir.sync()?;
         let first = self.segments.front().map(Segment::base);
         if offset < self.segments.end() && first.is_some_and(|first| offset > first) {
-            self.cut_from(offset)?;
+            self.truncate_from(offset)?;
         }
         let rows = producers::decode(snapshot).unwrap_or_default();
         let path = path_of(&self.dir, offset, FileKind::Snapshot);
@@ -170,8 +171,8 @@ impl Log {
         if first == Some(offset) {
             save_snapshot(self)?;
             self.segments.delete_back_to(1, &mut self.unsynced)?;
-            self.segments.active().cut(0, offset)?;
-            self.cut_txn_index(offset)?;
+            self.segments.active().truncate(0, offset)?;
+            self.truncate_txn_index(offset)?;
         } else {
             // An empty last segment may have the name of the fresh one.
             let below = self.segments.iter().take_while(|it| it.base() < offset).count();
@@ -190,7 +191,7 @@ impl Log {
             }
             self.dir.require_order(self.segments.insert(0, fresh))?;
         }
-        self.damage.retain_holes(|_| false);
+        self.corruption.retain_holes(|_| false);
         self.unsynced.forget_files();
         self.unsynced.note_names();
         self.dir.require_order(self.segments.restart(offset))?;

@@ -181,13 +181,13 @@ impl Derived<'_> {
         self.producers.had_markers = is_needed && !self.producers.shows_markers();
     }
 
-    /// Replaces the index of the segment at `place`. The next flush syncs it.
+    /// Replaces the index of the segment at `segment_index`. The next flush syncs it.
     pub(super) fn write_txn_index(
         &mut self,
-        place: usize,
+        segment_index: usize,
         entries: &[AbortedTransaction],
     ) -> Result<(), Error> {
-        let segment = &mut self.segments[place];
+        let segment = &mut self.segments[segment_index];
         if !segment.has_txn_index && entries.is_empty() {
             segment.txn_crc = 0;
             segment.files.set_txn_index_suspect(false);
@@ -200,13 +200,13 @@ impl Derived<'_> {
         Ok(())
     }
 
-    /// Records, durably, that producer state and transaction indexes from the segment at `place` on
+    /// Records, durably, that producer state and transaction indexes from the segment at `segment_index` on
     /// are about to be out of date. A start rebuilds them, unless new checksums are recorded first.
-    pub(super) fn owe_rebuild(&mut self, place: usize) -> Result<(), Error> {
+    pub(super) fn owe_rebuild(&mut self, segment_index: usize) -> Result<(), Error> {
         if !self.dir.has_full_layout() {
             return Ok(());
         }
-        self.segments[place].files.set_txn_index_suspect(true);
+        self.segments[segment_index].files.set_txn_index_suspect(true);
         let (path, text) = (self.dir.join(CHECKSUMS_FILE), self.segments.txn_checksums_text());
         self.txn_basis.checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
         replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))
@@ -283,9 +283,9 @@ impl Recovery {
             return Ok(Some(0));
         };
         let needs_rows = self.log.dir.has_full_layout();
-        for (place, segment) in self.log.segments.iter_mut().enumerate() {
+        for (segment_index, segment) in self.log.segments.iter_mut().enumerate() {
             let Some(entries) = stored(segment).map_err(segment.io())? else {
-                return Ok(Some(place));
+                return Ok(Some(segment_index));
             };
             segment.txn_crc = checksum_of(&entries);
             let is_vouched = match rows.get(&segment.base()) {
@@ -293,7 +293,7 @@ impl Recovery {
                 None => !(segment.has_txn_index && needs_rows),
             };
             if !is_vouched {
-                return Ok(Some(place));
+                return Ok(Some(segment_index));
             }
         }
         Ok(None)

@@ -77,13 +77,14 @@ impl Log {
     /// Prepares to rebuild the first transaction index that failed its check. `None` if there is
     /// none, or a hole has to be repaired first.
     pub fn start_txn_rebuild(&self) -> Result<Option<TxnIndexJob>, Error> {
-        let Some(place) = self.segments.iter().position(|one| one.files.is_txn_index_suspect())
+        let Some(segment_index) =
+            self.segments.iter().position(|one| one.files.is_txn_index_suspect())
         else {
             return Ok(None);
         };
         let now = self.dir.clock.now();
         let (mut first, mut producers) = (0, Producers::default());
-        for before in (0..=place).rev() {
+        for before in (0..=segment_index).rev() {
             let path = path_of(&self.dir, self.segments[before].base(), FileKind::Snapshot);
             let bytes = self.dir.read_derived(&path)?;
             if let Some(rows) = bytes.as_deref().and_then(producers::decode) {
@@ -91,31 +92,32 @@ impl Log {
                 break;
             }
         }
-        let (from, upto) = (self.segments[first].base(), self.segments.end_of(place));
+        let (from, upto) = (self.segments[first].base(), self.segments.end_of(segment_index));
         if self.holes().any(|hole| hole.from < upto && from < hole.upto) {
             return Ok(None);
         }
-        let view =
-            |place: usize| (Arc::clone(&self.segments[place].files), self.segments.extent(place));
+        let view = |segment_index: usize| {
+            (Arc::clone(&self.segments[segment_index].files), self.segments.extent(segment_index))
+        };
         Ok(Some(TxnIndexJob {
-            earlier: (first..place).map(view).collect(),
-            target: view(place),
+            earlier: (first..segment_index).map(view).collect(),
+            target: view(segment_index),
             moves: self.moves.watch(),
             start: self.segments.start(),
             now,
             producers,
-            cursor: (0, self.segments[place].base()),
+            cursor: (0, self.segments[segment_index].base()),
             found: Vec::new(),
         }))
     }
 
     /// Writes the index, after `TxnIndexJob::run`.
     pub fn finish_txn_rebuild(&mut self, mut job: TxnIndexJob) -> Result<(), Error> {
-        let place = self.editor().unchanged_place(&job.target.0, &job.moves)?;
-        job.replay_target(self.segments.extent(place))?;
-        self.derived().write_txn_index(place, &job.found)?;
+        let segment_index = self.editor().index_if_unchanged(&job.target.0, &job.moves)?;
+        job.replay_target(self.segments.extent(segment_index))?;
+        self.derived().write_txn_index(segment_index, &job.found)?;
         self.derived().record_txn_checksums();
-        let segment = &self.segments[place];
+        let segment = &self.segments[segment_index];
         if txn_index::verified(segment).map_err(segment.io())?.is_none() {
             let source = io::Error::other("it is still wrong after a rebuild");
             return Err(Error::Io { path: segment.files.path(FileKind::TxnIndex), source });

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// How often a backup lists the topics while new ones keep appearing.
-const CUT_ATTEMPTS: u32 = 3;
+const CAPTURE_ATTEMPTS: u32 = 3;
 
 /// Not saved, because they name brokers or moves of the source.
 pub(super) const THROTTLE_KEYS: [&str; 3] = [
@@ -59,7 +59,10 @@ impl From<Described> for TopicConfigs {
 }
 
 /// A snapshot without number, id or records.
-pub(super) async fn cut(session: &Session<'_>, filter: &TopicFilter) -> Result<Snapshot, Error> {
+pub(super) async fn capture(
+    session: &Session<'_>,
+    filter: &TopicFilter,
+) -> Result<Snapshot, Error> {
     let mut attempts = 1;
     loop {
         let (snapshot, has_all_partitions) = between_redrives(session, filter).await?;
@@ -67,7 +70,7 @@ pub(super) async fn cut(session: &Session<'_>, filter: &TopicFilter) -> Result<S
             return Ok(snapshot);
         }
         // Topics were created meanwhile, or the broker that listed them was behind.
-        if attempts == CUT_ATTEMPTS {
+        if attempts == CAPTURE_ATTEMPTS {
             session.meter.warn("partitions created during the backup were not saved".to_owned());
             return Ok(snapshot);
         }
@@ -87,18 +90,18 @@ async fn between_redrives(
         Ok::<_, Error>(latest.running_since(&earlier, snapshot).map(str::to_owned))
     };
     loop {
-        let cut = try_cut(session, filter).await?;
-        let Some(group) = running(&cut.0).await? else { return Ok(cut) };
+        let captured = try_capture(session, filter).await?;
+        let Some(group) = running(&captured.0).await? else { return Ok(captured) };
         if Instant::now() >= deadline {
             session.meter.warn(format!(
                 "group {group:?} is still being redriven, and would repeat some jobs after a \
                  restore; take another backup when it has ended"
             ));
-            return Ok(cut);
+            return Ok(captured);
         }
         while Instant::now() < deadline {
             tokio::time::sleep(REDRIVE_PAUSE).await;
-            if running(&cut.0).await?.is_none() {
+            if running(&captured.0).await?.is_none() {
                 break;
             }
         }
@@ -110,7 +113,10 @@ fn is_wanted(topic: &TopicInfo, filter: &TopicFilter) -> bool {
 }
 
 /// Also returns whether the snapshot has every partition that exists afterwards.
-async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapshot, bool), Error> {
+async fn try_capture(
+    session: &Session<'_>,
+    filter: &TopicFilter,
+) -> Result<(Snapshot, bool), Error> {
     let taken_ms = SystemClock.now();
     let listed = session.retrying(Some(&[]), async || session.all_topics().await).await?;
     let infos: Vec<_> = listed.topics.into_values().filter(|it| is_wanted(it, filter)).collect();

@@ -43,7 +43,7 @@ pub(super) struct Copier<'a> {
     index: i32,
     source: Source<'a>,
     /// The end that the snapshot's cut gave it.
-    cut: Offset,
+    snapshot_end: Offset,
     /// The durable state.
     partition: Partition,
     writer: Option<ChunkWriter>,
@@ -71,7 +71,7 @@ impl<'a> Copier<'a> {
             topic,
             index,
             source: Source::new(session, topic, index),
-            cut: partition.end,
+            snapshot_end: partition.end,
             partition: partition.clone(),
             writer: None,
             position: partition.copied,
@@ -102,7 +102,7 @@ impl<'a> Copier<'a> {
                 (self.partition.read_ms, self.partition.read_epoch) = (end_ms, None);
                 publish(&self.partition).await?;
                 self.session.throttle(self.burst.unwrap_or(0)).await;
-                self.copied.extended = self.partition.end > self.cut;
+                self.copied.extended = self.partition.end > self.snapshot_end;
                 return Ok(self.copied);
             }
             self.start_over();
@@ -123,14 +123,14 @@ impl<'a> Copier<'a> {
             let Some(seen) = self.overtaken_at.take().filter(|_| !self.copied.deleted) else {
                 return Ok(horizon);
             };
-            let asked_ms = SystemClock.now();
+            let requested_ms = SystemClock.now();
             let Some(latest) = self.source.latest().await? else {
                 self.copied.deleted = true;
                 return Ok(None);
             };
             horizon = latest.horizon;
             self.partition.end = self.partition.end.max(latest.high_watermark).max(seen);
-            *end_ms = asked_ms;
+            *end_ms = requested_ms;
             if round > 0 {
                 self.burst.get_or_insert(0);
             }
@@ -144,10 +144,10 @@ impl<'a> Copier<'a> {
     ) -> Result<(), Error> {
         loop {
             let offset = Some(self.position).filter(|position| *position < self.partition.end);
-            let asked_ms = SystemClock.now();
+            let requested_ms = SystemClock.now();
             match self.source.fetch(self.tail, offset, self.request_bytes()).await? {
                 Fetched::Batches(batches) => {
-                    self.save(&batches, asked_ms)?;
+                    self.save(&batches, requested_ms)?;
                     self.throttle(batches.bytes.len()).await;
                 }
                 Fetched::Unchanged => return Ok(()),
@@ -205,12 +205,13 @@ impl<'a> Copier<'a> {
         Ok(records == gaps.records_before_last)
     }
 
-    fn save(&mut self, batches: &Batches, asked_ms: TimestampMs) -> Result<(), Error> {
+    fn save(&mut self, batches: &Batches, requested_ms: TimestampMs) -> Result<(), Error> {
         let saved = self.tail.map_or(Offset::ZERO, |(_, next)| next);
         let selection = select(&batches.bytes, saved, self.position..self.partition.end);
         let selection = selection.map_err(|cause| self.corrupt(self.position, cause))?;
         if self.tail.is_none() {
-            (self.partition.read_ms, self.partition.read_epoch) = (asked_ms, Some(batches.epoch));
+            (self.partition.read_ms, self.partition.read_epoch) =
+                (requested_ms, Some(batches.epoch));
         }
         if selection.has_gap && !self.note_gap(batches) {
             self.start_over();
@@ -228,9 +229,10 @@ impl<'a> Copier<'a> {
             self.tail = Some((last.leader_epoch, last.next_offset()));
         }
         let may_hide_marker = selection.has_gap
-            && selection.next > self.cut
+            && selection.next > self.snapshot_end
             && self.session.cluster.topic(TRANSACTIONS_TOPIC).is_some();
-        self.copied.has_late_markers |= may_hide_marker || selection.has_marker_from(self.cut);
+        self.copied.has_late_markers |=
+            may_hide_marker || selection.has_marker_from(self.snapshot_end);
         self.copied.has_markers |= may_hide_marker || selection.has_marker_from(Offset::ZERO);
         let records = selection.records();
         self.saved_records += records;

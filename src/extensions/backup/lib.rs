@@ -9,9 +9,9 @@
 //! - Memory holds the manifest and a bounded number of requests.
 
 mod access;
+mod capture;
 mod chunk;
 mod copy;
-mod cut;
 mod directory;
 mod error;
 mod format;

@@ -67,7 +67,7 @@ pub(super) struct Job<'a> {
 
 /// The snapshot's topics, by their state in the target.
 #[derive(Debug, Default)]
-pub(super) struct Survey<'a> {
+pub(super) struct TargetTopics<'a> {
     pub(super) missing: Vec<&'a Topic>,
     /// Marked by this restore, with their ids in the target.
     pub(super) loading: Vec<(&'a Topic, TopicId)>,
@@ -76,7 +76,7 @@ pub(super) struct Survey<'a> {
 /// What a restore will do.
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
-    pub(super) survey: Survey<'a>,
+    pub(super) target_topics: TargetTopics<'a>,
     pub(super) target_cluster: String,
     pub(super) brokers: Brokers,
     pub(super) configs: Vec<Change>,
@@ -158,10 +158,10 @@ impl<'a> Job<'a> {
             count: i16::try_from(target.brokers.len()).unwrap_or(i16::MAX),
             raise_factors: version.supports(Feature::GrowingReplication),
         };
-        let survey = self.survey().await?;
+        let target_topics = self.target_topics().await?;
         let is_tiered =
             |topic: &&&Topic| has_flag(&self.final_configs(topic), REMOTE_STORAGE_ENABLE);
-        if let Some(topic) = survey.missing.iter().find(is_tiered) {
+        if let Some(topic) = target_topics.missing.iter().find(is_tiered) {
             let next = format!(
                 "{NEEDS_BUCKET}, or add -c {REMOTE_STORAGE_ENABLE}=false to use only its disks"
             );
@@ -169,7 +169,7 @@ impl<'a> Job<'a> {
         }
         self.check_groups().await?;
         session.import_schemas(&self.snapshot.schemas, true).await?;
-        concurrently(survey.missing.iter().map(|topic| {
+        concurrently(target_topics.missing.iter().map(|topic| {
             let mut configs = self.final_configs(topic);
             configs.insert(RESTORE_CONFIG.to_owned(), topic_marker(&self.marker, topic));
             let topic = self.new_topic(topic, brokers, configs);
@@ -177,13 +177,16 @@ impl<'a> Job<'a> {
                 .retrying(Some(&[]), async move || session.admin.create_topic(&topic, true).await)
         }))
         .await?;
-        if survey.missing.len() > 1 {
+        if target_topics.missing.len() > 1 {
             let sized = |topic: &&Topic| self.new_topic(topic, brokers, Configs::new());
-            let all: Vec<_> = survey.missing.iter().map(sized).collect();
+            let all: Vec<_> = target_topics.missing.iter().map(sized).collect();
             session.retrying(Some(&[]), async || session.admin.check_capacity(&all).await).await?;
         }
-        let releases: Vec<_> =
-            survey.loading.iter().map(|(topic, _)| self.release(topic, Configs::new())).collect();
+        let releases: Vec<_> = target_topics
+            .loading
+            .iter()
+            .map(|(topic, _)| self.release(topic, Configs::new()))
+            .collect();
         session.alter(&releases, true).await?;
         let mut warnings = Vec::new();
         let mut configs = self.config_changes(&mut warnings).await?;
@@ -200,11 +203,11 @@ impl<'a> Job<'a> {
         }
         let access = session.plan_access(&self.snapshot.access, &mut warnings).await?;
         session.plan_groups(&self.snapshot.access, &configs, &mut warnings).await?;
-        Ok(Plan { survey, target_cluster: target.id, brokers, configs, access, warnings })
+        Ok(Plan { target_topics, target_cluster: target.id, brokers, configs, access, warnings })
     }
 
     /// Sorts the snapshot's topics, and refuses those that this restore did not create.
-    pub(super) async fn survey(&self) -> Result<Survey<'a>, Error> {
+    pub(super) async fn target_topics(&self) -> Result<TargetTopics<'a>, Error> {
         let session = self.session;
         let target = session.retrying(Some(&[]), async || session.all_topics().await).await?;
         let names = self.snapshot.topics.iter().map(|topic| topic.name.as_str());
@@ -214,13 +217,13 @@ impl<'a> Job<'a> {
                 configs.own.remove(RESTORE_CONFIG)
             })
             .await?;
-        let mut survey = Survey::default();
+        let mut target_topics = TargetTopics::default();
         let (mut unmarked, mut resized) = (Vec::new(), false);
         for topic in &self.snapshot.topics {
             let (Some(info), Some(marker)) =
                 (target.topics.get(&topic.name), markers.get(&topic.name))
             else {
-                survey.missing.push(topic);
+                target_topics.missing.push(topic);
                 continue;
             };
             let is_smaller = info.partitions.len() < topic.partitions.len();
@@ -243,14 +246,15 @@ impl<'a> Job<'a> {
                         ),
                     ));
                 }
-                Some(_) if !is_smaller => survey.loading.push((topic, info.id)),
+                Some(_) if !is_smaller => target_topics.loading.push((topic, info.id)),
                 _ => unmarked.push(topic.name.as_str()),
             }
         }
         // Markers are removed last, in several requests. A restore may have stopped between two.
-        let may_be_releasing = survey.missing.is_empty() && !survey.loading.is_empty() && !resized;
+        let may_be_releasing =
+            target_topics.missing.is_empty() && !target_topics.loading.is_empty() && !resized;
         if unmarked.is_empty() || (may_be_releasing && self.is_loaded().await?) {
-            return Ok(survey);
+            return Ok(target_topics);
         }
         Err(Error::refused(
             format!("the target already has topics of the backup: {}", listed(&unmarked)),
@@ -349,10 +353,10 @@ impl<'a> Job<'a> {
 
     /// Whether the topic keeps fewer replicas than it had, although nobody asked for that.
     pub(super) fn stays_short(&self, topic: &Topic, brokers: Brokers) -> bool {
-        self.is_cut_down(topic, brokers) && !brokers.raise_factors
+        self.is_replication_reduced(topic, brokers) && !brokers.raise_factors
     }
 
-    fn is_cut_down(&self, topic: &Topic, brokers: Brokers) -> bool {
+    fn is_replication_reduced(&self, topic: &Topic, brokers: Brokers) -> bool {
         self.options.replication_factor.is_none() && brokers.count < topic.replication_factor
     }
 
@@ -365,7 +369,7 @@ impl<'a> Job<'a> {
     }
 
     fn new_topic(&self, topic: &Topic, brokers: Brokers, mut configs: Configs) -> NewTopic {
-        if self.is_cut_down(topic, brokers) && brokers.raise_factors {
+        if self.is_replication_reduced(topic, brokers) && brokers.raise_factors {
             configs.insert(REPLICAS_TARGET_CONFIG.to_owned(), topic.replication_factor.to_string());
         }
         let possible = topic.replication_factor.min(brokers.count);

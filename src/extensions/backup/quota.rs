@@ -105,9 +105,9 @@ async fn send(
 
 /// Kafka leaves a throttled partition out of its response, but Purlin only its records.
 fn is_withheld(request: &FetchRequest, row: &PartitionData) -> bool {
-    let mut asked = request.topics.iter().flat_map(|it| &it.partitions);
+    let mut requested = request.topics.iter().flat_map(|it| &it.partitions);
     request.min_bytes > 0
         && row.error_code.is_ok()
         && row.records.as_ref().is_none_or(Bytes::is_empty)
-        && asked.any(|it| it.fetch_offset < row.high_watermark)
+        && requested.any(|it| it.fetch_offset < row.high_watermark)
 }

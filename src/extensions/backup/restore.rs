@@ -216,7 +216,7 @@ impl<'a> Job<'a> {
             summary: self.snapshot.summary(),
             sent_bytes: loaded.iter().map(|it| it.sent_bytes).sum(),
             aborted_transactions: loaded.iter().map(|it| it.aborted_transactions).sum(),
-            resumed: !plan.survey.loading.is_empty(),
+            resumed: !plan.target_topics.loading.is_empty(),
             target_cluster: plan.target_cluster,
             dry_run,
             tier: None,
@@ -296,8 +296,8 @@ impl<'a> Job<'a> {
     /// Returns all marked topics, once the metadata has them.
     async fn create_topics(&self, plan: &Plan<'a>) -> Result<Vec<(&'a Topic, TopicId)>, Error> {
         let session = self.session;
-        session.meter.begin("creating topics", plan.survey.missing.len() as u64);
-        concurrently(plan.survey.missing.iter().map(|topic| {
+        session.meter.begin("creating topics", plan.target_topics.missing.len() as u64);
+        concurrently(plan.target_topics.missing.iter().map(|topic| {
             let topic = self.marked_topic(topic, plan.brokers);
             session.retrying(Some(&[]), async move || {
                 let created = session.admin.create_topic(&topic, false).await;
@@ -308,9 +308,9 @@ impl<'a> Job<'a> {
             })
         }))
         .await?;
-        let survey = async || match self.survey().await {
-            Ok(survey) if !survey.missing.is_empty() => {
-                let what = format!("topic '{}'", survey.missing[0].name);
+        let target_topics = async || match self.target_topics().await {
+            Ok(target_topics) if !target_topics.missing.is_empty() => {
+                let what = format!("topic '{}'", target_topics.missing[0].name);
                 Err(purlin_client_core::Error::refused(
                     what,
                     ErrorCode::UnknownTopicOrPartition,
@@ -319,7 +319,7 @@ impl<'a> Job<'a> {
             }
             result => Ok(result),
         };
-        Ok(session.retrying(Some(&[]), survey).await??.loading)
+        Ok(session.retrying(Some(&[]), target_topics).await??.loading)
     }
 
     /// Topics that are released already may have newer offsets, and are left alone.

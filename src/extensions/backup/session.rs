@@ -18,7 +18,7 @@ pub struct Session<'a> {
     /// Bytes per second.
     rate: Option<u64>,
     /// When the bytes so far are within the rate.
-    paid_until: Cell<Instant>,
+    throttled_until: Cell<Instant>,
 }
 
 impl std::ops::Deref for Session<'_> {
@@ -38,7 +38,13 @@ impl<'a> Session<'a> {
         rate: Option<u64>,
     ) -> Self {
         let bulk = Bulk::new(cluster, retry_timeout);
-        Self { bulk, meter, quota: Quota::default(), rate, paid_until: Cell::new(Instant::now()) }
+        Self {
+            bulk,
+            meter,
+            quota: Quota::default(),
+            rate,
+            throttled_until: Cell::new(Instant::now()),
+        }
     }
 
     /// Record bytes per request: small enough to keep a limited rate smooth.
@@ -51,8 +57,8 @@ impl<'a> Session<'a> {
     pub(super) async fn throttle(&self, bytes: usize) {
         let Some(rate) = self.rate else { return };
         let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
-        let until = self.paid_until.get().max(Instant::now()) + cost;
-        self.paid_until.set(until);
+        let until = self.throttled_until.get().max(Instant::now()) + cost;
+        self.throttled_until.set(until);
         tokio::time::sleep_until(until).await;
     }
 }

@@ -3,7 +3,7 @@
 use super::copy::{Copied, Copier, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
 use super::transactions::warn_unless_atomic;
-use super::{Error, Meter, Session, Store, TopicFilter, cut, identity};
+use super::{Error, Meter, Session, Store, TopicFilter, capture, identity};
 use futures::future::LocalBoxFuture;
 use purlin_base::env::rng;
 use purlin_base::ordered::CollectTree as _;
@@ -120,7 +120,7 @@ async fn backup_unboxed(
             full,
             caught_up: true,
             selected: options.topics.patterns(),
-            ..cut::cut(session, &options.topics).await?
+            ..capture::capture(session, &options.topics).await?
         };
         if let Some(pattern) = options.topics.unmatched(&plan) {
             let cause = format!("the cluster has no topic that matches '{pattern}'");
@@ -270,10 +270,10 @@ async fn copy_all(
     let pending = Pending { store, snapshot: plan.clone().into(), checkpoint_due: None.into() };
     pending.checkpoint().await?;
     let shared = &pending;
-    let jobs = plan.topics.iter().enumerate().flat_map(|(place, topic)| {
+    let jobs = plan.topics.iter().enumerate().flat_map(|(topic_index, topic)| {
         (0..).zip(&topic.partitions).map(move |(index, partition): (i32, _)| async move {
             let publish = async |state: &Partition| {
-                shared.update(place, index.unsigned_abs() as usize, state).await
+                shared.update(topic_index, index.unsigned_abs() as usize, state).await
             };
             let copier = Copier::new(session, store, (topic, index, partition));
             copier.run(plan.taken_ms, publish).await.map(|copied| (topic, copied))

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How long a backup looks for a moment in which no transaction commits.
-const ATOMIC_CUT_MS: u64 = 5_000;
+const ATOMIC_CAPTURE_MS: u64 = 5_000;
 
 pub(super) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
@@ -85,7 +85,7 @@ impl Session<'_> {
             let after = self.statuses().await?;
             let atomic = before == after && !after.values().any(Status::is_committing);
             match earlier.keys().next() {
-                None if atomic || begun.elapsed() >= Duration::from_millis(ATOMIC_CUT_MS) => {
+                None if atomic || begun.elapsed() >= Duration::from_millis(ATOMIC_CAPTURE_MS) => {
                     return Ok((result, atomic));
                 }
                 Some(id) if begun.elapsed() >= Duration::from_millis(COMMIT_WAIT_MS) => {
@@ -111,7 +111,7 @@ impl Session<'_> {
             let lists = coordinators.into_iter().map(|node| self.statuses_at(node));
             Ok(futures::future::try_join_all(lists).await?.into_iter().flatten().collect_tree())
         };
-        self.ask_coordinators(TRANSACTIONS_TOPIC, list).await
+        self.query_coordinators(TRANSACTIONS_TOPIC, list).await
     }
 
     async fn statuses_at(&self, node: NodeId) -> Result<Statuses, Error> {

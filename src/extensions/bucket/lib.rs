@@ -258,10 +258,10 @@ impl Bucket {
         let attempt = || async {
             waits::noted(self.store().put_opts(key, body.clone(), mode.clone().into())).await
         };
-        let patience =
+        let hedge_delay =
             Duration::from_millis(HEDGE_MS + body.content_length() as u64 / HEDGE_BYTES_PER_MS);
         let second = async {
-            tokio::time::sleep(patience).await;
+            tokio::time::sleep(hedge_delay).await;
             attempt().await
         };
         let result = tokio::select! {

@@ -64,9 +64,9 @@ impl Location {
         let Some(scheme) = url_scheme(&text) else {
             // The forms of scp and restic. Earlier releases made such a directory, which still opens.
             let first = text.split('/').next().and_then(|first| first.split_once(':'));
-            let is_remote = first.is_some_and(|(place, rest)| {
-                RESTIC_STORES.contains(&place)
-                    || (place.contains('@') && rest.is_empty() && text.contains('/'))
+            let is_remote = first.is_some_and(|(head, rest)| {
+                RESTIC_STORES.contains(&head)
+                    || (head.contains('@') && rest.is_empty() && text.contains('/'))
             });
             if is_remote && !path.exists() {
                 return Err(format!("this is a URL of another tool; {KNOWN}"));

@@ -24,7 +24,7 @@ pub(super) async fn promptly<T>(call: impl Future<Output = Result<T, Error>>) ->
     tokio::time::timeout(NODE_WAIT, call).await.ok()?.ok()
 }
 
-pub(super) async fn ask<R: Request>(
+pub(super) async fn send_request<R: Request>(
     cluster: &Cluster,
     node: NodeId,
     request: &R,
@@ -76,7 +76,7 @@ pub(super) async fn disks(cluster: &Cluster) -> Disks {
     let mut request = DescribeLogDirsRequest { topics: None, ..Default::default() };
     request.unknown_tagged_fields.push(TIER_USAGE_TAG, Default::default());
     let nodes: Vec<NodeId> = cluster.snapshot().brokers.into_keys().collect();
-    let responses = join_all(nodes.iter().map(|node| ask(cluster, *node, &request))).await;
+    let responses = join_all(nodes.iter().map(|node| send_request(cluster, *node, &request))).await;
     let mut disks = Disks::default();
     for (node, response) in nodes.into_iter().zip(responses) {
         for directory in response.iter().flat_map(|response| &response.results) {
@@ -139,7 +139,7 @@ pub(super) async fn bounds(
     for (&node, partitions) in &by_leader {
         for bound in [Bound::Start, Bound::HighWatermark] {
             let request = list_offsets(partitions, bound as i64, NODE_WAIT_MS as i32);
-            calls.push(async move { (bound, ask(cluster, node, &request).await) });
+            calls.push(async move { (bound, send_request(cluster, node, &request).await) });
         }
     }
     let mut found = ByPartition::<Bounds>::default();

@@ -14,6 +14,7 @@ mod assets;
 mod cached;
 mod error;
 mod exposure;
+mod fan_out;
 mod fields;
 pub mod limits;
 mod login;
@@ -21,7 +22,6 @@ mod origin;
 mod params;
 mod searches;
 mod session;
-mod survey;
 mod worker;
 
 use axum::Router;

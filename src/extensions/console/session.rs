@@ -2,7 +2,7 @@
 
 use super::cached::Cached;
 use super::error::Error;
-use super::survey::{self, Disks};
+use super::fan_out::{self, Disks};
 use super::{Local, login};
 use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX};
 use purlin_base::env::sync::Mutex;
@@ -55,7 +55,7 @@ impl Session {
     }
 
     pub(super) async fn disks(&self) -> Arc<Disks> {
-        let load = async { Ok::<_, Infallible>(survey::disks(&self.cluster).await) };
+        let load = async { Ok::<_, Infallible>(fan_out::disks(&self.cluster).await) };
         let Ok(disks) = self.disks.get(SIZES_AGE_MS, load).await;
         disks
     }

@@ -280,18 +280,18 @@ mod tests {
     async fn an_upload_yields_only_if_it_has_stopped_and_others_wait() {
         let memory = memory();
         let (stopped, moving) = (2 * TRANSFER_MAX, STALL - STALL_CHECK);
-        for (pause, rival_bytes, lasts) in [
+        for (pause, competitor_bytes, lasts) in [
             (stopped, 1_000, TRANSFER_MAX),
             (stopped, 500_000, TRANSFER_MAX),
             (stopped, BODY_BYTES_MAX, STALL),
             (moving, BODY_BYTES_MAX, TRANSFER_MAX),
         ] {
-            let rival = async {
+            let competitor = async {
                 tokio::time::sleep(STALL_CHECK).await;
-                read(vec![0; rival_bytes].into(), "", &memory).await.map(|body| body.len())
+                read(vec![0; competitor_bytes].into(), "", &memory).await.map(|body| body.len())
             };
-            let (hog, rival) = futures::join!(hog(pause, &memory), rival);
-            assert_eq!((hog, rival), ((Err(408), lasts.as_secs()), Ok(rival_bytes)));
+            let (hog, competitor) = futures::join!(hog(pause, &memory), competitor);
+            assert_eq!((hog, competitor), ((Err(408), lasts.as_secs()), Ok(competitor_bytes)));
         }
         assert_eq!((memory.held()[0].1, memory.refusals()[0].1), (0, 0));
     }

@@ -4,7 +4,7 @@ use crate::{Response, respond};
 use axum::http::{HeaderValue, StatusCode, header};
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::Error as ClientError;
-use purlin_http_server::{LoginError, NoRoom};
+use purlin_http_server::{LoginError, ResponsePoolBusy};
 use purlin_records::schema_client::Error as SchemaError;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
@@ -101,7 +101,7 @@ impl Error {
     }
 
     /// For a change that was made, but whose large response found no room.
-    pub fn response_lost(cause: NoRoom) -> Self {
+    pub fn response_lost(cause: ResponsePoolBusy) -> Self {
         Self::outcome_unknown(format!("the request may have taken effect, but {cause}"))
     }
 
@@ -116,10 +116,10 @@ impl Error {
         self
     }
 
-    /// Puts `place`, such as a line number, before the message.
+    /// Puts `location`, such as a line number, before the message.
     #[must_use]
-    pub fn at(mut self, place: &str) -> Self {
-        self.0.message = format!("{place}: {}", self.0.message);
+    pub fn at(mut self, location: &str) -> Self {
+        self.0.message = format!("{location}: {}", self.0.message);
         self
     }
 
@@ -210,8 +210,8 @@ impl Error {
     }
 }
 
-impl From<NoRoom> for Error {
-    fn from(cause: NoRoom) -> Self {
+impl From<ResponsePoolBusy> for Error {
+    fn from(cause: ResponsePoolBusy) -> Self {
         Self::busy(cause.to_string())
     }
 }

@@ -52,8 +52,8 @@ impl Leaders {
         {
             let mut idle = self.pool.idle.lock();
             idle.retain(|(_, connection)| !connection.is_closed());
-            if let Some(place) = idle.iter().rposition(|(to, _)| *to == node) {
-                return Ok(idle.remove(place).1);
+            if let Some(index) = idle.iter().rposition(|(to, _)| *to == node) {
+                return Ok(idle.remove(index).1);
             }
         }
         let broker = self.cluster.snapshot().brokers.remove(&node).ok_or_else(absent)?;

@@ -29,7 +29,7 @@ pub(crate) const SMALL_BYTES: usize = 32 * 1024;
 const OUTPUT_BYTES_MIN: usize = 64 * 1024;
 
 /// How often a waiting write looks whether unsent output has taken what it waits for.
-const ROOM_CHECK: Duration = Duration::from_millis(100);
+const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A reservation that is larger than its pool takes the whole pool.
 #[derive(Debug)]
@@ -170,15 +170,15 @@ impl Memory {
         let wanted = || bytes.min(self.unsent.left().max(self.responses.bytes() / 8));
         let wait = async {
             loop {
-                let asked = wanted();
+                let requested = wanted();
                 let shrunk = async {
-                    while wanted() >= asked {
-                        sleep(ROOM_CHECK).await;
+                    while wanted() >= requested {
+                        sleep(CAPACITY_CHECK_INTERVAL).await;
                     }
                 };
                 tokio::select! {
                     biased;
-                    lease = self.responses.take(asked) => return lease,
+                    lease = self.responses.take(requested) => return lease,
                     () = shrunk => {}
                 }
             }
@@ -198,8 +198,8 @@ impl Memory {
 
     /// The size at which a response should now end, if it can leave records for the next one.
     pub(crate) fn output_bytes_max(&self) -> usize {
-        let room = (self.unsent.bytes() / 2).saturating_sub(self.unsent.held());
-        (room / 2).max(OUTPUT_BYTES_MIN)
+        let free_bytes = (self.unsent.bytes() / 2).saturating_sub(self.unsent.held());
+        (free_bytes / 2).max(OUTPUT_BYTES_MIN)
     }
 
     /// Keeps enough of a lease of [`Self::for_response`] for `output`, until that is sent.

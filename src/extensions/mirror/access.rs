@@ -3,7 +3,7 @@
 //! One that an earlier mirror or the operator added is named when the source revokes it, and not removed:
 //! its team may have moved here, and be cleaning up at the source.
 
-use super::items::{Item, Standing};
+use super::items::{Item, ItemState};
 use super::source::{Source, Topics, is_denied};
 use super::{Result, Task, memberships, readiness, visibility};
 use crate::limits::ROWS_MAX;
@@ -149,7 +149,7 @@ impl<'a> Plan<'a> {
         let (changes, items) = target.follow(theirs);
         self.changes.extend(changes);
         for item in items {
-            if item.state == Standing::Equal { self.share(item) } else { self.items.push(item) }
+            if item.state == ItemState::Equal { self.share(item) } else { self.items.push(item) }
         }
     }
 

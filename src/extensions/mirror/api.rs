@@ -1,7 +1,7 @@
 //! The requests of `purlin mirror`, and their replies. They travel as JSON in DescribeCluster.
 
 pub use super::items::{
-    GAP_SEPARATOR, Item, Readiness, Scope, Standing, check_waiver, how_to_waive,
+    GAP_SEPARATOR, Item, ItemState, Readiness, Scope, check_waiver, how_to_waive,
 };
 pub use purlin_metadata::state::mirror::{Login, Settings};
 
@@ -265,8 +265,8 @@ pub async fn ask<T: DeserializeOwned>(
     }
 }
 
-async fn exchange(cluster: &Cluster, asked: Request) -> Result<Bytes, Error> {
-    let request = requests::command(MIRROR_TAG, &asked);
+async fn exchange(cluster: &Cluster, requested: Request) -> Result<Bytes, Error> {
+    let request = requests::command(MIRROR_TAG, &requested);
     let connection = cluster.any_connection().await?;
     let response = cluster
         .unless_gone(

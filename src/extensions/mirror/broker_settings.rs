@@ -1,7 +1,7 @@
 //! Compares the broker settings that applications depend on. They apply to a whole cluster, so a mirror
 //! names them and copies none.
 
-use super::items::{AUTHORIZER_ITEM, Item, Standing};
+use super::items::{AUTHORIZER_ITEM, Item, ItemState};
 use super::source::{Source, is_denied};
 use super::{Result, Task, access};
 use purlin_base::ordered::CollectTree as _;
@@ -180,7 +180,7 @@ fn may_deny_by_default(values: &Values) -> bool {
 
 /// A difference between two products' defaults is only noted, since nobody has asked for either value.
 /// So is a value that is less strict here, since every application works with it.
-fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
+fn compare_values(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
     let (own, mut theirs) = (modernised(own), modernised(theirs));
     let authorises = [&own, &theirs].map(has_authorizer);
     // Kafka lists it only where it is set.
@@ -199,7 +199,7 @@ fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
                 command(AUTHORIZER, "standard")
             ),
         };
-        let state = if opens_data { Standing::LeftOut } else { Standing::Noted };
+        let state = if opens_data { ItemState::LeftOut } else { ItemState::Noted };
         items.push(Item::new(state, AUTHORIZER_ITEM, cause));
     }
     for (key, need, effect) in RULES {
@@ -207,7 +207,7 @@ fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
         // Turning groups off here would take the rights of this cluster's own members.
         if *key == ACL_GROUPS && is_on(&own) && !is_on(&theirs) {
             let cause = "only this cluster applies ACLs for groups, and so also any that it copies; see purlin acl list";
-            items.push(Item::new(Standing::Noted, format!("setting:{key}"), cause.to_owned()));
+            items.push(Item::new(ItemState::Noted, format!("setting:{key}"), cause.to_owned()));
             continue;
         }
         let Some((own, theirs)) = own.get(*key).zip(theirs.get(*key)) else { continue };
@@ -223,9 +223,9 @@ fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
         let is_moot =
             is_laxer || matches!(need, Need::Any) || (*key == ALLOW_EVERYONE && !authorises[0]);
         let state = if !is_moot && (own.is_set || theirs.is_set) {
-            Standing::LeftOut
+            ItemState::LeftOut
         } else {
-            Standing::Noted
+            ItemState::Noted
         };
         let (here, there, command) = (&own.text, &theirs.text, command(key, &theirs.text));
         let here = if here.is_empty() { "empty" } else { here.as_str() };
@@ -295,7 +295,7 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         && has_authorizer(&theirs)
         && !has_authorizer(&own)
         && (may_deny_by_default(&theirs) || Box::pin(access::has_acls(source)).await?);
-    Ok(judge(own, theirs, opens_data))
+    Ok(compare_values(own, theirs, opens_data))
 }
 
 #[cfg(test)]
@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     /// A value in brackets is a default.
-    fn judged(own: &[(&str, &str)], theirs: &[(&str, &str)]) -> Item {
+    fn compared_item(own: &[(&str, &str)], theirs: &[(&str, &str)]) -> Item {
         let value = |(key, text): &(&str, &str)| {
             let is_set = !text.starts_with('(');
             (
@@ -311,7 +311,7 @@ mod tests {
                 Value { text: text.replace(['(', ')'], ""), is_set, is_guessed: false },
             )
         };
-        judge(own.iter().map(value).collect(), theirs.iter().map(value).collect(), false)
+        compare_values(own.iter().map(value).collect(), theirs.iter().map(value).collect(), false)
             .pop()
             .expect("an item")
     }
@@ -320,43 +320,43 @@ mod tests {
     fn only_a_stricter_value_that_someone_chose_is_a_gap() {
         assert!(RULES.iter().all(|(key, ..)| purlin_settings::broker(key).is_some()));
         for (key, own, theirs, state) in [
-            ("transaction.max.timeout.ms", "(9)", "10", Standing::LeftOut),
-            ("transaction.max.timeout.ms", "(9)", "8", Standing::Noted),
-            ("transaction.max.timeout.ms", "(9)", "(8)", Standing::Equal),
-            ("log.retention.bytes", "(-1)", "9223372036854775807", Standing::Equal),
-            ("group.min.session.timeout.ms", "9", "(8)", Standing::LeftOut),
-            ("log.retention.bytes", "9", "(-1)", Standing::LeftOut),
-            ("auto.create.topics.enable", "(true)", "false", Standing::Noted),
-            ("auto.create.topics.enable", "(true)", "true", Standing::Equal),
-            ("purlin.acl.groups.enable", "(false)", "true", Standing::LeftOut),
-            ("purlin.http.allowed.origins", "()", "https://a", Standing::LeftOut),
-            ("purlin.http.allowed.origins", "https://b, https://a", "https://a", Standing::Noted),
+            ("transaction.max.timeout.ms", "(9)", "10", ItemState::LeftOut),
+            ("transaction.max.timeout.ms", "(9)", "8", ItemState::Noted),
+            ("transaction.max.timeout.ms", "(9)", "(8)", ItemState::Equal),
+            ("log.retention.bytes", "(-1)", "9223372036854775807", ItemState::Equal),
+            ("group.min.session.timeout.ms", "9", "(8)", ItemState::LeftOut),
+            ("log.retention.bytes", "9", "(-1)", ItemState::LeftOut),
+            ("auto.create.topics.enable", "(true)", "false", ItemState::Noted),
+            ("auto.create.topics.enable", "(true)", "true", ItemState::Equal),
+            ("purlin.acl.groups.enable", "(false)", "true", ItemState::LeftOut),
+            ("purlin.http.allowed.origins", "()", "https://a", ItemState::LeftOut),
+            ("purlin.http.allowed.origins", "https://b, https://a", "https://a", ItemState::Noted),
             (
                 "purlin.http.allowed.origins",
                 "https://b, https://a",
                 "https://a,https://b",
-                Standing::Equal,
+                ItemState::Equal,
             ),
-            ("num.partitions", "(1)", "3", Standing::Noted),
-            (BOUNDS[0], "(9)", "(10)", Standing::Noted),
-            (ALLOW_EVERYONE, "(false)", "true", Standing::Equal),
+            ("num.partitions", "(1)", "3", ItemState::Noted),
+            (BOUNDS[0], "(9)", "(10)", ItemState::Noted),
+            (ALLOW_EVERYONE, "(false)", "true", ItemState::Equal),
         ] {
-            assert_eq!(judged(&[(key, own)], &[(key, theirs)]).state, state, "{key}");
+            assert_eq!(compared_item(&[(key, own)], &[(key, theirs)]).state, state, "{key}");
         }
         // An older release lists only its other settings of the HTTP port.
         let older = [("purlin.http.idempotency.ms", "(9)")];
-        assert_eq!(judged(&[(CONFLUENT_BYTES, "(true)")], &older).state, Standing::Noted);
+        assert_eq!(compared_item(&[(CONFLUENT_BYTES, "(true)")], &older).state, ItemState::Noted);
         let secure = |allows| [(AUTHORIZER, "standard"), (ALLOW_EVERYONE, allows)];
-        assert!(judged(&secure("(false)"), &secure("true")).is_gap());
+        assert!(compared_item(&secure("(false)"), &secure("true")).is_gap());
     }
 
     #[test]
     fn a_value_that_an_upgrade_stored_is_no_gap_until_a_user_sets_it() {
         let new = [(CONFLUENT_BYTES, "(true)")];
-        for (kept, state) in [(CONFLUENT_BYTES, Standing::Noted), ("", Standing::LeftOut)] {
+        for (kept, state) in [(CONFLUENT_BYTES, ItemState::Noted), ("", ItemState::LeftOut)] {
             let upgraded = [(CONFLUENT_BYTES, "false"), (KEPT, kept)];
-            assert_eq!(judged(&new, &upgraded).state, state, "at the source");
-            assert_eq!(judged(&upgraded, &new).state, state, "here");
+            assert_eq!(compared_item(&new, &upgraded).state, state, "at the source");
+            assert_eq!(compared_item(&upgraded, &new).state, state, "here");
         }
     }
 
@@ -364,11 +364,11 @@ mod tests {
     fn older_settings_count_under_their_new_names() {
         let hours = |count| [("log.retention.hours", count)];
         assert!(
-            judged(&hours("(1)"), &hours("2"))
+            compared_item(&hours("(1)"), &hours("2"))
                 .cause
                 .ends_with("config set log.retention.ms=7200000")
         );
-        assert!(!judged(&[(RETENTION, "-1"), hours("(1)")[0]], &hours("2")).is_gap());
-        assert!(judged(&[(BOUNDS[0], "(9)")], &[(DIFFERENCE, "10")]).is_gap());
+        assert!(!compared_item(&[(RETENTION, "-1"), hours("(1)")[0]], &hours("2")).is_gap());
+        assert!(compared_item(&[(BOUNDS[0], "(9)")], &[(DIFFERENCE, "10")]).is_gap());
     }
 }

@@ -1,9 +1,9 @@
 //! Authorises and serves the requests of `purlin mirror`.
 
-use super::api::{Command, Lineage, Report, Request, Standing, Update};
+use super::api::{Command, ItemState, Lineage, Report, Request, Update};
 use super::peers::{self, Call};
 use super::source::Source;
-use super::topics::Survey;
+use super::topics::SourceTopics;
 use super::{
     Error, Node, Result, Task, fail, failback, fence, on_thread, readiness, report, schemas, site,
     status, verify,
@@ -110,7 +110,7 @@ async fn authorised(
 
 async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
     if changes {
-        task.node.ask_controller(async |it| it.alter_access(Vec::new()).await).await?;
+        task.node.call_controller(async |it| it.alter_access(Vec::new()).await).await?;
     } else if !task.name.is_empty() && task.mirror(&task.node.image()).is_err() {
         // Another node may just have created the mirror. Without a quorum, this node's view stands.
         drop(task.node.host.catch_up(ROUND_INTERVAL).await);
@@ -156,9 +156,9 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         Command::VerifyRecords(id, patterns) => {
             return Ok(json!(verify::poll_all(task, id, &patterns).await?));
         }
-        Command::Readiness(asked) => {
-            let mut scope = readiness::scope(task, asked.topics);
-            scope.waivers.extend(asked.waivers);
+        Command::Readiness(requested) => {
+            let mut scope = readiness::scope(task, requested.topics);
+            scope.waivers.extend(requested.waivers);
             return Ok(json!(status::describe_within(task, &scope).await?.readiness));
         }
         Command::Waive { add, remove } => {
@@ -218,8 +218,8 @@ async fn check_selection(task: &Task, mirror: &Mirror, patterns: &[String]) -> R
     }
     let (id, scope) = (mirror.source.clone(), readiness::scope(task, patterns.to_vec()));
     let check = async move |task: &Task, source: Source| {
-        let survey = Box::pin(Survey::take(task, &source.expecting(&id)?)).await?;
-        if !survey.uncreated(&task.node.image()).is_empty() {
+        let source_topics = Box::pin(SourceTopics::take(task, &source.expecting(&id)?)).await?;
+        if !source_topics.uncreated(&task.node.image()).is_empty() {
             peers::call(
                 task,
                 task.node.image().controller().unwrap_or(task.node.host.node),
@@ -227,8 +227,8 @@ async fn check_selection(task: &Task, mirror: &Mirror, patterns: &[String]) -> R
             )
             .await?;
         }
-        let items = [survey.uncreated(&task.node.image()), survey.items].concat();
-        readiness::require(task, &items, &scope, Standing::LeftOut).map(|()| Value::Null)
+        let items = [source_topics.uncreated(&task.node.image()), source_topics.items].concat();
+        readiness::require(task, &items, &scope, ItemState::LeftOut).map(|()| Value::Null)
     };
     let checked = with_source(task, mirror.settings.clone(), check).await;
     checked.map(drop).map_err(|Error(cause)| Error(format!("nothing was promoted: {cause}")))
@@ -261,7 +261,7 @@ fn check(settings: &Settings) -> Result<()> {
 async fn expected(task: &Task, mirror: &Mirror) -> Result<Value> {
     let (id, is_open) = (mirror.source.clone(), mirror.intake != Intake::Closed);
     with_source(task, mirror.settings.clone(), async move |task, source| {
-        let topics = Box::pin(Survey::take(task, &source.expecting(&id)?)).await?.selected;
+        let topics = Box::pin(SourceTopics::take(task, &source.expecting(&id)?)).await?.selected;
         Ok(topics
             .into_iter()
             .filter(|_| is_open)
@@ -271,7 +271,7 @@ async fn expected(task: &Task, mirror: &Mirror) -> Result<Value> {
     .await
 }
 
-pub(super) async fn admit(task: &Task, source: &Source) -> Result<Survey> {
+pub(super) async fn admit(task: &Task, source: &Source) -> Result<SourceTopics> {
     let (name, image) = (&task.name, task.node.image());
     if name.len() > NAME_BYTES_MAX || purlin_base::types::TopicName::new(name).is_err() {
         return fail(format!(
@@ -287,12 +287,12 @@ pub(super) async fn admit(task: &Task, source: &Source) -> Result<Survey> {
     if source.id == image.cluster_id().to_string() {
         return fail("the source is this cluster itself");
     }
-    let survey = Box::pin(Survey::take(task, source)).await?;
-    match &survey.cycle {
+    let source_topics = Box::pin(SourceTopics::take(task, source)).await?;
+    match &source_topics.cycle {
         Some(topic) => fail(format!(
             "this would be a cycle: the source's topic '{topic}' is a mirror of this cluster; choose others with --topic"
         )),
-        None => Ok(survey),
+        None => Ok(source_topics),
     }
 }
 

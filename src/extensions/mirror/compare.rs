@@ -16,7 +16,7 @@ use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::requests::check;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::Place;
+use purlin_metadata::state::mirror::PartitionId;
 use purlin_replication::partition::{Isolation, Partition};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -67,8 +67,9 @@ impl Log<'_> {
                 end: it.high_watermark,
             })?),
             Self::Source(_, source, topic, index) => {
-                let place = [(&*topic.name, index)];
-                let ends = source.session().retry_offsets(&place, Bound::HighWatermark).await?;
+                let topic_partition = [(&*topic.name, index)];
+                let ends =
+                    source.session().retry_offsets(&topic_partition, Bound::HighWatermark).await?;
                 let row = source
                     .read(
                         topic,
@@ -188,7 +189,7 @@ impl<'a> Reader<'a> {
 pub(super) async fn partition(
     task: &Task,
     source: &Source,
-    (id, index): Place,
+    (id, index): PartitionId,
     progress: &dyn Fn(u64),
 ) -> Result<Option<Difference>> {
     let image = task.node.image();

@@ -16,7 +16,7 @@ use purlin_base::types::{NodeId, TimestampMs, TopicId};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::bounds::AdvanceBounds;
-use purlin_metadata::state::mirror::{Checkpoint, Place, Step};
+use purlin_metadata::state::mirror::{Checkpoint, PartitionId, Step};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -46,7 +46,7 @@ pub(super) async fn run(task: Task) {
         copier.route(starts),
         fetchers,
         copier.save(),
-        copier.settle_doubts()
+        copier.verify_gaps()
     );
 }
 
@@ -74,8 +74,11 @@ impl Copier {
                 2 * (image.state().mirrors().all().count() * self.fetching.borrow().len()).max(1);
             let bytes = task.node.host.config.memory_budget().share(Pool::MIRRORS) / fetchers;
             fetch_bytes.set(bytes.min(pace::rate(task) / 4).clamp(1, FETCH_BYTES_MAX));
-            let progress =
-                slots.borrow().iter().map(|(place, it)| (*place, it.progress())).collect_tree();
+            let progress = slots
+                .borrow()
+                .iter()
+                .map(|(partition_id, it)| (*partition_id, it.progress()))
+                .collect_tree();
             task.board(|it| it.partitions = progress);
             sleep(TICK).await;
         }
@@ -166,13 +169,13 @@ impl Copier {
     async fn save_checkpoints(&self, is_due: bool) -> Result<()> {
         let (task, image) = (&self.shared.task, self.shared.task.node.image());
         let (mut rows, mut steps, none) = (Vec::new(), Vec::new(), Checkpoint::default());
-        for (place, slot) in self.shared.slots.borrow_mut().iter_mut() {
+        for (partition_id, slot) in self.shared.slots.borrow_mut().iter_mut() {
             let Some((topic, link)) =
-                image.topic_by_id(place.0).zip(image.state().mirrors().link(place.0))
+                image.topic_by_id(partition_id.0).zip(image.state().mirrors().link(partition_id.0))
             else {
                 continue;
             };
-            if slot.must_copy_afresh && topic.bounds(place.1).pointer().is_some() {
+            if slot.must_copy_afresh && topic.bounds(partition_id.1).pointer().is_some() {
                 slot.follower.stop(
                     "the source has removed transaction markers that the uploaded copy lacks"
                         .to_owned(),
@@ -184,10 +187,12 @@ impl Copier {
                         .to_owned(),
                 );
             } else if slot.must_copy_afresh {
-                steps.push(Step::CopyAfresh(*place, slot.epoch));
+                steps.push(Step::CopyAfresh(*partition_id, slot.epoch));
             }
-            let (old, new) =
-                (link.checkpoints.get(&place.1).unwrap_or(&none), slot.follower.checkpoint());
+            let (old, new) = (
+                link.checkpoints.get(&partition_id.1).unwrap_or(&none),
+                slot.follower.checkpoint(),
+            );
             let is_urgent = old.stopped != new.stopped
                 || old.skipped != new.skipped
                 || old.is_doubted != new.is_doubted
@@ -203,7 +208,7 @@ impl Copier {
                 || (is_due
                     && (is_old || (old.copied, old.source_end) != (new.copied, new.source_end)))
             {
-                rows.push((*place, slot.epoch, new.clone()));
+                rows.push((*partition_id, slot.epoch, new.clone()));
             }
         }
         for step in (!rows.is_empty()).then_some(Step::Checkpoint(rows)).into_iter().chain(steps) {
@@ -234,64 +239,69 @@ impl Copier {
 
     async fn raise_log_starts(&self) -> Result<()> {
         let node = &self.shared.task.node;
-        let bounds = |(topic, index): Place| {
+        let bounds = |(topic, index): PartitionId| {
             node.image().topic_by_id(topic).map(|it| it.bounds(index)).unwrap_or_default()
         };
         let image = node.image();
         let (mut advances, mut raised) = (Vec::new(), Vec::new());
-        for (place, slot) in self.shared.slots.borrow().iter() {
+        for (partition_id, slot) in self.shared.slots.borrow().iter() {
             slot.partition.source_start.set_offset(slot.follower.source_start());
-            if image.topic_by_id(place.0).is_some_and(|topic| image.follows_source_start(topic))
-                && let Some(more) = slot.advances(*place, bounds(*place).start())
+            if image
+                .topic_by_id(partition_id.0)
+                .is_some_and(|topic| image.follows_source_start(topic))
+                && let Some(more) = slot.advances(*partition_id, bounds(*partition_id).start())
             {
                 advances.extend(more);
-                raised.push((*place, Arc::clone(&slot.partition)));
+                raised.push((*partition_id, Arc::clone(&slot.partition)));
             }
         }
         if raised.is_empty() {
             return Ok(());
         }
-        node.ask_controller(async |it| {
+        node.call_controller(async |it| {
             it.advance_bounds(AdvanceBounds::batches(advances), Instant::now() + RETRY_TIMEOUT)
                 .await
         })
         .await?;
-        for (place, partition) in raised {
-            partition.set_bounds(bounds(place));
+        for (partition_id, partition) in raised {
+            partition.set_bounds(bounds(partition_id));
             partition.adopt_log_start();
         }
         Ok(())
     }
 
     /// Compares the partitions whose gaps may hide a tombstone or marker. Only one that differs is copied afresh.
-    async fn settle_doubts(&self) {
+    async fn verify_gaps(&self) {
         let Shared { task, slots, .. } = &self.shared;
         loop {
             sleep(5 * TICK).await;
-            let doubted: Vec<_> = slots
+            let unverified: Vec<_> = slots
                 .borrow()
                 .iter()
                 .filter(|it| !it.1.must_copy_afresh)
-                .filter_map(|(place, it)| Some((*place, it.epoch, it.follower.doubt()?)))
+                .filter_map(|(partition_id, it)| {
+                    Some((*partition_id, it.epoch, it.follower.unverified_gap()?))
+                })
                 .collect();
-            for (place, epoch, doubt) in doubted {
+            for (partition_id, epoch, unverified_gap) in unverified {
                 let own = task.clone();
                 let compared = on_thread(move || {
                     async move {
-                        compare::partition(&own, &Source::of(&own).await?, place, &|_| ()).await
+                        compare::partition(&own, &Source::of(&own).await?, partition_id, &|_| ())
+                            .await
                     }
                     .boxed_local()
                 })
                 .await;
                 let mut slots = slots.borrow_mut();
                 let Some(slot) = slots
-                    .get_mut(&place)
+                    .get_mut(&partition_id)
                     .filter(|it| it.epoch == epoch && it.follower.is_current())
                 else {
                     continue;
                 };
                 match compared {
-                    Ok(Ok(None)) => slot.follower.found_equal(doubt),
+                    Ok(Ok(None)) => slot.follower.found_equal(unverified_gap),
                     Ok(Ok(Some(found @ Difference::Record(_)))) => {
                         slot.follower.stop(found.to_string())
                     }

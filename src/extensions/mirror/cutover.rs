@@ -42,7 +42,9 @@ async fn end(task: &Task) -> Result<()> {
         },
     );
     let forks: Vec<_> = settled
-        .map(|(place, it)| (place, it.epoch, Fork { offset: it.committed, aborted: it.open }))
+        .map(|(partition_id, it)| {
+            (partition_id, it.epoch, Fork { offset: it.committed, aborted: it.open })
+        })
         .collect();
     if !forks.is_empty() {
         task.commit(Step::Fork(forks)).await?;

@@ -154,15 +154,17 @@ impl Director {
             // After a cut-over, only positions follow the source.
             return groups::copy(task, source, &[]).await.map(drop);
         }
-        let (survey, mut compared) =
-            futures::try_join!(topics::Survey::take(task, source), compare(task, source))?;
+        let (source_topics, mut compared) =
+            futures::try_join!(topics::SourceTopics::take(task, source), compare(task, source))?;
         for kind in INVENTORY {
             let (duty, plural, outcome) = match kind {
-                Kind::Rights => {
-                    (Duty::Access, "acls", access::copy(task, source, &survey.selected, None).await)
-                }
+                Kind::Rights => (
+                    Duty::Access,
+                    "acls",
+                    access::copy(task, source, &source_topics.selected, None).await,
+                ),
                 Kind::Settings => (Duty::Configs, "settings", Ok(std::mem::take(&mut compared))),
-                Kind::Topics => (Duty::Topics, "topics", survey.apply(task).await),
+                Kind::Topics => (Duty::Topics, "topics", source_topics.apply(task).await),
                 Kind::Groups => (Duty::Groups, "groups", groups::copy(task, source, &[]).await),
                 // Queues and groups' configs go with the groups, quotas with the settings, and memberships
                 // with the rights. Schemas have their own rounds.
@@ -170,7 +172,7 @@ impl Director {
             };
             publish(task, duty, or_gap(source, plural, outcome).await?).await?;
         }
-        cutover::release(task, source, &survey.lineages, Phase::Copying).await?;
+        cutover::release(task, source, &source_topics.lineages, Phase::Copying).await?;
         source.confirm().await
     }
 

@@ -14,7 +14,9 @@ use purlin_broker::tiering::{self, Tiering};
 use purlin_client_core::bulk::concurrently;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::{Mirror, Notes, Place, Return, Sheet, Step, splits_tier};
+use purlin_metadata::state::mirror::{
+    Mirror, Notes, PartitionId, Return, Sheet, Step, splits_tier,
+};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -127,7 +129,7 @@ pub(super) async fn run(
     split: &Split,
     dry_run: bool,
 ) -> Result<Vec<String>> {
-    let (survey, listed) = (admit(task, source).await?, source.topics(None).await?);
+    let (source_topics, listed) = (admit(task, source).await?, source.topics(None).await?);
     let (acls, users, group_configs) =
         source.ask(&task.name, Command::Access).await?.unwrap_or_default();
     let inherited = Mirror { acls, users, group_configs, ..Mirror::default() };
@@ -142,7 +144,7 @@ pub(super) async fn run(
     let added_memberships = Box::pin(memberships::added_by(source, &task.name)).await?;
     let preview =
         Preview { mirror: inherited.clone(), added_memberships: added_memberships.clone() };
-    let waivers = report::check_failback(task, source, &survey, &returning, preview).await?;
+    let waivers = report::check_failback(task, source, &source_topics, &returning, preview).await?;
     let image = task.node.image();
     let mut returns = Vec::new();
     let mut afresh = Vec::new();
@@ -150,7 +152,7 @@ pub(super) async fn run(
         check(&image, source, &listed, &it, dry_run)?;
         if let Some(theirs) = listed.get(&it.topic) {
             afresh.extend(it.afresh.iter().map(|index| format!("{}-{index}", it.topic)));
-            returns.push(Return { origin: survey.origin(it.id, theirs), ends: it.ends });
+            returns.push(Return { origin: source_topics.origin(it.id, theirs), ends: it.ends });
         }
     }
     if dry_run {
@@ -193,7 +195,7 @@ async fn truncate(
 }
 
 /// The tiers that are truncated in their middle, each with its new end and its present generation.
-fn split_tiers(image: &Image, returns: &[Return]) -> Vec<(Place, Offset, u64)> {
+fn split_tiers(image: &Image, returns: &[Return]) -> Vec<(PartitionId, Offset, u64)> {
     let mut all = Vec::new();
     for Return { origin, ends } in returns {
         let Some(topic) = image.topic_by_id(origin.local_id) else { continue };
@@ -213,19 +215,20 @@ fn split_tiers(image: &Image, returns: &[Return]) -> Vec<(Place, Offset, u64)> {
 async fn shorten_tiers(
     task: &Task,
     returns: &[Return],
-    tiers: &mut BTreeMap<Place, Pointer>,
+    tiers: &mut BTreeMap<PartitionId, Pointer>,
 ) -> Result<()> {
     let image = task.node.image();
     let mut wanted = split_tiers(&image, returns);
-    wanted.retain(|(place, _, generation)| {
-        tiers.get(place).is_none_or(|it| it.manifest.generation <= *generation)
+    wanted.retain(|(partition_id, _, generation)| {
+        tiers.get(partition_id).is_none_or(|it| it.manifest.generation <= *generation)
     });
-    let writes = wanted.into_iter().map(async |(place, end, _)| {
-        let written = in_bucket(task, |it| async move { it.write_truncated(place, end).await });
-        written.await.map(|it| (place, it)).map_err(|Error(cause)| {
+    let writes = wanted.into_iter().map(async |(partition_id, end, _)| {
+        let written =
+            in_bucket(task, |it| async move { it.write_truncated(partition_id, end).await });
+        written.await.map(|it| (partition_id, it)).map_err(|Error(cause)| {
             Error(format!(
                 "the tier of {} cannot be truncated: {cause}",
-                status::label(&image, place)
+                status::label(&image, partition_id)
             ))
         })
     });

@@ -64,11 +64,11 @@ fn is_cut_over(link: &Link) -> bool {
 pub(super) async fn order(
     task: &Task,
     chosen: Option<&[TopicId]>,
-    wish: Option<bool>,
+    fence_override: Option<bool>,
 ) -> Result<()> {
     let (image, chosen) = (task.node.image(), chosen.map(BTreeSet::from_iter));
     let topics: Vec<_> = (image.state().mirrored(&task.name))
-        .filter(|(_, link)| !link.is_promoted && (wish.is_some() || !is_cut_over(link)))
+        .filter(|(_, link)| !link.is_promoted && (fence_override.is_some() || !is_cut_over(link)))
         .map(|(topic, _)| topic.id)
         .filter(|id| chosen.as_ref().is_none_or(|it| it.contains(id)))
         .collect();
@@ -80,8 +80,8 @@ pub(super) async fn order(
         async move { timeout(2 * RETRY_TIMEOUT, is_lost(&mirror)).await.unwrap_or(true) }
             .boxed_local()
     };
-    let fences = match wish {
-        Some(wish) => wish,
+    let fences = match fence_override {
+        Some(fence_override) => fence_override,
         None => on_thread(probe).await?,
     };
     let fence = if fences { Fence::Ordered } else { Fence::Withheld };

@@ -4,7 +4,7 @@ use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
 use purlin_base::types::TopicId;
 use purlin_client_core::requests;
-use purlin_metadata::state::mirror::Place;
+use purlin_metadata::state::mirror::PartitionId;
 use std::collections::BTreeMap;
 
 /// One partition of a request, by the source's name and id for its topic.
@@ -21,13 +21,13 @@ pub(super) struct FetchSession {
     id: i32,
     epoch: i32,
     turn: usize,
-    sent: BTreeMap<Place, Wanted>,
+    sent: BTreeMap<PartitionId, Wanted>,
 }
 
 impl FetchSession {
     pub(super) fn request(
         &mut self,
-        wanted: BTreeMap<Place, Wanted>,
+        wanted: BTreeMap<PartitionId, Wanted>,
         wait_ms: i32,
         bytes_max: usize,
     ) -> FetchRequest {
@@ -36,7 +36,7 @@ impl FetchSession {
         }
         let mut changed: Vec<&Wanted> = wanted
             .iter()
-            .filter(|(place, it)| self.sent.get(place) != Some(it))
+            .filter(|(partition_id, it)| self.sent.get(partition_id) != Some(it))
             .map(|it| it.1)
             .collect();
         // Without a session, the broker always serves the first partitions first.
@@ -62,7 +62,7 @@ impl FetchSession {
     }
 
     /// The partitions that the last request covers.
-    pub(super) fn sent(&self) -> &BTreeMap<Place, Wanted> {
+    pub(super) fn sent(&self) -> &BTreeMap<PartitionId, Wanted> {
         &self.sent
     }
 

@@ -17,7 +17,7 @@ use purlin_base::types::{NodeId, Offset, TimestampMs, TopicId};
 use purlin_client_core::bulk::{Bound, Offsets};
 use purlin_client_core::connection::Connection;
 use purlin_client_core::requests::{FETCH_BY_NAME, check, metadata};
-use purlin_metadata::state::mirror::Place;
+use purlin_metadata::state::mirror::PartitionId;
 use purlin_replication::partition::{Appended, Isolation, Partition};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -92,9 +92,9 @@ impl Fetcher<'_> {
         let names = Vec::from_iter(ids.keys().filter_map(|name| name.as_deref()));
         let response = self.connection.call(&metadata(Some(&names), false)).await?;
         // While the source's protocol is being raised, this broker may not know an id yet.
-        let mut telling =
+        let mut reporting =
             response.topics.iter().filter(|it| !it.topic_id.is_zero() || !it.error_code.is_ok());
-        if telling.any(|it| ids.get(&it.name) != Some(&it.topic_id)) {
+        if reporting.any(|it| ids.get(&it.name) != Some(&it.topic_id)) {
             return fail("a topic of the source was deleted, or has got an id");
         }
         self.source.check_id(response.cluster_id.as_deref())
@@ -109,12 +109,12 @@ impl Fetcher<'_> {
         pace::wait(task).await;
         let (began, mut wanted, mut max_wait_ms, mut epochs) =
             (Instant::now(), BTreeMap::new(), FETCH_WAIT_MS, BTreeMap::new());
-        for (place, slot) in
+        for (partition_id, slot) in
             slots.borrow_mut().iter_mut().filter(|it| it.1.broker() == Some(self.broker))
         {
-            epochs.insert(*place, slot.epoch);
+            epochs.insert(*partition_id, slot.epoch);
             match slot.wanted() {
-                Some(row) => drop(wanted.insert(*place, row)),
+                Some(row) => drop(wanted.insert(*partition_id, row)),
                 None => max_wait_ms = COMMIT_WAIT.as_millis() as i32,
             }
         }
@@ -131,24 +131,26 @@ impl Fetcher<'_> {
         }
         let (now, starts, earlier) =
             (task.now(), self.starts(&rows).await?, std::mem::take(&mut self.uncommitted));
-        for (place, wanted) in self.session.sent() {
-            let row = rows.remove(place);
+        for (partition_id, wanted) in self.session.sent() {
+            let row = rows.remove(partition_id);
             let last = match &row {
-                Some(_) => self.last_batch(place, wanted).await,
+                Some(_) => self.last_batch(partition_id, wanted).await,
                 None => Ok(Bytes::new()),
             };
             let mut slots = slots.borrow_mut();
             // The slot of a later epoch has not asked for this.
-            let Some(slot) = slots.get_mut(place).filter(|it| {
-                it.epoch == epochs[place]
+            let Some(slot) = slots.get_mut(partition_id).filter(|it| {
+                it.epoch == epochs[partition_id]
                     && it.broker() == Some(self.broker)
                     && it.follower.wanted().is_some_and(|it| it.0 == wanted.row.fetch_offset)
             }) else {
                 continue;
             };
-            let start = || starts.get(&(wanted.topic.to_string(), place.1.0)).copied();
+            let start = || starts.get(&(wanted.topic.to_string(), partition_id.1.0)).copied();
             let appended = slot.step(now, |follower| {
-                if let Some(row) = row.as_ref().filter(|row| has_early_keys(task, place.0, row)) {
+                if let Some(row) =
+                    row.as_ref().filter(|row| has_early_keys(task, partition_id.0, row))
+                {
                     follower.hold_back(row.high_watermark);
                     return fail(
                         "the copy is waiting for the partitions that were added at the source",
@@ -172,9 +174,9 @@ impl Fetcher<'_> {
     /// `None` if the response says nothing about the partitions.
     async fn fetch(
         &mut self,
-        wanted: BTreeMap<Place, Wanted>,
+        wanted: BTreeMap<PartitionId, Wanted>,
         max_wait_ms: i32,
-    ) -> Result<Option<BTreeMap<Place, PartitionData>>> {
+    ) -> Result<Option<BTreeMap<PartitionId, PartitionData>>> {
         let version_max =
             if wanted.values().any(|it| it.topic_id.is_zero()) { FETCH_BY_NAME } else { i16::MAX };
         let is_by_name =
@@ -204,8 +206,11 @@ impl Fetcher<'_> {
         let sent = self.session.sent();
         let local_ids: BTreeMap<_, _> = sent
             .iter()
-            .map(|(place, it)| {
-                (if is_by_name { (&*it.topic, TopicId::ZERO) } else { ("", it.topic_id) }, place.0)
+            .map(|(partition_id, it)| {
+                (
+                    if is_by_name { (&*it.topic, TopicId::ZERO) } else { ("", it.topic_id) },
+                    partition_id.0,
+                )
             })
             .collect_tree();
         let mut rows = BTreeMap::new();
@@ -220,7 +225,7 @@ impl Fetcher<'_> {
             );
         }
         if is_by_name && !rows.is_empty() {
-            self.confirm(rows.keys().map(|place| &sent[place])).await?;
+            self.confirm(rows.keys().map(|partition_id| &sent[partition_id])).await?;
         }
         Ok(Some(rows))
     }
@@ -238,26 +243,27 @@ impl Fetcher<'_> {
     }
 
     /// The log starts of the partitions that are out of range, which Kafka's response lacks.
-    async fn starts(&self, rows: &BTreeMap<Place, PartitionData>) -> Result<Offsets> {
-        let asked: Vec<_> = rows
+    async fn starts(&self, rows: &BTreeMap<PartitionId, PartitionData>) -> Result<Offsets> {
+        let requested: Vec<_> = rows
             .iter()
             .filter(|it| it.1.error_code == ErrorCode::OffsetOutOfRange)
-            .map(|(place, _)| &self.session.sent()[place])
+            .map(|(partition_id, _)| &self.session.sent()[partition_id])
             .collect();
-        if asked.is_empty() {
+        if requested.is_empty() {
             return Ok(Offsets::new());
         }
-        let partitions = Vec::from_iter(asked.iter().map(|it| (&*it.topic, it.row.partition.0)));
+        let partitions =
+            Vec::from_iter(requested.iter().map(|it| (&*it.topic, it.row.partition.0)));
         let starts = self.source.session().retry_offsets(&partitions, Bound::Start).await?;
-        self.confirm(asked.into_iter()).await.map(|()| starts)
+        self.confirm(requested.into_iter()).await.map(|()| starts)
     }
 
-    async fn last_batch(&self, place: &Place, wanted: &Wanted) -> Result<Bytes> {
+    async fn last_batch(&self, partition_id: &PartitionId, wanted: &Wanted) -> Result<Bytes> {
         let partition = self
             .shared
             .slots
             .borrow()
-            .get(place)
+            .get(partition_id)
             .filter(|it| it.follower.compares())
             .map(|it| Arc::clone(&it.partition));
         let offset = wanted.row.fetch_offset;

@@ -306,12 +306,12 @@ impl Follower {
     }
 
     /// Names the doubt that a comparison from now on would settle.
-    pub(super) fn doubt(&self) -> Option<Offset> {
+    pub(super) fn unverified_gap(&self) -> Option<Offset> {
         (self.known.is_doubted && self.is_current()).then_some(self.last_gap)
     }
 
-    pub(super) fn found_equal(&mut self, doubt: Offset) {
-        self.known.is_doubted &= doubt != self.last_gap;
+    pub(super) fn found_equal(&mut self, unverified_gap: Offset) {
+        self.known.is_doubted &= unverified_gap != self.last_gap;
     }
 }
 

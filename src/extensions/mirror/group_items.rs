@@ -1,6 +1,6 @@
 //! Compares the positions that groups have here with those that the mirror has sent. Pure.
 
-use super::items::{Item, Standing};
+use super::items::{Item, ItemState};
 use purlin_base::ordered::Tree as _;
 use purlin_base::types::text::shell_word;
 use purlin_base::types::{Offset, PartitionIndex};
@@ -22,10 +22,10 @@ pub(super) fn diverged(
     stored: &Offsets<'_>,
     ran_at_source: bool,
 ) -> Vec<Item> {
-    use Standing::{LeftOut, Noted};
+    use ItemState::{LeftOut, Noted};
     let mut worst = BTreeMap::new();
-    for place @ (topic, _) in sent.keys().chain(stored.keys()) {
-        let verdict = match (stored.get(place), sent.get(place)) {
+    for topic_partition @ (topic, _) in sent.keys().chain(stored.keys()) {
+        let outcome = match (stored.get(topic_partition), sent.get(topic_partition)) {
             (own, theirs) if own == theirs => continue,
             (_, None) => (Noted, "the source has no such position"),
             (None, _) => (LeftOut, "it was used here, and lacks a position"),
@@ -35,8 +35,8 @@ pub(super) fn diverged(
             _ if ran_at_source => (LeftOut, "it was used here, and would skip records"),
             _ => (Noted, "it is ahead here, and would skip records unless it has moved"),
         };
-        let known = worst.entry(*topic).or_insert(verdict);
-        *known = verdict.min(*known);
+        let known = worst.entry(*topic).or_insert(outcome);
+        *known = outcome.min(*known);
     }
     let item = |(topic, (state, cause))| {
         let command = format!("purlin group delete {} --topic {topic}", shell_word(group));
@@ -50,7 +50,7 @@ pub(super) fn diverged(
 
 /// The stored gaps of the groups that a round could not compare. Only they tell that a group was rehearsed.
 pub(super) fn unjudged(stored: &Notes, items: &[Item]) -> Notes {
-    let pending = items.iter().filter(|it| it.state == Standing::Behind || !it.is_waivable);
+    let pending = items.iter().filter(|it| it.state == ItemState::Behind || !it.is_waivable);
     let pending = BTreeSet::of(pending.map(|it| it.name.as_str()));
     let mut kept = stored.clone();
     kept.retain(|name, _| {
@@ -68,11 +68,11 @@ mod tests {
     fn a_gap_outlasts_a_round_that_cannot_compare_its_group() {
         let stored = Notes::from([(name("g"), String::new())]);
         let keeps = |item: Item| unjudged(&stored, &[item]) == stored;
-        assert!(keeps(Item::new(Standing::Behind, "group:g", "")));
-        assert!(keeps(Item::new(Standing::Behind, "groups", "")));
+        assert!(keeps(Item::new(ItemState::Behind, "group:g", "")));
+        assert!(keeps(Item::new(ItemState::Behind, "groups", "")));
         assert!(keeps(Item::left_out("groups", "").firm()));
         assert!(!keeps(Item::left_out("groups", "")));
-        assert!(!keeps(Item::new(Standing::Behind, "group:other", "")));
+        assert!(!keeps(Item::new(ItemState::Behind, "group:other", "")));
         assert!(!keeps(Item::equal("group:g")));
     }
 
@@ -83,11 +83,11 @@ mod tests {
         };
         for (own, theirs, ran_at_source, state) in [
             (Some(5), Some(5), true, None),
-            (Some(7), Some(5), false, Some(Standing::Noted)),
-            (Some(7), Some(5), true, Some(Standing::LeftOut)),
-            (Some(3), Some(5), false, Some(Standing::LeftOut)),
-            (None, Some(5), false, Some(Standing::LeftOut)),
-            (Some(5), None, false, Some(Standing::Noted)),
+            (Some(7), Some(5), false, Some(ItemState::Noted)),
+            (Some(7), Some(5), true, Some(ItemState::LeftOut)),
+            (Some(3), Some(5), false, Some(ItemState::LeftOut)),
+            (None, Some(5), false, Some(ItemState::LeftOut)),
+            (Some(5), None, false, Some(ItemState::Noted)),
         ] {
             let item = diverged("g", &at(theirs), &at(own), ran_at_source).pop();
             assert_eq!(item.map(|it| it.state), state, "{own:?} {theirs:?}");

@@ -1,7 +1,7 @@
 //! Copies the positions of consumer groups and share groups, never beyond the copied records.
 
 use super::group_configs::Readers;
-use super::items::{Item, Standing};
+use super::items::{Item, ItemState};
 use super::peers::{self, Call};
 use super::redrives::{self, Redrives};
 use super::source::{Source, same_topic};
@@ -20,7 +20,7 @@ use purlin_coordinator::group::{CopyMode, GroupType};
 use purlin_coordinator::share::{Refusal, Reset};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::{Link, Phase, Place, Sheet};
+use purlin_metadata::state::mirror::{Link, PartitionId, Phase, Sheet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -176,7 +176,7 @@ impl SourceGroups {
 }
 
 /// By topic and partition, the offset that no position may pass. `None` while it is unknown.
-type Limits = BTreeMap<String, Vec<Option<(Place, Offset)>>>;
+type Limits = BTreeMap<String, Vec<Option<(PartitionId, Offset)>>>;
 
 /// Why groups were not stored, by name.
 type Failures = BTreeMap<String, String>;
@@ -205,21 +205,22 @@ async fn limits(
             .map(|(topic, _)| topic.clone())
             .collect()
     };
-    let asked = followed();
-    let (ends, board) = (peers::ends(task, &asked, false).await, super::status::gather(task).await);
+    let requested = followed();
+    let (ends, board) =
+        (peers::ends(task, &requested, false).await, super::status::gather(task).await);
     if !required.is_empty()
         && ends.values().filter(|it| it.is_settled).count()
-            < asked.iter().map(Topic::partition_count).sum()
+            < requested.iter().map(Topic::partition_count).sum()
     {
         return fail("a leader of this cluster has changed; try again");
     }
     let (topics, image) = (followed(), task.node.image());
-    let limit = |place @ (id, index): Place| {
+    let limit = |partition_id @ (id, index): PartitionId| {
         // Offsets in a log that does not continue the copy mean other records.
-        let is_current =
-            !required.is_empty() || board.partitions.get(&place).is_some_and(|it| it.is_current);
-        let copied = ends.get(&place).filter(|_| is_current).map(|it| it.committed);
-        Some((place, image.state().mirrors().link(id)?.fork(index).or(copied)?))
+        let is_current = !required.is_empty()
+            || board.partitions.get(&partition_id).is_some_and(|it| it.is_current);
+        let copied = ends.get(&partition_id).filter(|_| is_current).map(|it| it.committed);
+        Some((partition_id, image.state().mirrors().link(id)?.fork(index).or(copied)?))
     };
     let of_topic = |it: &Topic| {
         (it.name.to_string(), it.partitions().map(|(index, _)| limit((it.id, index))).collect())
@@ -337,7 +338,7 @@ async fn read_back(
     let Some(stored) = export(task, !theirs.shares.is_empty()).await? else {
         return Ok(vec![
             Item::new(
-                Standing::Behind,
+                ItemState::Behind,
                 "groups",
                 "a group coordinator of this cluster is unavailable",
             )
@@ -354,7 +355,7 @@ async fn read_back(
         let item =
             |state, cause: &str| Item::new(state, &name, cause).within(topics.iter().copied());
         if let Some(cause) = failed.get(group) {
-            items.push(item(Standing::LeftOut, cause));
+            items.push(item(ItemState::LeftOut, cause));
         } else if !redrives::advances_unjoined(group) {
             // Stopping the source's consumers for the cut-over must not close the gap.
             let was_gap =
@@ -371,10 +372,10 @@ async fn read_back(
             Vec::from_iter(topics.iter().copied().filter(|it| limits[*it].contains(&None)));
         if !waiting.is_empty() {
             items.push(
-                item(Standing::Behind, "it waits for the copy of its records").within(waiting),
+                item(ItemState::Behind, "it waits for the copy of its records").within(waiting),
             );
         } else if items.len() == count && !topics.is_empty() {
-            items.push(item(Standing::Equal, ""));
+            items.push(item(ItemState::Equal, ""));
         }
     }
     Ok(items)

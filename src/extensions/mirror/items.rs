@@ -42,7 +42,7 @@ const KINDS: [&str; 11] = [
 /// In the order in which a list shows them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
+pub enum ItemState {
     /// It stays a gap until the operator acts.
     LeftOut,
     /// The mirror closes this gap by itself.
@@ -55,7 +55,7 @@ pub enum Standing {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Item {
-    pub state: Standing,
+    pub state: ItemState,
     pub name: String,
     /// With the next step.
     pub cause: String,
@@ -65,7 +65,7 @@ pub struct Item {
 }
 
 impl Item {
-    pub(super) fn new(state: Standing, name: impl Into<String>, cause: impl Into<String>) -> Self {
+    pub(super) fn new(state: ItemState, name: impl Into<String>, cause: impl Into<String>) -> Self {
         Self {
             state,
             name: name.into(),
@@ -76,20 +76,20 @@ impl Item {
     }
 
     pub(super) fn equal(name: impl Into<String>) -> Self {
-        Self::new(Standing::Equal, name, "")
+        Self::new(ItemState::Equal, name, "")
     }
 
     pub(super) fn left_out(name: impl Into<String>, cause: impl Into<String>) -> Self {
-        Self::new(Standing::LeftOut, name, cause)
+        Self::new(ItemState::LeftOut, name, cause)
     }
 
     pub(super) fn noted(name: impl Into<String>, cause: impl Into<String>) -> Self {
-        Self::new(Standing::Noted, name, cause)
+        Self::new(ItemState::Noted, name, cause)
     }
 
     /// An item that has the name of its topic.
     pub(super) fn of_topic(
-        state: Standing,
+        state: ItemState,
         kind: &str,
         topic: &str,
         cause: impl Into<String>,
@@ -111,7 +111,7 @@ impl Item {
     }
 
     pub fn is_gap(&self) -> bool {
-        self.state <= Standing::Behind
+        self.state <= ItemState::Behind
     }
 
     /// The records of a topic that is not cut over.
@@ -128,13 +128,13 @@ impl Item {
             topic.lag.lag_records, topic.lag.lag_seconds
         );
         let (state, cause) = match topic.state {
-            State::Stopped => (Standing::LeftOut, problem.unwrap_or(lag)),
+            State::Stopped => (ItemState::LeftOut, problem.unwrap_or(lag)),
             State::Failing if topic.lag.lag_seconds * 1000.0 >= FAILING_MS as f64 => {
                 let advice = "fix that, or deselect it with purlin mirror update --topic and delete its copy";
-                (Standing::LeftOut, format!("{}; {advice}", problem.unwrap_or(lag)))
+                (ItemState::LeftOut, format!("{}; {advice}", problem.unwrap_or(lag)))
             }
-            _ if lags => (Standing::Behind, lag),
-            _ => (Standing::Equal, String::new()),
+            _ if lags => (ItemState::Behind, lag),
+            _ => (ItemState::Equal, String::new()),
         };
         Self::of_topic(state, "topic", &topic.topic, cause).firm()
     }
@@ -222,10 +222,10 @@ impl Readiness {
             item.topics.is_empty() || item.topics.iter().any(|it| topics.selects(it))
         };
         for item in items.into_iter().filter(is_within) {
-            if item.state == Standing::Equal {
+            if item.state == ItemState::Equal {
                 *self.equal.entry(item.kind().to_owned()).or_default() += 1;
             } else if item.is_gap() && item.is_waivable && waivers.has(&item.name) {
-                self.items.push(Item { state: Standing::Waived, ..item.clone() });
+                self.items.push(Item { state: ItemState::Waived, ..item.clone() });
             } else {
                 self.items.push(item.clone());
             }
@@ -248,12 +248,12 @@ impl Readiness {
         self
     }
 
-    pub fn with(&self, state: Standing) -> impl Iterator<Item = &Item> {
+    pub fn with(&self, state: ItemState) -> impl Iterator<Item = &Item> {
         self.items.iter().filter(move |it| it.state == state)
     }
 
     /// Why a planned step must not go on, if an item is in the state `mildest` or a worse one.
-    pub(super) fn refusal(&self, mirror: &str, mildest: Standing) -> Option<String> {
+    pub(super) fn refusal(&self, mirror: &str, mildest: ItemState) -> Option<String> {
         let gaps = Vec::from_iter(self.items.iter().filter(|it| it.state <= mildest));
         let named = &gaps[..gaps.len().min(NAMED_MAX)];
         let mut lines = Vec::from_iter(named.iter().map(ToString::to_string));
@@ -281,7 +281,7 @@ mod tests {
     fn gaps(items: &[Item], topics: &[&str], waivers: &[&str]) -> Vec<String> {
         let owned = |all: &[&str]| all.iter().map(ToString::to_string).collect();
         let list = Readiness::of(items, &Scope { topics: owned(topics), waivers: owned(waivers) });
-        assert_eq!(list.is_ready, list.refusal("m", Standing::Behind).is_none());
+        assert_eq!(list.is_ready, list.refusal("m", ItemState::Behind).is_none());
         list.items.into_iter().filter(Item::is_gap).map(|it| it.name).collect()
     }
 
@@ -290,7 +290,7 @@ mod tests {
         let items = [
             Item::left_out("group:[a", "").within(["a1", "b"]),
             Item::left_out("groups", ""),
-            Item::of_topic(Standing::Behind, "topic", "c", "").firm(),
+            Item::of_topic(ItemState::Behind, "topic", "c", "").firm(),
             Item::noted("user:admin", ""),
             Item::equal("user:bob"),
         ];

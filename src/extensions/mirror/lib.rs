@@ -196,7 +196,7 @@ impl Node {
     }
 
     /// Calls to the controller may open connections, which must outlive a mirror's thread.
-    async fn ask_controller<T: Send + 'static, F>(
+    async fn call_controller<T: Send + 'static, F>(
         &self,
         call: impl FnOnce(purlin_metadata::Handle) -> F,
     ) -> Result<T>
@@ -256,7 +256,7 @@ impl Task {
 
     async fn commit(&self, step: Step) -> Result<()> {
         let change = Change { mirror: self.name.clone(), step };
-        self.node.ask_controller(async |it| it.change_mirror(change).await).await
+        self.node.call_controller(async |it| it.change_mirror(change).await).await
     }
 }
 

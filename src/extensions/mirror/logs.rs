@@ -6,7 +6,7 @@ use bytes::Bytes;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{LeaderEpoch, Offset, ProducerId};
-use purlin_metadata::state::mirror::Place;
+use purlin_metadata::state::mirror::PartitionId;
 use purlin_records::copying::Rewriter;
 use purlin_replication::partition::{Isolation, Partition, ReadRequest};
 use serde::{Deserialize, Serialize};
@@ -34,19 +34,24 @@ pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
 
 /// Waits until this node leads each partition, or knows that it will not. The metadata names a leader
 /// before that node has opened the log, or even heard of the topic. May wait for the disk.
-pub(super) async fn await_leadership(node: &Node, places: &[Place]) {
-    let leader = |(id, index): Place| Some(node.image().topic_by_id(id)?.partition(index)?.leader);
-    if places.iter().any(|place| leader(*place).is_none()) {
+pub(super) async fn await_leadership(node: &Node, partition_ids: &[PartitionId]) {
+    let leader =
+        |(id, index): PartitionId| Some(node.image().topic_by_id(id)?.partition(index)?.leader);
+    if partition_ids.iter().any(|partition_id| leader(*partition_id).is_none()) {
         // What is still unknown after this was deleted. Without a quorum, the comparison says so.
         let _ = node.host.catch_up(STALL_TIMEOUT).await;
     }
-    let is_decided = |place: Place| {
-        leader(place) != Some(Some(node.host.node))
-            || node.host.table.by_id(place.0, place.1).is_some_and(|it| it.is_leader())
+    let is_decided = |partition_id: PartitionId| {
+        leader(partition_id) != Some(Some(node.host.node))
+            || node
+                .host
+                .table
+                .by_id(partition_id.0, partition_id.1)
+                .is_some_and(|it| it.is_leader())
     };
     let (mut opened, mut advanced) = (node.host.table.len(), RunningInstant::now());
-    for place in places {
-        while !is_decided(*place) && advanced.elapsed() < STALL_TIMEOUT {
+    for partition_id in partition_ids {
+        while !is_decided(*partition_id) && advanced.elapsed() < STALL_TIMEOUT {
             sleep(Duration::from_millis(20)).await;
             if node.host.table.len() > opened {
                 (opened, advanced) = (node.host.table.len(), RunningInstant::now());
@@ -58,7 +63,7 @@ pub(super) async fn await_leadership(node: &Node, places: &[Place]) {
 /// `None` unless this node leads in `epoch`. May wait for the disk.
 pub(super) fn end(
     node: &Node,
-    (topic, index): Place,
+    (topic, index): PartitionId,
     epoch: LeaderEpoch,
     aborts: bool,
 ) -> Option<End> {

@@ -101,10 +101,10 @@ mod tests {
     use purlin_security::access::Rules;
 
     /// The changes and the number of gaps, for one membership that is in the places that are named.
-    fn follow(places: &str) -> (Vec<bool>, usize) {
+    fn follow(sources: &str) -> (Vec<bool>, usize) {
         let one = Membership { user: "u:1".to_owned(), group: "g:2".to_owned() };
-        let is_in = |place| places.split(' ').any(|word| word == place);
-        let notes = |place, key| Notes::from_iter(is_in(place).then(|| (key, String::new())));
+        let is_in = |source| sources.split(' ').any(|word| word == source);
+        let notes = |source, key| Notes::from_iter(is_in(source).then(|| (key, String::new())));
         let mut rules = Rules::default();
         if is_in("own") {
             rules.apply(Change::AddMembership(one.clone()));

@@ -9,7 +9,7 @@ use purlin_backup::THROTTLED_MAX;
 use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::Tree as _;
 use purlin_metadata::Image;
-use purlin_metadata::state::mirror::Place;
+use purlin_metadata::state::mirror::PartitionId;
 use purlin_replication::partition::fetcher::Throttle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -99,9 +99,9 @@ fn is_stall(idle: Duration, is_held: bool) -> bool {
 }
 
 /// For a partition that this node leads. One that fails waits for no rate or quota.
-pub(super) fn has_stalled_here(task: &Task, place: Place, idle: Duration) -> bool {
+pub(super) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Duration) -> bool {
     let is_working =
-        task.board(|it| it.partitions.get(&place).is_some_and(|it| it.problem.is_none()));
+        task.board(|it| it.partitions.get(&partition_id).is_some_and(|it| it.problem.is_none()));
     is_stall(idle, is_working && is_held(task))
 }
 

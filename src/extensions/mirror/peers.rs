@@ -11,7 +11,7 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_coordinator::group::GroupType;
 use purlin_metadata::state::Topic;
-use purlin_metadata::state::mirror::Place;
+use purlin_metadata::state::mirror::PartitionId;
 use purlin_rpc::{Declined, Message, Payload, Request, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -23,10 +23,14 @@ use std::time::Duration;
 pub(super) enum Call {
     Status(Reply<status::Board>),
     Sync(Reply<Vec<String>>),
-    Ends { led: Vec<(Place, LeaderEpoch)>, aborts: bool, reply: Reply<Vec<(Place, End)>> },
+    Ends {
+        led: Vec<(PartitionId, LeaderEpoch)>,
+        aborts: bool,
+        reply: Reply<Vec<(PartitionId, End)>>,
+    },
     Group(groups::Copy, Reply<Option<String>>),
-    Verify(i32, Vec<Place>, Reply<Verification>),
-    Sizes(Vec<(Place, Offset)>, Reply<Vec<(Place, Size)>>),
+    Verify(i32, Vec<PartitionId>, Reply<Verification>),
+    Sizes(Vec<(PartitionId, Offset)>, Reply<Vec<(PartitionId, Size)>>),
     Held(Reply<bool>),
     Items(Scope, Reply<Readiness>),
     TypedGroup(groups::Copy, GroupType, Reply<Option<String>>),
@@ -77,8 +81,8 @@ fn respond(task: Task, call: Call) -> futures::future::BoxFuture<'static, Option
             Call::Sync(reply) => reply.with(&director::sync_now(&task).await),
             Call::Ends { led, aborts, reply } => {
                 let read = move || {
-                    Vec::from_iter(led.into_iter().filter_map(|(place, epoch)| {
-                        Some((place, logs::end(&task.node, place, epoch, aborts)?))
+                    Vec::from_iter(led.into_iter().filter_map(|(partition_id, epoch)| {
+                        Some((partition_id, logs::end(&task.node, partition_id, epoch, aborts)?))
                     }))
                 };
                 reply.with(&Ok(spawn::blocking("mirror", read).await?))
@@ -91,14 +95,20 @@ fn respond(task: Task, call: Call) -> futures::future::BoxFuture<'static, Option
                 reply.with(&groups::store(&task, copy, Some(group_type)).await)
             }
             Call::Items(scope, reply) => reply.with(&Ok(readiness::local(&task, &scope))),
-            Call::Verify(id, places, reply) => reply.with(&verify::poll(&task, id, places)),
+            Call::Verify(id, partition_ids, reply) => {
+                reply.with(&verify::poll(&task, id, partition_ids))
+            }
         })
     })
 }
 
 /// The ends of the partitions whose leaders respond in the epochs that `topics` have. If it
 /// `aborts`, they first abort their open transactions.
-pub(super) async fn ends(task: &Task, topics: &[Topic], aborts: bool) -> BTreeMap<Place, End> {
+pub(super) async fn ends(
+    task: &Task,
+    topics: &[Topic],
+    aborts: bool,
+) -> BTreeMap<PartitionId, End> {
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for topic in topics {
         for (index, decided) in topic.partitions() {
@@ -110,8 +120,8 @@ pub(super) async fn ends(task: &Task, topics: &[Topic], aborts: bool) -> BTreeMa
             }
         }
     }
-    let asked = by_leader
+    let requests = by_leader
         .into_iter()
         .map(|(node, led)| call(task, node, move |reply| Call::Ends { led, aborts, reply }));
-    join_all(asked).await.into_iter().flatten().flatten().collect_tree()
+    join_all(requests).await.into_iter().flatten().flatten().collect_tree()
 }

@@ -2,9 +2,9 @@
 
 use super::api::Command;
 use super::director::{self, Director};
-use super::items::{Item, Names, Scope, Standing};
+use super::items::{Item, ItemState, Names, Scope};
 use super::source::{Source, Topics, same_topic};
-use super::topics::Survey;
+use super::topics::SourceTopics;
 use super::{
     Result, Task, access, cutover, fail, groups, peers, readiness, schemas, status, writers,
 };
@@ -44,10 +44,10 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     let task = &director.task;
     let is_all = task.mirror(&task.node.image())?.intake == Intake::Closing;
     let turn = director.turn.lock().await;
-    let (survey, compared) =
-        futures::try_join!(Survey::take(task, source), director::compare(task, source))?;
-    let rights = access::copy(task, source, &survey.selected, None).await?;
-    let known = [rights, survey.apply(task).await?, compared].concat();
+    let (source_topics, compared) =
+        futures::try_join!(SourceTopics::take(task, source), director::compare(task, source))?;
+    let rights = access::copy(task, source, &source_topics.selected, None).await?;
+    let known = [rights, source_topics.apply(task).await?, compared].concat();
     if is_all {
         task.commit(Step::Promote(None)).await?;
     }
@@ -61,7 +61,7 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     let mut promotion = Promotion { task, source, ids, scope, ends: Offsets::new() };
     // With a firm gap, the topics cannot even be read.
     if known.iter().any(|it| !it.is_waivable) {
-        promotion.require(&known, Standing::LeftOut)?;
+        promotion.require(&known, ItemState::LeftOut)?;
     }
     let theirs = promotion.source_topics().await?;
     promotion.ends = source.offsets(&theirs, Bound::HighWatermark).await?;
@@ -81,16 +81,19 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
         .is_some();
     let (groups, rights, subjects) = futures::try_join!(
         Box::pin(groups::copy(task, source, &promotion.ids)),
-        Box::pin(access::copy(task, source, &survey.selected, None)),
+        Box::pin(access::copy(task, source, &source_topics.selected, None)),
         Box::pin(director.copy_schemas(source)),
     )?;
-    let (last, ()) = futures::try_join!(Survey::take(task, source), promotion.check_still())?;
-    if let Some(name) = last.selected.keys().find(|it| is_all && !survey.selected.contains_key(*it))
+    let (last, ()) = futures::try_join!(SourceTopics::take(task, source), promotion.check_still())?;
+    if let Some(name) =
+        last.selected.keys().find(|it| is_all && !source_topics.selected.contains_key(*it))
     {
         return fail(format!("topic '{name}' was created at the source meanwhile"));
     }
-    promotion
-        .require(&[groups, rights, subjects, last.apply(task).await?].concat(), Standing::Behind)?;
+    promotion.require(
+        &[groups, rights, subjects, last.apply(task).await?].concat(),
+        ItemState::Behind,
+    )?;
     if is_all {
         schemas::prepare_release(task).await?;
     }
@@ -107,7 +110,7 @@ struct Promotion<'a> {
 }
 
 impl Promotion<'_> {
-    fn require(&self, items: &[Item], mildest: Standing) -> Result<()> {
+    fn require(&self, items: &[Item], mildest: ItemState) -> Result<()> {
         readiness::require(self.task, items, &self.scope, mildest)
     }
 
@@ -135,7 +138,7 @@ impl Promotion<'_> {
         items.extend(groups?);
         // A large registry is slow to read, so it is read twice only if it had a gap.
         let known = task.board(|it| it.sections.get(&status::Duty::Schemas).cloned());
-        if known.is_none_or(|it| self.require(&it, Standing::LeftOut).is_err()) {
+        if known.is_none_or(|it| self.require(&it, ItemState::LeftOut).is_err()) {
             items.extend(director.copy_schemas(source).await?);
         }
         let probed = probed.map_err(|error| items.push(Item::left_out("producers", error.0)));
@@ -152,7 +155,7 @@ impl Promotion<'_> {
         let alive = BTreeMap::of(rhythms);
         let alive = alive.iter().filter(|(_, it)| it.wait_ms() > writers::WAIT_MS_MAX);
         items.extend(alive.map(|(topic, it)| it.item(topic)));
-        self.require(&items, Standing::LeftOut)?;
+        self.require(&items, ItemState::LeftOut)?;
 
         let wait = Duration::from_millis(wait_ms.unsigned_abs());
         while wait > STILLNESS && began.elapsed() < wait {
@@ -193,7 +196,8 @@ impl Promotion<'_> {
     async fn check_still(&self) -> Result<()> {
         let ends = self.source.offsets(&self.source_topics().await?, Bound::HighWatermark).await?;
         let mut topics = BTreeSet::new();
-        let moved = ends.iter().filter(|(place, end)| self.ends.get(place) != Some(end));
+        let moved =
+            ends.iter().filter(|(partition_id, end)| self.ends.get(partition_id) != Some(end));
         let moved = moved.filter(|((topic, _), _)| topics.insert(topic.clone()));
         let moved = Vec::from_iter(moved.map(|((topic, index), _)| format!("{topic}-{index}")));
         if moved.is_empty() {
@@ -217,9 +221,9 @@ impl Promotion<'_> {
             let (mut behind, mut is_comparing, mut is_failing) = (None, false, false);
             for topic in &topics {
                 for (index, _) in topic.partitions() {
-                    let (name, place) = (&topic.name, (topic.id, index));
+                    let (name, partition_id) = (&topic.name, (topic.id, index));
                     let (progress, wanted) = (
-                        board.partitions.get(&place),
+                        board.partitions.get(&partition_id),
                         self.ends.get(&(name.to_string(), index.0)).copied(),
                     );
                     if let Some(cause) = progress.and_then(|it| it.known.stopped.as_ref()) {
@@ -231,7 +235,7 @@ impl Promotion<'_> {
                         it.is_current && !it.known.is_doubted && Some(it.known.copied) == wanted
                     });
                     match ends
-                        .get(&place)
+                        .get(&partition_id)
                         .filter(|it| is_whole && Some(it.committed) == wanted)
                         .map(|it| it.open.first())
                     {

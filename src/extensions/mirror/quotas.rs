@@ -1,6 +1,6 @@
 //! Compares quotas. A mirror copies none, because a default would also throttle this cluster's own clients.
 
-use super::items::{Item, Standing};
+use super::items::{Item, ItemState};
 use super::source::{Source, is_denied};
 use super::{Result, Task, visibility};
 use purlin_base::types::text::shell_word;
@@ -21,10 +21,10 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     };
     let (image, client_id) = (task.node.image(), &source.cluster.options().client_id);
     let own = |it: &Quota| image.state().access().quota(&it.entity, it.kind).map(|it| it.get());
-    Ok(quotas.iter().map(|it| judge(it, own(it), &source.settings, client_id)).collect())
+    Ok(quotas.iter().map(|it| compare_quota(it, own(it), &source.settings, client_id)).collect())
 }
 
-fn judge(quota: &Quota, own: Option<f64>, settings: &Settings, client_id: &str) -> Item {
+fn compare_quota(quota: &Quota, own: Option<f64>, settings: &Settings, client_id: &str) -> Item {
     let (key, rate, parts) =
         (quota.kind.key(), quota.rate.get(), Vec::from_iter(quota.entity.parts()));
     let entity = parts.iter().map(|(kind, name)| format!("{kind}={}:", name.unwrap_or_default()));
@@ -44,7 +44,7 @@ fn judge(quota: &Quota, own: Option<f64>, settings: &Settings, client_id: &str) 
     match own {
         Some(own) if own.total_cmp(&rate).is_eq() => Item::equal(name),
         Some(own) => Item::new(
-            if is_for_mirror { Standing::Noted } else { Standing::LeftOut },
+            if is_for_mirror { ItemState::Noted } else { ItemState::LeftOut },
             name,
             format!("it is set to {own} here; for the source's value, run {command}"),
         ),
@@ -66,7 +66,8 @@ mod tests {
         let is_gap = |part, kind: QuotaKind, own| {
             let (entity, rate) =
                 (Entity::from_parts([part]).expect("valid"), kind.rate(5.0).expect("valid"));
-            judge(&Quota { entity, kind, rate }, own, &Settings::default(), "mirror").is_gap()
+            compare_quota(&Quota { entity, kind, rate }, own, &Settings::default(), "mirror")
+                .is_gap()
         };
         assert!(is_gap(("user", Some("bob")), QuotaKind::Fetch, None));
         assert!(is_gap(("user", None), QuotaKind::Produce, None));

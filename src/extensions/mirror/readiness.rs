@@ -2,7 +2,7 @@
 //! waivers and the gaps that have to outlast a controller.
 
 use super::api::{State, TopicRow};
-use super::items::{Item, Names, Readiness, Scope, Standing, check_waiver};
+use super::items::{Item, ItemState, Names, Readiness, Scope, check_waiver};
 use super::peers::{self, Call};
 use super::source::Source;
 use super::status::{self, Board, Duty};
@@ -86,7 +86,12 @@ pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
 
 /// Fails with the gaps that are in the state `mildest` or a worse one. A refusal is stored, and shown
 /// to all who may describe the mirror.
-pub(super) fn require(task: &Task, items: &[Item], scope: &Scope, mildest: Standing) -> Result<()> {
+pub(super) fn require(
+    task: &Task,
+    items: &[Item],
+    scope: &Scope,
+    mildest: ItemState,
+) -> Result<()> {
     let list = Readiness::of(items, scope).without_values();
     list.refusal(&task.name, mildest).map_or(Ok(()), fail)
 }
@@ -104,13 +109,13 @@ pub(super) async fn publish(task: &Task, duty: Duty, items: Vec<Item>) -> Result
         (stored_gaps(task, duty), Readiness::of(&items, &scope(task, Vec::new())).without_values());
     let mut new = group_items::unjudged(&old, &items);
     let before = task.board(|it| it.sections.insert(duty, items.into()));
-    if before.is_none_or(|it| it.iter().all(|it| it.state != Standing::LeftOut))
-        && let Some(gap) = list.with(Standing::LeftOut).next()
+    if before.is_none_or(|it| it.iter().all(|it| it.state != ItemState::LeftOut))
+        && let Some(gap) = list.with(ItemState::LeftOut).next()
     {
         purlin_base::warn!(mirror = task.name, cause = gap.to_string(), "a mirror is incomplete");
     }
     // A gap keeps its first cause, so that a changing figure in it costs no commits.
-    let gaps = list.with(Standing::LeftOut).chain(list.with(Standing::Waived));
+    let gaps = list.with(ItemState::LeftOut).chain(list.with(ItemState::Waived));
     new.extend(gaps.map(|it| (it.name.clone(), old.get(&it.name).unwrap_or(&it.cause).clone())));
     rewrite(task, Sheet::Gaps, &old, &new).await
 }
@@ -118,7 +123,7 @@ pub(super) async fn publish(task: &Task, duty: Duty, items: Vec<Item>) -> Result
 fn as_items(notes: Notes) -> impl Iterator<Item = Item> {
     notes.into_iter().map(|(name, cause)| match name.split_once(':') {
         Some((kind @ ("topic" | "topic-config"), topic)) => {
-            Item::of_topic(Standing::LeftOut, kind, topic, cause)
+            Item::of_topic(ItemState::LeftOut, kind, topic, cause)
         }
         _ => Item::left_out(name, cause),
     })
@@ -129,7 +134,8 @@ pub(super) fn add_problems(task: &Task, board: &mut Board) {
     let scope = scope(task, Vec::new());
     for (duty, items) in &board.sections {
         let list = Readiness::of(items.iter().filter(|it| it.is_gap()), &scope).without_values();
-        let gaps = Vec::from_iter(list.with(Standing::LeftOut).take(ROWS_MAX).map(Item::to_string));
+        let gaps =
+            Vec::from_iter(list.with(ItemState::LeftOut).take(ROWS_MAX).map(Item::to_string));
         if !gaps.is_empty() {
             board.problems.entry(*duty).or_default().extend(gaps);
         }
@@ -157,7 +163,7 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
         }
         if is_missing || (duty == Duty::Schemas && awaits_schemas) {
             let pending =
-                |kind| Item::new(Standing::Behind, format!("{kind}s"), "not compared yet").firm();
+                |kind| Item::new(ItemState::Behind, format!("{kind}s"), "not compared yet").firm();
             unknown.extend(kinds.iter().map(pending));
         }
     }
@@ -207,9 +213,9 @@ pub(super) async fn gather(
             |name: &String| topics.iter().any(|it| it.state == State::Stopped && it.topic == *name);
         let failing = items
             .iter_mut()
-            .filter(|it| it.state == Standing::LeftOut && !it.topics.iter().any(is_stopped));
+            .filter(|it| it.state == ItemState::LeftOut && !it.topics.iter().any(is_stopped));
         failing.for_each(|it| {
-            (it.state, it.cause) = (Standing::Behind, "it waits for the source".to_owned())
+            (it.state, it.cause) = (ItemState::Behind, "it waits for the source".to_owned())
         });
     }
     items.extend(outage.map(|cause| Item::left_out(super::api::SOURCE_ITEM, cause).firm()));
@@ -244,7 +250,7 @@ pub(super) async fn record_failover(task: &Task, patterns: &[String]) -> Result<
         it.name != super::api::SOURCE_ITEM && (patterns.is_empty() || !it.topics.is_empty())
     };
     new.extend(
-        list.with(Standing::LeftOut).filter(stays).map(|it| (it.name.clone(), it.cause.clone())),
+        list.with(ItemState::LeftOut).filter(stays).map(|it| (it.name.clone(), it.cause.clone())),
     );
     rewrite(task, Sheet::FailoverGaps, &old, &new).await
 }

@@ -3,10 +3,10 @@
 use super::access::Preview;
 use super::api::{Command, Description, OLD_SOURCE_FLAG, Report, TopicSize};
 use super::groups::SourceGroups;
-use super::items::{Item, Readiness, Scope, Standing};
+use super::items::{Item, ItemState, Readiness, Scope};
 use super::readiness::or_gap;
 use super::source::Source;
-use super::topics::Survey;
+use super::topics::SourceTopics;
 use super::{Result, Task, access, batches, director, group_configs, schemas, source_sizes};
 use crate::limits::STALL_TIMEOUT;
 use futures::StreamExt;
@@ -33,7 +33,7 @@ const FEATURES: [(&str, &str, &str); 7] = [
 async fn preview(
     task: &Task,
     source: &Source,
-    survey: &Survey,
+    source_topics: &SourceTopics,
     mut preview: Preview,
     report: &mut Report,
 ) -> Result<Vec<Item>> {
@@ -41,19 +41,23 @@ async fn preview(
     let mut items = Vec::new();
     for kind in INVENTORY {
         items.extend(match kind {
-            Kind::Rights => access::copy(task, source, &survey.selected, Some(&preview)).await?,
+            Kind::Rights => {
+                access::copy(task, source, &source_topics.selected, Some(&preview)).await?
+            }
             Kind::Schemas => {
                 let subjects;
                 (subjects, report.schemas) = schemas::copy(task, source, true).await?;
                 subjects
             }
             Kind::Settings => director::compare(task, source).await?,
-            Kind::Topics => [survey.items.clone(), survey.create(task, true).await?].concat(),
+            Kind::Topics => {
+                [source_topics.items.clone(), source_topics.create(task, true).await?].concat()
+            }
             Kind::Groups => {
                 let read = async {
                     let groups = SourceGroups::read(source).await?;
                     report.groups = groups.count();
-                    let topics = survey.selected.keys().map(String::as_str).collect_tree();
+                    let topics = source_topics.selected.keys().map(String::as_str).collect_tree();
                     let configs =
                         group_configs::copy(task, source, &groups, &topics, Some(&preview.mirror))
                             .await?;
@@ -73,14 +77,14 @@ async fn preview(
 pub(super) async fn check_failback(
     task: &Task,
     source: &Source,
-    survey: &Survey,
+    source_topics: &SourceTopics,
     returning: &[String],
     inherited: Preview,
 ) -> Result<Vec<String>> {
     let old: Option<Description> = source.ask(&task.name, Command::Describe).await?;
     let scope = Scope { topics: Vec::new(), waivers: old.map(|it| it.waivers).unwrap_or_default() };
     let mut items =
-        Box::pin(preview(task, source, survey, inherited, &mut Report::default())).await?;
+        Box::pin(preview(task, source, source_topics, inherited, &mut Report::default())).await?;
     items.retain(|item| {
         item.kind() != "topic" || !item.topics.iter().any(|it| returning.contains(it))
     });
@@ -93,16 +97,21 @@ pub(super) async fn check_failback(
         }
         item.cause = format!("as the old source sees it, {}", item.cause);
     }
-    let refusal = Readiness::of(&items, &scope).refusal(&task.name, Standing::LeftOut);
+    let refusal = Readiness::of(&items, &scope).refusal(&task.name, ItemState::LeftOut);
     refusal.map_or(Ok(scope.waivers), super::fail)
 }
 
-pub(super) async fn write(task: &Task, source: &Source, survey: &Survey) -> Result<Report> {
+pub(super) async fn write(
+    task: &Task,
+    source: &Source,
+    source_topics: &SourceTopics,
+) -> Result<Report> {
     let mut report = Report { source_cluster: source.id.clone(), ..Report::default() };
-    let items = Box::pin(preview(task, source, survey, Preview::default(), &mut report)).await?;
+    let items =
+        Box::pin(preview(task, source, source_topics, Preview::default(), &mut report)).await?;
     let list = Readiness::of(&items, &Scope::default());
     report.acls = list.equal.get("acl").copied().unwrap_or_default();
-    report.gaps = list.with(Standing::LeftOut).cloned().collect();
+    report.gaps = list.with(ItemState::LeftOut).cloned().collect();
     report.not_copied = list.items.iter().map(Item::to_string).collect();
     report.not_copied.extend((list.omitted > 0).then(|| format!("{} more items", list.omitted)));
     let listed = source.topics(None).await?;
@@ -113,7 +122,7 @@ pub(super) async fn write(task: &Task, source: &Source, survey: &Survey) -> Resu
         .not_copied
         .extend(unmatched.map(|it| format!("no topic of the source matches '{it}' yet")));
     let mut by_config = BTreeMap::<_, Vec<_>>::new();
-    for (name, configs) in &survey.configs {
+    for (name, configs) in &source_topics.configs {
         configs.left.iter().for_each(|it| by_config.entry(it).or_default().push(name.clone()));
     }
     report.not_copied.extend(
@@ -122,7 +131,7 @@ pub(super) async fn write(task: &Task, source: &Source, survey: &Survey) -> Resu
             .map(|(config, names)| format!("config {config} (topics {})", some(&names))),
     );
     let parts = [
-        ("sizes and message formats", records(source, survey, &mut report).await),
+        ("sizes and message formats", records(source, source_topics, &mut report).await),
         ("transactional ids", transactions(source, &mut report).await),
         ("broker settings", features(source, &mut report).await),
     ];
@@ -139,8 +148,8 @@ pub(super) fn some(names: &[String]) -> String {
         + &if more > 0 { format!(" and {more} more") } else { String::new() }
 }
 
-async fn records(source: &Source, survey: &Survey, report: &mut Report) -> Result<()> {
-    let topics = &survey.selected;
+async fn records(source: &Source, source_topics: &SourceTopics, report: &mut Report) -> Result<()> {
+    let topics = &source_topics.selected;
     report.topics = topics
         .values()
         .map(|it| TopicSize {
@@ -156,15 +165,18 @@ async fn records(source: &Source, survey: &Survey, report: &mut Report) -> Resul
         source.offsets(topics, Bound::HighWatermark).await?,
     );
     for row in &mut report.topics {
-        let places = || (0..).take(row.partitions).map(|index| (row.topic.clone(), index));
-        row.records = places()
+        let topic_partitions =
+            || (0..).take(row.partitions).map(|index| (row.topic.clone(), index));
+        row.records = topic_partitions()
             .filter_map(|it| Some(ends.get(&it)?.since(*starts.get(&it)?).unsigned_abs()))
             .sum();
     }
     Box::pin(source_sizes::measure(source, topics, [&starts, &ends], &mut report.topics)).await;
-    starts.retain(|place, start| ends.get(place) > Some(start) && topics.contains_key(&place.0));
+    starts.retain(|topic_partition, start| {
+        ends.get(topic_partition) > Some(start) && topics.contains_key(&topic_partition.0)
+    });
     if !source.admin.is_purlin().await? {
-        timeout(STALL_TIMEOUT, old_formats(source, survey, &starts, report)).await??;
+        timeout(STALL_TIMEOUT, old_formats(source, source_topics, &starts, report)).await??;
     }
     Ok(())
 }
@@ -172,19 +184,19 @@ async fn records(source: &Source, survey: &Survey, report: &mut Report) -> Resul
 /// Old messages come first in a log.
 async fn old_formats(
     source: &Source,
-    survey: &Survey,
+    source_topics: &SourceTopics,
     starts: &Offsets,
     report: &mut Report,
 ) -> Result<()> {
     let mut rows = futures::stream::iter(starts)
-        .map(async |(place, start)| {
+        .map(async |(topic_partition, start)| {
             (
-                place,
+                topic_partition,
                 start,
                 source
                     .read(
-                        &survey.selected[&place.0],
-                        place.1,
+                        &source_topics.selected[&topic_partition.0],
+                        topic_partition.1,
                         *start,
                         1,
                         purlin_replication::partition::Isolation::ReadUncommitted,

@@ -5,7 +5,7 @@ use super::site::{Size, TopicOffsets};
 use super::{Error, Node, Result, Task, fail};
 use futures::future::join_all;
 use purlin_base::types::Offset;
-use purlin_metadata::state::mirror::Place;
+use purlin_metadata::state::mirror::PartitionId;
 use std::collections::BTreeMap;
 
 /// Asks the leaders. Topics that do not exist are left out.
@@ -36,11 +36,17 @@ pub(super) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<
 }
 
 /// For partitions that this node leads. May wait for the disk.
-pub(super) fn led(node: &Node, starts: Vec<(Place, Offset)>) -> Result<Vec<(Place, Size)>> {
-    starts.into_iter().map(|(place, start)| Ok((place, measure(node, place, start)?))).collect()
+pub(super) fn led(
+    node: &Node,
+    starts: Vec<(PartitionId, Offset)>,
+) -> Result<Vec<(PartitionId, Size)>> {
+    starts
+        .into_iter()
+        .map(|(partition_id, start)| Ok((partition_id, measure(node, partition_id, start)?)))
+        .collect()
 }
 
-fn measure(node: &Node, (id, index): Place, start: Offset) -> Result<Size> {
+fn measure(node: &Node, (id, index): PartitionId, start: Offset) -> Result<Size> {
     let image = node.image();
     let found = image.topic_by_id(id).zip(node.host.table.by_id(id, index));
     let (topic, partition) = found.ok_or_else(|| Error("a partition has moved".to_owned()))?;

@@ -10,7 +10,7 @@ use purlin_base::protocol::Str;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
 use purlin_client_core::requests::fetch_row;
 use purlin_metadata::state::bounds::Advance;
-use purlin_metadata::state::mirror::{Checkpoint, Link, Place};
+use purlin_metadata::state::mirror::{Checkpoint, Link, PartitionId};
 use purlin_replication::partition::{Appended, Partition};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub(super) type Slots = RefCell<BTreeMap<Place, Slot>>;
+pub(super) type Slots = RefCell<BTreeMap<PartitionId, Slot>>;
 
 pub(super) struct Slot {
     pub(super) partition: Arc<Partition>,
@@ -180,7 +180,7 @@ impl Slot {
     /// What raises the log start from `decided` towards the source's.
     pub(super) fn advances(
         &self,
-        (topic, index): Place,
+        (topic, index): PartitionId,
         decided: Offset,
     ) -> Option<impl Iterator<Item = Advance>> {
         let wanted = Some(self.follower.source_start()).filter(|it| *it > decided)?;

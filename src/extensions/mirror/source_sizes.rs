@@ -58,13 +58,15 @@ pub(super) async fn measure(
     let nodes = source.cluster.snapshot().brokers.into_keys();
     let usages = join_all(nodes.map(|node| source.admin.usage(node))).await;
     let Ok(local_starts) = local_starts(source, topics).await else { return };
-    let extent = |place: (String, i32)| {
-        let start = *starts.get(&place)?;
-        let end = start.max(*ends.get(&place)?);
-        let replicas = usages.iter().flatten().filter_map(|usage| usage.get(&place));
+    let extent = |topic_partition: (String, i32)| {
+        let start = *starts.get(&topic_partition)?;
+        let end = start.max(*ends.get(&topic_partition)?);
+        let replicas = usages.iter().flatten().filter_map(|usage| usage.get(&topic_partition));
         Some(Extent {
             start,
-            local_start: local_starts.get(&place).map_or(start, |local| (*local).clamp(start, end)),
+            local_start: local_starts
+                .get(&topic_partition)
+                .map_or(start, |local| (*local).clamp(start, end)),
             end,
             local_bytes: replicas.map(|replica| replica.bytes.unsigned_abs()).max()?,
         })

@@ -10,7 +10,7 @@ use purlin_base::types::{LeaderEpoch, PartitionIndex, TimestampMs};
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{
-    Checkpoint, Intake, Link, Mirror, Phase, Place, Settings, Step,
+    Checkpoint, Intake, Link, Mirror, PartitionId, Phase, Settings, Step,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ pub(super) enum Duty {
 /// What a mirror's threads on one node have last reported.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Board {
-    pub(super) partitions: BTreeMap<Place, Progress>,
+    pub(super) partitions: BTreeMap<PartitionId, Progress>,
     pub(super) problems: BTreeMap<Duty, Vec<String>>,
     pub(super) bytes: u64,
     /// Requests for a round of the director, and how many of them are served.
@@ -64,16 +64,19 @@ pub(super) struct Board {
 impl Board {
     /// The step that stores how far each partition has come.
     pub(super) fn checkpoint(self) -> Step {
-        let rows = self.partitions.into_iter().map(|(place, it)| (place, it.epoch, it.known));
+        let rows = self
+            .partitions
+            .into_iter()
+            .map(|(partition_id, it)| (partition_id, it.epoch, it.known));
         Step::Checkpoint(rows.collect())
     }
 }
 
-pub(super) fn label(image: &Image, (topic, index): Place) -> String {
+pub(super) fn label(image: &Image, (topic, index): PartitionId) -> String {
     format!("{}-{index}", image.topic_by_id(topic).map_or("?", |it| it.name.as_str()))
 }
 
-pub(super) fn stop_of(task: &Task, (topic, index): Place) -> Option<String> {
+pub(super) fn stop_of(task: &Task, (topic, index): PartitionId) -> Option<String> {
     task.node.image().state().mirrors().link(topic)?.checkpoints.get(&index)?.stopped.clone()
 }
 
@@ -154,7 +157,7 @@ impl View<'_> {
                     )
                 },
             );
-        let doubt = known.is_doubted.then(|| {
+        let unverified_gap = known.is_doubted.then(|| {
             "it may have keys that the source has deleted, and is not compared yet".to_owned()
         });
         PartitionRow {
@@ -173,7 +176,7 @@ impl View<'_> {
             has_caught_up: known.synced_at.is_some(),
             fork: link.fork(index),
             aborted: fork.map(|it| it.aborted.clone()).unwrap_or_default(),
-            problem: known.stopped.clone().or(failure).or(skipped).or(doubt),
+            problem: known.stopped.clone().or(failure).or(skipped).or(unverified_gap),
         }
     }
 

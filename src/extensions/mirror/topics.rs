@@ -2,7 +2,7 @@
 
 use super::api::Lineage;
 use super::configs::{self, Configs};
-use super::items::{Item, Standing};
+use super::items::{Item, ItemState};
 use super::source::{Source, Topics, same_topic};
 use super::{Result, Task, fail, readiness, visibility};
 use crate::limits::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 /// The source's topics at one moment.
-pub(super) struct Survey {
+pub(super) struct SourceTopics {
     source: String,
     /// Those that the mirror has, or is to create.
     pub(super) selected: Topics,
@@ -35,20 +35,20 @@ pub(super) struct Survey {
     pub(super) cycle: Option<String>,
 }
 
-impl Survey {
+impl SourceTopics {
     pub(super) async fn take(task: &Task, source: &Source) -> Result<Self> {
-        let (survey, hidden) = futures::join!(
+        let (source_topics, hidden) = futures::join!(
             Box::pin(Self::read(task, source)),
             Box::pin(visibility::topics(source))
         );
-        let (mut survey, image) = (survey?, task.node.image());
+        let (mut source_topics, image) = (source_topics?, task.node.image());
         let mut hidden = readiness::or_gap(source, "topics", hidden).await?;
         // A hidden topic that has a copy is either cut over, or listed as lost.
         hidden.retain(|it| {
             !image.state().mirrored(&task.name).any(|(topic, _)| it.topics == [topic.name.as_str()])
         });
-        survey.items.extend([hidden, survey.config_gaps()].concat());
-        Ok(survey)
+        source_topics.items.extend([hidden, source_topics.config_gaps()].concat());
+        Ok(source_topics)
     }
 
     async fn read(task: &Task, source: &Source) -> Result<Self> {
@@ -103,7 +103,7 @@ impl Survey {
             let causes = self.configs.get(name).map_or(&denied[..], |it| &it.refused);
             causes
                 .iter()
-                .map(|cause| Item::of_topic(Standing::LeftOut, "topic-config", name, cause))
+                .map(|cause| Item::of_topic(ItemState::LeftOut, "topic-config", name, cause))
         });
         gaps.collect()
     }
@@ -287,7 +287,7 @@ impl Survey {
             .into_iter()
             .map(|(name, cause)| {
                 Item::of_topic(
-                    Standing::LeftOut,
+                    ItemState::LeftOut,
                     "topic-config",
                     &name,
                     format!("it cannot follow its source: {cause}"),
@@ -298,7 +298,7 @@ impl Survey {
 }
 
 fn gap(topic: &str, cause: impl Into<String>) -> Item {
-    Item::of_topic(Standing::LeftOut, "topic", topic, cause)
+    Item::of_topic(ItemState::LeftOut, "topic", topic, cause)
 }
 
 /// For a selected topic of the source whose name is taken here.
@@ -309,7 +309,7 @@ fn in_the_way(image: &Image, topic: &Topic, source: &str) -> Item {
     let other = link.and_then(|it| it.mirror.as_ref());
     match other.filter(|it| mirrors.get(it).is_some_and(|it| it.source == source)) {
         Some(other) => {
-            Item::of_topic(Standing::Noted, "topic", name, format!("it belongs to mirror {other}"))
+            Item::of_topic(ItemState::Noted, "topic", name, format!("it belongs to mirror {other}"))
         }
         None if mirrors.link(topic.id).is_some_and(|it| !it.forks.is_empty()) => {
             let advice = format!(
@@ -396,7 +396,7 @@ async fn with_records(source: &Source, listed: &Topics, mut items: Vec<Item>) ->
         && let Ok(starts) = source.offsets(&theirs, Bound::Start).await
         && let Ok(mut ends) = source.offsets(&theirs, Bound::HighWatermark).await
     {
-        ends.retain(|place, end| starts.get(place) != Some(&*end));
+        ends.retain(|topic_partition, end| starts.get(topic_partition) != Some(&*end));
         items.retain(|it| ends.keys().any(|(topic, _)| it.topics.contains(topic)));
     }
     items
@@ -414,7 +414,7 @@ pub(super) async fn latecomers(task: &Task, source: &Source) -> Result<Vec<Item>
     });
     let cause =
         "only the source has it, and this mirror is cut over; to copy it, create another mirror";
-    items.extend(new.map(|it| Item::of_topic(Standing::Noted, "topic", &it.name, cause)));
+    items.extend(new.map(|it| Item::of_topic(ItemState::Noted, "topic", &it.name, cause)));
     Ok(items)
 }
 
@@ -459,7 +459,7 @@ async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
         if !image.is_alive(node)
             || !task
                 .node
-                .ask_controller(async move |it| {
+                .call_controller(async move |it| {
                     Ok(it.wait_taken_up(node, applied, RETRY_TIMEOUT).await)
                 })
                 .await?
@@ -486,7 +486,7 @@ pub(super) async fn propose(task: &Task, command: Command) -> Result<BTreeMap<St
         Vec::new()
     };
     let outcomes: Vec<_> =
-        match task.node.ask_controller(async |it| it.propose(command).await).await? {
+        match task.node.call_controller(async |it| it.propose(command).await).await? {
             Response::CreateTopics(all) => {
                 all.into_iter().map(|it| (it.name, it.outcome.map(drop))).collect()
             }

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
-use purlin_metadata::state::mirror::{Phase, Place};
+use purlin_metadata::state::mirror::{PartitionId, Phase};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const CONCURRENCY: usize = 4;
 
 #[derive(Debug)]
 struct Job {
-    asked: Instant,
+    requested_at: Instant,
     outcome: watch::Receiver<Verification>,
 }
 
@@ -35,7 +35,7 @@ impl Jobs {
     /// Those that are still asked for.
     fn live(&self) -> MutexGuard<'_, BTreeMap<i32, Job>> {
         let mut jobs = self.0.lock();
-        jobs.retain(|_, it| it.asked.elapsed() < STALL_TIMEOUT);
+        jobs.retain(|_, it| it.requested_at.elapsed() < STALL_TIMEOUT);
         jobs
     }
 }
@@ -43,7 +43,7 @@ impl Jobs {
 /// The state of the verification over all nodes.
 pub(super) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Result<Verification> {
     let (image, chosen) = (task.node.image(), Names::new(patterns));
-    let mut led = BTreeMap::<_, Vec<Place>>::new();
+    let mut led = BTreeMap::<_, Vec<PartitionId>>::new();
     for (topic, _) in
         image.state().mirrored(&task.name).filter(|(it, _)| chosen.selects(it.name.as_str()))
     {
@@ -55,8 +55,8 @@ pub(super) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Resul
         }
     }
     let mut all = Verification { is_done: true, ..Default::default() };
-    for part in join_all(led.into_iter().map(|(node, places)| {
-        peers::call(task, node, move |reply| Call::Verify(id, places, reply))
+    for part in join_all(led.into_iter().map(|(node, partition_ids)| {
+        peers::call(task, node, move |reply| Call::Verify(id, partition_ids, reply))
     }))
     .await
     {
@@ -71,20 +71,20 @@ pub(super) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Resul
     Ok(all)
 }
 
-pub(super) fn poll(task: &Task, id: i32, places: Vec<Place>) -> Result<Verification> {
+pub(super) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Result<Verification> {
     let mut jobs = task.node.verifications.live();
     if let Some(job) = jobs.get_mut(&id) {
-        job.asked = Instant::now();
+        job.requested_at = Instant::now();
         return Ok(job.outcome.borrow().clone());
     }
     if jobs.values().filter(|it| !it.outcome.borrow().is_done).count() >= JOBS_MAX {
         return fail("too many verifications are running; try again later");
     }
     let (report, outcome) = watch::channel(Verification::default());
-    jobs.insert(id, Job { asked: Instant::now(), outcome });
+    jobs.insert(id, Job { requested_at: Instant::now(), outcome });
     let (own, node, progress) = (task.clone(), Arc::clone(&task.node), report.clone());
     let mut work =
-        on_thread(move || async move { run(&own, places, &progress).await }.boxed_local());
+        on_thread(move || async move { run(&own, partition_ids, &progress).await }.boxed_local());
     spawn::spawn("mirror verification", async move {
         while node.verifications.live().contains_key(&id) {
             let Ok(ended) = timeout(Duration::from_secs(1), &mut work).await else { continue };
@@ -101,21 +101,21 @@ pub(super) fn poll(task: &Task, id: i32, places: Vec<Place>) -> Result<Verificat
 
 async fn run(
     task: &Task,
-    mut places: Vec<Place>,
+    mut partition_ids: Vec<PartitionId>,
     report: &watch::Sender<Verification>,
 ) -> Result<()> {
-    logs::await_leadership(&task.node, &places).await;
+    logs::await_leadership(&task.node, &partition_ids).await;
     let (source, image, records) = (Source::of(task).await?, task.node.image(), Cell::new(0));
     // A team that has moved may delete its old topic, which leaves nothing to compare.
     let listed = source.topics(None).await?;
-    let is_cleaned_up = |(id, _): &mut Place| {
+    let is_cleaned_up = |(id, _): &mut PartitionId| {
         let found = image.topic_by_id(*id).zip(image.state().mirrors().link(*id));
         found.is_some_and(|(topic, link)| {
             link.phase == Phase::Open
                 && same_topic(&listed, topic.name.as_str(), link.source_id).is_err()
         })
     };
-    let skipped = places.extract_if(.., is_cleaned_up).count();
+    let skipped = partition_ids.extract_if(.., is_cleaned_up).count();
     report.send_modify(|it| it.partitions = skipped);
     let progress = |more| {
         records.set(records.get() + more);
@@ -123,15 +123,19 @@ async fn run(
             report.send_modify(|it| it.records = records.get());
         }
     };
-    let compare = async |place| (place, compare::partition(task, &source, place, &progress).await);
-    let mut outcomes = futures::stream::iter(places).map(compare).buffer_unordered(CONCURRENCY);
-    while let Some((place, outcome)) = outcomes.next().await {
-        let difference = status::stop_of(task, place)
+    let compare = async |partition_id| {
+        (partition_id, compare::partition(task, &source, partition_id, &progress).await)
+    };
+    let mut outcomes =
+        futures::stream::iter(partition_ids).map(compare).buffer_unordered(CONCURRENCY);
+    while let Some((partition_id, outcome)) = outcomes.next().await {
+        let difference = status::stop_of(task, partition_id)
             .or(outcome.map_or_else(|error| Some(error.0), |found| found.map(|it| it.to_string())));
         report.send_modify(|it| {
             (it.partitions, it.records) = (it.partitions + 1, records.get());
-            it.differences
-                .extend(difference.map(|text| format!("{}: {text}", status::label(&image, place))));
+            it.differences.extend(
+                difference.map(|text| format!("{}: {text}", status::label(&image, partition_id))),
+            );
         });
         if report.borrow().differences.len() >= DIFFERENCES_MAX {
             break;

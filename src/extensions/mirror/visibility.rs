@@ -1,7 +1,7 @@
 //! Finds out what the source hides from the mirror's login. Its lists omit such items without a word.
 
 use super::Result;
-use super::items::{Item, Standing};
+use super::items::{Item, ItemState};
 use super::source::{Source, is_denied};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -73,13 +73,13 @@ fn probes(settings: &Settings, denials: &[Acl]) -> BTreeMap<String, String> {
 pub(super) async fn topics(source: &Source) -> Result<Vec<Item>> {
     let probes = probes(&source.settings, &denials(source).await?.unwrap_or_default());
     let names = Vec::from_iter(probes.keys().map(String::as_str));
-    let response = source.cluster.ask_any(&requests::metadata(Some(&names), false)).await?;
+    let response = source.cluster.call_any(&requests::metadata(Some(&names), false)).await?;
     let denied =
         response.topics.iter().filter(|it| it.error_code == ErrorCode::TopicAuthorizationFailed);
     let hidden = denied.filter_map(|it| probes.get_key_value(it.name.as_deref()?));
     let item = |(name, pattern): (&String, &String)| match name == pattern {
         true => Item::of_topic(
-            Standing::LeftOut,
+            ItemState::LeftOut,
             "topic",
             name,
             "it is hidden from the mirror's user; allow it Read on the topic",

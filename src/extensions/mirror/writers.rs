@@ -4,7 +4,7 @@
 //! timestamps show those pauses. Producers choose the timestamps, so the director also watches the ends.
 
 use super::Result;
-use super::items::{Item, Standing};
+use super::items::{Item, ItemState};
 use super::source::{Source, Topics};
 use futures::future::try_join_all;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
@@ -85,7 +85,7 @@ impl Rhythm {
         let cause = format!(
             "a producer looks alive: '{topic}' was written about every {pause} s, and last about {silence} s ago; stop it, and wait {wait} s"
         );
-        Item::of_topic(Standing::LeftOut, "producer", topic, cause)
+        Item::of_topic(ItemState::LeftOut, "producer", topic, cause)
     }
 }
 
@@ -151,11 +151,11 @@ async fn first_writes(
     let parts = by_leader
         .iter()
         .flat_map(|(node, rows)| rows.chunks(PARTITIONS_PER_REQUEST).map(|it| (*node, it)));
-    let ask = async |(node, rows)| {
+    let query = async |(node, rows)| {
         session.call(node, &requests::list_offsets(rows, time, BROKER_TIMEOUT_MS)).await
     };
     let mut found = Vec::new();
-    for topic in try_join_all(parts.map(ask)).await?.into_iter().flat_map(|it| it.topics) {
+    for topic in try_join_all(parts.map(query)).await?.into_iter().flat_map(|it| it.topics) {
         for row in topic.partitions {
             bulk::check(row.error_code, None, || format!("the recent writes of '{}'", topic.name))?;
             if row.timestamp >= time {

@@ -54,7 +54,7 @@ pub(super) enum Past {
     /// It has had the events of a pipeline that was deleted. `is_erased` if the topic was deleted too.
     Predecessor { is_erased: bool },
     /// This other pipeline writes the same table to it.
-    Rival(String),
+    CompetingWriter(String),
 }
 
 /// One source's access to the notes.
@@ -111,7 +111,7 @@ impl Captures {
         for (capture, note) in of_table.into_iter().filter(|(other, _)| other.topic == own.topic) {
             if capture != own && note.is_current && exists(&self.cluster, &capture.pipeline).await?
             {
-                return Ok(Past::Rival(capture.pipeline.clone()));
+                return Ok(Past::CompetingWriter(capture.pipeline.clone()));
             }
             if past != (Past::Predecessor { is_erased: false }) {
                 past = Past::Predecessor { is_erased: self.is_erased(&own.topic, note).await? };

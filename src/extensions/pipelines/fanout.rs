@@ -29,7 +29,7 @@ const FANOUT_PENDING_BYTES_MAX: usize = 128 << 20;
 const TOPIC_PLACEHOLDER: &str = "{topic}";
 
 /// The settings that may have a placeholder. The first that is set names the table.
-const PLACES: [&str; 3] = ["url", "table", "location"];
+const TARGET_KEYS: [&str; 3] = ["url", "table", "location"];
 
 /// The sinks' settings, by topic. There is at least one.
 pub(super) struct Fanout(BTreeMap<String, Branch>);
@@ -47,7 +47,7 @@ impl Fanout {
         topics: &[String],
         parse: Parse<dyn SinkConnector>,
     ) -> Result<Option<Self>, Error> {
-        let named = PLACES.into_iter().find_map(|key| Some((key, settings.peek(key)?)));
+        let named = TARGET_KEYS.into_iter().find_map(|key| Some((key, settings.peek(key)?)));
         let is_template = |text: &str| {
             [TABLE_PLACEHOLDER, TOPIC_PLACEHOLDER].iter().any(|mark| text.contains(mark))
         };
@@ -62,20 +62,21 @@ impl Fanout {
         let (mut branches, mut names) = (BTreeMap::new(), BTreeMap::new());
         for topic in topics {
             // In a shared location, a catalog's upkeep takes the files of other tables for orphans.
-            for (key, text) in PLACES.into_iter().filter_map(|key| Some((key, settings.peek(key)?)))
+            for (key, text) in
+                TARGET_KEYS.into_iter().filter_map(|key| Some((key, settings.peek(key)?)))
             {
                 // Catalogs and file systems may ignore case.
                 if let Some(other) = names.insert((key, expand(text, topic).to_lowercase()), topic)
                 {
-                    let place = if key == "location" { "directory" } else { "table" };
+                    let target_kind = if key == "location" { "directory" } else { "table" };
                     let cause = format!(
-                        "gives topics {other} and {topic} the same {place}; write {TOPIC_PLACEHOLDER} for \
+                        "gives topics {other} and {topic} the same {target_kind}; write {TOPIC_PLACEHOLDER} for \
                          a topic's whole name, or use two pipelines"
                     );
                     return Err(settings.invalid(key, cause));
                 }
             }
-            let mut own = settings.rewritten(&PLACES, |text| expand(text, topic));
+            let mut own = settings.rewritten(&TARGET_KEYS, |text| expand(text, topic));
             own.string("type")?;
             let connector = parse(&mut own)?;
             own.finish()?;
@@ -290,9 +291,9 @@ struct Upkeep {
 }
 
 impl Outlets {
-    fn place(&self, topic: &str) -> usize {
-        let place = self.outlets.binary_search_by(|outlet| outlet.topic.as_str().cmp(topic));
-        place.expect("invariant: each source topic has a sink")
+    fn outlet_index(&self, topic: &str) -> usize {
+        let outlet_index = self.outlets.binary_search_by(|outlet| outlet.topic.as_str().cmp(topic));
+        outlet_index.expect("invariant: each source topic has a sink")
     }
 
     fn report(&self) {
@@ -312,8 +313,8 @@ impl Sink for Outlets {
     }
 
     fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>> {
-        let place = self.place(&partition.topic);
-        self.outlets[place].sink.bookmark(partition)
+        let outlet_index = self.outlet_index(&partition.topic);
+        self.outlets[outlet_index].sink.bookmark(partition)
     }
 
     fn write<'a>(
@@ -324,10 +325,10 @@ impl Sink for Outlets {
         Box::pin(async move {
             let mut shares = vec![(Vec::new(), Vec::new()); self.outlets.len()];
             for (index, record) in records.iter().enumerate() {
-                shares[self.place(topic_of(record))].0.push(index);
+                shares[self.outlet_index(topic_of(record))].0.push(index);
             }
             for advance in advances {
-                shares[self.place(&advance.partition.topic)].1.push(advance.clone());
+                shares[self.outlet_index(&advance.partition.topic)].1.push(advance.clone());
             }
             for (outlet, (indexes, advances)) in std::iter::zip(&mut self.outlets, shares) {
                 outlet.write(records, &indexes, advances).await?;
@@ -340,7 +341,7 @@ impl Sink for Outlets {
 
     fn has_passed(&self, record: &Record) -> bool {
         let Origin::Topic { topic, partition, offset } = &record.origin else { return false };
-        let mut advances = self.outlets[self.place(topic)].advances.iter();
+        let mut advances = self.outlets[self.outlet_index(topic)].advances.iter();
         // A partition's own advance precedes those of its ancestors.
         advances.find(|it| it.partition.index == *partition).is_some_and(|it| *offset < it.to.0)
     }
@@ -369,10 +370,10 @@ impl Sink for Outlets {
             if self.upkeep.waiting.is_empty() || self.upkeep.is_last != is_last {
                 self.upkeep = Upkeep { waiting: (0..self.outlets.len()).collect(), is_last };
             }
-            if let Some(place) = self.upkeep.waiting.pop_front() {
-                let Outlet { sink, topic, .. } = &mut self.outlets[place];
+            if let Some(outlet_index) = self.upkeep.waiting.pop_front() {
+                let Outlet { sink, topic, .. } = &mut self.outlets[outlet_index];
                 if sink.upkeep(is_last).await.map_err(|error| about(topic, error))? {
-                    self.upkeep.waiting.push_back(place);
+                    self.upkeep.waiting.push_back(outlet_index);
                 }
             }
             self.report();

@@ -63,6 +63,6 @@ pub use report::State;
 pub use report::{Status, Stuck, StuckRecord};
 pub use run::Options;
 pub use run::Runner;
-pub use run::sample::judge as judge_sample;
+pub use run::sample::check_rejections as check_sample_rejections;
 pub use settings::{LiveSecret, Secret, Settings};
 pub use store::STATE_TOPIC;

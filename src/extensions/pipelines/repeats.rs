@@ -75,11 +75,11 @@ impl Repeats {
                 )));
             }
             let known = self.checked.iter().position(|(name, _)| name == topic);
-            let place = known.unwrap_or(self.checked.len());
+            let index = known.unwrap_or(self.checked.len());
             if known.is_none() {
                 self.checked.push((topic.clone(), Box::pin(self.check(topic)).await?));
             }
-            if self.checked[place].1.get(*partition as usize).is_some_and(|end| *offset < end.0) {
+            if self.checked[index].1.get(*partition as usize).is_some_and(|end| *offset < end.0) {
                 return Err(Error::Fatal(format!(
                     "the source has sent all rows of a table again, and the first records of topic \
                      {topic} were gone before this pipeline began; set repeated_rows = \"write\" in \
@@ -104,7 +104,7 @@ impl Repeats {
         if self.is_requested {
             return Ok(Vec::new());
         }
-        let doubt = match topics::find(&self.cluster, topic).await? {
+        let reason = match topics::find(&self.cluster, topic).await? {
             Some(found) if found.is_compacted => {
                 format!("in the compacted topic {topic} they replace earlier events")
             }
@@ -114,7 +114,7 @@ impl Repeats {
             _ => return self.backlog(topic).await,
         };
         Err(Error::Fatal(format!(
-            "the source has sent all rows of a table again, and {doubt}; set repeated_rows = \"skip\" \
+            "the source has sent all rows of a table again, and {reason}; set repeated_rows = \"skip\" \
              in [source] if this pipeline has read those events, and otherwise repeated_rows = \"write\""
         )))
     }

@@ -12,7 +12,7 @@ use purlin_base::protocol::records::Header;
 use purlin_client_core::Cluster;
 use purlin_records::schema_client::{self as schemas, Outside, Registry, Selector};
 use purlin_records::typed::{Decoder, Encoder, NumberFormats, Part, Written, csv};
-use purlin_schema::{Allowance, CellFormat, Format, Framed, Input, SchemaId};
+use purlin_schema::{CellFormat, Format, Framed, Input, SchemaId, WorkBudget};
 use std::sync::{Arc, Once};
 
 /// The sections `[decode]`, `[encode]` and `[schema_registry]`.
@@ -336,7 +336,7 @@ impl Codec<'_> {
                 }
                 _ => Input::Json(json),
             };
-            match encoder.encode(*part, input, &Allowance::unlimited()) {
+            match encoder.encode(*part, input, &WorkBudget::unlimited()) {
                 Ok(encoded) => {
                     if let Some(warning) = encoded.warning {
                         self.warned

@@ -63,7 +63,7 @@ impl Call {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Forwarded<C>(C, Reply<Result<Answer, Error>>);
+struct Forwarded<C>(C, Reply<Result<ForwardResponse, Error>>);
 
 impl Message for Forwarded<&Call> {
     const SERVICE: Service = Service::Registry;
@@ -74,12 +74,12 @@ impl Message for Forwarded<&Call> {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum ForwardResponse {
     Body(String),
     Found(Found),
 }
 
-impl Answer {
+impl ForwardResponse {
     pub(super) fn into_body(self) -> Result<String, Error> {
         let Self::Body(body) = self else { return Err(out_of_kind()) };
         Ok(body)
@@ -121,12 +121,12 @@ impl Registry {
         call: Call,
         needs: Needs,
         deadline: Instant,
-    ) -> Result<Answer, Error> {
+    ) -> Result<ForwardResponse, Error> {
         let pause = Duration::from_millis(RETRY_MS);
         loop {
             let attempt = timeout_at(deadline, self.attempt(&call, needs, deadline)).await;
             let error = match attempt.map_err(|_| timed_out())? {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             let is_repeatable = match error.code {
@@ -141,7 +141,12 @@ impl Registry {
         }
     }
 
-    async fn attempt(&self, call: &Call, needs: Needs, deadline: Instant) -> Result<Answer, Error> {
+    async fn attempt(
+        &self,
+        call: &Call,
+        needs: Needs,
+        deadline: Instant,
+    ) -> Result<ForwardResponse, Error> {
         let slots = match needs {
             Needs::Read => &self.slots.0[0],
             Needs::Lookup => &self.slots.0[1],

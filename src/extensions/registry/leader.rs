@@ -1,7 +1,7 @@
 //! Runs a call on the leader.
 
 use super::access::Rights;
-use super::forward::{Answer, Call};
+use super::forward::{Call, ForwardResponse};
 use super::route::{Needs, Op, Route};
 use super::{Registry, to_json, validation};
 use crate::limits::{COMPUTATIONS_MAX, RESPONSE_BYTES_MAX};
@@ -23,21 +23,21 @@ const SUBJECT_LOCKS: usize = 64;
 /// Bounds the slow work of a node.
 #[derive(Debug)]
 pub(super) struct Work {
-    pub(super) parsing: Lane,
+    pub(super) parsing: WorkerPool,
     /// Separate, so that slow comparisons do not delay reads.
-    pub(super) reading: Lane,
+    pub(super) reading: WorkerPool,
     subjects: [Mutex<()>; SUBJECT_LOCKS],
 }
 
 /// A few threads of the blocking pool.
 #[derive(Debug)]
-pub(super) struct Lane(Turns);
+pub(super) struct WorkerPool(Turns);
 
 impl Default for Work {
     fn default() -> Self {
-        let lane = || Lane(Turns::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX));
+        let pool = || WorkerPool(Turns::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX));
         let subjects = std::array::from_fn(|_| Mutex::new(()));
-        Self { parsing: lane(), reading: lane(), subjects }
+        Self { parsing: pool(), reading: pool(), subjects }
     }
 }
 
@@ -48,7 +48,7 @@ impl Work {
     }
 }
 
-impl Lane {
+impl WorkerPool {
     pub(super) async fn run<T: Send + 'static>(
         &self,
         owner: &str,
@@ -134,7 +134,7 @@ impl Registry {
         view: &View,
         call: &Call,
         deadline: Instant,
-    ) -> Result<Answer, Error> {
+    ) -> Result<ForwardResponse, Error> {
         let (caller, request) = match call {
             Call::Api { caller, request } | Call::ApiWithGroups { caller, request, .. } => {
                 (caller, request)
@@ -144,7 +144,7 @@ impl Registry {
                 // A miss is certain only on the current leader.
                 let is_hit = found.as_ref().is_ok_and(|found| lookup.is_settled_by(found));
                 view.confirm(!is_hit).await?;
-                return found.map(Answer::Found);
+                return found.map(ForwardResponse::Found);
             }
         };
         let route = Route::parse(&request.method, &request.path)?;
@@ -171,7 +171,7 @@ impl Registry {
         if body.len() > RESPONSE_BYTES_MAX {
             return Err(response_too_large());
         }
-        Ok(Answer::Body(body))
+        Ok(ForwardResponse::Body(body))
     }
 }
 

@@ -115,12 +115,12 @@ impl Registry {
 
     /// Answers a client's request.
     async fn serve(&self, session: &Session, request: Request) -> Reply {
-        let result = self.answer(session, request).await;
+        let result = self.serve_request(session, request).await;
         self.status.count(result.as_ref().err());
         reply(result)
     }
 
-    async fn answer(&self, session: &Session, request: Request) -> Result<String, Error> {
+    async fn serve_request(&self, session: &Session, request: Request) -> Result<String, Error> {
         let route = Route::parse(&request.method, &request.path)?;
         let is_enabled = self.url.is_some() || self.has_topic();
         if !is_enabled && !matches!(route.op, Op::Export | Op::Import | Op::Probe(Probe::Url)) {
@@ -142,7 +142,7 @@ impl Registry {
         let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
         let call = Call::api(caller, request);
         let result = self.on_leader(call, route.needs(), deadline).await;
-        let result = result.and_then(forward::Answer::into_body);
+        let result = result.and_then(forward::ForwardResponse::into_body);
         // A user's own costly requests can time out on a registry that works.
         if !(self.policy.restricts(&session.principal)
             && result.as_ref().is_err_and(|it| it.code == code::TIMEOUT))

@@ -404,10 +404,10 @@ impl Task<'_> {
             Err(_) if self.view.read(is_held)? => Vec::new(),
             Err(error) => return Err(error.clone()),
         };
-        let mut verdict = json!({ "is_compatible": messages.is_empty() });
+        let mut result = json!({ "is_compatible": messages.is_empty() });
         if self.route.flag("verbose") {
-            verdict["messages"] = messages.into();
+            result["messages"] = messages.into();
         }
-        Ok(verdict.to_string())
+        Ok(result.to_string())
     }
 }

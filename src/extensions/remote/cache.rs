@@ -28,7 +28,7 @@ const CACHE_HOLD_MS: u64 = 5_000;
 /// How long an unused block stays cached.
 const CACHE_IDLE_MS: u64 = 30_000;
 /// How long a download waits for memory before its reader has to ask again.
-const ROOM_WAIT_MS: u64 = 1_000;
+const MEMORY_WAIT_MS: u64 = 1_000;
 /// How long a failed download is reported before it is tried again.
 const FAILURE_MS: u64 = 1_000;
 
@@ -279,7 +279,7 @@ impl<T> Load<T> {
                 let _ = timeout(step, cache.freed.notified()).await;
             }
         };
-        if timeout(Duration::from_millis(ROOM_WAIT_MS), admission).await.is_err() {
+        if timeout(Duration::from_millis(MEMORY_WAIT_MS), admission).await.is_err() {
             self.outcome = None;
         } else if let Ok(_permit) =
             timeout(Duration::from_millis(LOAD_WAIT_MS), cache.downloads.acquire()).await

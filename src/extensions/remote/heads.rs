@@ -72,7 +72,7 @@ pub async fn all(
 #[derive(Debug)]
 pub struct Retired {
     pub name: String,
-    pub place: (TopicId, PartitionIndex),
+    pub partition_id: (TopicId, PartitionIndex),
     pub since: TimestampMs,
 }
 
@@ -82,7 +82,7 @@ impl Retired {
         let parse = |name: String| {
             let (head, time) = name.rsplit_once('-')?;
             let ((topic, index, _), since) = (head_id(head)?, TimestampMs(time.parse().ok()?));
-            Some(Self { name, place: (topic, index), since })
+            Some(Self { name, partition_id: (topic, index), since })
         };
         Ok(store.list(directory).await?.into_keys().filter_map(parse).collect())
     }

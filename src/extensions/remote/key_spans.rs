@@ -44,9 +44,9 @@ impl KeySpans {
             (between(run[0], run[2]) as f64 + 1.0) / (between(run[2], span) as f64 + 1.0)
         };
         let runs = self.0.windows(3).map(coarseness).zip(1..);
-        if let Some((_, place)) = runs.min_by(|one, other| one.0.total_cmp(&other.0)) {
-            let later = self.0.remove(place + 1);
-            self.0[place] = self.0[place].join(later);
+        if let Some((_, index)) = runs.min_by(|one, other| one.0.total_cmp(&other.0)) {
+            let later = self.0.remove(index + 1);
+            self.0[index] = self.0[index].join(later);
         }
     }
 

@@ -153,9 +153,9 @@ impl Manifest {
         entry
     }
 
-    /// Replaces the entry at `place` by those of its page.
-    pub fn unfold(&mut self, place: usize, page: &Self) {
-        self.entries.splice(place..=place, page.entries.iter().cloned());
+    /// Replaces the entry at `index` by those of its page.
+    pub fn unfold(&mut self, index: usize, page: &Self) {
+        self.entries.splice(index..=index, page.entries.iter().cloned());
     }
 
     /// Replaces a full run of entries by a page, which the caller must store. The first entry is

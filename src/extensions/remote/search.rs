@@ -22,24 +22,24 @@ impl Source {
         self.best(target, offsets, |_, offset| (TimestampMs::NONE, Reverse(offset))).await
     }
 
-    /// The first record among `offsets` with their largest timestamp, if that is at least `floor`.
+    /// The first record among `offsets` with their largest timestamp, if that is at least `min_timestamp`.
     pub async fn newest(
         &self,
-        floor: TimestampMs,
+        min_timestamp: TimestampMs,
         offsets: &Range<Offset>,
     ) -> Result<Option<Found>, Error> {
-        self.best(floor, offsets, |timestamp, offset| (timestamp, Reverse(offset))).await
+        self.best(min_timestamp, offsets, |timestamp, offset| (timestamp, Reverse(offset))).await
     }
 
     /// Best-first search: no record ranks above its entry's or batch's largest timestamp and start.
     async fn best(
         &self,
-        floor: TimestampMs,
+        min_timestamp: TimestampMs,
         offsets: &Range<Offset>,
         rank: fn(TimestampMs, Offset) -> (TimestampMs, Reverse<Offset>),
     ) -> Result<Option<Found>, Error> {
         let may_beat = |best: Option<Found>, timestamp, span: Range<Offset>| {
-            timestamp >= floor
+            timestamp >= min_timestamp
                 && span.start.max(offsets.start) < span.end.min(offsets.end)
                 && best.is_none_or(|best| rank(timestamp, span.start) > rank(best.0, best.1))
         };

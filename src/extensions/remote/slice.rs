@@ -32,8 +32,8 @@ pub(super) async fn download(
     let (mut batches, trailer) = futures::try_join!(read(start..end), trailer)?;
     let whole: usize = BatchIter::new(&batches).map_while(Result::ok).map(|it| it.1.len()).sum();
     if batches.len() - whole > batches.len() / WASTE_DIVISOR
-        && let Ok(cut) = BatchHeader::parse(&batches[whole..])
-        && let rest = (end..entry.bytes.min(start + (whole + cut.total_bytes()) as u64))
+        && let Ok(partial) = BatchHeader::parse(&batches[whole..])
+        && let rest = (end..entry.bytes.min(start + (whole + partial.total_bytes()) as u64))
         && !rest.is_empty()
     {
         batches = [batches, read(rest).await?].concat().into();

@@ -228,8 +228,8 @@ impl Store {
         for batch in names.chunks(DELETE_BATCH) {
             self.usage.count(|it| it.deletes += 1);
             // Some stores take a request for each object: allow 100 ms for one.
-            let allowance = batch.len() as u64 * 100 * REQUEST_BYTES_PER_MS_MIN;
-            self.timed(allowance, self.bucket.remove(batch)).await?;
+            let budget_bytes = batch.len() as u64 * 100 * REQUEST_BYTES_PER_MS_MIN;
+            self.timed(budget_bytes, self.bucket.remove(batch)).await?;
         }
         Ok(())
     }

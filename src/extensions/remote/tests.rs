@@ -92,12 +92,12 @@ async fn pages_of_pages_keep_the_manifest_small_and_a_look_up_to_four_requests()
     for _ in 0..100 {
         let offset = random.below(count.unsigned_abs()) as i64;
         assert_eq!(first_batch(&source, offset).await, batch(offset));
-        let mut cut = Manifest::clone(&settled(|| source.manifest()).await.unwrap());
-        while let Some(place) = cut.truncate(Offset(offset)) {
-            let page = settled(|| source.page(&cut.entries()[place])).await.unwrap();
-            cut.unfold(place, &page);
+        let mut truncated = Manifest::clone(&settled(|| source.manifest()).await.unwrap());
+        while let Some(index) = truncated.truncate(Offset(offset)) {
+            let page = settled(|| source.page(&truncated.entries()[index])).await.unwrap();
+            truncated.unfold(index, &page);
         }
-        assert_eq!(cut.bytes(), offset.unsigned_abs() * batch(0).len() as u64);
+        assert_eq!(truncated.bytes(), offset.unsigned_abs() * batch(0).len() as u64);
     }
 }
 

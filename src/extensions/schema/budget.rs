@@ -7,7 +7,7 @@ use std::cell::Cell;
 const STEPS_PER_CHECK: usize = 16 * 1024;
 
 /// The time is for all payloads together, and the memory for each.
-pub struct Allowance<'a> {
+pub struct WorkBudget<'a> {
     bytes_max: usize,
     is_late: &'a dyn Fn() -> bool,
     steps: Cell<usize>,
@@ -21,7 +21,7 @@ pub enum Exceeded {
     Memory,
 }
 
-impl<'a> Allowance<'a> {
+impl<'a> WorkBudget<'a> {
     pub fn new(bytes_max: usize, is_late: &'a dyn Fn() -> bool) -> Self {
         Self { bytes_max, is_late, steps: Cell::new(0), exceeded: Cell::new(None) }
     }

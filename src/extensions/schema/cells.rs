@@ -73,14 +73,14 @@ pub(super) struct Typing<'a> {
     fields: &'a dyn Fields,
     format: &'a CellFormat,
     /// The first cell that is valid, but may be misread.
-    doubt: Option<Mismatch>,
+    warning: Option<Mismatch>,
     /// The first column that no field takes.
     unknown: Option<String>,
 }
 
 impl<'a> Typing<'a> {
     pub(super) fn new(fields: &'a dyn Fields, format: &'a CellFormat) -> Self {
-        Self { fields, format, doubt: None, unknown: None }
+        Self { fields, format, warning: None, unknown: None }
     }
 
     pub(super) fn row(
@@ -110,14 +110,14 @@ impl<'a> Typing<'a> {
                 }
                 continue;
             };
-            let had_doubt = self.doubt.is_some();
+            let had_warning = self.warning.is_some();
             let given = std::mem::replace(cell, Value::Null.into());
             match self.typed(column, given).map_err(|mismatch| mismatch.in_field(name))? {
                 Some(typed) => *cell = typed,
                 None => dropped.push(index),
             }
-            if !had_doubt {
-                self.doubt = self.doubt.take().map(|doubt| doubt.in_field(name));
+            if !had_warning {
+                self.warning = self.warning.take().map(|warning| warning.in_field(name));
             }
         }
         dropped.into_iter().rev().for_each(|index| drop(members.remove(index)));
@@ -134,7 +134,7 @@ impl<'a> Typing<'a> {
     }
 
     pub(super) fn warning(self) -> Option<String> {
-        self.doubt.map(|doubt| Error::from(doubt).to_string())
+        self.warning.map(|warning| Error::from(warning).to_string())
     }
 
     /// Adds the cure to an encoder's error about an unknown column.
@@ -161,8 +161,8 @@ impl<'a> Typing<'a> {
             (_, Some(Empty::Null)) => Value::Null.into(),
             (_, Some(Empty::Absent)) => return Ok(None),
             (Kind::Text, _) if ["\\N", "NULL"].contains(&text) && empty != Empty::Text => {
-                let doubt = format!("{text} is stored as text{}", self.advise_on_null(text));
-                self.doubt.get_or_insert(Mismatch::new(doubt));
+                let warning = format!("{text} is stored as text{}", self.advise_on_null(text));
+                self.warning.get_or_insert(Mismatch::new(warning));
                 cell
             }
             (Kind::Text, _) | (_, Some(Empty::Text)) => cell,
@@ -279,9 +279,10 @@ impl<'a> Typing<'a> {
             (Kind::Timestamp, Some(zone)) => {
                 let (moment, is_uncertain) = moment.in_zone(zone);
                 if is_uncertain {
-                    let doubt =
+                    let warning =
                         "falls in a change of the clocks, and gets the offset from before it";
-                    self.doubt.get_or_insert(Mismatch::new(format!("{} {doubt}", quoted(text))));
+                    self.warning
+                        .get_or_insert(Mismatch::new(format!("{} {warning}", quoted(text))));
                 }
                 moment
             }

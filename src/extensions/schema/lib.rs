@@ -5,8 +5,8 @@
 //! - The stored text of a schema parses, and prints as itself.
 //! - Stack, memory and time are bounded for any schema and payload, by `limits::schema`.
 
-mod allowance;
 mod avro;
+mod budget;
 mod cell_format;
 mod cells;
 mod compatibility;
@@ -25,8 +25,8 @@ mod text;
 mod value;
 mod wire;
 
-pub use allowance::{Allowance, Exceeded};
 pub use avro::Temporal;
+pub use budget::{Exceeded, WorkBudget};
 pub use cell_format::{CellFormat, DecimalMark, Syntax, parse_time_format, parse_time_zone};
 pub use cells::{is_same_name, parse_boolean};
 pub use compatibility::Level;
@@ -184,29 +184,29 @@ impl Schema {
     }
 
     /// Checks that the payload is one whole value of this schema.
-    pub fn validate_within(&self, body: &Body<'_>, allowance: &Allowance<'_>) -> Result<(), Error> {
-        let verdict = match &self.0.model {
-            Model::Avro(avro) => avro.validate(body.payload, allowance),
-            Model::Protobuf(protobuf) => protobuf.validate(body, allowance),
-            Model::Json(json) => json.validate(body.payload, allowance),
+    pub fn validate_within(&self, body: &Body<'_>, budget: &WorkBudget<'_>) -> Result<(), Error> {
+        let result = match &self.0.model {
+            Model::Avro(avro) => avro.validate(body.payload, budget),
+            Model::Protobuf(protobuf) => protobuf.validate(body, budget),
+            Model::Json(json) => json.validate(body.payload, budget),
         };
-        allowance.check().and(verdict)
+        budget.check().and(result)
     }
 
     #[cfg(test)]
     fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
-        self.validate_within(body, &Allowance::unlimited())
+        self.validate_within(body, &WorkBudget::unlimited())
     }
 
     /// The payload as JSON, which encodes to the same value again. Fails if that would take more than
     /// about `bytes_max` beside the result.
     pub fn decode_within(&self, body: &Body<'_>, bytes_max: usize) -> Result<Json, Error> {
-        let allowance = Allowance::new(bytes_max, &|| false);
+        let budget = WorkBudget::new(bytes_max, &|| false);
         match &self.0.model {
             Model::Avro(avro) => avro.decode(body.payload),
-            Model::Protobuf(protobuf) => protobuf.decode(body, Dialect::Native, &allowance),
+            Model::Protobuf(protobuf) => protobuf.decode(body, Dialect::Native, &budget),
             Model::Json(_) => {
-                json::reserve_tree(body.payload, &allowance)?;
+                json::reserve_tree(body.payload, &budget)?;
                 Ok(document::parse_payload(body.payload)?.compact().into())
             }
         }
@@ -223,7 +223,7 @@ impl Schema {
         id: i32,
         input: Input<'_>,
         path: &[u32],
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Encoded, Error> {
         let message;
         let fields: &dyn cells::Fields = match &self.0.model {
@@ -241,7 +241,7 @@ impl Schema {
                     &document::parse_payload(json)?,
                     json.len(),
                     path,
-                    allowance,
+                    budget,
                 );
             }
             Input::Row { json, key_column, format } => {
@@ -255,7 +255,7 @@ impl Schema {
                 (typing, node, text.len())
             }
         };
-        let encoded = self.encode_node(id, &node, size, path, allowance);
+        let encoded = self.encode_node(id, &node, size, path, budget);
         let Encoded { bytes, warning } = encoded.map_err(|error| typing.explain(error))?;
         Ok(Encoded { bytes, warning: warning.or(typing.warning()) })
     }
@@ -267,7 +267,7 @@ impl Schema {
         node: &document::Node,
         size: usize,
         path: &[u32],
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Encoded, Error> {
         let mut encoded = match &self.0.model {
             Model::Avro(avro) => avro.encode(node, size)?,
@@ -276,8 +276,8 @@ impl Schema {
             }
             Model::Json(schema) => {
                 let bytes = node.compact().into_bytes();
-                let verdict = schema.validate(&bytes, allowance);
-                allowance.check().and(verdict)?;
+                let result = schema.validate(&bytes, budget);
+                budget.check().and(result)?;
                 Encoded { bytes, warning: None }
             }
         };
@@ -287,7 +287,7 @@ impl Schema {
 
     #[cfg(test)]
     fn encode_framed(&self, id: i32, json: &[u8], path: &[u32]) -> Result<Vec<u8>, Error> {
-        Ok(self.encode_within(id, Input::Json(json), path, &Allowance::unlimited())?.bytes)
+        Ok(self.encode_within(id, Input::Json(json), path, &WorkBudget::unlimited())?.bytes)
     }
 
     #[cfg(test)]

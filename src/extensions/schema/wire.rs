@@ -54,7 +54,7 @@ pub struct Body<'a> {
 impl<'a> Framed<'a> {
     /// Reads the id from `header`, the last [`KEY_HEADER`] or [`VALUE_HEADER`], or else from `data`.
     pub fn parse(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Framed<'a>, Error> {
-        let place = if header.is_some() { "the schema header" } else { "the data" };
+        let location = if header.is_some() { "the schema header" } else { "the data" };
         let bytes = header.unwrap_or(data);
         let parsed = match bytes.split_first() {
             Some((&MAGIC_ID, rest)) => rest
@@ -65,13 +65,16 @@ impl<'a> Framed<'a> {
             }
             Some((magic, _)) => {
                 return Err(Error::Payload(format!(
-                    "{place} has no schema id: its first byte is {magic:#04x}, not 0 or 1"
+                    "{location} has no schema id: its first byte is {magic:#04x}, not 0 or 1"
                 )));
             }
             None => None,
         };
         let (id, after_id) = parsed.ok_or_else(|| {
-            Error::Payload(format!("{place} is too short for a schema id: {} bytes", bytes.len()))
+            Error::Payload(format!(
+                "{location} is too short for a schema id: {} bytes",
+                bytes.len()
+            ))
         })?;
         Ok(Framed { id, after_id, bare: header.map(|_| data) })
     }

@@ -165,10 +165,10 @@ impl Admin {
         let mut backoff = self.cluster.backoff();
         loop {
             let connection = self.controller().await?;
-            let answer =
+            let response =
                 self.cluster.unless_gone(&connection, Vec::new, connection.call(request)).await?;
-            if !moved(&answer) || backoff.attempts() >= CONTROLLER_ATTEMPTS_MAX {
-                return Ok(answer);
+            if !moved(&response) || backoff.attempts() >= CONTROLLER_ATTEMPTS_MAX {
+                return Ok(response);
             }
             backoff.wait().await;
             self.cluster.refresh(Some(&[])).await?;
@@ -198,9 +198,9 @@ impl Admin {
             ..CreatableTopicConfig::default()
         };
         let creatable = topic.on_wire(topic.configs.iter().map(config).collect());
-        let answer = self.create_topics(vec![creatable], validate_only).await?;
+        let response = self.create_topics(vec![creatable], validate_only).await?;
         let what = format!("creating topic '{}'", topic.name);
-        let Some(result) = answer.topics.first() else { return Err(left_out(what)) };
+        let Some(result) = response.topics.first() else { return Err(left_out(what)) };
         check(what, result.error_code, result.error_message.as_deref())?;
         Ok(CreatedTopic {
             id: result.topic_id,
@@ -220,9 +220,9 @@ impl Admin {
             replication_factor: None,
             configs: Vec::new(),
         };
-        let answer = self.create_topics(vec![topic.on_wire(Vec::new())], true).await?;
+        let response = self.create_topics(vec![topic.on_wire(Vec::new())], true).await?;
         let what = format!("creating topic '{name}'");
-        let Some(result) = answer.topics.first() else { return Err(left_out(what)) };
+        let Some(result) = response.topics.first() else { return Err(left_out(what)) };
         check(what, result.error_code, result.error_message.as_deref())?;
         let mut values = BTreeMap::new();
         for config in result.configs.iter().flatten() {
@@ -278,13 +278,13 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             ..CreatePartitionsRequest::default()
         };
-        let answer = self
-            .to_controller(&request, |answer| {
-                answer.results.iter().any(|topic| moved(topic.error_code))
+        let response = self
+            .to_controller(&request, |response| {
+                response.results.iter().any(|topic| moved(topic.error_code))
             })
             .await?;
         let what = format!("adding partitions to topic '{name}'");
-        let Some(result) = answer.results.first() else { return Err(left_out(what)) };
+        let Some(result) = response.results.first() else { return Err(left_out(what)) };
         check(what, result.error_code, result.error_message.as_deref())
     }
 
@@ -316,13 +316,13 @@ impl Admin {
         let Configured { resource_type, name, broker, shown } = resource;
         let mut request = requests::describe_configs(resource_type, &[&name], None);
         request.include_documentation = documentation;
-        let answer = match broker {
+        let response = match broker {
             // A broker answers for itself alone.
             Some(node) => self.cluster.broker(node).await?.call(&request).await?,
-            _ => self.cluster.ask_any(&request).await?,
+            _ => self.cluster.call_any(&request).await?,
         };
         let what = format!("the settings of {shown}");
-        let Some(result) = answer.results.first() else { return Err(left_out(what)) };
+        let Some(result) = response.results.first() else { return Err(left_out(what)) };
         check(what, result.error_code, result.error_message.as_deref())?;
         let mut entries: Vec<ConfigEntry> = result
             .configs
@@ -382,21 +382,21 @@ impl Admin {
             validate_only,
             ..IncrementalAlterConfigsRequest::default()
         };
-        let answer = match broker {
+        let response = match broker {
             // A broker takes the changes of its own settings; while it is down, any other does.
             Some(node) => match self.cluster.broker(node).await {
                 Ok(connection) => connection.call(&request).await?,
-                Err(_) => self.cluster.ask_any(&request).await?,
+                Err(_) => self.cluster.call_any(&request).await?,
             },
             _ => {
-                let moved = |answer: &IncrementalAlterConfigsResponse| {
-                    answer.responses.iter().any(|resource| moved(resource.error_code))
+                let moved = |response: &IncrementalAlterConfigsResponse| {
+                    response.responses.iter().any(|resource| moved(resource.error_code))
                 };
                 self.to_controller(&request, moved).await?
             }
         };
         let what = format!("changing settings of {shown}");
-        let Some(result) = answer.responses.first() else { return Err(left_out(what)) };
+        let Some(result) = response.responses.first() else { return Err(left_out(what)) };
         check(what, result.error_code, result.error_message.as_deref())
     }
 
@@ -406,10 +406,10 @@ impl Admin {
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
     pub async fn describe_cluster(&self) -> Result<ClusterInfo, Error> {
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-        let answer = self.cluster.ask_any(&request).await?;
-        let message = answer.error_message.as_deref();
-        check("the cluster".to_owned(), answer.error_code, message)?;
-        let mut brokers: Vec<ClusterBroker> = answer
+        let response = self.cluster.call_any(&request).await?;
+        let message = response.error_message.as_deref();
+        check("the cluster".to_owned(), response.error_code, message)?;
+        let mut brokers: Vec<ClusterBroker> = response
             .brokers
             .iter()
             .map(|broker| ClusterBroker {
@@ -423,9 +423,9 @@ impl Admin {
             })
             .collect();
         brokers.sort_dyn_by_key(|broker| broker.id);
-        let controller = answer.controller_id;
+        let controller = response.controller_id;
         Ok(ClusterInfo {
-            id: answer.cluster_id.to_string(),
+            id: response.cluster_id.to_string(),
             controller: (controller != NodeId::NONE).then_some(controller),
             brokers,
         })

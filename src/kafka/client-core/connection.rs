@@ -98,7 +98,7 @@ struct Open {
 #[derive(Debug)]
 struct Waiting {
     correlation_id: i32,
-    answer: oneshot::Sender<Bytes>,
+    response: oneshot::Sender<Bytes>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -123,7 +123,7 @@ pub struct Pending<R> {
 #[derive(Debug)]
 struct Queued {
     connection: Connection,
-    answer: oneshot::Receiver<Bytes>,
+    response: oneshot::Receiver<Bytes>,
     api: ApiKey,
     version: i16,
     begun: Instant,
@@ -187,7 +187,7 @@ impl Connection {
         });
         let (to_login, responses) = mpsc::channel(1);
         let session = login::Session::new(responses);
-        let reading = read_answers(shared.clone(), read, to_login, stopped.clone());
+        let reading = read_responses(shared.clone(), read, to_login, stopped.clone());
         let writing = write_requests(shared.clone(), write, session, queue, stopped);
         // The tasks end by themselves; nobody has to join them.
         drop(spawn::spawn("client-read", reading));
@@ -212,11 +212,11 @@ impl Connection {
             let error_code = frame.get(4..6).map(|mut code| code.get_i16());
             let unsupported = error_code == Some(ErrorCode::UnsupportedVersion.to_i16());
             // Whoever does not know the version answers in version 0.
-            let answer_version = if unsupported { 0 } else { version };
-            let answer: ApiVersionsResponse =
-                decode_answer::<ApiVersionsRequest>(self.address(), frame, answer_version)?;
-            if answer.error_code == ErrorCode::None {
-                let ranges = answer
+            let response_version = if unsupported { 0 } else { version };
+            let response: ApiVersionsResponse =
+                parse_response::<ApiVersionsRequest>(self.address(), frame, response_version)?;
+            if response.error_code == ErrorCode::None {
+                let ranges = response
                     .api_keys
                     .iter()
                     .map(|api| (api.api_key, (api.min_version, api.max_version)))
@@ -226,10 +226,10 @@ impl Connection {
                 return Ok(());
             }
             if !unsupported || version == 0 {
-                return Err(Error::refused("version exchange", answer.error_code, None));
+                return Err(Error::refused("version exchange", response.error_code, None));
             }
             let own = ApiKey::ApiVersions.to_i16();
-            let named = answer.api_keys.iter().find(|api| api.api_key == own);
+            let named = response.api_keys.iter().find(|api| api.api_key == own);
             let offered = named.map_or(0, |api| api.max_version);
             version = if (0..version).contains(&offered) { offered } else { 0 };
         }
@@ -380,7 +380,7 @@ impl Connection {
                 error
             })?,
         };
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         {
             let mut open = self.lock_open();
             if self.is_closed() {
@@ -393,11 +393,11 @@ impl Connection {
                 .outgoing
                 .try_send(Outgoing { chunks, written: None })
                 .map_err(|_| self.disconnected())?;
-            open.waiting.push_back(Waiting { correlation_id, answer: sender, _permit: permit });
+            open.waiting.push_back(Waiting { correlation_id, response: sender, _permit: permit });
         }
         Ok(Queued {
             connection: self.clone(),
-            answer,
+            response,
             api,
             version,
             begun: Instant::now(),
@@ -439,13 +439,13 @@ impl<R: Request> Pending<R> {
         let version = self.queued.version;
         let address = self.queued.connection.address().clone();
         let frame = self.queued.frame().await?;
-        decode_answer::<R>(&address, frame, version)
+        parse_response::<R>(&address, frame, version)
     }
 }
 
 impl Queued {
     async fn frame(self) -> Result<Bytes, Error> {
-        match tokio::time::timeout_at(self.begun + self.timeout, self.answer).await {
+        match tokio::time::timeout_at(self.begun + self.timeout, self.response).await {
             Ok(Ok(frame)) => Ok(frame),
             Ok(Err(_)) => Err(self.connection.disconnected()),
             Err(_) => {
@@ -461,7 +461,7 @@ impl Queued {
     }
 }
 
-fn decode_answer<R: Request>(
+fn parse_response<R: Request>(
     address: &Address,
     frame: Bytes,
     version: i16,
@@ -536,7 +536,7 @@ fn words(error: &io::Error) -> String {
     }
 }
 
-async fn read_answers(
+async fn read_responses(
     shared: Arc<Shared>,
     read: ReadHalf,
     to_login: mpsc::Sender<login::Response>,
@@ -640,12 +640,12 @@ fn hand_over(shared: &Shared, frame: Bytes, is_pipe: bool) -> Result<(), String>
     let correlation_id = (&frame[..4]).get_i32();
     let waiting = {
         let mut open = shared.open.lock().expect("invariant: nothing panics under this lock");
-        let place = open.waiting.iter().position(|it| it.correlation_id == correlation_id);
-        place.filter(|place| *place == 0 || is_pipe).and_then(|place| open.waiting.remove(place))
+        let index = open.waiting.iter().position(|it| it.correlation_id == correlation_id);
+        index.filter(|index| *index == 0 || is_pipe).and_then(|index| open.waiting.remove(index))
     };
     let unexpected = || format!("a response with unexpected correlation id {correlation_id}");
     // Whoever gave up waiting does not want it any more.
-    let _ = waiting.ok_or_else(unexpected)?.answer.send(frame);
+    let _ = waiting.ok_or_else(unexpected)?.response.send(frame);
     Ok(())
 }
 

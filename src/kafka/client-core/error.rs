@@ -178,8 +178,8 @@ struct Listed<'a>(&'a [Unread]);
 
 impl fmt::Display for Listed<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, one) in self.0.iter().take(LISTED_MAX).enumerate() {
-            let separator = if place == 0 { "" } else { ", " };
+        for (index, one) in self.0.iter().take(LISTED_MAX).enumerate() {
+            let separator = if index == 0 { "" } else { ", " };
             let Unread { topic, partition, read, end } = one;
             write!(f, "{separator}{topic}-{partition} from offset {read} to {end}")?;
         }

@@ -73,7 +73,8 @@ impl Source {
             unknown_tagged_fields: tagged(Vec::new()),
             ..Default::default()
         };
-        let response = coordinator.ask(&request, 1..=i16::MAX, timeout, |it| it.error_code).await?;
+        let response =
+            coordinator.send_request(&request, 1..=i16::MAX, timeout, |it| it.error_code).await?;
         self.check(None, response.error_code, response.error_message.as_deref())
     }
 

@@ -6,7 +6,7 @@ use super::group::Groups;
 use super::runtime::Runtime;
 use super::{Coordinators, OFFSETS_TOPIC};
 use crate::limits::backup::CATALOG_CALL_MS;
-use crate::limits::share::SURVEY_MS_MAX;
+use crate::limits::share::LISTING_WAIT_MS_MAX;
 use futures::future::join_all;
 use purlin_admin_api::positions::{OffsetsCursor, OffsetsPage, Positions, SharePosition};
 use purlin_base::types::{NodeId, PartitionIndex};
@@ -141,7 +141,7 @@ impl Coordinators {
     async fn export_shares(&self, groups: &[String]) -> Export {
         let mut part = Export::default();
         part.unread_share_groups.extend(groups.iter().cloned());
-        let limit = Duration::from_millis(CATALOG_CALL_MS + SURVEY_MS_MAX);
+        let limit = Duration::from_millis(CATALOG_CALL_MS + LISTING_WAIT_MS_MAX);
         for group in groups {
             let begun = Instant::now();
             let Ok(rows) = timeout(limit, self.shares.progress(group, true)).await else { break };

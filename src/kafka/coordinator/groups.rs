@@ -67,7 +67,7 @@ impl GroupResponse {
 impl From<Effects> for Output<Groups> {
     fn from(effects: Effects) -> Self {
         let plain = |(ticket, response)| (ticket, GroupResponse::Plain(response));
-        let responses = effects.answers.into_iter().map(plain).collect();
+        let responses = effects.responses.into_iter().map(plain).collect();
         Self { records: effects.records, responses, effects: Vec::new() }
     }
 }

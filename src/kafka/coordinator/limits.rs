@@ -55,7 +55,7 @@ pub const GROUP_PATTERN_WORK_PER_STEP: usize = 200_000;
 
 /// Bytes of what one request that names several groups is answered with, roughly; groups beyond are to be
 /// asked for again.
-pub const GROUP_ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
+pub const GROUP_RESPONSE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const _: () = assert!(GROUP_STEP_BYTES < GROUP_BATCH_BYTES_MAX);
 const _: () = assert!(GROUP_COMMIT_BYTES_MAX + GROUP_STEP_BYTES < GROUP_BATCH_BYTES_MAX);

@@ -48,19 +48,20 @@ pub(super) async fn load<M: Machine>(
     let mut next = partition.offsets()?.log_start;
     let mut was_replaced = false;
     while next < end {
-        let answer = partition.read(ReadRequest {
+        let response = partition.read(ReadRequest {
             offset: next,
             bytes_max: GROUP_LOAD_BYTES,
             at_least_one: true,
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: epoch,
         })?;
-        let nothing_left = matches!(answer.records, Records::Ready(_)) && answer.records.is_empty();
+        let nothing_left =
+            matches!(response.records, Records::Ready(_)) && response.records.is_empty();
         if nothing_left {
             // What was there to the end has been compacted away.
             break;
         }
-        let batches = partition.load(answer.records).await?;
+        let batches = partition.load(response.records).await?;
         let replay = move || {
             let next = unpack(&batches, |entry| machine.replay(entry));
             (machine, next)

@@ -15,7 +15,7 @@ use purlin_base::protocol::{ErrorCode, Message as _, Str, Writer};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use purlin_metadata::state::configs::streams::StreamsSettings;
 
-async fn ask(
+async fn send_request(
     Coordinators { groups, .. }: &Coordinators,
     group: &Str,
     request: StreamsRequest,
@@ -39,7 +39,7 @@ pub async fn heartbeat(
 ) -> Result<(StreamsGroupHeartbeatResponse, Vec<InternalTopic>), Refusal> {
     let group = request.group_id.clone();
     let request = StreamsRequest::Heartbeat(Box::new(Heartbeat::new(caller, request, settings)?));
-    match ask(coordinators, &group, request).await? {
+    match send_request(coordinators, &group, request).await? {
         StreamsResponse::Heartbeat(response, missing) => Ok((response, missing)),
         _ => Err(ErrorCode::NotCoordinator.into()),
     }
@@ -50,7 +50,7 @@ pub async fn describe(
     group: &Str,
     with_graph: bool,
 ) -> Result<DescribedStreamsGroup, Refusal> {
-    match ask(coordinators, group, StreamsRequest::Describe { with_graph }).await? {
+    match send_request(coordinators, group, StreamsRequest::Describe { with_graph }).await? {
         StreamsResponse::Described(described) => Ok(described),
         _ => Err(ErrorCode::NotCoordinator.into()),
     }
@@ -67,5 +67,5 @@ pub async fn set_graph(
         topology_epoch: request.topology_epoch,
         graph: writer.into_bytes(),
     };
-    ask(coordinators, &request.group_id, update).await.map(drop)
+    send_request(coordinators, &request.group_id, update).await.map(drop)
 }

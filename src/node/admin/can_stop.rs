@@ -6,7 +6,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use purlin_base::types::NodeId;
 use purlin_http::{Error, Params};
-use purlin_metadata::state::stop_cost::{Answer, Question, Target};
+use purlin_metadata::state::stop_cost::{Question, StopCheckResponse, Target};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -59,26 +59,26 @@ pub(super) async fn respond(
         Err(cause) => return Error::bad_request(cause).into_response(),
     };
     let deadline = Instant::now() + query.wait;
-    let verdict = loop {
-        let answer = match probes.services.get() {
+    let decision = loop {
+        let response = match probes.services.get() {
             Some(services) => {
                 let own = || Target::Nodes(vec![services.broker.node_id()]);
                 let question = Question::new(query.target.clone().unwrap_or_else(own));
                 services.metadata.stop_check(question).await
             }
-            None => Answer::Unknown(probes.stage.to_owned()),
+            None => StopCheckResponse::Unknown(probes.stage.to_owned()),
         };
-        match answer.verdict(query.allows_unavoidable) {
+        match response.decision(query.allows_unavoidable) {
             Err(cause) => return Error::not_found(cause).into_response(),
-            Ok(verdict) if !verdict.waiting_helps || Instant::now() + CHECK_EVERY > deadline => {
-                break verdict;
+            Ok(decision) if !decision.waiting_helps || Instant::now() + CHECK_EVERY > deadline => {
+                break decision;
             }
             Ok(_) => {}
         }
         sleep(CHECK_EVERY).await;
     };
-    let code = if verdict.can_stop { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let body = serde_json::to_string_pretty(&verdict).expect("invariant: plain data");
+    let code = if decision.can_stop { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let body = serde_json::to_string_pretty(&decision).expect("invariant: plain data");
     (code, [(header::CONTENT_TYPE, "application/json")], body + "\n").into_response()
 }
 

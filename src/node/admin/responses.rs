@@ -8,7 +8,7 @@ use axum::response::Response;
 use futures::FutureExt as _;
 use purlin_base::env::turns::Turns;
 use purlin_http::Error;
-use purlin_http_server::NoRoom;
+use purlin_http_server::ResponsePoolBusy;
 use purlin_security::trust::AdminCaller;
 use std::sync::Arc;
 
@@ -23,13 +23,13 @@ const READS_PER_OWNER_MAX: usize = 6;
 
 /// The state of [`bound`].
 #[derive(Clone)]
-pub(super) struct Lanes {
+pub(super) struct ResponseLimiter {
     probes: Arc<Probes>,
     scrapes: Turns,
     reads: Turns,
 }
 
-impl Lanes {
+impl ResponseLimiter {
     pub(super) fn new(probes: Arc<Probes>) -> Self {
         Self {
             probes,
@@ -50,13 +50,13 @@ impl Lanes {
 
 /// Charges each response to the memory budget. It follows the login, so strangers take no turns.
 pub(super) async fn bound(
-    State(lanes): State<Lanes>,
+    State(limiter): State<ResponseLimiter>,
     Extension(caller): Extension<AdminCaller>,
     request: Request,
     next: Next,
 ) -> Response {
     // A node that is starting has nothing large to show.
-    let Some(services) = lanes.probes.services.get() else { return next.run(request).await };
+    let Some(services) = limiter.probes.services.get() else { return next.run(request).await };
     let responses = services.http.admin_responses();
     let user: &str = caller.login.as_ref().map_or("", |login| &login.user);
     let owner = purlin_http_server::owner(user, caller.address.ip());
@@ -66,10 +66,10 @@ pub(super) async fn bound(
         return charged.unwrap_or_else(|cause| Error::response_lost(cause).into_response());
     }
     let (head, _) = request.into_parts();
-    let turns = lanes.turns_of(head.uri.path());
+    let turns = limiter.turns_of(head.uri.path());
     let build = move || {
         let request = Request::from_parts(head.clone(), Body::empty());
-        next.clone().run(request).map(Ok::<_, NoRoom>).boxed()
+        next.clone().run(request).map(Ok::<_, ResponsePoolBusy>).boxed()
     };
     let built = responses.build(&owner, turns, build).await;
     built.unwrap_or_else(|cause| Error::from(cause).into_response())

@@ -1,7 +1,7 @@
 //! Audits the partitions that this node leads, pass after pass, at the configured rate.
 
 use super::compare::Pace;
-use super::{Auditor, Place};
+use super::{Auditor, PartitionId};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::{pulse, rng};
 use purlin_settings::broker::{AUDIT_BYTES_PER_SECOND, AUDIT_INTERVAL_MS};
@@ -45,8 +45,8 @@ impl Auditor {
         // A pass can take days, so after restarts it must not always begin with the same partitions.
         let first = rng::positive_i32().unsigned_abs() as usize % led.len().max(1);
         led.rotate_left(first);
-        for place in led {
-            self.audit(place, false, &pacer).await;
+        for partition_id in led {
+            self.audit(partition_id, false, &pacer).await;
             let pause_ms = self.sessions.charge(PARTITION_COST_BYTES, self.rate()?);
             sleep(Duration::from_millis(pause_ms)).await;
         }
@@ -54,7 +54,7 @@ impl Auditor {
     }
 
     /// The replicated partitions that this node leads.
-    fn led(&self) -> Vec<Place> {
+    fn led(&self) -> Vec<PartitionId> {
         let (image, mut led) = (self.host.metadata.image(), Vec::new());
         for topic in image.topics() {
             let ours = topic.partitions().filter(|(_, one)| {

@@ -1,8 +1,8 @@
 //! The leader's side of an audit: it picks the offsets, collects the digests, and concludes.
 
 use super::Auditor;
-use super::messages::{Answer, AuditId, Call, Conclusion, Method, Response, Step, View};
-use super::tally::{Tally, Verdict, is_unanimous};
+use super::messages::{AuditId, Call, CallResult, Conclusion, Method, Response, Step, View};
+use super::tally::{Tally, TallyResult, is_unanimous};
 use crate::limits::audit::PAUSE_MS_MAX;
 use futures::future::join_all;
 use purlin_admin_api::audit::{Outcome, Status};
@@ -112,20 +112,20 @@ pub(super) async fn run(
     };
     let followers = decided.isr.iter().copied().filter(|node| *node != own);
     let is_finished = audit.compare(followers.collect()).await.is_ok();
-    let verdict = audit.tally.verdict(&audit.nodes);
+    let result = audit.tally.result(&audit.nodes);
     let image = auditor.host.metadata.image();
     let is_unconfirmed = image
         .topic_by_id(id.topic)
         .is_some_and(|topic| topic.had_unacknowledged_risk(id.partition));
-    if is_unconfirmed && matches!(verdict, Verdict::Minority(..)) {
+    if is_unconfirmed && matches!(result, TallyResult::Minority(..)) {
         audit.obstacles.push("a leader was elected at a risk, so the majority may be its copies; `purlin partition acknowledge-loss` accepts them".to_owned());
     }
-    let verdict = if is_unconfirmed { verdict.unconfirmed() } else { verdict };
+    let result = if is_unconfirmed { result.unconfirmed() } else { result };
     // The ranges that were not reached could change who is in the majority.
-    let verdict = is_finished.then_some(verdict);
-    let close = |node: &NodeId| audit.close(*node, verdict.as_ref());
+    let result = is_finished.then_some(result);
+    let close = |node: &NodeId| audit.close(*node, result.as_ref());
     join_all(decided.isr.iter().map(close)).await;
-    audit.outcome(verdict)
+    audit.outcome(result)
 }
 
 impl Audit<'_> {
@@ -262,13 +262,13 @@ impl Audit<'_> {
             let calls = self.nodes.iter().map(|node| {
                 let is_repeated = has_responded(node);
                 let call = if is_repeated { Call::Open } else { call };
-                let (node, answer) = (*node, self.auditor.call(*node, self.id, call));
-                async move { (!is_repeated).then_some((node, answer.await)) }
+                let (node, result) = (*node, self.auditor.call(*node, self.id, call));
+                async move { (!is_repeated).then_some((node, result.await)) }
             });
-            let answers: Vec<(NodeId, Answer)> =
+            let results: Vec<(NodeId, CallResult)> =
                 join_all(calls).await.into_iter().flatten().collect();
-            for (node, answer) in answers {
-                match answer {
+            for (node, result) in results {
+                match result {
                     Ok(response) => responses.push((node, response)),
                     Err(Obstacle::Overtaken(start)) => return Err(Halt::Overtaken(start)),
                     Err(Obstacle::Busy(_)) if Instant::now() < deadline => {}
@@ -290,18 +290,20 @@ impl Audit<'_> {
     }
 
     /// Tells a replica what the audit means for it. If the call is lost, the next audit does.
-    async fn close(&self, node: NodeId, verdict: Option<&Verdict>) {
+    async fn close(&self, node: NodeId, result: Option<&TallyResult>) {
         let own = self.auditor.reconciler.node;
-        let conclusion = match verdict.filter(|_| self.nodes.contains(&node)) {
-            Some(Verdict::Equal) if self.tally.is_majority(self.nodes.len()) => {
+        let conclusion = match result.filter(|_| self.nodes.contains(&node)) {
+            Some(TallyResult::Equal) if self.tally.is_majority(self.nodes.len()) => {
                 Conclusion::InMajority
             }
-            Some(Verdict::Minority(nodes, _)) if !nodes.contains(&node) => Conclusion::InMajority,
+            Some(TallyResult::Minority(nodes, _)) if !nodes.contains(&node) => {
+                Conclusion::InMajority
+            }
             // A follower must not copy from a leader that is wrong too.
-            Some(Verdict::Minority(nodes, _)) if node == own || !nodes.contains(&own) => {
+            Some(TallyResult::Minority(nodes, _)) if node == own || !nodes.contains(&own) => {
                 Conclusion::Outvoted
             }
-            Some(Verdict::NoMajority(_)) => Conclusion::Disputed,
+            Some(TallyResult::NoMajority(_)) => Conclusion::Disputed,
             _ => Conclusion::Unknown,
         };
         if let Err(obstacle) = self.auditor.call(node, self.id, Call::Close(conclusion)).await {
@@ -309,20 +311,20 @@ impl Audit<'_> {
         }
     }
 
-    fn outcome(mut self, verdict: Option<Verdict>) -> Outcome {
+    fn outcome(mut self, result: Option<TallyResult>) -> Outcome {
         let within =
             |range: Range<Offset>| format!("offsets {} to {}", range.start, range.end.0 - 1);
-        let (status, diverged, found) = match verdict {
-            Some(Verdict::Equal) if self.obstacles.is_empty() => {
+        let (status, diverged, found) = match result {
+            Some(TallyResult::Equal) if self.obstacles.is_empty() => {
                 (Status::Consistent, BTreeSet::new(), None)
             }
-            Some(Verdict::Equal) | None => (Status::Incomplete, BTreeSet::new(), None),
-            Some(Verdict::Minority(nodes, range)) => {
+            Some(TallyResult::Equal) | None => (Status::Incomplete, BTreeSet::new(), None),
+            Some(TallyResult::Minority(nodes, range)) => {
                 let found =
                     format!("a minority differs within {}, and is copied again", within(range));
                 (Status::Diverged, nodes, Some(found))
             }
-            Some(Verdict::NoMajority(range)) => {
+            Some(TallyResult::NoMajority(range)) => {
                 let found = format!("replicas differ within {}, without a majority", within(range));
                 (Status::Disputed, BTreeSet::new(), Some(found))
             }

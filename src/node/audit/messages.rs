@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// A call as it travels.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Addressed(pub(super) AuditId, pub(super) Call, pub(super) Reply<Answer>);
+pub(super) struct Addressed(pub(super) AuditId, pub(super) Call, pub(super) Reply<CallResult>);
 
 impl Message for Addressed {
     const SERVICE: Service = Service::Audit;
@@ -97,4 +97,4 @@ pub(super) enum Response {
     },
 }
 
-pub(super) type Answer = Result<Response, Obstacle>;
+pub(super) type CallResult = Result<Response, Obstacle>;

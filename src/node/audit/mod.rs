@@ -24,7 +24,7 @@ use super::counts::Count;
 use super::reconcile::Reconciler;
 use crate::limits::audit::CALL_MS;
 use compare::Pacer;
-use messages::{Addressed, Answer, AuditId, Call};
+use messages::{Addressed, AuditId, Call, CallResult};
 use purlin_admin_api::audit::{Outcome, Status};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
@@ -41,7 +41,7 @@ use tracing::Instrument as _;
 /// Milliseconds for which health names a replica that was outvoted.
 const OUTVOTED_NOTICE_MS: i64 = 24 * 3_600_000;
 
-type Place = (TopicId, PartitionIndex);
+type PartitionId = (TopicId, PartitionIndex);
 
 /// This node's part in audits, as a leader and as a replica.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ pub(super) struct Auditor {
     pub(super) counts: Counts,
     requests: requests::Requests,
     /// Bounded by the partitions of this node.
-    marks: Mutex<BTreeMap<Place, Mark>>,
+    marks: Mutex<BTreeMap<PartitionId, Mark>>,
     last_number: AtomicU64,
 }
 
@@ -116,7 +116,7 @@ impl Auditor {
         current
     }
 
-    fn lock_marks(&self) -> MutexGuard<'_, BTreeMap<Place, Mark>> {
+    fn lock_marks(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Mark>> {
         self.marks.lock()
     }
 
@@ -124,7 +124,7 @@ impl Auditor {
     /// there was a result.
     async fn audit(
         self: &Arc<Self>,
-        (topic, partition): Place,
+        (topic, partition): PartitionId,
         is_requested: bool,
         pacer: Pacer<'_>,
     ) -> Option<Outcome> {
@@ -159,21 +159,21 @@ impl Auditor {
         Some(outcome)
     }
 
-    async fn call(self: &Arc<Self>, node: NodeId, id: AuditId, call: Call) -> Answer {
+    async fn call(self: &Arc<Self>, node: NodeId, id: AuditId, call: Call) -> CallResult {
         let deadline = Duration::from_millis(CALL_MS);
         let silent = |why: String| Obstacle::Unavailable(format!("does not respond ({why})"));
         if node == self.reconciler.node {
-            let answer = tokio::time::timeout(deadline, self.call_here(id, call)).await;
-            return answer.map_err(|error| silent(error.to_string()))?;
+            let result = tokio::time::timeout(deadline, self.call_here(id, call)).await;
+            return result.map_err(|error| silent(error.to_string()))?;
         }
         let response = self.host.peers.call(node, Request::new(|it| Addressed(id, call, it))).await;
         response.map_err(|error| silent(error.to_string()))?
     }
 
-    async fn call_here(self: &Arc<Self>, id: AuditId, call: Call) -> Answer {
+    async fn call_here(self: &Arc<Self>, id: AuditId, call: Call) -> CallResult {
         let this = Arc::clone(self);
-        let step = spawn::blocking("audit step", move || this.answer(id, call));
-        let answer = spawn::run_on(self.host.peers.data(), "audit step", step).await.flatten();
-        answer.unwrap_or_else(|| Err(Obstacle::Unavailable("is stopping".to_owned())))
+        let step = spawn::blocking("audit step", move || this.respond(id, call));
+        let result = spawn::run_on(self.host.peers.data(), "audit step", step).await.flatten();
+        result.unwrap_or_else(|| Err(Obstacle::Unavailable("is stopping".to_owned())))
     }
 }

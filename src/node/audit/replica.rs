@@ -1,13 +1,13 @@
 //! A replica's side of an audit. Takes the partition's lock, and waits for the disk.
 
-use super::messages::{Answer, AuditId, Call, Conclusion, Method, Response, Step, View};
+use super::messages::{AuditId, Call, CallResult, Conclusion, Method, Response, Step, View};
 use super::{Auditor, Mark, digest};
 use purlin_base::types::Offset;
 use purlin_replication::partition::Partition;
 use purlin_replication::partition::inspect::Obstacle;
 
 impl Auditor {
-    pub(super) fn answer(&self, id: AuditId, call: Call) -> Answer {
+    pub(super) fn respond(&self, id: AuditId, call: Call) -> CallResult {
         let partition = self.reconciler.table.by_id(id.topic, id.partition);
         let partition = partition.ok_or_else(|| Obstacle::Unavailable("has no replica".into()));
         match call {
@@ -27,7 +27,7 @@ impl Auditor {
         }
     }
 
-    fn step(&self, partition: &Partition, id: AuditId, step: Step) -> Answer {
+    fn step(&self, partition: &Partition, id: AuditId, step: Step) -> CallResult {
         let Step { method, from, upto, committed, bytes_per_second } = step;
         self.sessions.renew(id)?;
         let position = partition.audit(id.leader_epoch).position()?;
@@ -65,7 +65,7 @@ impl Auditor {
         })
     }
 
-    fn inspect(&self, partition: &Partition, id: AuditId, step: Step) -> Answer {
+    fn inspect(&self, partition: &Partition, id: AuditId, step: Step) -> CallResult {
         self.sessions.renew(id)?;
         let read =
             |from, bytes_max| partition.audit(id.leader_epoch).read(from, step.upto, bytes_max);
@@ -84,21 +84,21 @@ impl Auditor {
         id: AuditId,
         conclusion: Conclusion,
     ) -> Result<(), Obstacle> {
-        let place = id.place();
+        let partition_id = id.partition_id();
         match conclusion {
             Conclusion::Unknown => {}
             Conclusion::InMajority => {
                 let mut marks = self.lock_marks();
-                if marks.get(&place) == Some(&Mark::Disputed) {
-                    marks.remove(&place);
+                if marks.get(&partition_id) == Some(&Mark::Disputed) {
+                    marks.remove(&partition_id);
                 }
             }
-            Conclusion::Disputed => drop(self.lock_marks().insert(place, Mark::Disputed)),
+            Conclusion::Disputed => drop(self.lock_marks().insert(partition_id, Mark::Disputed)),
             Conclusion::Outvoted => {
                 // Under another leader, the majority may be gone.
                 partition.audit(id.leader_epoch).position()?;
                 let at_ms = self.reconciler.clock.monotonic_ms();
-                self.lock_marks().insert(place, Mark::Outvoted { at_ms });
+                self.lock_marks().insert(partition_id, Mark::Outvoted { at_ms });
                 self.counts.diverged.add_one();
                 partition.copy_afresh("its records differ from those of most replicas");
             }

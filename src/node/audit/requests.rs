@@ -2,7 +2,7 @@
 
 use super::super::losses;
 use super::compare::{Pace, Pacer};
-use super::{Auditor, Place};
+use super::{Auditor, PartitionId};
 use crate::limits::audit::{POLL_MS, REQUESTS_MAX};
 use purlin_admin_api::audit::{Outcome, Reply, Request, Target, TierCheck};
 use purlin_base::env::spawn;
@@ -24,7 +24,7 @@ const ABANDONED_MS: i64 = 10_000;
 #[derive(Debug, Default)]
 pub(super) struct Requests(Mutex<BTreeMap<Key, Job>>);
 
-type Key = (Place, u64);
+type Key = (PartitionId, u64);
 
 #[derive(Debug)]
 struct Job {
@@ -134,7 +134,7 @@ impl Auditor {
 
 async fn with_tier(
     outcome: Outcome,
-    place: Place,
+    partition_id: PartitionId,
     (tiering, check): (Arc<Tiering>, TierCheck),
     pacer: Pacer<'_>,
 ) -> Outcome {
@@ -144,7 +144,7 @@ async fn with_tier(
         Pace::Limited(rate) => Some(Duration::from_millis(bytes * 1_000 / rate.max(1))),
         Pace::Unlimited => Some(Duration::ZERO),
     };
-    let (tier, cause) = tiering::verify(&tiering, place, check, &pause).await.unzip();
+    let (tier, cause) = tiering::verify(&tiering, partition_id, check, &pause).await.unzip();
     let detail = outcome
         .detail
         .into_iter()

@@ -3,7 +3,7 @@
 //! Invariant: between a successful [`Sessions::open`] and the end of the session, no round of
 //! compaction runs on that partition. While the cleaner waits, the audit ignores its rate.
 
-use super::Place;
+use super::PartitionId;
 use super::digest::KeyScan;
 use super::messages::AuditId;
 use crate::limits::audit::{KEY_BYTES, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX};
@@ -29,10 +29,10 @@ pub(crate) struct Sessions {
 
 #[derive(Debug, Default)]
 struct State {
-    open: BTreeMap<Place, Session>,
-    compacting: Option<Place>,
+    open: BTreeMap<PartitionId, Session>,
+    compacting: Option<PartitionId>,
     /// When the cleaner was last turned away from a partition.
-    claims: BTreeMap<Place, i64>,
+    claims: BTreeMap<PartitionId, i64>,
     /// Counts the seconds that rate-limited reads take, because each audit has its own rate.
     reading: Option<Limiter<i64>>,
 }
@@ -59,14 +59,14 @@ impl Drop for Compacting<'_> {
 }
 
 impl AuditId {
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn partition_id(&self) -> PartitionId {
         (self.topic, self.partition)
     }
 }
 
 impl State {
     fn renew(&mut self, id: AuditId, now_ms: i64) -> Result<&mut Session, Obstacle> {
-        let session = self.open.get_mut(&id.place()).filter(|session| session.id == id);
+        let session = self.open.get_mut(&id.partition_id()).filter(|session| session.id == id);
         let session = session.ok_or_else(|| Obstacle::Unavailable("has left the audit".into()))?;
         session.expires_at_ms = now_ms + SESSION_MS;
         Ok(session)
@@ -99,18 +99,22 @@ impl Sessions {
     }
 
     /// Lets the cleaner work on a partition. An audit of it ends if it has made the cleaner wait for `wait_ms`.
-    pub(crate) fn begin_compaction(&self, place: Place, wait_ms: i64) -> Option<Compacting<'_>> {
+    pub(crate) fn begin_compaction(
+        &self,
+        partition_id: PartitionId,
+        wait_ms: i64,
+    ) -> Option<Compacting<'_>> {
         let (mut state, now_ms) = (self.state(), self.clock.monotonic_ms());
-        if let Some(session) = state.open.get_mut(&place) {
+        if let Some(session) = state.open.get_mut(&partition_id) {
             let waited_ms = now_ms - *session.awaited_since_ms.get_or_insert(now_ms);
             if waited_ms < wait_ms || (session.id.is_requested && wait_ms > 0) {
-                state.claims.insert(place, now_ms);
+                state.claims.insert(partition_id, now_ms);
                 return None;
             }
         }
-        state.claims.remove(&place);
-        state.open.remove(&place);
-        state.compacting = Some(place);
+        state.claims.remove(&partition_id);
+        state.open.remove(&partition_id);
+        state.compacting = Some(partition_id);
         Some(Compacting(self))
     }
 
@@ -120,10 +124,10 @@ impl Sessions {
         let busy = |why: &str| Err(Obstacle::Busy(why.to_owned()));
         let rank = |id: AuditId| (id.leader_epoch, id.is_requested);
         let mut state = self.state();
-        match state.open.get(&id.place()).map(|session| session.id) {
+        match state.open.get(&id.partition_id()).map(|session| session.id) {
             Some(other) if other == id => {}
             Some(other) if rank(other) >= rank(id) => return busy("is in another audit"),
-            None if state.claims.contains_key(&id.place()) => {
+            None if state.claims.contains_key(&id.partition_id()) => {
                 return busy("is about to be compacted");
             }
             None if state.open.len() >= SESSIONS_MAX => return busy("is in too many audits"),
@@ -135,16 +139,23 @@ impl Sessions {
                     keys_max: 0,
                     scan: None,
                 };
-                state.open.insert(id.place(), session);
+                state.open.insert(id.partition_id(), session);
             }
         }
         state.renew(id, self.clock.monotonic_ms())?;
-        if state.compacting == Some(id.place()) { busy("is being compacted") } else { Ok(()) }
+        if state.compacting == Some(id.partition_id()) {
+            busy("is being compacted")
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether the cleaner waits for this audit.
     pub(super) fn is_awaited(&self, id: AuditId) -> bool {
-        self.state().open.get(&id.place()).is_some_and(|session| session.awaited_since_ms.is_some())
+        self.state()
+            .open
+            .get(&id.partition_id())
+            .is_some_and(|session| session.awaited_since_ms.is_some())
     }
 
     /// Extends a session, or fails if it has ended.
@@ -178,7 +189,7 @@ impl Sessions {
     /// Ends a session. False if it had ended before.
     pub(super) fn close(&self, id: AuditId) -> bool {
         let mut state = self.state();
-        state.renew(id, 0).is_ok() && state.open.remove(&id.place()).is_some()
+        state.renew(id, 0).is_ok() && state.open.remove(&id.partition_id()).is_some()
     }
 
     /// Counts work against the node's rate, which all audits share. Returns the milliseconds until
@@ -212,16 +223,16 @@ mod tests {
     fn an_audit_and_the_cleaner_exclude_each_other_until_the_session_expires() {
         let clock = ManualClock::default();
         let sessions = Sessions::new(Arc::new(clock.clone()), 0);
-        let round = sessions.begin_compaction(ID.place(), COMPACTION_PAUSE_MS_MAX);
+        let round = sessions.begin_compaction(ID.partition_id(), COMPACTION_PAUSE_MS_MAX);
         assert!(matches!(sessions.open(ID), Err(Obstacle::Busy(_))));
         drop(round);
         assert!(
-            sessions.begin_compaction(ID.place(), COMPACTION_PAUSE_MS_MAX).is_none(),
+            sessions.begin_compaction(ID.partition_id(), COMPACTION_PAUSE_MS_MAX).is_none(),
             "the audit is next"
         );
         assert_eq!(sessions.open(ID), Ok(()));
         clock.advance(SESSION_MS);
-        assert!(sessions.begin_compaction(ID.place(), COMPACTION_PAUSE_MS_MAX).is_some());
+        assert!(sessions.begin_compaction(ID.partition_id(), COMPACTION_PAUSE_MS_MAX).is_some());
         assert!(sessions.renew(ID).is_err() && !sessions.close(ID));
     }
 
@@ -230,7 +241,7 @@ mod tests {
         let clock = ManualClock::default();
         let sessions = Sessions::new(Arc::new(clock.clone()), 0);
         assert_eq!(sessions.open(ID), Ok(()));
-        while sessions.begin_compaction(ID.place(), COMPACTION_PAUSE_MS_MAX).is_none() {
+        while sessions.begin_compaction(ID.partition_id(), COMPACTION_PAUSE_MS_MAX).is_none() {
             assert!(clock.monotonic_ms() < COMPACTION_PAUSE_MS_MAX);
             clock.advance(SESSION_MS / 2);
             assert_eq!(sessions.renew(ID), Ok(()));

@@ -17,14 +17,14 @@ pub(super) struct Tally {
 
 /// The result of a [`Tally`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum TallyResult {
     Equal,
     /// These replicas differ within the range, and a majority agrees everywhere.
     Minority(BTreeSet<NodeId>, Range<Offset>),
     NoMajority(Range<Offset>),
 }
 
-impl Verdict {
+impl TallyResult {
     /// For a partition whose leader was elected at a risk. The majority may consist of that leader
     /// and its copies, so it outvotes nobody.
     pub(super) fn unconfirmed(self) -> Self {
@@ -69,13 +69,13 @@ impl Tally {
 
     /// `compared` are the replicas that took part to the end. A majority must be among them, and
     /// must have won every range: otherwise each replica may hold the only good copy of something.
-    pub(super) fn verdict(&self, compared: &[NodeId]) -> Verdict {
-        let Some(range) = self.differing.clone() else { return Verdict::Equal };
+    pub(super) fn result(&self, compared: &[NodeId]) -> TallyResult {
+        let Some(range) = self.differing.clone() else { return TallyResult::Equal };
         let unblemished = compared.iter().filter(|node| !self.outvoted.contains(node)).count();
         if self.is_split || !self.is_majority(unblemished) {
-            return Verdict::NoMajority(range);
+            return TallyResult::NoMajority(range);
         }
-        Verdict::Minority(self.outvoted.clone(), range)
+        TallyResult::Minority(self.outvoted.clone(), range)
     }
 }
 
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     /// Each text has one range's digests, a letter per replica.
-    fn verdict(voters: usize, ranges: &[&str]) -> Verdict {
+    fn result(voters: usize, ranges: &[&str]) -> TallyResult {
         let mut tally = Tally::new(voters);
         let mut compared = Vec::new();
         for (start, digests) in (0..).zip(ranges) {
@@ -92,19 +92,22 @@ mod tests {
             tally.count(Offset(start)..Offset(start + 1), &votes);
             compared = votes.iter().map(|(node, _)| *node).collect();
         }
-        tally.verdict(&compared)
+        tally.result(&compared)
     }
 
     #[test]
     fn only_a_majority_of_all_replicas_that_agrees_everywhere_decides() {
         let minority = |nodes: &[i32], start, end| {
             let nodes = nodes.iter().copied().map(NodeId).collect();
-            Verdict::Minority(nodes, Offset(start)..Offset(end))
+            TallyResult::Minority(nodes, Offset(start)..Offset(end))
         };
-        assert_eq!(verdict(3, &["aaa", "bb"]), Verdict::Equal);
-        assert_eq!(verdict(3, &["aaa", "xbb", "ccc"]), minority(&[1], 1, 2));
-        assert_eq!(verdict(5, &["aaaax", "bxbbb"]), minority(&[2, 5], 0, 2));
-        assert_eq!(minority(&[1], 1, 2).unconfirmed(), Verdict::NoMajority(Offset(1)..Offset(2)));
+        assert_eq!(result(3, &["aaa", "bb"]), TallyResult::Equal);
+        assert_eq!(result(3, &["aaa", "xbb", "ccc"]), minority(&[1], 1, 2));
+        assert_eq!(result(5, &["aaaax", "bxbbb"]), minority(&[2, 5], 0, 2));
+        assert_eq!(
+            minority(&[1], 1, 2).unconfirmed(),
+            TallyResult::NoMajority(Offset(1)..Offset(2))
+        );
         let undecided: [(usize, &[&str]); 7] = [
             (2, &["ab"]),
             (3, &["ab"]),
@@ -115,7 +118,7 @@ mod tests {
             (3, &["xaa", "bb"]),
         ];
         for (voters, ranges) in undecided {
-            assert!(matches!(verdict(voters, ranges), Verdict::NoMajority(_)), "{ranges:?}");
+            assert!(matches!(result(voters, ranges), TallyResult::NoMajority(_)), "{ranges:?}");
         }
     }
 }

@@ -12,7 +12,7 @@ use purlin_admin_api::positions::Positions;
 use purlin_backup::tier::lag::{Lag, Tie};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, Offset, TopicId};
-use purlin_broker::tiering::{Led, Surveyed};
+use purlin_broker::tiering::{Led, PolledOffsets};
 use purlin_coordinator::OFFSETS_TOPIC;
 use purlin_coordinator::txn::TRANSACTIONS_TOPIC;
 use purlin_metadata::Image;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 type ByLeader = BTreeMap<NodeId, Vec<Led>>;
 
-pub(super) type Survey = BTreeMap<Led, (NodeId, Surveyed)>;
+pub(super) type OffsetPoll = BTreeMap<Led, (NodeId, PolledOffsets)>;
 
 /// By shard of `__transaction_state`.
 type Ends = BTreeMap<i32, Offset>;
@@ -31,7 +31,7 @@ type Ends = BTreeMap<i32, Offset>;
 #[derive(Default)]
 pub(super) struct Reading {
     pub(super) groups: Positions,
-    pub(super) survey: Survey,
+    pub(super) poll: OffsetPoll,
     pub(super) transaction_ends: Ends,
 }
 
@@ -86,21 +86,21 @@ impl Leaders {
         self.partitions.is_empty()
     }
 
-    pub(super) async fn survey(
+    pub(super) async fn poll(
         &self,
         services: &Arc<Services>,
         point: Option<u64>,
-    ) -> Result<Survey, String> {
-        let asked = self.partitions.iter().map(async |(node, led)| {
-            let rows = call(services, *node, |it| Call::Survey(point, led.clone(), it)).await?;
+    ) -> Result<OffsetPoll, String> {
+        let requests = self.partitions.iter().map(async |(node, led)| {
+            let rows = call(services, *node, |it| Call::OffsetPoll(point, led.clone(), it)).await?;
             Ok::<_, String>(Vec::from_iter(
                 led.iter().zip(rows).map(|(led, row)| (*led, (*node, row))),
             ))
         });
-        Ok(try_join_all(asked).await?.into_iter().flatten().collect_tree())
+        Ok(try_join_all(requests).await?.into_iter().flatten().collect_tree())
     }
 
-    /// Waits for all responses, as [`tell`] does.
+    /// Waits for all responses, as [`notify`] does.
     async fn pause(&self, services: &Arc<Services>, point: u64) -> Result<Ends, Failure> {
         let calls = self.transactions.iter().map(|(node, led)| {
             call(services, *node, move |it| {
@@ -151,15 +151,11 @@ impl Leaders {
                 .export_offsets()
                 .await
                 .ok_or_else(|| "a group coordinator is unavailable".to_owned())?;
-            Ok(Reading {
-                groups,
-                survey: self.survey(services, Some(point)).await?,
-                transaction_ends,
-            })
+            Ok(Reading { groups, poll: self.poll(services, Some(point)).await?, transaction_ends })
         };
         let read: Result<_, Failure> = read.await;
         let resumed =
-            tell(services, &self.transactions, |reply| Call::ResumeCommits(point, reply)).await;
+            notify(services, &self.transactions, |reply| Call::ResumeCommits(point, reply)).await;
         read.and_then(|read| resumed.map(|()| read).map_err(Failure::Other))
     }
 
@@ -173,12 +169,12 @@ impl Leaders {
 
     /// Lets the leaders compact again. Those that do not hear it give up by themselves.
     pub(super) async fn abandon(&self, services: &Arc<Services>, point: u64) {
-        let _ = tell(services, &self.partitions, |reply| Call::Abandon(point, reply)).await;
+        let _ = notify(services, &self.partitions, |reply| Call::Abandon(point, reply)).await;
     }
 }
 
 /// Waits for all responses, so that a later call cannot overtake this one.
-async fn tell(
+async fn notify(
     services: &Arc<Services>,
     nodes: &ByLeader,
     message: impl Fn(Reply) -> Call,

@@ -1,7 +1,7 @@
 //! Decides which topics a restore point goes on without: those with a leaderless partition, and those
 //! whose uploads or snapshots keep failing. A topic that is not saved counts once a commit is stuck.
 
-use super::cut::saved_topics;
+use super::consistent_cut::saved_topics;
 use super::failure::Failure;
 use purlin_backup::tier::lag::Lag;
 use purlin_backup::tier::point::Point;

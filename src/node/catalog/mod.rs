@@ -5,7 +5,7 @@
 //! - Without a change, it sends no request to the bucket.
 //! - What cannot be read keeps its last known value, also across a change of keeper.
 
-mod cut;
+mod consistent_cut;
 mod describe;
 mod ends;
 mod failure;
@@ -49,7 +49,7 @@ const FLUSH_RETRY_MS: u64 = 6_000;
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     /// The next update reads the stored catalog first.
-    is_doubted: AtomicBool,
+    is_unverified: AtomicBool,
     stored: ends::StoredPoint,
     pub(super) updates: Backlog,
     pub(super) points: Backlog,
@@ -59,15 +59,15 @@ pub(super) struct Shared {
     /// Why this node alone cannot use the bucket.
     pub(super) reach: Backlog,
     /// How many updates were asked for.
-    asked: watch::Sender<u64>,
+    requested: watch::Sender<u64>,
     /// How many of those have ended, and whether the last succeeded.
     done: watch::Sender<(u64, bool)>,
 }
 
 impl Shared {
     /// Has the keeper check the stored catalog, and replace a damaged one.
-    pub(super) fn doubt(&self) {
-        self.is_doubted.store(true, Ordering::Relaxed);
+    pub(super) fn mark_unverified(&self) {
+        self.is_unverified.store(true, Ordering::Relaxed);
     }
 }
 
@@ -113,31 +113,31 @@ async fn current_image(services: &Services) -> Result<Arc<Image>, String> {
 
 /// Has a restore point taken, and uploads this node's records. The caller bounds the wait.
 pub(super) async fn flush(services: &Arc<Services>) {
-    let (is_taken, ()) = tokio::join!(ask_for_point(services), services.tiering.flush());
+    let (is_taken, ()) = tokio::join!(request_point(services), services.tiering.flush());
     if !is_taken {
         purlin_base::warn!("stopping without a new restore point");
     }
     services.tiering.flush().await;
 }
 
-async fn pass_doubt_on(services: &Arc<Services>) {
+async fn forward_verification(services: &Arc<Services>) {
     let image = services.metadata.image();
     if let Some(keeper) = image.bucket_keeper().filter(|_| services.tiering.bucket().is_some()) {
         // Otherwise its next sweep does.
-        let _ = peers::call(services, keeper, Call::Doubt).await;
+        let _ = peers::call(services, keeper, Call::Verify).await;
     }
 }
 
 /// Passes this node's requests for a restore point on to the keeper.
 async fn relay_requests(services: &Arc<Services>) {
     loop {
-        services.tiering.points().serve_requests(ask_for_point(services)).await;
+        services.tiering.points().serve_requests(request_point(services)).await;
     }
 }
 
 /// Returns whether the point is current. The keeper may be changing, because another node
 /// has just stopped.
-async fn ask_for_point(services: &Arc<Services>) -> bool {
+async fn request_point(services: &Arc<Services>) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_millis(FLUSH_RETRY_MS) {
         let keeper = services.metadata.image().bucket_keeper();
@@ -154,9 +154,9 @@ async fn ask_for_point(services: &Arc<Services>) -> bool {
 /// Updates the catalog now. Returns false if that failed, or is not this node's duty.
 async fn flush_here(services: &Services) -> bool {
     let Some(settings) = duty(services) else { return false };
-    let Shared { asked, done, .. } = &services.catalog;
-    asked.send_modify(|count| *count += 1);
-    let (ticket, mut done) = (*asked.borrow(), done.subscribe());
+    let Shared { requested, done, .. } = &services.catalog;
+    requested.send_modify(|count| *count += 1);
+    let (ticket, mut done) = (*requested.borrow(), done.subscribe());
     tokio::select! {
         ended = done.wait_for(|it| it.0 >= ticket) => ended.is_ok_and(|it| it.1),
         () = relieved(services, &settings) => false,
@@ -175,8 +175,8 @@ pub(super) async fn maintain(services: Arc<Services>, stop: Shutdown) {
 async fn keep(services: Arc<Services>, mut stop: Shutdown) {
     while super::maintenance::next_round(Duration::from_millis(LOOK_MS), &mut stop).await {
         let Some(settings) = duty(&services) else {
-            if services.catalog.is_doubted.swap(false, Ordering::Relaxed) {
-                pass_doubt_on(&services).await;
+            if services.catalog.is_unverified.swap(false, Ordering::Relaxed) {
+                forward_verification(&services).await;
             }
             continue;
         };
@@ -213,16 +213,16 @@ async fn relieved(services: &Services, settings: &TierSettings) {
 }
 
 async fn serve(services: &Arc<Services>) {
-    let Shared { updates, asked, done, .. } = &services.catalog;
-    let (mut writer, mut ticket, mut asked) = (None, 0, asked.subscribe());
+    let Shared { updates, requested, done, .. } = &services.catalog;
+    let (mut writer, mut ticket, mut requested) = (None, 0, requested.subscribe());
     let is_taking_point =
         |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
     while let Some(settings) = duty(services) {
         // A request needs a cut that is made after it.
         if !is_taking_point(&writer) {
-            ticket = *asked.borrow();
+            ticket = *requested.borrow();
         }
-        let is_asked = ticket > done.borrow().0;
+        let is_requested = ticket > done.borrow().0;
         updates.begin();
         let mut busy = Duration::ZERO;
         let update = async {
@@ -230,7 +230,7 @@ async fn serve(services: &Arc<Services>) {
                 Some(writer) => writer,
                 none => none.insert(Writer::take_over(services, &settings).await?),
             };
-            writer.update(services, is_asked, &mut busy).await
+            writer.update(services, is_requested, &mut busy).await
         };
         updates.end(update.await.err());
         if !is_taking_point(&writer) {
@@ -241,6 +241,6 @@ async fn serve(services: &Arc<Services>) {
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
         let pause = (busy * CATALOG_PAUSE_FACTOR).clamp(interval, longest);
         let served = done.borrow().0;
-        drop(tokio::time::timeout(pause, asked.wait_for(|count| *count > served)).await);
+        drop(tokio::time::timeout(pause, requested.wait_for(|count| *count > served)).await);
     }
 }

@@ -7,7 +7,7 @@ use purlin_base::env::spawn;
 use purlin_base::types::point::Saved;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use purlin_broker::limits::remote::FLUSH_MS_MAX;
-use purlin_broker::tiering::{Copied, Led, Order, Outcome, Removal, Saving, Surveyed};
+use purlin_broker::tiering::{Copied, Led, Order, Outcome, PolledOffsets, Removal, Saving};
 use purlin_rpc::{Declined, Message, Payload, Request, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ pub(super) enum Call {
     /// No node sends this. It keeps the indexes of the later calls.
     PauseCommits(u64, Vec<(PartitionIndex, LeaderEpoch)>, Reply),
     ResumeCommits(u64, Reply),
-    Survey(Option<u64>, Vec<Led>, Reply<Vec<Surveyed>>),
+    PollOffsets(Option<u64>, Vec<Led>, Reply<Vec<PolledOffsets>>),
     /// No node sends this either.
     Save(u64, Vec<Order>, Reply<Option<Vec<Saved>>>),
     Abandon(u64, Reply),
@@ -36,7 +36,7 @@ pub(super) enum Call {
     Flush(Reply),
     Probe(Reply),
     /// Asks the keeper to check the stored catalog.
-    Doubt(Reply),
+    Verify(Reply),
     /// With the milliseconds for which to refuse writes.
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
     SavedEnds(Wanted, Reply<Vec<Offset>>),
@@ -119,9 +119,9 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
             transactions.resume_commits(point),
             "reading the offsets takes longer than commits may wait",
         )),
-        Call::Survey(point, led, reply) => {
-            let survey = move || tiering.points().survey(&tiering, point, &led);
-            reply.with(&spawn::blocking("restore point", survey).await?)
+        Call::PollOffsets(point, led, reply) => {
+            let poll_offsets = move || tiering.points().poll_offsets(&tiering, point, &led);
+            reply.with(&spawn::blocking("restore point", poll_offsets).await?)
         }
         Call::Copy(point, orders, reply) => {
             reply.with(&tiering.points().save(&tiering, point, orders).await)
@@ -142,8 +142,8 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
             tiering.points().abandon(point);
             reply.with(&Ok(()))
         }
-        Call::Doubt(reply) => {
-            services.catalog.doubt();
+        Call::Verify(reply) => {
+            services.catalog.mark_unverified();
             reply.with(&Ok(()))
         }
         Call::Flush(reply) => {

@@ -1,7 +1,7 @@
 //! Takes restore points: decides when, cuts, and waits until the leaders have uploaded the cut.
 
 use super::super::running::Services;
-use super::cut::{Leaders, Reading, Survey, saved_topics};
+use super::consistent_cut::{Leaders, OffsetPoll, Reading, saved_topics};
 use super::failure::Failure;
 use super::laggards::Laggards;
 use super::peers::{Call, call};
@@ -37,7 +37,7 @@ pub(super) struct Look<'a> {
     pub(super) image: &'a Image,
     pub(super) has_all_groups: bool,
     /// A node is stopping, or an undo waits.
-    pub(super) is_asked: bool,
+    pub(super) is_requested: bool,
 }
 
 /// A cut whose records are on their way.
@@ -105,8 +105,8 @@ struct Basis<'a> {
 }
 
 impl Basis<'_> {
-    fn draft(&self, id: u64, catalog: &Catalog, survey: &Survey, ties: &BTreeSet<Tie>) -> Point {
-        let cuts = survey.iter().map(|(led, (_, row))| (led.topic, row.cut));
+    fn draft(&self, id: u64, catalog: &Catalog, poll: &OffsetPoll, ties: &BTreeSet<Tie>) -> Point {
+        let cuts = poll.iter().map(|(led, (_, row))| (led.topic, row.cut));
         let mut point = Point::new(id, catalog, cuts, |id| {
             self.image.topic_by_id(id).is_some_and(|it| self.image.has_snapshots(it))
         });
@@ -127,7 +127,7 @@ impl Basis<'_> {
         let Self { services, leaders, last, .. } = self;
         let cut_ms = services.reconciler.clock.now();
         leaders.confirm(services).await?;
-        let Reading { groups, survey, transaction_ends } = cut?;
+        let Reading { groups, poll, transaction_ends } = cut?;
         let mut ends = last.as_ref().map(|it| it.transaction_ends.clone()).unwrap_or_default();
         let ties = match self.lag {
             Some(_) => leaders.ties(services, &ends, &transaction_ends).await?,
@@ -137,7 +137,7 @@ impl Basis<'_> {
             catalog.set_consumer_groups(&groups);
             ends = transaction_ends;
         }
-        let mut point = self.draft(id, catalog, &survey, &ties);
+        let mut point = self.draft(id, catalog, &poll, &ties);
         if let Some(lag) = point.lag.as_ref().filter(|it| it.tie_count() > super::ties::TIES_MAX) {
             return Err(format!("{}, and too many transactions", lag.describe()).into());
         }
@@ -145,7 +145,7 @@ impl Basis<'_> {
         point.transaction_ends = ends;
         last.iter().for_each(|last| point.inherit_gaps(last));
         let mut orders = Orders::new();
-        for (led, (node, row)) in &survey {
+        for (led, (node, row)) in &poll {
             // A node without orders is called too, so that it compacts again.
             let orders = orders.entry(*node).or_default();
             let uploaded = self.slow.uploaded(*led).map(|copied| copied.saved);
@@ -198,7 +198,7 @@ impl Taker {
     ) {
         self.follow_slow_topics(services).await;
         if self.pending.is_none()
-            && (look.is_asked || self.rests_until.is_none_or(|it| it <= Instant::now()))
+            && (look.is_requested || self.rests_until.is_none_or(|it| it <= Instant::now()))
         {
             let begun = Instant::now();
             self.failure = self.begin(services, look, catalog).await.err();
@@ -256,9 +256,9 @@ impl Taker {
         if !*allows_lag || begun.elapsed() < SlowTopics::usual_wait(interval) {
             return false;
         }
-        let ask = |node: &NodeId| call(services, *node, |reply| Call::Uploading(point.id, reply));
+        let query = |node: &NodeId| call(services, *node, |reply| Call::Uploading(point.id, reply));
         // The next step notices a leader that fails.
-        let Ok(running) = try_join_all(orders.keys().map(ask)).await else { return false };
+        let Ok(running) = try_join_all(orders.keys().map(query)).await else { return false };
         let running = running.into_iter().flatten().collect_tree();
         if !self.slow.set_aside(point.id, orders, &running, *begun..Instant::now(), interval) {
             return false;
@@ -311,10 +311,10 @@ impl Taker {
         look: Look<'_>,
         catalog: &mut Catalog,
     ) -> Result<(), Failure> {
-        let Look { image, has_all_groups, is_asked } = look;
+        let Look { image, has_all_groups, is_requested } = look;
         let interval = upload_interval(services, image);
         let longest_pause = interval.min(Duration::from_millis(CATALOG_PAUSE_MS_MAX));
-        self.laggards.retry_after(if is_asked { Duration::ZERO } else { longest_pause });
+        self.laggards.retry_after(if is_requested { Duration::ZERO } else { longest_pause });
         let committed = image.state().bucket().point();
         let last = catalog.point.clone().filter(|it| is_of_history(it, committed));
         // A point of another history has no cut that a lagging topic could keep.
@@ -342,19 +342,19 @@ impl Taker {
 
         let leaders = Leaders::of(image, lag.clone().unwrap_or_default(), unsaved)?;
         let basis = Basis { services, image, leaders, last, lag, slow: &self.slow };
-        let (leaders, survey) = (&basis.leaders, basis.leaders.survey(services, None).await?);
+        let (leaders, poll) = (&basis.leaders, basis.leaders.poll(services, None).await?);
         if let Some(last) = basis.last.as_ref().filter(|it| !self.is_owed && it.id == committed) {
-            let now = basis.draft(0, catalog, &survey, &BTreeSet::new());
+            let now = basis.draft(0, catalog, &poll, &BTreeSet::new());
             self.lag.clone_from(&now.lag);
             let lags = |topic| now.lag.as_ref().is_some_and(|it| it.has_topic(topic));
             let rows = Vec::from_iter(
-                survey.iter().filter(|(led, _)| !lags(led.topic)).map(|(_, (_, row))| row),
+                poll.iter().filter(|(led, _)| !lags(led.topic)).map(|(_, (_, row))| row),
             );
             let wants_check = rows.iter().any(|it| it.wants_check);
             let is_late =
                 Duration::from_millis(catalog.taken_ms.0.abs_diff(last.taken_ms.0)) >= interval;
             let is_free = rows.iter().all(|it| it.is_saved);
-            let is_due = is_asked
+            let is_due = is_requested
                 || is_late
                 || now.is_urgent(last, catalog)
                 || (is_free && !now.has_same_topics(last));

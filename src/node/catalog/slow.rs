@@ -148,7 +148,7 @@ impl SlowTopics {
 mod tests {
     use super::*;
     use purlin_base::types::LeaderEpoch;
-    use purlin_base::types::point::{Cut, Saved};
+    use purlin_base::types::point::{OffsetSnapshot, Saved};
 
     const NODE: NodeId = NodeId(1);
     const LARGE: TopicId = TopicId([1; 16]);
@@ -159,7 +159,8 @@ mod tests {
     }
 
     fn orders() -> Orders {
-        let order = |topic| Order { led: led(topic), cut: Cut::default(), previous: None };
+        let order =
+            |topic| Order { led: led(topic), cut: OffsetSnapshot::default(), previous: None };
         Orders::from([(NODE, vec![order(LARGE), order(SMALL)])])
     }
 

@@ -115,7 +115,7 @@ impl Writer {
     pub(super) async fn update(
         &mut self,
         services: &Arc<Services>,
-        is_asked: bool,
+        is_requested: bool,
         busy: &mut Duration,
     ) -> Result<(), String> {
         let schemas = async {
@@ -154,19 +154,19 @@ impl Writer {
         next.deleted.extend(in_grace());
         *busy += groups.busy.max(reading) + begun.elapsed();
 
-        let look = Look { image: &image, has_all_groups: groups.is_complete(), is_asked };
+        let look = Look { image: &image, has_all_groups: groups.is_complete(), is_requested };
         self.update_points(services, look, &mut next, grace_ms, busy).await;
         next.taken_ms = self.known.taken_ms;
         // Offsets wait for the next point, unless points fail.
         let is_late = now.0.abs_diff(self.known.taken_ms.0) >= upload_interval_ms;
-        let least = match (is_asked, is_late, self.taker.has_failed()) {
+        let least = match (is_requested, is_late, self.taker.has_failed()) {
             (true, ..) | (_, true, true) => Difference::Offsets,
             (_, true, false) => Difference::Groups,
             (_, false, _) => Difference::Contents,
         };
-        let is_doubted = services.catalog.is_doubted.swap(false, Ordering::Relaxed);
-        let checks = is_asked
-            || is_doubted
+        let is_unverified = services.catalog.is_unverified.swap(false, Ordering::Relaxed);
+        let checks = is_requested
+            || is_unverified
             || self.checked.elapsed() >= Duration::from_millis(sweep_interval_ms);
         // Also before a new version, which would name the same lost parts.
         let is_lost = if checks && self.is_stored { self.is_lost().await } else { Ok(false) };
@@ -223,7 +223,7 @@ impl Writer {
         backlog.end(self.taker.delay().or_else(|| self.taker.lag()));
         let is_lasting =
             backlog.get().is_some_and(|(age, _)| age > Duration::from_millis(CATALOG_STALE_MS));
-        let is_reported = self.taker.has_failed() && (look.is_asked || is_lasting);
+        let is_reported = self.taker.has_failed() && (look.is_requested || is_lasting);
         next.point_failure = self
             .taker
             .delay()

@@ -107,7 +107,7 @@ impl Monitor {
         let fault = self.state.step(now_ms, seen);
         let sync_ms =
             self.speed.step(now_ms, sample.syncs.into(), ms(sample.sync_time), seen.timeout_ms);
-        let _ = self.requests.try_send(fault.is_some() || self.speed.is_in_doubt());
+        let _ = self.requests.try_send(fault.is_some() || self.speed.needs_probe());
         if std::mem::replace(&mut services.vitals.conditions.lock().slow_sync_ms, sync_ms)
             != sync_ms
         {
@@ -125,8 +125,8 @@ impl Monitor {
         }
 
         // Requests that wait here for partitions that others now lead would only time out.
-        let standing = services.broker.standing().borrow().clone();
-        let replaced = standing.may_stop || !standing.unfenced;
+        let status = services.broker.status().borrow().clone();
+        let replaced = status.may_stop || !status.unfenced;
         let unaware = replaced && image.state().is_active(node) && !services.is_read_only();
         let blocked = fault == Some(DiskFault::Hung)
             && image.state().broker_count() > 1

@@ -1,6 +1,6 @@
 //! Findings about what decides expiry: the nodes' defaults, and this node's clock.
 
-use super::super::clock::{CheckedClock, Verdict};
+use super::super::clock::{CheckedClock, ClockStatus};
 use super::super::reconcile::{Fetchers, Reconciler};
 use super::partitions::listing;
 use purlin_admin_api::findings as codes;
@@ -34,12 +34,12 @@ pub(crate) fn findings<F: Fetchers>(
         differences.iter().map(describe).collect(),
         &next,
     );
-    let clock = match clock.verdict() {
-        Verdict::Trusted | Verdict::Pending => None,
-        Verdict::Unverified => Some(codes::CLOCK_UNVERIFIED.finding(format!(
+    let clock = match clock.status() {
+        ClockStatus::Trusted | ClockStatus::Pending => None,
+        ClockStatus::Unverified => Some(codes::CLOCK_UNVERIFIED.finding(format!(
             "no other node's clock can be read, so {SUSPENDED}; check the rpc ports"
         ))),
-        Verdict::Wrong { ahead_ms } => {
+        ClockStatus::Wrong { ahead_ms } => {
             let seconds = (ahead_ms.unsigned_abs() + 500) / 1000;
             let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
             let effect = match clock.is_trusted() {

@@ -164,7 +164,7 @@ pub(super) fn node_findings(services: &Services) -> Vec<Finding> {
             "it cannot read its write-ahead log, so no replica opens; the node's log names the file",
         );
     }
-    let standing = services.broker.standing().borrow().clone();
+    let status = services.broker.status().borrow().clone();
     if let Some(reason) = services.metadata.status().failure {
         let message = format!("the metadata quorum member failed: {reason}; restart the node");
         add(codes::METADATA_FAILED, &message);
@@ -172,7 +172,7 @@ pub(super) fn node_findings(services: &Services) -> Vec<Finding> {
         add(codes::NO_CONTROLLER, &no_quorum(services));
     } else if !is_registered {
         // `not_serving` has the reason.
-    } else if !standing.unfenced {
+    } else if !status.unfenced {
         add(codes::FENCED, "fenced by the controller");
     } else if services.metadata.is_isolated() {
         add(codes::NO_CONTROLLER, "no controller has confirmed this node's session");
@@ -316,7 +316,7 @@ impl Reporter for Services {
 
     fn verify(&self, request: Request) -> BoxFuture<'static, Reply> {
         if matches!(request, Request::List { .. }) {
-            self.catalog.doubt();
+            self.catalog.mark_unverified();
         }
         Box::pin(Arc::clone(&self.auditor).serve_command(Arc::clone(&self.tiering), request))
     }

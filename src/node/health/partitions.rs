@@ -7,7 +7,7 @@ use purlin_admin_api::health::Finding;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{NodeId, Offset};
 use purlin_metadata::Image;
-use purlin_storage::{DamageKind, Reason, WAL_DIR};
+use purlin_storage::{CorruptionKind, Reason, WAL_DIR};
 use std::fmt::Display;
 
 /// Milliseconds that a write may wait before health reports its partition.
@@ -54,10 +54,11 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
     for partition in reconciler.table.all() {
         let name = partition.topic_partition();
         failed.extend(partition.failure().map(|reason| format!("{name} ({reason})")));
-        let damage = partition.log_summary().into_iter().flat_map(|log| log.damage);
-        for damage in damage.filter(|damage| damage.kind == DamageKind::Corrupt) {
+        let corruption = partition.log_summary().into_iter().flat_map(|log| log.corruption);
+        for corruption in corruption.filter(|corruption| corruption.kind == CorruptionKind::Corrupt)
+        {
             let list = if partition.is_leader() { &mut unreadable } else { &mut corrupt };
-            list.push(range(name, damage.from, damage.upto));
+            list.push(range(name, corruption.from, corruption.upto));
         }
     }
     failed.extend(reconciler.unopened().iter().map(|name| format!("{name} (could not be opened)")));

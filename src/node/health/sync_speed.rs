@@ -54,7 +54,7 @@ impl SyncSpeed {
     }
 
     /// Whether an idle disk should be probed, to reach a verdict.
-    pub(super) fn is_in_doubt(&self) -> bool {
+    pub(super) fn needs_probe(&self) -> bool {
         (self.slow_ms.is_some() || self.contrary > 0) && self.syncs == 0
     }
 }

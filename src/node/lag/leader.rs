@@ -1,6 +1,6 @@
 //! What a coordinator asks the leaders of partitions.
 
-use super::{Extents, Place};
+use super::{Extents, PartitionId};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -35,7 +35,7 @@ const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Serialize, Deserialize)]
 enum Call {
-    Extents(Vec<Place>, Reply<Vec<Option<Extent>>>),
+    Extents(Vec<PartitionId>, Reply<Vec<Option<Extent>>>),
     NextRecords(Vec<CommittedAt>, Reply<Vec<Option<Next>>>),
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Extent {
 
 impl Extent {
     /// Of a partition that this node leads.
-    fn of(node: &Handles, (topic, index): Place) -> Option<Self> {
+    fn of(node: &Handles, (topic, index): PartitionId) -> Option<Self> {
         let partition = node.table.by_id(topic, index)?;
         let offsets = partition.led_offsets(LeaderEpoch::NONE).ok()?;
         let tier = node.metadata.image().topic_by_id(topic)?.bounds(index).pointer();
@@ -71,7 +71,7 @@ impl Extent {
             end: offsets.high_watermark,
             compacted: partition.compacted_offset().unwrap_or(Offset::ZERO),
             bytes: partition
-                .ask_log(|log| log.segments().live_bytes())
+                .inspect_log(|log| log.segments().live_bytes())
                 .max(tier.map_or(0, |pointer| pointer.bytes)),
         })
     }
@@ -92,11 +92,11 @@ pub(super) enum Next {
 fn by_leader<T>(
     image: &Image,
     rows: impl IntoIterator<Item = T>,
-    place: fn(&T) -> Place,
+    partition_id: fn(&T) -> PartitionId,
 ) -> BTreeMap<NodeId, Vec<T>> {
     let mut led = BTreeMap::<_, Vec<T>>::new();
     for row in rows {
-        let (topic, index) = place(&row);
+        let (topic, index) = partition_id(&row);
         if let Some(leader) =
             image.topic_by_id(topic).and_then(|topic| topic.partition(index)?.leader)
         {
@@ -107,21 +107,24 @@ fn by_leader<T>(
 }
 
 /// The extents of the partitions whose leaders respond.
-pub(super) async fn extents(node: &Handles, places: BTreeSet<Place>) -> Extents {
-    let ask_one = async |(leader, places): (NodeId, Vec<Place>)| {
+pub(super) async fn extents(node: &Handles, partition_ids: BTreeSet<PartitionId>) -> Extents {
+    let query_one = async |(leader, partition_ids): (NodeId, Vec<PartitionId>)| {
         let mut found = Vec::new();
-        for places in places.chunks(CALL_PARTITIONS_MAX) {
-            let request = Request::new(|reply| Call::Extents(places.to_vec(), reply));
-            let Some(extents) = ask(node, leader, request).await else { break };
+        for partition_ids in partition_ids.chunks(CALL_PARTITIONS_MAX) {
+            let request = Request::new(|reply| Call::Extents(partition_ids.to_vec(), reply));
+            let Some(extents) = query(node, leader, request).await else { break };
             found.extend(
-                places.iter().zip(extents).filter_map(|(place, extent)| Some((*place, extent?))),
+                partition_ids
+                    .iter()
+                    .zip(extents)
+                    .filter_map(|(partition_id, extent)| Some((*partition_id, extent?))),
             );
         }
         found
     };
-    let led = by_leader(&node.metadata.image(), places, |place| *place);
+    let led = by_leader(&node.metadata.image(), partition_ids, |partition_id| *partition_id);
     let mut all = Extents::new();
-    all.extend(join_all(led.into_iter().map(ask_one)).await.into_iter().flatten());
+    all.extend(join_all(led.into_iter().map(query_one)).await.into_iter().flatten());
     all
 }
 
@@ -130,17 +133,17 @@ pub(super) async fn next_records(
     node: &Handles,
     offsets: Vec<CommittedAt>,
 ) -> Vec<(CommittedAt, Next)> {
-    let ask_one = async |(leader, mut offsets): (NodeId, Vec<CommittedAt>)| {
+    let query_one = async |(leader, mut offsets): (NodeId, Vec<CommittedAt>)| {
         offsets.truncate(CALL_OFFSETS_MAX);
         let request = Request::new(|reply| Call::NextRecords(offsets.clone(), reply));
-        let found = ask(node, leader, request).await.unwrap_or_default();
+        let found = query(node, leader, request).await.unwrap_or_default();
         offsets.into_iter().zip(found).filter_map(|(offset, next)| Some((offset, next?)))
     };
-    let led = by_leader(&node.metadata.image(), offsets, |(place, _)| *place);
-    join_all(led.into_iter().map(ask_one)).await.into_iter().flatten().collect()
+    let led = by_leader(&node.metadata.image(), offsets, |(partition_id, _)| *partition_id);
+    join_all(led.into_iter().map(query_one)).await.into_iter().flatten().collect()
 }
 
-async fn ask<T: DeserializeOwned>(
+async fn query<T: DeserializeOwned>(
     node: &Handles,
     leader: NodeId,
     request: Request<T>,
@@ -163,9 +166,9 @@ pub(crate) async fn serve_peer(
 
 async fn respond(node: &Handles, call: Call) -> Option<Payload> {
     Some(match call {
-        Call::Extents(places, reply) => {
-            reply.with(&places.into_iter().map(|place| Extent::of(node, place)).collect())
-        }
+        Call::Extents(partition_ids, reply) => reply.with(
+            &partition_ids.into_iter().map(|partition_id| Extent::of(node, partition_id)).collect(),
+        ),
         Call::NextRecords(offsets, reply) => reply.with(&read_in_time(node, offsets).await),
     })
 }
@@ -219,7 +222,7 @@ async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
         }
         let batches = partition.load(read.records).await.ok()?;
         let mut aborted = read.aborted.unwrap_or_default();
-        let asked = offset;
+        let requested = offset;
         for (header, batch) in BatchIter::new(&batches).map_while(Result::ok) {
             if !is_skipped(&header, &mut aborted)
                 && let Some(next) = first_from(&header, batches.slice_ref(batch), from).await
@@ -229,7 +232,7 @@ async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
             offset = offset.max(header.next_offset());
             skipped = Some(Next::Record(header.last_offset(), header.max_timestamp));
         }
-        if offset == asked {
+        if offset == requested {
             // Compaction has left nothing up to the end, or the records were deleted meanwhile.
             let start = partition.led_offsets(LeaderEpoch::NONE).ok()?.log_start;
             return (start <= offset).then_some(Next::Nothing);

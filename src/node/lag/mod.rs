@@ -45,8 +45,8 @@ const ACTIVE_MS: i64 = 25 * 3_600_000;
 /// How long health reports a loss.
 const LOSS_REPORT_MS: i64 = 3_600_000;
 
-type Place = (TopicId, PartitionIndex);
-type Extents = BTreeMap<Place, Extent>;
+type PartitionId = (TopicId, PartitionIndex);
+type Extents = BTreeMap<PartitionId, Extent>;
 
 /// One group in one topic.
 #[derive(Debug)]
@@ -78,12 +78,12 @@ impl Lags {
         node: &Handles,
         offsets: &[CommittedAt],
     ) -> Vec<Option<i64>> {
-        let places = offsets.iter().map(|(place, _)| *place).collect_tree();
-        let extents = leader::extents(node, places).await;
+        let partition_ids = offsets.iter().map(|(partition_id, _)| *partition_id).collect_tree();
+        let extents = leader::extents(node, partition_ids).await;
         self.read_missing(node, &extents, offsets.iter().copied()).await;
         let (known, now) = (self.next_records.lock(), node.clock.now());
-        let age = |&(place, offset): &CommittedAt| {
-            known.age_ms((place, offset), extents.get(&place)?, now)
+        let age = |&(partition_id, offset): &CommittedAt| {
+            known.age_ms((partition_id, offset), extents.get(&partition_id)?, now)
         };
         offsets.iter().map(age).collect()
     }
@@ -108,9 +108,9 @@ impl Lags {
             let id = id.filter(|id| offsets.topic_id.is_zero() || offsets.topic_id == *id);
             id.inspect(|id| offsets.topic_id = *id).is_some()
         });
-        let mut places = BTreeSet::new();
-        places.extend(rows(&all).map(|(place, _)| place));
-        let extents = leader::extents(node, places).await;
+        let mut partition_ids = BTreeSet::new();
+        partition_ids.extend(rows(&all).map(|(partition_id, _)| partition_id));
+        let extents = leader::extents(node, partition_ids).await;
         self.read_missing(node, &extents, rows(&all)).await;
 
         let mut known = self.next_records.lock();
@@ -159,12 +159,12 @@ impl Look<'_> {
         let (mut threat, mut lost_at, mut is_losing) = (None, TimestampMs::NONE, false);
         let position =
             GroupPosition::total(offsets.partitions.iter().map(|&(index, committed, unread)| {
-                let place = (topic.id, index);
-                let extent = self.extents.get(&place);
+                let partition_id = (topic.id, index);
+                let extent = self.extents.get(&partition_id);
                 let decided = topic.bounds(index).start();
                 let detail = Detail {
                     age_ms: extent.and_then(|extent| {
-                        self.next_records.age_ms((place, committed), extent, self.now)
+                        self.next_records.age_ms((partition_id, committed), extent, self.now)
                     }),
                     deleted_unread: unread.total(committed, decided),
                 };

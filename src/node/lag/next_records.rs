@@ -1,7 +1,7 @@
 //! The next record after each committed offset, cached so that a group that stands still costs one read. Pure.
 
 use super::leader::{Extent, Next};
-use super::{Extents, Place};
+use super::{Extents, PartitionId};
 use crate::limits::GROUP_LAG_OFFSETS_MAX;
 use purlin_admin_api::lag;
 use purlin_base::ordered::SortDyn as _;
@@ -41,7 +41,7 @@ impl Entry {
 /// By partition, and by the offset at which a group will resume there.
 #[derive(Debug, Default)]
 pub(super) struct NextRecords {
-    partitions: BTreeMap<Place, BTreeMap<Offset, Entry>>,
+    partitions: BTreeMap<PartitionId, BTreeMap<Offset, Entry>>,
     count: usize,
 }
 
@@ -53,32 +53,34 @@ impl NextRecords {
         offsets: impl Iterator<Item = CommittedAt>,
     ) -> Vec<CommittedAt> {
         let mut missing = Vec::new();
-        for (place, committed) in offsets {
-            let Some(extent) = extents.get(&place) else { continue };
+        for (partition_id, committed) in offsets {
+            let Some(extent) = extents.get(&partition_id) else { continue };
             let from = committed.max(extent.start);
-            match self.partitions.get_mut(&place).and_then(|entries| entries.get_mut(&from)) {
+            match self.partitions.get_mut(&partition_id).and_then(|entries| entries.get_mut(&from))
+            {
                 Some(entry) if entry.holds(extent) => entry.is_used = true,
                 _ if from < extent.end => {
-                    missing.push((Reverse(extent.end.since(from)), place, from))
+                    missing.push((Reverse(extent.end.since(from)), partition_id, from))
                 }
                 _ => {}
             }
         }
         missing.sort_dyn();
         missing.dedup();
-        missing.into_iter().map(|(_, place, from)| (place, from)).collect()
+        missing.into_iter().map(|(_, partition_id, from)| (partition_id, from)).collect()
     }
 
     /// Stores what was read after `extents` were taken.
     pub(super) fn learn(&mut self, extents: &Extents, found: Vec<(CommittedAt, Next)>) {
-        for ((place, from), next) in found {
-            let Some(&Extent { last_stable, end, compacted, .. }) = extents.get(&place) else {
+        for ((partition_id, from), next) in found {
+            let Some(&Extent { last_stable, end, compacted, .. }) = extents.get(&partition_id)
+            else {
                 continue;
             };
             if self.count < ENTRIES_MAX {
                 let entry = Entry { next, last_stable, end, compacted, is_used: true };
                 self.count += usize::from(
-                    self.partitions.entry(place).or_default().insert(from, entry).is_none(),
+                    self.partitions.entry(partition_id).or_default().insert(from, entry).is_none(),
                 );
             }
         }
@@ -87,7 +89,7 @@ impl NextRecords {
     /// The age of the next record; 0 if there is none.
     pub(super) fn age_ms(
         &self,
-        (place, committed): CommittedAt,
+        (partition_id, committed): CommittedAt,
         extent: &Extent,
         now: TimestampMs,
     ) -> Option<i64> {
@@ -95,7 +97,13 @@ impl NextRecords {
         if from >= extent.end {
             return Some(0);
         }
-        match self.partitions.get(&place)?.get(&from).filter(|entry| entry.holds(extent))?.next {
+        match self
+            .partitions
+            .get(&partition_id)?
+            .get(&from)
+            .filter(|entry| entry.holds(extent))?
+            .next
+        {
             Next::Record(_, timestamp) => lag::age_ms(timestamp, now),
             Next::Nothing => Some(0),
         }
@@ -116,7 +124,7 @@ mod tests {
     use super::*;
     use purlin_base::types::{PartitionIndex, TopicId};
 
-    const PLACE: Place = (TopicId::ZERO, PartitionIndex(0));
+    const PARTITION_ID: PartitionId = (TopicId::ZERO, PartitionIndex(0));
     const LOG: Extent = Extent {
         start: Offset(2),
         last_stable: Offset(20),
@@ -127,12 +135,14 @@ mod tests {
 
     /// Whether a group at this offset needs another read, once the log has become `later`.
     fn is_read_again(committed: i64, next: Next, later: Extent) -> bool {
-        let (mut cache, offsets) = (NextRecords::default(), [(PLACE, Offset(committed)); 2]);
-        let extents = Extents::from([(PLACE, LOG)]);
-        let [asked] = cache.missing(&extents, offsets.into_iter())[..] else { panic!("one read") };
-        cache.learn(&extents, vec![(asked, next)]);
+        let (mut cache, offsets) = (NextRecords::default(), [(PARTITION_ID, Offset(committed)); 2]);
+        let extents = Extents::from([(PARTITION_ID, LOG)]);
+        let [requested] = cache.missing(&extents, offsets.into_iter())[..] else {
+            panic!("one read")
+        };
+        cache.learn(&extents, vec![(requested, next)]);
         cache.forget_unused();
-        !cache.missing(&Extents::from([(PLACE, later)]), offsets.into_iter()).is_empty()
+        !cache.missing(&Extents::from([(PARTITION_ID, later)]), offsets.into_iter()).is_empty()
     }
 
     #[test]
@@ -156,7 +166,10 @@ mod tests {
     #[test]
     fn an_offset_that_no_group_has_any_more_is_forgotten() {
         let mut cache = NextRecords::default();
-        cache.learn(&Extents::from([(PLACE, LOG)]), vec![((PLACE, Offset(10)), Next::Nothing)]);
+        cache.learn(
+            &Extents::from([(PARTITION_ID, LOG)]),
+            vec![((PARTITION_ID, Offset(10)), Next::Nothing)],
+        );
         cache.forget_unused();
         cache.forget_unused();
         assert!(cache.partitions.is_empty() && cache.count == 0);

@@ -2,7 +2,7 @@
 //! does not take its own pause for a broken link.
 
 /// Pings without a response after which a peer is no longer offered to others.
-pub(crate) const DOUBTED_PINGS: u32 = 3;
+pub(crate) const SUSPECT_PINGS: u32 = 3;
 
 /// Pings without a response after which a link is broken.
 pub(crate) const BROKEN_PINGS: u32 = 4;
@@ -10,4 +10,4 @@ pub(crate) const BROKEN_PINGS: u32 = 4;
 /// Pings without any response, direct or relayed, after which a peer is unreachable.
 pub(crate) const UNREACHABLE_PINGS: u32 = 8;
 
-const _: () = assert!(DOUBTED_PINGS < BROKEN_PINGS && BROKEN_PINGS < UNREACHABLE_PINGS);
+const _: () = assert!(SUSPECT_PINGS < BROKEN_PINGS && BROKEN_PINGS < UNREACHABLE_PINGS);

@@ -3,7 +3,7 @@
 //! A node asks its peers about the nodes that it misses. A peer offers only what it has just heard
 //! from itself, so routes to a dead node vanish instead of growing.
 
-use crate::limits::links::{BROKEN_PINGS, DOUBTED_PINGS, UNREACHABLE_PINGS};
+use crate::limits::links::{BROKEN_PINGS, SUSPECT_PINGS, UNREACHABLE_PINGS};
 use purlin_base::types::NodeId;
 use purlin_metadata::Links;
 use purlin_rpc::limits::links::RELAYS_MAX;
@@ -75,7 +75,7 @@ impl Peer {
         match self.relay {
             None => (self.steady >= STEADY_PINGS).then_some(0),
             Some(Relay { is_confirmed, silent, length, .. }) => {
-                (is_confirmed && silent < DOUBTED_PINGS && length < RELAYS_MAX).then_some(length)
+                (is_confirmed && silent < SUSPECT_PINGS && length < RELAYS_MAX).then_some(length)
             }
         }
     }
@@ -108,7 +108,7 @@ impl Routes {
         for (node, peer) in &mut self.peers {
             peer.silent = peer.silent.saturating_add(1);
             peer.unheard = peer.unheard.saturating_add(1);
-            if peer.silent >= DOUBTED_PINGS {
+            if peer.silent >= SUSPECT_PINGS {
                 peer.steady = 0;
             }
             if peer.silent >= BROKEN_PINGS {
@@ -149,13 +149,13 @@ impl Routes {
         peer.note(pong);
         (peer.silent, peer.steady) = (0, peer.steady.saturating_add(1));
         // The wait before a return only protects a relay that works.
-        peer.relay.take_if(|relay| !relay.is_confirmed || relay.silent >= DOUBTED_PINGS);
+        peer.relay.take_if(|relay| !relay.is_confirmed || relay.silent >= SUSPECT_PINGS);
         for (node, peer) in self.peers.iter_mut().filter(|(node, _)| **node != from) {
             let offer = pong.offers.iter().find(|(offered, _)| offered == node);
             let length = offer.map(|(_, length)| length.saturating_add(1));
             match (&mut peer.relay, length) {
                 (Some(relay), Some(length)) if relay.via == from => relay.length = length,
-                (Some(relay), None) if relay.via == from && relay.silent >= DOUBTED_PINGS => {
+                (Some(relay), None) if relay.via == from && relay.silent >= SUSPECT_PINGS => {
                     peer.relay = None;
                 }
                 (relay, Some(length))

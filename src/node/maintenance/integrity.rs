@@ -92,7 +92,7 @@ async fn repair(
             (Arc::clone(reconciler), metadata.clone(), shutdown.clone());
         spawn::blocking("repair", move || {
             for partition in partitions {
-                if partition.ask_log(|log| log.needs_repair()) && !stopping.has_begun() {
+                if partition.inspect_log(|log| log.needs_repair()) && !stopping.has_begun() {
                     repair_one(&reconciler, &metadata, &partition, &stopping);
                 }
             }
@@ -122,7 +122,7 @@ fn repair_one(
     let now_ms = || began.elapsed().as_millis() as i64;
     let mut throttle = fetcher::Throttle::new(rate(), now_ms());
     let mut fetch = |request: &RangeRequest| {
-        let ask = async {
+        let query = async {
             for (rank, peer) in peers.iter().enumerate() {
                 match reconciler.fetchers.read_range(peer.id, &peer.rpc, request).await {
                     Ok(batches) => return Some((rank, batches)),
@@ -141,7 +141,7 @@ fn repair_one(
         let (rank, batches) = runtime.block_on(async {
             tokio::select! {
                 () = shutdown.wait() => None,
-                found = ask => found,
+                found = query => found,
             }
         })?;
         // A peer that timed out is not waited for with every request.

@@ -23,7 +23,7 @@ pub(super) struct Facts {
 pub(super) enum OlderNodes {
     Absent,
     /// One of them may still report the cluster's version.
-    BeingAsked,
+    BeingQueried,
     Running,
 }
 
@@ -36,7 +36,7 @@ pub(super) enum Decision {
     /// The node talks only to its own release, and proposes the migration once it has the whole log.
     Migrate,
     /// The node neither talks to an older release nor migrates, until it knows more.
-    AskAgain,
+    QueryAgain,
     /// A migration would end a rolling upgrade, and with it the way back.
     Refuse,
 }
@@ -64,7 +64,7 @@ impl Facts {
         }
         match self.older {
             OlderNodes::Absent => Decision::Migrate,
-            OlderNodes::BeingAsked => Decision::AskAgain,
+            OlderNodes::BeingQueried => Decision::QueryAgain,
             OlderNodes::Running => Decision::Refuse,
         }
     }
@@ -81,8 +81,8 @@ impl Facts {
 
 #[cfg(test)]
 mod tests {
-    use super::Decision::{AskAgain, CatchUp, Migrate, Refuse, Serve};
-    use super::OlderNodes::{Absent, BeingAsked, Running};
+    use super::Decision::{CatchUp, Migrate, QueryAgain, Refuse, Serve};
+    use super::OlderNodes::{Absent, BeingQueried, Running};
     use super::*;
 
     const OLD: MetadataVersion = MetadataVersion(10);
@@ -98,7 +98,10 @@ mod tests {
         for reported in [None, Some(OLD)] {
             for has_whole_log in [false, true] {
                 let decide = |older| Facts { reported, has_whole_log, ..old(older) }.decide();
-                assert_eq!([Absent, BeingAsked, Running].map(decide), [Migrate, AskAgain, Refuse]);
+                assert_eq!(
+                    [Absent, BeingQueried, Running].map(decide),
+                    [Migrate, QueryAgain, Refuse]
+                );
             }
         }
     }
@@ -106,7 +109,7 @@ mod tests {
     #[test]
     fn a_state_that_needs_no_migration_serves_whoever_runs() {
         for applied in [PREVIOUS, LATEST] {
-            for older in [Absent, BeingAsked, Running] {
+            for older in [Absent, BeingQueried, Running] {
                 assert_eq!(Facts { applied, ..old(older) }.decide(), Serve);
             }
         }
@@ -115,7 +118,7 @@ mod tests {
     #[test]
     fn a_node_that_is_only_behind_catches_up_beside_any_release() {
         for version in [PREVIOUS, LATEST] {
-            for older in [Absent, BeingAsked, Running] {
+            for older in [Absent, BeingQueried, Running] {
                 assert_eq!(Facts { reported: Some(version), ..old(older) }.decide(), CatchUp);
                 assert_eq!(Facts { recorded: version, ..old(older) }.decide(), CatchUp);
             }

@@ -6,21 +6,22 @@
 //!        └────────────────┴──> exit 2, if an older release runs in a cluster that needs the migration
 //! ```
 //!
-//! `survey` asks the other nodes, `decision` decides, and `waiting` acts. Every step can be repeated,
+//! `poll` asks the other nodes, `decision` decides, and `waiting` acts. Every step can be repeated,
 //! so the next start continues after a crash.
 //!
 //! Invariant: the checks in this file write nothing.
 
 mod decision;
-mod survey;
+mod peer_poll;
 mod waiting;
 
-pub(super) use survey::PREVIOUS_RELEASE;
+pub(super) use peer_poll::PREVIOUS_RELEASE;
 pub(super) use waiting::Migration;
 
 use super::Error;
 use super::data_dir::{self, DataDir};
 use decision::{Decision, Facts};
+use peer_poll::PeerPoll;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::rng;
 use purlin_base::types::version::MetadataVersion;
@@ -35,7 +36,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
-use survey::Survey;
 
 /// The id under which a node asks before it has one. The previous release answers only members.
 const GUEST: NodeId = NodeId(i32::MAX);
@@ -64,8 +64,8 @@ pub(super) async fn check_directory(
     addresses.extend(log.iter().flat_map(|log| member_addresses(log.state())));
     let logged = log.map_or(recorded, |log| log.state().metadata_version());
     let trust = Trust::of_stopped(root, identity.node_id).ok().flatten();
-    let mut survey = Survey::new(caller(identity.cluster_id, identity.node_id), trust);
-    survey.settle(&addresses, Facts::of_directory(recorded, logged)).await
+    let mut poll = PeerPoll::new(caller(identity.cluster_id, identity.node_id), trust);
+    poll.settle(&addresses, Facts::of_directory(recorded, logged)).await
 }
 
 /// A joiner that asks about a cluster before it has an id there.
@@ -91,23 +91,23 @@ impl Guest {
 
     /// Refuses to join a cluster that needs a migration, before that cluster admits the node.
     pub(super) async fn check_seeds(&self, seeds: &[HostPort]) -> Result<(), Error> {
-        let mut survey = self.survey();
-        match survey.settle(&seed_addresses(seeds), newcomer()).await {
+        let mut poll = self.poll();
+        match poll.settle(&seed_addresses(seeds), newcomer()).await {
             // The admission waits for a controller, or says why the seeds reject this node.
-            Err(_) if survey.is_unanswered() => Ok(()),
+            Err(_) if poll.is_awaiting_response() => Ok(()),
             outcome => outcome,
         }
     }
 
     /// As [`Self::check_seeds`], but asks only once, because the join itself waits for a controller.
     pub(super) async fn check_seed(&self, seed: &HostPort) -> Result<(), Error> {
-        let mut survey = self.survey();
-        let facts = survey.round(&seed_addresses(std::slice::from_ref(seed)), newcomer()).await;
-        if matches!(facts.decide(), Decision::Refuse) { Err(survey.refusal()) } else { Ok(()) }
+        let mut poll = self.poll();
+        let facts = poll.round(&seed_addresses(std::slice::from_ref(seed)), newcomer()).await;
+        if matches!(facts.decide(), Decision::Refuse) { Err(poll.refusal()) } else { Ok(()) }
     }
 
-    fn survey(&self) -> Survey {
-        Survey::new(caller(ClusterId::ZERO, self.node), self.trust.clone())
+    fn poll(&self) -> PeerPoll {
+        PeerPoll::new(caller(ClusterId::ZERO, self.node), self.trust.clone())
     }
 }
 
@@ -120,10 +120,10 @@ pub(super) async fn check_admission(
 ) -> Result<(), Error> {
     let node = own.node_id;
     let begun = Instant::now();
-    let mut survey = Survey::new(own, trust);
-    match survey.settle(&seed_addresses(&[seed]), newcomer()).await {
+    let mut poll = PeerPoll::new(own, trust);
+    match poll.settle(&seed_addresses(&[seed]), newcomer()).await {
         Ok(()) => Ok(()),
-        Err(_) if survey.is_unanswered() => Err(Error::NoController {
+        Err(_) if poll.is_awaiting_response() => Err(Error::NoController {
             tried: "the seed has not told the cluster's metadata version".to_owned(),
             waited_s: begun.elapsed().as_secs(),
         }),

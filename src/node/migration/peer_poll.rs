@@ -29,7 +29,7 @@ pub(super) struct Peer {
 
 /// What one process has found out about the others.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct PeerPoll {
     /// Who asks. With the cluster id zero, a node of any cluster counts.
     own: Own,
     trust: Option<Arc<Trust>>,
@@ -37,16 +37,16 @@ pub(super) struct Survey {
     peers: Vec<Peer>,
     reported: Option<MetadataVersion>,
     /// Since when nodes of the previous release have left the question for the version unanswered.
-    unanswered_since: Option<Instant>,
+    awaiting_since: Option<Instant>,
 }
 
-impl Survey {
+impl PeerPoll {
     pub(super) fn new(own: Own, trust: Option<Arc<Trust>>) -> Self {
-        Self { own, trust, peers: Vec::new(), reported: None, unanswered_since: None }
+        Self { own, trust, peers: Vec::new(), reported: None, awaiting_since: None }
     }
 
     /// The nodes of other clusters that responded in the latest round.
-    pub(super) fn strangers(&self) -> impl Iterator<Item = &Peer> {
+    pub(super) fn foreign_nodes(&self) -> impl Iterator<Item = &Peer> {
         self.peers.iter().filter(|peer| !self.is_of_own_cluster(peer))
     }
 
@@ -73,14 +73,14 @@ impl Survey {
             self.reported = self.reported.max(Some(MetadataVersion::PREVIOUS));
         }
         if self.reported.is_none_or(MetadataVersion::needs_migration) {
-            let answers = join_all(self.askable().map(|peer| self.ask_version(peer))).await;
-            self.reported = self.reported.max(answers.into_iter().flatten().max());
+            let responses = join_all(self.queryable().map(|peer| self.query_version(peer))).await;
+            self.reported = self.reported.max(responses.into_iter().flatten().max());
         }
-        let is_unanswered = self.reported.is_none() && self.askable().next().is_some();
-        self.unanswered_since =
-            is_unanswered.then(|| self.unanswered_since.unwrap_or_else(Instant::now));
-        let older = if self.unanswered_since.is_some_and(|since| since.elapsed() < ELECTION_WAIT) {
-            OlderNodes::BeingAsked
+        let is_awaiting_response = self.reported.is_none() && self.queryable().next().is_some();
+        self.awaiting_since =
+            is_awaiting_response.then(|| self.awaiting_since.unwrap_or_else(Instant::now));
+        let older = if self.awaiting_since.is_some_and(|since| since.elapsed() < ELECTION_WAIT) {
+            OlderNodes::BeingQueried
         } else if self.older().next().is_some() {
             OlderNodes::Running
         } else {
@@ -100,7 +100,7 @@ impl Survey {
     ) -> Result<(), Error> {
         loop {
             match self.round(addresses, facts).await.decide() {
-                Decision::AskAgain => tokio::time::sleep(PAUSE).await,
+                Decision::QueryAgain => tokio::time::sleep(PAUSE).await,
                 Decision::Refuse => return Err(self.refusal()),
                 Decision::Serve | Decision::CatchUp | Decision::Migrate => return Ok(()),
             }
@@ -108,8 +108,8 @@ impl Survey {
     }
 
     /// Whether the previous release runs, but has not told the cluster's version.
-    pub(super) fn is_unanswered(&self) -> bool {
-        self.unanswered_since.is_some()
+    pub(super) fn is_awaiting_response(&self) -> bool {
+        self.awaiting_since.is_some()
     }
 
     /// The error that names the older nodes of the latest round.
@@ -124,7 +124,7 @@ impl Survey {
     }
 
     /// The older nodes whose cluster may be at the previous version.
-    fn askable(&self) -> impl Iterator<Item = &Peer> {
+    fn queryable(&self) -> impl Iterator<Item = &Peer> {
         self.older().filter(|peer| peer.sighting.identity.version.as_str() >= PREVIOUS_RELEASE)
     }
 
@@ -139,11 +139,11 @@ impl Survey {
     }
 
     /// The question has a pool of its own, because the node's may not talk to older releases.
-    async fn ask_version(&self, peer: &Peer) -> Option<MetadataVersion> {
-        let asked = &peer.sighting.identity;
-        let own = Own { cluster_id: asked.cluster_id, ..self.own.clone() };
+    async fn query_version(&self, peer: &Peer) -> Option<MetadataVersion> {
+        let requested = &peer.sighting.identity;
+        let own = Own { cluster_id: requested.cluster_id, ..self.own.clone() };
         let pool = Pool::with_trust(own, self.trust.clone());
-        let version = purlin_metadata::ask_version(&pool, asked.node_id, &peer.address).await;
+        let version = purlin_metadata::query_version(&pool, requested.node_id, &peer.address).await;
         for node in pool.connected() {
             pool.forget(node);
         }

@@ -1,7 +1,7 @@
 //! Runs Raft and nothing else, until the state needs no migration and the directory says so.
 
 use super::decision::{Decision, Facts};
-use super::survey::{PAUSE, Survey};
+use super::peer_poll::{PAUSE, PeerPoll};
 use super::{member_addresses, read_log, seed_addresses};
 use crate::data_dir::DataDir;
 use crate::peers::PoolPeers;
@@ -92,20 +92,20 @@ impl Migration<'_> {
         let logged = log.as_ref().map_or(recorded, |log| log.state().metadata_version());
         let mut addresses = seed_addresses(&self.config.seeds);
         addresses.extend(log.iter().flat_map(|log| member_addresses(log.state())));
-        let mut survey = Survey::new(self.pool.own().clone(), self.trust.clone());
+        let mut poll = PeerPoll::new(self.pool.own().clone(), self.trust.clone());
         let mut reminded = None;
         loop {
             // In this order, the applied version is the cluster's if the node has the whole log.
             let has_whole_log = self.metadata.leads_with_whole_log().await;
             let applied = self.applied();
             let own = Facts { applied, has_whole_log, ..Facts::of_directory(recorded, logged) };
-            let mut asked = addresses.clone();
-            asked.extend(member_addresses(self.metadata.image().state()));
-            asked.extend(self.pool.older_caller());
-            match survey.round(&asked, own).await.decide() {
+            let mut requested = addresses.clone();
+            requested.extend(member_addresses(self.metadata.image().state()));
+            requested.extend(self.pool.older_caller());
+            match poll.round(&requested, own).await.decide() {
                 Decision::Serve => return Ok(()),
-                Decision::Refuse => return Err(survey.refusal()),
-                Decision::AskAgain => self.pool.speak(Protocol::Migrating),
+                Decision::Refuse => return Err(poll.refusal()),
+                Decision::QueryAgain => self.pool.speak(Protocol::Migrating),
                 Decision::CatchUp => self.pool.speak(Protocol::CatchingUp),
                 Decision::Migrate => {
                     self.pool.speak(Protocol::Migrating);
@@ -114,9 +114,9 @@ impl Migration<'_> {
                     }
                 }
             }
-            self.exchange_addresses(&survey, log.as_ref()).await;
-            self.check_standing(&survey)?;
-            self.remind(&survey, &mut reminded);
+            self.exchange_addresses(&poll, log.as_ref()).await;
+            self.check_can_rejoin(&poll)?;
+            self.remind(&poll, &mut reminded);
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -142,9 +142,9 @@ impl Migration<'_> {
 
     /// Lets members find each other at new addresses, which no registration can announce yet. A Raft
     /// call tells its receiver where the caller is, and a learner makes none by itself.
-    async fn exchange_addresses(&self, survey: &Survey, log: Option<&Survivor>) {
+    async fn exchange_addresses(&self, poll: &PeerPoll, log: Option<&Survivor>) {
         let mut calls = Vec::new();
-        for peer in survey.members() {
+        for peer in poll.members() {
             let node = peer.sighting.identity.node_id;
             self.metadata.found_at(node, &peer.address);
             calls.extend(log.map(|log| log.compare(self.peers, node, &peer.address)));
@@ -153,9 +153,9 @@ impl Migration<'_> {
     }
 
     /// Fails if no wait can help: this node was removed, left behind by a recovery, or has diverged.
-    fn check_standing(&self, survey: &Survey) -> Result<(), Error> {
+    fn check_can_rejoin(&self, poll: &PeerPoll) -> Result<(), Error> {
         let ours = self.dir.identity().cluster_id;
-        let recovered = survey.strangers().find_map(|peer| {
+        let recovered = poll.foreign_nodes().find_map(|peer| {
             discovery::superseded(&peer.address, peer.sighting.identity.cluster_id, ours)
         });
         if let Some(gone) = recovered.or_else(|| self.peers.superseded()) {
@@ -165,11 +165,11 @@ impl Migration<'_> {
     }
 
     /// Logs whom this node waits for, when that changes and from time to time.
-    fn remind(&self, survey: &Survey, last: &mut Option<(Instant, Vec<NodeId>)>) {
+    fn remind(&self, poll: &PeerPoll, last: &mut Option<(Instant, Vec<NodeId>)>) {
         let status = self.metadata.status();
         let is_silent = |node: &NodeId| {
             *node != status.node_id
-                && !survey.members().any(|peer| peer.sighting.identity.node_id == *node)
+                && !poll.members().any(|peer| peer.sighting.identity.node_id == *node)
         };
         let mut nodes: Vec<NodeId> = status.voters.iter().copied().filter(is_silent).collect();
         for node in self.metadata.awaited() {

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use purlin_base::types::{ClusterId, NodeId};
-use purlin_metadata::ownership::{CopyCheck, Process, Round, Verdict};
+use purlin_metadata::ownership::{CopyCheck, CopyCheckOutcome, Process, Round};
 use purlin_rpc::Identity;
 use purlin_security::trust::Trust;
 use std::collections::BTreeSet;
@@ -48,11 +48,11 @@ impl Search {
     pub(super) async fn before_voting(&mut self) -> Option<String> {
         let begun = Instant::now();
         for _ in 0..FIRST_ROUNDS_MAX {
-            let round = self.ask().await;
+            let round = self.query().await;
             match self.check.observe(&round, begun.elapsed() < SEEDS_WAIT) {
-                Verdict::Clear => break,
-                Verdict::AskAgain => sleep(FIRST_PAUSE).await,
-                Verdict::Duplicate(node) => return Some(self.evidence(node)),
+                CopyCheckOutcome::Clear => break,
+                CopyCheckOutcome::QueryAgain => sleep(FIRST_PAUSE).await,
+                CopyCheckOutcome::Duplicate(node) => return Some(self.evidence(node)),
             }
         }
         None
@@ -62,19 +62,19 @@ impl Search {
     pub(super) async fn until_found(&mut self) -> String {
         loop {
             sleep(LATER_PAUSE).await;
-            let round = self.ask().await;
-            if let Verdict::Duplicate(node) = self.check.observe(&round, false) {
+            let round = self.query().await;
+            if let CopyCheckOutcome::Duplicate(node) = self.check.observe(&round, false) {
                 return self.evidence(node);
             }
         }
     }
 
-    async fn ask(&mut self) -> Round {
+    async fn query(&mut self) -> Round {
         let mut addresses = BTreeSet::new();
         addresses.extend(self.seeds.iter().chain(&self.peers));
         let trust = self.trust.as_deref();
-        let asking = addresses.iter().map(|address| purlin_rpc::who_responds(address, trust));
-        let responses = join_all(asking).await;
+        let querying = addresses.iter().map(|address| purlin_rpc::who_responds(address, trust));
+        let responses = join_all(querying).await;
         let mut round = Round::default();
         self.responses.clear();
         for (address, response) in addresses.into_iter().zip(responses) {

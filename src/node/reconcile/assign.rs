@@ -93,7 +93,7 @@ impl<F: Fetchers> Reconciler<F> {
         let index = partition.topic_partition().partition;
         let Some(decided) = topic.partition(index) else { return };
         if decided.leader == Some(self.node) && decided.leader_epoch > partition.leader_epoch() {
-            self.petitions.counts.leaderships.add_one();
+            self.controller_requests.counts.leaderships.add_one();
             if decided.recovery == LeaderRecoveryState::Recovering {
                 purlin_base::metrics::elected_uncleanly();
             }
@@ -104,10 +104,10 @@ impl<F: Fetchers> Reconciler<F> {
         if let Some(link) = image.state().mirrors().link(topic.id) {
             partition.follow_mirror(link.writers(), link.fork(index));
         }
-        let is_witness = decided.replicas.len() > 1;
+        let is_replicated = decided.replicas.len() > 1;
         let was_absent =
             topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));
-        partition.set_witness(is_witness, is_witness && was_absent);
+        partition.set_log_trust(is_replicated, is_replicated && was_absent);
         self.review_departures(image, topic, partition);
         partition.assign(
             self.node,
@@ -124,10 +124,10 @@ impl<F: Fetchers> Reconciler<F> {
         partition.distrust_epochs_after(decided.leader_epoch);
         let electing = decided.leader.is_none() && decided.replicas.len() > 1;
         let in_sync = decided.isr.contains(&self.node);
-        self.petitions.evidence.assigned((topic.id, index), in_sync, electing);
+        self.controller_requests.evidence.assigned((topic.id, index), in_sync, electing);
         if decided.offline.contains(&self.node) {
             // A retried failure report can overtake the one that the replica works again.
-            self.petitions.lost((topic.id, index));
+            self.controller_requests.lost((topic.id, index));
         }
         let leader = decided.leader.filter(|leader| *leader != self.node);
         match leader.and_then(|leader| image.broker(leader)) {

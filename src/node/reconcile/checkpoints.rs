@@ -53,7 +53,7 @@ impl<F: Fetchers> Reconciler<F> {
             high_watermark: Some(found.high_watermark),
             log_start: Some(found.log_start),
             compacted: Some(found.compacted).filter(|offset| *offset > Offset::ZERO),
-            incomplete: self.petitions.evidence.is_incomplete((topic_id, name.partition)),
+            incomplete: self.controller_requests.evidence.is_incomplete((topic_id, name.partition)),
         }
     }
 

@@ -29,8 +29,11 @@ impl<F: Fetchers> Reconciler<F> {
         let Some(run) = self.checkpoints.run() else { return };
         let Some(last) = Checked::read(&*self.disk, &self.logs_dir) else { return };
         let ends = last.rows.iter().filter_map(|(name, row)| {
-            let place = (row.topic_id?, name.partition);
-            self.petitions.evidence.can_vouch_for(place).then_some((place, row.flushed?))
+            let partition_id = (row.topic_id?, name.partition);
+            self.controller_requests
+                .evidence
+                .can_vouch_for(partition_id)
+                .then_some((partition_id, row.flushed?))
         });
         let peers = self.departures.lock().not_failed();
         let bytes = checked::encode(&CleanStop { run, ends: ends.collect(), peers });
@@ -46,10 +49,11 @@ impl<F: Fetchers> Reconciler<F> {
         let stop = stop.filter(|stop| stop.run == run && !Mutant::CleanStopIgnored.is_active());
         let Some(CleanStop { ends, peers, .. }) = stop else { return };
         self.departures.lock().resume(peers);
-        for (place, end) in ends {
-            let log = self.table.by_id(place.0, place.1).and_then(|one| one.log_summary());
+        for (partition_id, end) in ends {
+            let log =
+                self.table.by_id(partition_id.0, partition_id.1).and_then(|one| one.log_summary());
             if log.is_some_and(|log| log.end == end) {
-                self.petitions.evidence.stopped(place);
+                self.controller_requests.evidence.stopped(partition_id);
             }
         }
     }

@@ -31,7 +31,7 @@ pub(super) use directories::removal;
 pub(super) use fetchers::Fetchers;
 pub(super) use watermarks::WatermarkFile;
 
-use super::petitions::Petitions;
+use super::controller_requests::ControllerRequests;
 use checked::Known;
 use checkpoints::Checkpoints;
 use open::{Moment, Unopened};
@@ -66,7 +66,7 @@ pub(super) struct Reconciler<F = Manager> {
     /// Where directories of deleted partitions go.
     pub(super) removal: directories::Removal,
     /// Where replicas that cannot be opened are reported.
-    pub(super) petitions: Arc<Petitions>,
+    pub(super) controller_requests: Arc<ControllerRequests>,
     /// Who copies from the leaders.
     pub(super) fetchers: Arc<F>,
     /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
@@ -156,7 +156,7 @@ impl<F: Fetchers> Reconciler<F> {
         if std::mem::take(&mut deferred.changes) {
             self.apply_changes(image, &Delta::everything(image.state()));
         }
-        let evidence = &self.petitions.evidence;
+        let evidence = &self.controller_requests.evidence;
         evidence.report_soon();
         if evidence.take_caught_up() {
             self.write_checkpoints();
@@ -177,7 +177,7 @@ impl<F: Fetchers> Reconciler<F> {
                 let held = self.table.indexes_of(*topic_id);
                 doomed.extend(held.into_iter().filter_map(|index| self.take_out(*topic_id, index)));
                 self.failed().retain(|(failed, _), _| failed != topic_id);
-                self.petitions.forget(*topic_id);
+                self.controller_requests.forget(*topic_id);
             }
         }
         let mut openings = Vec::new();
@@ -275,7 +275,7 @@ impl<F: Fetchers> Reconciler<F> {
         let partition = self.table.by_id(topic_id, index)?;
         self.fetchers.remove(topic_id, index);
         self.table.remove(topic_id, index);
-        self.petitions.evidence.forget((topic_id, index));
+        self.controller_requests.evidence.forget((topic_id, index));
         partition.retire();
         Some(partition)
     }

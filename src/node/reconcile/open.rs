@@ -109,14 +109,14 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Checks the partitions that were opened for reading against current metadata.
     fn confirm_open(&self, image: &Image, moment: Moment, rolled_back: bool) {
-        let evidence = &self.petitions.evidence;
+        let evidence = &self.controller_requests.evidence;
         for partition in self.table.all() {
             let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
             match image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index)) {
                 None => drop(self.take_out(topic_id, index)),
                 Some(topic) if rolled_back || evidence.is_incomplete((topic_id, index)) => {
                     evidence.forget((topic_id, index));
-                    self.tell_loss(topic, index, moment);
+                    self.report_loss(topic, index, moment);
                 }
                 Some(_) => {}
             }
@@ -158,8 +158,11 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.is_current(image) {
             return;
         }
-        let failed: Vec<_> =
-            self.failed().iter().map(|(place, unopened)| (*place, unopened.known)).collect();
+        let failed: Vec<_> = self
+            .failed()
+            .iter()
+            .map(|(partition_id, unopened)| (*partition_id, unopened.known))
+            .collect();
         for ((topic_id, index), known) in failed {
             let topic = image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index));
             let Some(topic) = topic else {
@@ -176,7 +179,9 @@ impl<F: Fetchers> Reconciler<F> {
     /// Takes back the disk space that logs have set aside, if it is needed for records.
     pub(crate) fn release_unused(&self) {
         let all = self.table.all();
-        if self.shared.count_unused(all.iter().map(|it| it.ask_log(|log| log.unused_bytes())).sum())
+        if self
+            .shared
+            .count_unused(all.iter().map(|it| it.inspect_log(|log| log.unused_bytes())).sum())
         {
             all.iter().for_each(|it| it.release_unused());
         }
@@ -236,14 +241,14 @@ impl<F: Fetchers> Reconciler<F> {
                 if let Some(old) = replaced {
                     old.retire();
                 }
-                self.petitions.opened((topic.id, index));
+                self.controller_requests.opened((topic.id, index));
             }
             Err(error) => {
                 purlin_base::error!(partition = %name, error, "the partition cannot be opened; it is tried again");
                 self.failed().entry((topic.id, index)).and_modify(|one| one.has_failed = true);
                 self.removal.look_again();
                 // Others have to lead it meanwhile.
-                self.petitions.failed((topic.id, index));
+                self.controller_requests.failed((topic.id, index));
             }
         }
     }
@@ -272,7 +277,7 @@ impl<F: Fetchers> Reconciler<F> {
             );
         }
         if !is_its_own || known.incomplete {
-            self.tell_loss(topic, name.partition, moment);
+            self.report_loss(topic, name.partition, moment);
         }
         // Offsets under the right topic id outlive the directory, and tell the log what it lost.
         let applies = known.topic_id.map_or(is_its_own, |id| id == topic.id);
@@ -309,27 +314,27 @@ impl<F: Fetchers> Reconciler<F> {
         };
         let (partition, report) = Partition::open(options).map_err(|error| error.to_string())?;
         if self.shared.discards().is_some_and(|discards| discards.includes(&name.to_string())) {
-            self.petitions.evidence.suspect((topic.id, name.partition));
+            self.controller_requests.evidence.suspect((topic.id, name.partition));
         }
         if let Some(compacted) = known.compacted {
             partition.restore_compacted_offset(compacted);
         }
-        if report.lost_flushed || report.damaged_from.is_some() {
+        if report.lost_flushed || report.corrupt_from.is_some() {
             purlin_base::error!(
                 partition = %name,
-                corrupt_from = report.damaged_from.map(|offset| offset.0),
+                corrupt_from = report.corrupt_from.map(|offset| offset.0),
                 tail_missing = report.lost_flushed,
-                truncated_bytes = report.cut_bytes,
+                truncated_bytes = report.truncated_bytes,
                 "records that were durable before are corrupt or missing: check the disk"
             );
             // A recovery election is told of corrupt ranges separately: peers can repair them.
             if report.lost_flushed {
-                self.tell_loss(topic, name.partition, moment);
+                self.report_loss(topic, name.partition, moment);
             }
-        } else if report.cut_bytes > 0 || report.removed_segments > 0 {
+        } else if report.truncated_bytes > 0 || report.removed_segments > 0 {
             purlin_base::warn!(
                 partition = %name,
-                truncated_bytes = report.cut_bytes,
+                truncated_bytes = report.truncated_bytes,
                 removed_segments = report.removed_segments,
                 "recovered after an unclean stop"
             );
@@ -341,15 +346,15 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Keeps this replica from being elected for records that it lacks. On a running node, an ISR
     /// member without a directory belongs to a new partition and has lost nothing.
-    fn tell_loss(&self, topic: &Topic, index: PartitionIndex, moment: Moment) {
+    fn report_loss(&self, topic: &Topic, index: PartitionIndex, moment: Moment) {
         if matches!(moment, Moment::Unconfirmed { .. }) {
             // Reported by `confirm_open`, which has the current replica sets.
-            return self.petitions.evidence.lost((topic.id, index));
+            return self.controller_requests.evidence.lost((topic.id, index));
         }
         let Some(decided) = topic.partition(index) else { return };
         let is_new = moment == Moment::Running && decided.isr.contains(&self.node);
         if !is_new && decided.replicas.len() != 1 {
-            self.petitions.evidence.lost((topic.id, index));
+            self.controller_requests.evidence.lost((topic.id, index));
         }
     }
 }

@@ -50,13 +50,13 @@ impl Throttles {
         let rate = |bytes: u64, origin| CopyRate { bytes_per_second: bytes.max(1), origin };
         let default = rate(RATE.default(), RateOrigin::Default);
         let layers = image.config_layers(None, node, statics);
-        let places = [
+        let candidates = [
             (layers.broker, RateOrigin::Broker),
             (layers.broker_default, RateOrigin::Cluster),
             (Some(&statics.0), RateOrigin::NodeSettings),
         ];
         let given = |(configs, origin)| Some(rate(RATE.given(&Only(configs))?, origin));
-        let set = places.into_iter().find_map(given).unwrap_or(default);
+        let set = candidates.into_iter().find_map(given).unwrap_or(default);
         let rebalance =
             image.state().rebalance_throttle().map(|bytes| rate(bytes, RateOrigin::Rebalance));
         let moves = throttled_moves(image, node);

@@ -40,11 +40,11 @@ impl WatermarkFile {
         let partitions = if self.rows.is_some() { node.table.active() } else { node.table.all() };
         let rows = self.rows.get_or_insert_default();
         for partition in partitions {
-            let place = (partition.topic_id(), partition.topic_partition().partition);
+            let partition_id = (partition.topic_id(), partition.topic_partition().partition);
             let current = partition.watermark();
             let known = match current {
-                Some(watermark) => rows.insert(place, watermark),
-                None => rows.remove(&place),
+                Some(watermark) => rows.insert(partition_id, watermark),
+                None => rows.remove(&partition_id),
             };
             self.is_outdated |= known != current;
         }
@@ -90,10 +90,10 @@ fn encode(rows: &Watermarks) -> Vec<u8> {
 fn decode(bytes: &[u8]) -> Watermarks {
     let rows = bytes.as_chunks::<ROW_BYTES>().0.iter().filter_map(|row| {
         let (topic, mut rest) = row.split_first_chunk::<16>()?;
-        let place = (TopicId(*topic), PartitionIndex(rest.get_i32_le()));
+        let partition_id = (TopicId(*topic), PartitionIndex(rest.get_i32_le()));
         let (offset, epoch) = (Offset(rest.get_i64_le()), LeaderEpoch(rest.get_i32_le()));
         let is_intact = rest.get_u32_le() == crc32c::crc32c(&row[..CHECKED_BYTES]);
-        (is_intact && offset > Offset::ZERO).then_some((place, Watermark { offset, epoch }))
+        (is_intact && offset > Offset::ZERO).then_some((partition_id, Watermark { offset, epoch }))
     });
     rows.collect_tree()
 }

@@ -129,7 +129,7 @@ impl AdminFile {
             let earlier = std::mem::replace(&mut known, credentials(image.state().access()));
             let has_changed = earlier != known;
             let offered = match had_login {
-                Some(false) => borrower.ask(&image).await,
+                Some(false) => borrower.query(&image).await,
                 _ => None,
             };
             let (mut file, rules) = (self.clone(), Arc::clone(image.state().access()));

@@ -1,7 +1,7 @@
 //! Gets the cluster's CA from a seed, with a token or the pre-shared secret.
 
 use crate::Error;
-use crate::join::{PAUSE, no_seed_answers};
+use crate::join::{PAUSE, no_seed_responds};
 use purlin_rpc::limits::JOIN_MS_MAX;
 use purlin_security::trust::Keyring;
 use purlin_security::trust::join::Pass;
@@ -15,7 +15,7 @@ pub(super) async fn enrol(seeds: &[HostPort], pass: &Pass) -> Result<Keyring, Er
     let mut tried = BTreeMap::new();
     loop {
         for seed in seeds.iter().map(HostPort::to_string) {
-            match ask(&seed, pass).await? {
+            match send_request(&seed, pass).await? {
                 Ok(keyring) => return Ok(keyring),
                 Err(error) => {
                     if tried.insert(seed.clone(), error.to_string()).is_none() {
@@ -25,7 +25,7 @@ pub(super) async fn enrol(seeds: &[HostPort], pass: &Pass) -> Result<Keyring, Er
             }
         }
         if begun.elapsed() >= Duration::from_millis(JOIN_MS_MAX) {
-            return Err(no_seed_answers(tried, begun));
+            return Err(no_seed_responds(tried, begun));
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -34,7 +34,7 @@ pub(super) async fn enrol(seeds: &[HostPort], pass: &Pass) -> Result<Keyring, Er
 /// Asks each seed once. `None` if none gives the CA now.
 pub(super) async fn try_once(seeds: &[HostPort], pass: &Pass) -> Result<Option<Keyring>, Error> {
     for seed in seeds {
-        if let Ok(keyring) = ask(&seed.to_string(), pass).await? {
+        if let Ok(keyring) = send_request(&seed.to_string(), pass).await? {
             return Ok(Some(keyring));
         }
     }
@@ -42,7 +42,10 @@ pub(super) async fn try_once(seeds: &[HostPort], pass: &Pass) -> Result<Option<K
 }
 
 /// The outer error is final. After the inner one, asking again may help.
-async fn ask(seed: &str, pass: &Pass) -> Result<Result<Keyring, purlin_rpc::Error>, Error> {
+async fn send_request(
+    seed: &str,
+    pass: &Pass,
+) -> Result<Result<Keyring, purlin_rpc::Error>, Error> {
     match purlin_rpc::enrol(seed, pass).await {
         Err(purlin_rpc::Error::Refused { reason, .. }) => {
             Err(Error::NotAdmitted { seed: seed.to_owned(), reason })

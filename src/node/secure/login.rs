@@ -10,8 +10,8 @@ use purlin_security::tls::Secret;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// After this many nodes were asked in vain, only one call of [`Borrower::ask`] in as many asks another.
-const EAGER_ASKS: usize = 16;
+/// After this many nodes were asked in vain, only one call of [`Borrower::query`] in as many asks another.
+const EAGER_REQUESTS: usize = 16;
 
 #[derive(Serialize, Deserialize)]
 enum Call {
@@ -29,29 +29,30 @@ impl Message for Call {
 /// Asks the other nodes in turn.
 pub(super) struct Borrower {
     peers: Peers,
-    asked: usize,
+    request_count: usize,
     calls: usize,
 }
 
 impl Borrower {
     pub(super) fn new(peers: Peers) -> Self {
-        Self { peers, asked: 0, calls: 0 }
+        Self { peers, request_count: 0, calls: 0 }
     }
 
     /// The password that the next node has stored, if it responds with one.
-    pub(super) async fn ask(&mut self, image: &Image) -> Option<Secret> {
+    pub(super) async fn query(&mut self, image: &Image) -> Option<Secret> {
         self.calls += 1;
-        (self.asked < EAGER_ASKS || self.calls.is_multiple_of(EAGER_ASKS)).then_some(())?;
+        (self.request_count < EAGER_REQUESTS || self.calls.is_multiple_of(EAGER_REQUESTS))
+            .then_some(())?;
         let alive = image.brokers_alive().map(|other| other.id);
         let others: Vec<NodeId> = alive.filter(|id| *id != self.peers.node_id()).collect();
-        let node = *others.get(self.asked.checked_rem(others.len())?)?;
-        self.asked += 1;
+        let node = *others.get(self.request_count.checked_rem(others.len())?)?;
+        self.request_count += 1;
         self.peers.call(node, Request::new(Call::Password)).await.ok()?.map(Secret::new)
     }
 
     /// The next need is served at once again.
     pub(super) fn reset(&mut self) {
-        self.asked = 0;
+        self.request_count = 0;
     }
 }
 

@@ -58,7 +58,7 @@ fn bad_files(error: trust::Error) -> Error {
 }
 
 impl Options {
-    pub(super) fn asks_for_security(&self) -> bool {
+    pub(super) fn requests_security(&self) -> bool {
         self.is_secure
             || self.creates_ca
             || self.resets_admin
@@ -69,7 +69,7 @@ impl Options {
     /// What the admin port of a new node requires before the node has a certificate.
     pub(super) fn early_admin_guard(&self) -> Result<Option<super::admin::Guard>, Error> {
         let guard = || super::admin::Guard::new(Arc::default(), self.allows_plaintext);
-        self.asks_for_security().then(guard).transpose().map_err(unusable)
+        self.requests_security().then(guard).transpose().map_err(unusable)
     }
 
     fn pass(&self) -> Option<Pass> {
@@ -95,7 +95,7 @@ impl Options {
 
     /// Checks the flags before the directory is touched. The operator's certificate sets the node id.
     pub(super) fn prepare(&self, config: &mut NodeConfig) -> Result<(), Error> {
-        if !self.asks_for_security() && !store::is_secure(&config.data_dir) {
+        if !self.requests_security() && !store::is_secure(&config.data_dir) {
             let has_others = self.allows_plaintext || self.admin_password.is_some();
             if has_others || !self.names.is_empty() || self.lifetime_s.is_some() {
                 return Err(misuse(
@@ -162,7 +162,7 @@ impl Security {
         config: &mut NodeConfig,
         dir: &DataDir,
     ) -> Result<Option<Self>, Error> {
-        if !options.asks_for_security() && !store::is_secure(dir.root()) {
+        if !options.requests_security() && !store::is_secure(dir.root()) {
             return Ok(None);
         }
         if store::is_erased(dir.root()) {
@@ -193,7 +193,7 @@ impl Security {
                 (Ok(Some(source)), _) => Plan::Known(source),
                 (Ok(None), _) if options.creates_ca || dir.is_initialising() => Plan::Create,
                 (_, Some(pass)) if !seeds.is_empty() => Plan::Enrol(pass, seeds),
-                (Err(error), _) => return Err(Error::Damaged(error.0)),
+                (Err(error), _) => return Err(Error::Corrupt(error.0)),
                 _ => {
                     return Err(misuse(
                         format!("{} has no CA", dir.root().display()),

@@ -187,7 +187,9 @@ impl<'a> Check<'a> {
                 );
             }
         }
-        for (key, (least, effect)) in BROKER.iter().filter_map(|it| Some((it.name(), it.floor?))) {
+        for (key, (least, effect)) in
+            BROKER.iter().filter_map(|it| Some((it.name(), it.effective_min?)))
+        {
             if given(key).is_some_and(|value| (0..least).contains(&value)) {
                 self.warn(key, &format!("is below {least}, so {effect}"));
             }
@@ -268,7 +270,7 @@ impl<'a> Check<'a> {
             }
         }
         let identifies =
-            listeners.iter().any(|it| it.protocol.has_sasl() || asks_for_certificates(it));
+            listeners.iter().any(|it| it.protocol.has_sasl() || requests_certificates(it));
         if !is_secure
             && self.given(SUPER_USERS).is_none()
             && !self.has(names::ALLOW_EVERYONE_IF_NO_ACL_FOUND, "true")
@@ -303,7 +305,7 @@ impl<'a> Check<'a> {
     }
 }
 
-fn asks_for_certificates(listener: &ListenerConfig) -> bool {
+fn requests_certificates(listener: &ListenerConfig) -> bool {
     listener.security.tls.as_ref().is_some_and(|tls| tls.files.client_auth != ClientAuth::None)
 }
 
@@ -317,14 +319,14 @@ fn need_of(key: &str) -> Option<Need> {
         }
         names::SSL_CLIENT_AUTH => (
             "applies it: it is for SSL listeners, and SASL_SSL needs listener.name.NAME.ssl.client.auth",
-            asks_for_certificates,
+            requests_certificates,
         ),
         names::SSL_TRUSTSTORE_LOCATION => {
-            ("asks for certificates with ssl.client.auth", asks_for_certificates)
+            ("asks for certificates with ssl.client.auth", requests_certificates)
         }
         names::SSL_PRINCIPAL_MAPPING_RULES => {
             ("takes its principals from client certificates", |it| {
-                asks_for_certificates(it) && !it.protocol.has_sasl()
+                requests_certificates(it) && !it.protocol.has_sasl()
             })
         }
         names::SASL_PLAIN_WITHOUT_TLS_ENABLE => {

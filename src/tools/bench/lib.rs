@@ -127,13 +127,13 @@ pub struct Report {
 const SIGN_EVERY: usize = 5;
 
 /// The same, while nothing is measured.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often it looks whether all is read: the end of a run that catches up is known as exactly as that.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// A shorter run is mostly its beginning.
-const JUDGED_S_MIN: f64 = 1.0;
+const RELIABLE_RUN_S_MIN: f64 = 1.0;
 
 /// A client that waited less than this for brokers was the limit itself.
 const WAIT_SHARE_MIN: f64 = 0.1;
@@ -159,7 +159,7 @@ impl Target {
     }
 }
 
-/// Runs it. `tell` hears how it goes, for people; when `stop` begins, it ends with what there is.
+/// Runs it. `progress` hears how it goes, for people; when `stop` begins, it ends with what there is.
 ///
 /// # Errors
 /// When the brokers do not answer, refuse the topic, or have what cannot be read.
@@ -168,7 +168,7 @@ pub async fn run(
     security: &Security,
     options: &Options,
     stop: Shutdown,
-    mut tell: impl FnMut(&str),
+    mut progress: impl FnMut(&str),
 ) -> Result<Report, Error> {
     let cluster = &Target { options: cluster.clone(), security: security.clone() };
     if let Some(gone) = options.watched.iter().find(|pid| usage::of(Some(**pid)).is_none()) {
@@ -188,7 +188,7 @@ pub async fn run(
             new.name
         }
     };
-    let result = measure(cluster, options, &topic, stop, &mut tell).await;
+    let result = measure(cluster, options, &topic, stop, &mut progress).await;
     if options.topic.is_none() {
         // It is left behind where nobody may delete topics.
         let _ = admin.delete_topic(&topic).await;
@@ -225,9 +225,9 @@ impl Snapshot {
         before: Option<&Self>,
     ) -> Self {
         // One that ended has taken what it had taken.
-        let known = |place: usize| before.and_then(|before| before.brokers.get(place).copied());
-        let broker = |(place, pid): (usize, &u32)| {
-            usage::of(Some(*pid)).or_else(|| known(place)).unwrap_or_default()
+        let known = |index: usize| before.and_then(|before| before.brokers.get(index).copied());
+        let broker = |(index, pid): (usize, &u32)| {
+            usage::of(Some(*pid)).or_else(|| known(index)).unwrap_or_default()
         };
         Self {
             at: Instant::now(),
@@ -245,7 +245,7 @@ async fn measure(
     options: &Options,
     topic: &str,
     mut stop: Shutdown,
-    tell: &mut impl FnMut(&str),
+    progress: &mut impl FnMut(&str),
 ) -> Result<Report, Error> {
     let run = rng::positive_i32().unsigned_abs();
     let meter = Arc::new(Meter::new(run, options.rate));
@@ -258,7 +258,7 @@ async fn measure(
             Some(_) => StartAt::Timestamp(SystemClock.now()),
             None => StartAt::Earliest,
         };
-        before = write_backlog(cluster, options, topic, &meter, &mut stop, tell).await?;
+        before = write_backlog(cluster, options, topic, &meter, &mut stop, progress).await?;
         // These may block: no client is at work now.
         if !options.watched.is_empty() {
             // Brokers on this machine that do not sync would be read while their backlog is still being written.
@@ -315,7 +315,7 @@ async fn measure(
         last = now;
         seconds += 1;
         if seconds % SIGN_EVERY == 0 {
-            tell(&sign(begun, &moment, outcome::step(options.producer.acks.to_i16())));
+            progress(&sign(begun, &moment, outcome::step(options.producer.acks.to_i16())));
         }
         let is_over = is_counting && first.at.elapsed() >= options.time;
         let has_failed = refusal.is_some() || last.totals.first_error.is_some();
@@ -330,11 +330,12 @@ async fn measure(
     let interrupted = stop.has_begun();
     let caught_up = has_backlog.then(|| readers.have_caught_up(&meter, before));
     let end_ns = meter.now_ns();
-    tell("waiting for requests in flight");
+    progress("waiting for requests in flight");
     let members = readers.count();
-    let totals = patiently(writers.stop(), "records to be acknowledged or given up", tell).await;
+    let totals =
+        patiently(writers.stop(), "records to be acknowledged or given up", progress).await;
     let finishing = readers.finish(before + totals.acknowledged);
-    let found = patiently(finishing, "readers", tell).await;
+    let found = patiently(finishing, "readers", progress).await;
     meter.count_the_rest(end_ns);
     let ends = Ends { first, last, resident, members, found, totals, interrupted, caught_up };
     Ok(report(options, &meter, &ends))
@@ -353,14 +354,14 @@ async fn write_backlog(
     topic: &str,
     meter: &Meter,
     stop: &mut Shutdown,
-    tell: &mut impl FnMut(&str),
+    progress: &mut impl FnMut(&str),
 ) -> Result<u64, Error> {
     let records = options.backlog_bytes.div_ceil(options.record_bytes());
-    tell(&format!("writing {records} records before anybody reads"));
+    progress(&format!("writing {records} records before anybody reads"));
     let plan = Plan { rate: None, records_max: Some(records) };
     let apart = Arc::new(Meter::new(meter.run_of_backlog(), None));
     let writers = Writers::start(cluster, options, topic, &apart, plan).await?;
-    let totals = patiently(writers.finish_unless(stop), "the backlog", tell).await;
+    let totals = patiently(writers.finish_unless(stop), "the backlog", progress).await;
     if stop.has_begun() {
         return Err(Error::Interrupted);
     }
@@ -371,15 +372,19 @@ async fn write_backlog(
 }
 
 /// Waits for something, and says so now and then.
-async fn patiently<T>(work: impl Future<Output = T>, what: &str, tell: &mut impl FnMut(&str)) -> T {
+async fn patiently<T>(
+    work: impl Future<Output = T>,
+    what: &str,
+    progress: &mut impl FnMut(&str),
+) -> T {
     let mut work = pin!(work);
     let mut waited = Duration::ZERO;
     loop {
-        match tokio::time::timeout(PATIENCE, &mut work).await {
+        match tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
             Ok(done) => return done,
-            Err(_) => waited += PATIENCE,
+            Err(_) => waited += PROGRESS_INTERVAL,
         }
-        tell(&format!("{:>4} s  still waiting for {what}", waited.as_secs()));
+        progress(&format!("{:>4} s  still waiting for {what}", waited.as_secs()));
     }
 }
 
@@ -460,7 +465,7 @@ fn report(options: &Options, meter: &Meter, ends: &Ends) -> Report {
 /// Why the numbers may say little about the brokers.
 fn doubts(options: &Options, ends: &Ends, seconds: f64) -> Vec<String> {
     let Ends { first, last, .. } = ends;
-    if seconds < JUDGED_S_MIN {
+    if seconds < RELIABLE_RUN_S_MIN {
         return vec![format!("too short to be reliable: it ended after {seconds:.2} s")];
     }
     let mut doubts = Vec::new();

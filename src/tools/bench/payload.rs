@@ -49,9 +49,9 @@ impl Filling {
     /// A value for a record. Each writer is elsewhere in the period.
     pub(super) fn value(&self, head: Head) -> Bytes {
         let filling_bytes = self.value_bytes - HEAD_BYTES;
-        let place = head.number.wrapping_mul(filling_bytes as u64);
+        let position = head.number.wrapping_mul(filling_bytes as u64);
         let from =
-            place.wrapping_add(u64::from(head.writer) * WRITER_STEP_BYTES) % PERIOD_BYTES as u64;
+            position.wrapping_add(u64::from(head.writer) * WRITER_STEP_BYTES) % PERIOD_BYTES as u64;
         // Less than the period, which fits.
         let from = usize::try_from(from).unwrap_or(0);
         let mut value = BytesMut::with_capacity(self.value_bytes);

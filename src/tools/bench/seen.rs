@@ -33,12 +33,12 @@ impl Numbers {
 
     /// Notes a number; says whether it is new.
     fn add(&mut self, number: u64) -> bool {
-        let (place, bit) = (number / BLOCK_BITS, number % BLOCK_BITS);
-        if place < self.full_until {
+        let (index, bit) = (number / BLOCK_BITS, number % BLOCK_BITS);
+        if index < self.full_until {
             return false;
         }
         let empty = || Box::new(Block { words: [0; BLOCK_WORDS], count: 0 });
-        let block = self.blocks.entry(place).or_insert_with(empty);
+        let block = self.blocks.entry(index).or_insert_with(empty);
         // Less than a block has.
         let word = &mut block.words[usize::try_from(bit / WORD_BITS).unwrap_or(0)];
         let mask = 1 << (bit % WORD_BITS);

@@ -72,12 +72,12 @@ impl Writers {
         let (mut threads, mut timers) = (Vec::new(), Vec::new());
         // Nothing is due before everybody is there.
         let first_ns = meter.now_ns();
-        for (place, producer) in (0_u32..).zip(&producers) {
+        for (index, producer) in (0_u32..).zip(&producers) {
             let pace = plan.rate.map(|rate| {
                 let step_ns = 1e9 * count as f64 / rate.max(1) as f64;
                 // Not all in the same moment.
                 Pace {
-                    first_ns: first_ns + (step_ns * f64::from(place) / count as f64) as u64,
+                    first_ns: first_ns + (step_ns * f64::from(index) / count as f64) as u64,
                     step_ns,
                 }
             });
@@ -87,7 +87,7 @@ impl Writers {
                 producer: producer.clone(),
                 meter: meter.clone(),
                 topic: Arc::from(topic),
-                place,
+                index,
                 filling: filling.clone(),
                 pace,
                 records_max: plan.records_max.map_or(u64::MAX, |records| records.div_ceil(count)),
@@ -167,7 +167,7 @@ struct Writer {
     meter: Arc<Meter>,
     topic: Arc<str>,
     /// Its number among the writers.
-    place: u32,
+    index: u32,
     filling: Arc<Filling>,
     pace: Option<Pace>,
     records_max: u64,
@@ -197,7 +197,7 @@ impl Writer {
                     due_ns
                 }
             };
-            let head = Head { run: self.meter.run, writer: self.place, due_ns, number };
+            let head = Head { run: self.meter.run, writer: self.index, due_ns, number };
             let record = ProducerRecord::new(self.topic.clone(), self.filling.value(head));
             let mut sending = pin!(self.producer.send(record));
             // Seldom anything to wait for, and entering the runtime costs more than the record does.

@@ -63,7 +63,7 @@ pub(super) struct ShowArgs {
 }
 
 #[derive(Serialize)]
-struct Verdict {
+struct ValidationResult {
     valid: bool,
     settings: usize,
     errors: Vec<String>,
@@ -102,16 +102,16 @@ impl Inputs {
 fn check(inputs: &Inputs) -> Result<(), Failure> {
     let mut resolved = inputs.resolve();
     resolved.problems.errors.extend(purlin_node::check_certificates(&resolved.config).err());
-    let verdict = Verdict {
+    let result = ValidationResult {
         valid: resolved.problems.errors.is_empty(),
         settings: resolved.settings.len(),
         errors: resolved.problems.errors.iter().map(ToString::to_string).collect(),
         warnings: resolved.problems.warnings.clone(),
     };
-    inputs.output.one(&verdict, |verdict| {
+    inputs.output.one(&result, |result| {
         let (settings, warnings) =
-            (counted(verdict.settings, "setting"), counted(verdict.warnings.len(), "warning"));
-        Ok(if verdict.valid { format!("valid: {settings}, {warnings}\n") } else { String::new() })
+            (counted(result.settings, "setting"), counted(result.warnings.len(), "warning"));
+        Ok(if result.valid { format!("valid: {settings}, {warnings}\n") } else { String::new() })
     })?;
     require_valid(&resolved)
 }

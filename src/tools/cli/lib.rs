@@ -41,8 +41,8 @@ use clap::{Parser, Subcommand};
 use purlin_base::development;
 use purlin_record_commands::{bench, consume, log, produce};
 use purlin_terminal::{
-    client_file, command_config, connect, context, failure, interrupt, output, progress, registry,
-    strangers, text, units,
+    client_file, command_config, connect, context, failure, foreign_addresses, interrupt, output,
+    progress, registry, text, units,
 };
 use std::process::ExitCode;
 

@@ -49,13 +49,14 @@ type Sizes = BTreeMap<NodeId, BTreeMap<TopicPartition, ReplicaUsage>>;
 
 impl Copied {
     /// `None` unless every new replica's node, and a node with an old replica, have reported.
-    fn of(place: &TopicPartition, adding: &[NodeId], sizes: &Sizes) -> Option<Self> {
+    fn of(topic_partition: &TopicPartition, adding: &[NodeId], sizes: &Sizes) -> Option<Self> {
         let bytes = |usage: &ReplicaUsage| u64::try_from(usage.bytes).unwrap_or(0);
         let sources = sizes.iter().filter(|(node, _)| !adding.contains(node));
-        let size = sources.filter_map(|(_, replicas)| replicas.get(place)).map(bytes).max()?;
+        let size =
+            sources.filter_map(|(_, replicas)| replicas.get(topic_partition)).map(bytes).max()?;
         let mut copied = Self::default();
         for node in adding {
-            copied.bytes += sizes.get(node)?.get(place).map_or(0, bytes).min(size);
+            copied.bytes += sizes.get(node)?.get(topic_partition).map_or(0, bytes).min(size);
             copied.total += size;
         }
         Some(copied)
@@ -68,11 +69,11 @@ impl Copied {
         open: &BTreeSet<TopicPartition>,
     ) -> Option<Self> {
         let mut sum = Self::default();
-        for (place, copied) in measured {
-            sum.bytes += if open.contains(place) { copied.bytes } else { copied.total };
+        for (topic_partition, copied) in measured {
+            sum.bytes += if open.contains(topic_partition) { copied.bytes } else { copied.total };
             sum.total += copied.total;
         }
-        open.iter().all(|place| measured.contains_key(place)).then_some(sum)
+        open.iter().all(|topic_partition| measured.contains_key(topic_partition)).then_some(sum)
     }
 }
 
@@ -85,15 +86,17 @@ pub(super) async fn measure(
         return BTreeMap::new();
     }
     let Ok(cluster) = admin.describe_cluster().await else { return BTreeMap::new() };
-    let ask = |node: NodeId| async move {
+    let query = |node: NodeId| async move {
         let usage = tokio::time::timeout(SIZES_WAIT, admin.usage(node)).await;
         usage.ok().and_then(Result::ok).map(|usage| (node, usage))
     };
     let live = cluster.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id);
-    let sizes: Sizes = join_all(live.map(ask)).await.into_iter().flatten().collect_tree();
+    let sizes: Sizes = join_all(live.map(query)).await.into_iter().flatten().collect_tree();
     moving
         .iter()
-        .filter_map(|(place, way)| Some((place.clone(), Copied::of(place, &way.adding, &sizes)?)))
+        .filter_map(|(topic_partition, way)| {
+            Some((topic_partition.clone(), Copied::of(topic_partition, &way.adding, &sizes)?))
+        })
         .collect_tree()
 }
 
@@ -176,11 +179,11 @@ pub(super) async fn wait_for_moves(
     let mut warn_at = Some(Instant::now() + STUCK_AFTER);
     loop {
         let mut moving = admin.moving().await?;
-        open.retain(|place| moving.contains_key(place));
+        open.retain(|topic_partition| moving.contains_key(topic_partition));
         let Some((topic, number)) = open.first() else { return Ok(()) };
         if Instant::now() >= measure_at {
             let began = Instant::now();
-            moving.retain(|place, _| open.contains(place));
+            moving.retain(|topic_partition, _| open.contains(topic_partition));
             measured.extend(measure(admin, &moving).await);
             // Nodes list all their replicas, so a large cluster is asked less often.
             measure_at = Instant::now() + MEASURE_EVERY.max(began.elapsed() * 5);
@@ -211,7 +214,7 @@ pub(super) async fn wait_for_moves(
 mod tests {
     use super::*;
 
-    fn place(number: i32) -> TopicPartition {
+    fn topic_partition(number: i32) -> TopicPartition {
         ("t".to_owned(), number)
     }
 
@@ -228,7 +231,8 @@ mod tests {
 
     #[test]
     fn each_new_replica_needs_the_bytes_of_the_largest_old_one() {
-        let holding = |bytes| BTreeMap::from([(place(0), ReplicaUsage { bytes, lag: 0 })]);
+        let holding =
+            |bytes| BTreeMap::from([(topic_partition(0), ReplicaUsage { bytes, lag: 0 })]);
         let sizes = Sizes::from([
             (NodeId(1), holding(900)),
             (NodeId(2), holding(1_000)),
@@ -236,7 +240,11 @@ mod tests {
             (NodeId(4), BTreeMap::new()),
         ]);
         let copied = |number, adding: &[i32]| {
-            Copied::of(&place(number), &Vec::from_iter(adding.iter().copied().map(NodeId)), &sizes)
+            Copied::of(
+                &topic_partition(number),
+                &Vec::from_iter(adding.iter().copied().map(NodeId)),
+                &sizes,
+            )
         };
         assert_eq!(copied(0, &[3, 4]), Some(Copied { bytes: 250, total: 2_000 }));
         assert_eq!(copied(0, &[2]), Some(Copied { bytes: 900, total: 900 }));
@@ -247,10 +255,10 @@ mod tests {
     #[test]
     fn a_move_that_has_ended_counts_whole_and_an_unknown_one_hides_the_bytes() {
         let half = Copied { bytes: 500, total: 1_000 };
-        let measured = BTreeMap::from([(place(0), half), (place(1), half)]);
+        let measured = BTreeMap::from([(topic_partition(0), half), (topic_partition(1), half)]);
         let text = |open| progress_text(1, 2, Copied::sum(&measured, &BTreeSet::from([open])));
-        assert_eq!(text(place(1)), "1 of 2 partitions done, 1.5 kB of 2.0 kB copied");
-        assert_eq!(text(place(2)), "1 of 2 partitions done");
+        assert_eq!(text(topic_partition(1)), "1 of 2 partitions done, 1.5 kB of 2.0 kB copied");
+        assert_eq!(text(topic_partition(2)), "1 of 2 partitions done");
     }
 
     #[test]

@@ -40,9 +40,9 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
 /// The arguments that are local paths, also where a URL may stand instead.
 fn paths(matches: &ArgMatches) -> Vec<&PathBuf> {
     let own = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?);
-    let places =
+    let locations =
         matches.ids().filter_map(|id| matches.try_get_many::<Location>(id.as_str()).ok()?);
-    let directories = places.flatten().filter_map(|place| match place {
+    let directories = locations.flatten().filter_map(|location| match location {
         Location::Directory(path) => Some(path),
         Location::Bucket(_) => None,
     });

@@ -164,10 +164,10 @@ impl Responses {
         // First, because it moves the client from a read-only node to the majority, if there is one.
         admin.all_topics().await?;
         let brokers = admin.describe_cluster().await?.brokers;
-        let mut asked = brokers.clone();
-        asked.retain(|broker| !is_superseded(broker, &brokers));
+        let mut requested = brokers.clone();
+        requested.retain(|broker| !is_superseded(broker, &brokers));
         let describing = timeout(RESPONSE_MAX, admin.describe_quorum());
-        let (described, reports) = tokio::join!(describing, admin.reports(&asked));
+        let (described, reports) = tokio::join!(describing, admin.reports(&requested));
         let described = match described {
             Ok(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                 return Err(error.into());

@@ -4,7 +4,7 @@ use super::connect::block_on;
 use super::failure::Failure;
 use super::interrupt::Interrupts;
 use super::progress::note;
-use super::topic::tell;
+use super::topic::print_notice;
 use clap::ValueEnum as _;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use purlin_base::env::shutdown::{self, Trigger};
@@ -12,8 +12,8 @@ use purlin_base::env::{rng, spawn};
 use purlin_base::types::text::shell_word;
 use purlin_client_core::{Address, Security};
 use purlin_torture::{
-    Bounds, Chore, Error, FaultKind, FileSystem, Options, Own, ProxyKind, Routine, Scenario,
-    Target, Verdict, Who, Workload, check, history, network, page, report,
+    Bounds, CheckResults, Chore, Error, FaultKind, FileSystem, Options, Own, ProxyKind, Routine,
+    Scenario, Target, Who, Workload, check, history, network, page, report,
 };
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// Exit code of a run that could not tell whether anything is wrong.
-const CANNOT_TELL: u8 = 3;
+const INCONCLUSIVE: u8 = 3;
 
 /// Stands for all faults that most machines can have.
 const ALL: &str = "all";
@@ -248,19 +248,21 @@ enum TortureCommand {
 
 pub(super) fn run(args: TortureArgs) -> Result<u8, Failure> {
     let done = match &args.command {
-        Some(TortureCommand::Check { history, report }) => judge(history, report.as_deref()),
+        Some(TortureCommand::Check { history, report }) => {
+            check_history(history, report.as_deref())
+        }
         None => run_or_enter(&args),
     };
     match done {
         Err(usage @ Failure::Usage(_)) => Err(usage),
         // Whatever else went wrong is no verdict on the cluster.
-        Err(failure) => Ok(cannot_tell(&failure)),
+        Err(failure) => Ok(inconclusive(&failure)),
         Ok(code) => Ok(code),
     }
 }
 
 /// Judges a saved history.
-fn judge(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
+fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
     let shown = path.display();
     let is_history =
         |other: &Path| other.canonicalize().is_ok_and(|it| path.canonicalize().ok() == Some(it));
@@ -272,18 +274,18 @@ fn judge(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
     let file = File::open(path).map_err(|error| Failure::plain(format!("{shown}: {error}")))?;
     let ops = history::parse(BufReader::new(file));
     let ops = ops.map_err(|error| Failure::plain(format!("{shown}: {error}")))?;
-    let verdict = check::check(&ops, Bounds::default());
-    tell(format!("{}{}", check::rare_states(&ops), report::summary(&verdict)).trim_end());
+    let results = check::check(&ops, Bounds::default());
+    print_notice(format!("{}{}", check::rare_states(&ops), report::summary(&results)).trim_end());
     if let Some(page_path) = page_path
-        && let Err(error) = std::fs::write(page_path, page(&ops, &verdict))
+        && let Err(error) = std::fs::write(page_path, page(&ops, &results))
     {
-        let code = cannot_tell(&Failure::plain(format!("{}: {error}", page_path.display())));
+        let code = inconclusive(&Failure::plain(format!("{}: {error}", page_path.display())));
         // An anomaly stays proven without its report.
-        if verdict.is_good() {
+        if results.is_good() {
             return Ok(code);
         }
     }
-    Ok(code_of(&verdict))
+    Ok(code_of(&results))
 }
 
 /// Runs here, or once more in namespaces of its own.
@@ -304,7 +306,7 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
     }
     let options = args.options(faults, seed)?;
     note(&format!("again: {}", options.again));
-    let (verdict, rare_states) = block_on(async {
+    let (checked, rare_states) = block_on(async {
         let mut interrupts = Interrupts::listen()?;
         let (trigger, stop) = shutdown::channel();
         if args.inside.is_some() {
@@ -316,12 +318,12 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
             });
         }
         let begun = Instant::now();
-        let mut tell = |step: &str| {
+        let mut print_notice = |step: &str| {
             note(&format!("{:>5.1} s  {step}", begun.elapsed().as_secs_f64()));
         };
-        let running = purlin_torture::run(&options, stop, &mut tell);
+        let running = purlin_torture::run(&options, stop, &mut print_notice);
         tokio::select! {
-            verdict = running => verdict.map_err(|error| match error {
+            checked = running => checked.map_err(|error| match error {
                 Error::Occupied(_) => Failure::Usage(error.to_string()),
                 error => Failure::plain(error.to_string()),
             }),
@@ -329,26 +331,26 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
         }
     })?;
     let results = options.folder.join("report.html");
-    tell(&format!(
+    print_notice(&format!(
         "{rare_states}{}{}results: {}\nagain:   {}",
-        report::summary(&verdict),
-        args.not_injected(&verdict),
+        report::summary(&checked),
+        args.not_injected(&checked),
         results.display(),
         options.again
     ));
-    Ok(code_of(&verdict))
+    Ok(code_of(&checked))
 }
 
 /// A run without a judgement is no verdict on the cluster.
-fn cannot_tell(failure: &Failure) -> u8 {
+fn inconclusive(failure: &Failure) -> u8 {
     failure.report();
-    CANNOT_TELL
+    INCONCLUSIVE
 }
 
-fn code_of(verdict: &Verdict) -> u8 {
-    match (verdict.is_good(), verdict.doubts.is_empty()) {
+fn code_of(results: &CheckResults) -> u8 {
+    match (results.is_good(), results.caveats.is_empty()) {
         (false, _) => 1,
-        (true, false) => CANNOT_TELL,
+        (true, false) => INCONCLUSIVE,
         (true, true) => 0,
     }
 }
@@ -360,8 +362,8 @@ fn again(seed: u64) -> String {
     let mut words: Vec<String> =
         sudo.into_iter().chain(super::command_config::arguments()).collect();
     // The results that one wants to repeat must not make room for those of the repetition.
-    if let Some(place) = words.iter().position(|word| word == "--dir") {
-        words.drain(place..words.len().min(place + 2));
+    if let Some(index) = words.iter().position(|word| word == "--dir") {
+        words.drain(index..words.len().min(index + 2));
     }
     words.retain(|word| !word.starts_with("--dir="));
     if !words.iter().any(|word| is_seed(word)) {
@@ -400,7 +402,7 @@ fn enter(seed: u64) -> Result<u8, Failure> {
     let more = more.into_iter().take(if has_seed { 2 } else { 4 });
     let mut inside = network::enter(words.chain(more))?;
     // Closing it asks for an early end.
-    let mut wish = inside.stdin.take();
+    let mut child_stdin = inside.stdin.take();
     block_on(async {
         let mut interrupts = Interrupts::listen()?;
         let mut second = interrupts.clone();
@@ -412,9 +414,9 @@ fn enter(seed: u64) -> Result<u8, Failure> {
             let look = tokio::time::sleep(LOOK_EVERY);
             tokio::select! {
                 () = look => {}
-                () = interrupts.wait(1), if wish.is_some() => {
+                () = interrupts.wait(1), if child_stdin.is_some() => {
                     note(EARLY);
-                    wish = None;
+                    child_stdin = None;
                 }
                 () = second.wait(2) => {
                     // Its namespaces go with it, and all that runs there.
@@ -492,7 +494,7 @@ impl TortureArgs {
     }
 
     /// The usual faults that a run did not have, for whatever reason: it says nothing about them.
-    fn not_injected(&self, verdict: &Verdict) -> String {
+    fn not_injected(&self, results: &CheckResults) -> String {
         if self.cluster.is_some() || self.faults.iter().any(|name| name == NONE) {
             return String::new();
         }
@@ -504,7 +506,7 @@ impl TortureArgs {
             true => Chore::value_variants().iter().map(|chore| chore.name()).collect(),
             false => names.map(str::to_owned).collect(),
         };
-        missing.retain(|name| !verdict.injected.contains_key(name));
+        missing.retain(|name| !results.injected.contains_key(name));
         match missing.as_slice() {
             [] => String::new(),
             names => format!("not tried: {}\n", names.join(", ")),
@@ -599,7 +601,7 @@ impl TortureArgs {
             Some(list) => {
                 let addresses = Address::parse_list(list)
                     .map_err(|error| Failure::Usage(format!("--cluster: {error}")))?;
-                (Target::Standing(addresses), Vec::new())
+                (Target::External(addresses), Vec::new())
             }
             None => {
                 let own = Own {
@@ -630,7 +632,7 @@ impl TortureArgs {
         self.check_setup()?;
         let (scenarios, security) = match &target {
             Target::Own(own) => (self.scenarios(own, seed)?, Security::default()),
-            Target::Standing(_) => (Vec::new(), self.client.load()?.security),
+            Target::External(_) => (Vec::new(), self.client.load()?.security),
         };
         let resolve = |path: &PathBuf| {
             path.canonicalize()

@@ -258,19 +258,19 @@ async fn abort_by_id(admin: &Admin, id: &str, output: &Output) -> Result<(), Fai
 async fn abort_hanging(
     admin: &Admin,
     topic: &str,
-    place: (i32, Offset),
+    txn_start: (i32, Offset),
     output: &Output,
 ) -> Result<(), Failure> {
-    let shown = format!("offset {} of {topic}-{}", place.1, place.0);
+    let shown = format!("offset {} of {topic}-{}", txn_start.1, txn_start.0);
     let look = format!("purlin txn list --hanging --topic {}", shell_word(topic));
     let hanging = admin.hanging_transactions(Some(topic)).await?;
-    if let Some(one) = hanging.iter().find(|one| (one.partition, one.start_offset) == place) {
+    if let Some(one) = hanging.iter().find(|one| (one.partition, one.start_offset) == txn_start) {
         admin.abort_hanging(one).await.map_err(|error| Failure::of_change(error, &look))?;
-        let result = json!({ "topic": topic, "partition": place.0, "start_offset": place.1.0, "aborted": true });
+        let result = json!({ "topic": topic, "partition": txn_start.0, "start_offset": txn_start.1.0, "aborted": true });
         return output.done(&result, &format!("aborted the transaction at {shown}"));
     }
     let open = admin.open_transactions(Some(topic)).await?;
-    let Some(one) = open.iter().find(|one| (one.partition, one.start_offset) == place) else {
+    let Some(one) = open.iter().find(|one| (one.partition, one.start_offset) == txn_start) else {
         return Err(Failure::new(format!("no open transaction starts at {shown}"), look));
     };
     let mut filter = TransactionFilter::default();

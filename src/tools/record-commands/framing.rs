@@ -170,7 +170,7 @@ impl<R: Read> Frames<R> {
     /// Makes sure that the field whose length stands at `at` is in the buffer; says where it ends.
     fn counted(&mut self, at: usize) -> io::Result<usize> {
         if !self.have(at + 4)? {
-            return Err(cut_short());
+            return Err(truncated_error());
         }
         let length = (&self.buffer[at..]).get_i32();
         if length == -1 {
@@ -181,7 +181,7 @@ impl<R: Read> Frames<R> {
             .filter(|length| *length <= purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX)
             .ok_or_else(|| too_long(length as u32 as usize))?;
         if !self.have(at + 4 + length)? {
-            return Err(cut_short());
+            return Err(truncated_error());
         }
         Ok(at + 4 + length)
     }
@@ -236,7 +236,7 @@ fn find(bytes: &[u8], delimiter: &[u8]) -> Option<usize> {
     }
 }
 
-fn cut_short() -> io::Error {
+fn truncated_error() -> io::Error {
     let what = "the input ends inside a record; is it framed as --framing says?";
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
@@ -309,9 +309,9 @@ mod tests {
         }
         let read = values(&bytes, Framing::KeyedLength);
         assert_eq!(read, [Some(b"a\n\0".to_vec()), None, Some(vec![])]);
-        let mut cut = Frames::new(&bytes[..bytes.len() - 2], Framing::KeyedLength);
-        assert!(cut.next_frame().is_ok() && cut.next_frame().is_ok());
-        assert!(cut.next_frame().is_err(), "the end of a record is missing");
+        let mut truncated = Frames::new(&bytes[..bytes.len() - 2], Framing::KeyedLength);
+        assert!(truncated.next_frame().is_ok() && truncated.next_frame().is_ok());
+        assert!(truncated.next_frame().is_err(), "the end of a record is missing");
         let mut wrong = Frames::new(&b"GET / HTTP/1.1\r\n"[..], Framing::Length);
         assert!(wrong.next_frame().is_err(), "no length that large is believed");
     }

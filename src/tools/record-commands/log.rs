@@ -237,8 +237,8 @@ fn batch_line(batch: &BatchEntry) -> String {
     if batch.is_control {
         line.push_str(" control");
     }
-    let verdict = if batch.is_valid { "valid" } else { "DAMAGED" };
-    format!("{line} crc {:#010x} {verdict}", batch.crc)
+    let validity = if batch.is_valid { "valid" } else { "DAMAGED" };
+    format!("{line} crc {:#010x} {validity}", batch.crc)
 }
 
 fn record_line(record: &RecordEntry) -> String {

@@ -103,8 +103,8 @@ impl Template {
                 }
                 Piece::Timestamp => write!(out, "{}", record.timestamp)?,
                 Piece::Headers => {
-                    for (place, header) in record.headers.iter().enumerate() {
-                        if place > 0 {
+                    for (index, header) in record.headers.iter().enumerate() {
+                        if index > 0 {
                             out.write_all(b",")?;
                         }
                         out.write_all(&header.key)?;

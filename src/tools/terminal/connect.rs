@@ -3,10 +3,10 @@
 use super::command_config::{ClientSettings, CommandConfig};
 use super::context::{ContextFlag, Selection, conflict};
 use super::failure::{Failure, warn};
+use super::foreign_addresses;
 use super::output::{Output, printable};
 use super::progress::note;
 use super::sourced::{Sourced, WithSource};
-use super::strangers;
 use clap::builder::StringValueParser;
 use purlin_base::types::text::shell_word;
 use purlin_client_core::{Address, Admin, Cluster, ClusterOptions, Error, Security};
@@ -17,8 +17,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// How long a silent bootstrap address delays a command, and a destructive one.
-const STRANGERS_WAIT: Duration = Duration::from_millis(250);
-const STRANGERS_WAIT_TO_CHANGE: Duration = Duration::from_secs(1);
+const FOREIGN_CHECK_WAIT: Duration = Duration::from_millis(250);
+const FOREIGN_CHECK_WAIT_TO_CHANGE: Duration = Duration::from_secs(1);
 
 /// How to reach the cluster.
 #[derive(Debug, Clone, clap::Args)]
@@ -79,7 +79,7 @@ impl Connect {
     /// Reaches the cluster, and warns if the bootstrap list names others too.
     pub async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
         let cluster = self.first_cluster().await?;
-        if let Some(found) = Box::pin(strangers::find(&cluster, STRANGERS_WAIT)).await {
+        if let Some(found) = Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT)).await {
             warn(&format!("{}; see purlin cluster health", found.cause));
         }
         Ok(cluster)
@@ -105,10 +105,12 @@ impl Connect {
     pub async fn cluster_to_change(&self) -> Result<Arc<Cluster>, Failure> {
         self.show_context()?;
         let cluster = self.first_cluster().await?;
-        if let Some(found) = Box::pin(strangers::find(&cluster, STRANGERS_WAIT_TO_CHANGE)).await {
+        if let Some(found) =
+            Box::pin(foreign_addresses::find(&cluster, FOREIGN_CHECK_WAIT_TO_CHANGE)).await
+        {
             if found.is_proven {
                 let cause = format!("{}; nothing was changed", found.cause);
-                return Err(Failure::new(cause, strangers::ADVICE));
+                return Err(Failure::new(cause, foreign_addresses::ADVICE));
             }
             warn(&found.cause);
         }

@@ -16,7 +16,7 @@ pub const ADVICE: &str = "list the nodes of one cluster only; to make one cluste
     records, and run purlin node join --seed HOST:PORT with the rpc address of a node that you kept";
 
 /// The addresses that do not belong to the cluster.
-pub struct Strangers {
+pub struct ForeignAddresses {
     /// Names each address and its cluster.
     pub cause: String,
     /// Whether one gave another cluster id. A secure cluster only rejects our CA or login.
@@ -24,17 +24,17 @@ pub struct Strangers {
 }
 
 /// Asks the doubtful addresses at once, each for at most `within`.
-pub async fn find(cluster: &Cluster, within: Duration) -> Option<Strangers> {
+pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresses> {
     let listed = &cluster.options().bootstrap;
     if listed.len() < 2 {
         return None;
     }
     let known = cluster.snapshot();
     let ours = known.cluster_id.as_deref()?;
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for address in listed {
         let is_advertised = known.brokers.values().any(|broker| broker.address == *address);
-        asked.push(async move {
+        requested.push(async move {
             if is_advertised {
                 return Some(Ok(Some(ours.to_owned())));
             }
@@ -42,7 +42,7 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<Strangers> {
         });
     }
     let (mut own, mut others, mut is_proven) = (Vec::new(), Vec::new(), false);
-    for (address, response) in listed.iter().zip(join_all(asked).await) {
+    for (address, response) in listed.iter().zip(join_all(requested).await) {
         match response {
             Some(Ok(Some(id))) if id == ours => own.push(address.to_string()),
             Some(Ok(Some(id))) => {
@@ -62,7 +62,7 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<Strangers> {
         "the bootstrap addresses {lead} to different clusters: this is cluster {ours}{at}, but {}",
         others.join(", and ")
     );
-    (!others.is_empty()).then_some(Strangers { cause, is_proven })
+    (!others.is_empty()).then_some(ForeignAddresses { cause, is_proven })
 }
 
 async fn cluster_at(cluster: &Cluster, address: &Address) -> Result<Option<String>, Error> {

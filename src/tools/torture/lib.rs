@@ -39,7 +39,7 @@ pub mod s3;
 mod site;
 mod workload;
 
-pub use check::{Anomaly, Bounds, Finding, Verdict};
+pub use check::{Anomaly, Bounds, CheckResults, Finding};
 pub use disk::FileSystem;
 pub use nemesis::Scenario;
 pub use nemesis::{FaultKind, Who};
@@ -108,7 +108,7 @@ pub enum Target {
     /// One that the run starts.
     Own(Own),
     /// One that stands already. Whoever started it brings the faults.
-    Standing(Vec<Address>),
+    External(Vec<Address>),
 }
 
 /// A cluster that a run starts.
@@ -199,7 +199,7 @@ fn clock_library() -> Option<PathBuf> {
     files.into_iter().find(|file| file.exists())
 }
 
-/// Runs all of it. `tell` hears of each step, for people. When `stop` begins, the faults and the load end
+/// Runs all of it. `progress` hears of each step, for people. When `stop` begins, the faults and the load end
 /// early, and what there is is judged. Also returns [`check::rare_states`].
 ///
 /// # Errors
@@ -207,41 +207,41 @@ fn clock_library() -> Option<PathBuf> {
 pub fn run<'a>(
     options: &'a Options,
     stop: Shutdown,
-    tell: &'a mut dyn FnMut(&str),
-) -> LocalBoxFuture<'a, Result<(Verdict, String), Error>> {
-    Box::pin(run_unboxed(options, stop, tell))
+    progress: &'a mut dyn FnMut(&str),
+) -> LocalBoxFuture<'a, Result<(CheckResults, String), Error>> {
+    Box::pin(run_unboxed(options, stop, progress))
 }
 
 async fn run_unboxed(
     options: &Options,
     stop: Shutdown,
-    mut tell: impl FnMut(&str),
-) -> Result<(Verdict, String), Error> {
-    check_room(&options.folder)?;
+    mut progress: impl FnMut(&str),
+) -> Result<(CheckResults, String), Error> {
+    check_results_folder(&options.folder)?;
     let recorder = Arc::new(Recorder::new());
     let cpu_probe = CpuProbe::start(Arc::clone(&recorder)).map_err(SiteError::from)?;
     let (mut site, mut security) = (None, options.security.clone());
     let bootstrap = match &options.target {
         Target::Own(own) => {
-            make_room(options)?;
-            tell(&format!("starting {} nodes", own.nodes));
+            prepare_results_folder(options)?;
+            progress(&format!("starting {} nodes", own.nodes));
             let started = Site::start(site_plan(options, own, &recorder)?).await?;
             let addresses = started.addresses();
             security = started.prepare_clients().map_err(SiteError::from)?;
             site = Some(started);
             addresses.iter().filter_map(|address| Address::parse(address).ok()).collect()
         }
-        Target::Standing(addresses) => addresses.clone(),
+        Target::External(addresses) => addresses.clone(),
     };
     let state = site.as_ref().filter(|_| options.has_state).map(|site| {
         let swarm = Swarm::draw(options.seed);
-        tell(&swarm.describe());
+        progress(&swarm.describe());
         State::new(swarm, tools(options, site, options.is_mirrored))
     });
     let share = options.has_share.then(|| Share::draw(options.seed));
-    share.iter().flat_map(|share| share.describe()).for_each(|line| tell(&line));
+    share.iter().flat_map(|share| share.describe()).for_each(|line| progress(&line));
     let tiering = options.is_tiered.then(|| Tiering::draw(options.seed));
-    tiering.iter().for_each(|tiering| tell(&format!("{tiering:?}")));
+    tiering.iter().for_each(|tiering| progress(&format!("{tiering:?}")));
     let client = |site: &Site| http::Client::new(site.http_urls(), site.proxy_url(), &security);
     let load = Load {
         http: site.as_ref().filter(|_| options.has_http).map(client).map(Http::new),
@@ -252,7 +252,7 @@ async fn run_unboxed(
         is_routine: options.routine.is_some(),
         has_unchosen_factor: options.routine.is_some() && !sets_default_factor(&options.target),
         has_txn: options.has_txn,
-        damages_last_replica: options.scenarios.contains(&Scenario::TailCorrupt),
+        corrupts_last_replica: options.scenarios.contains(&Scenario::TailCorrupt),
         has_pipelined: options.has_pipelined,
         rate: options.rate,
         clients: options.clients,
@@ -261,18 +261,19 @@ async fn run_unboxed(
         partitions: 4,
         replicas: match &options.target {
             Target::Own(own) => i16::try_from(own.nodes.min(REPLICAS)).ok(),
-            Target::Standing(_) => None,
+            Target::External(_) => None,
         },
     };
     let world =
         World::prepare(bootstrap, security, load, options.seed, Arc::clone(&recorder)).await?;
     let is_standing = site.is_none();
     if is_standing {
-        tell(&format!("topics and groups of this run are called {}-…", world.name()));
+        progress(&format!("topics and groups of this run are called {}-…", world.name()));
     }
-    if let Err(error) = is_worth_it(options, &world, &mut tell).and_then(|()| match is_standing {
+    if let Err(error) = is_worth_it(options, &world, &mut progress).and_then(|()| match is_standing
+    {
         // Only now: what an earlier run found there is worth more than a cluster that does not answer.
-        true => make_room(options),
+        true => prepare_results_folder(options),
         false => Ok(()),
     }) {
         if is_standing {
@@ -297,35 +298,35 @@ async fn run_unboxed(
     if !is_standing {
         recorder.fault(check::WATCHED, "the processes of all nodes", true);
     }
-    match drive(options, &world, &mut nemesis, stop, &mut tell).await {
+    match drive(options, &world, &mut nemesis, stop, &mut progress).await {
         Ok(()) => note(check::RUN, false),
         // What was seen until then counts.
-        Err(error) => recorder.fault(check::DOUBT, format!("the run broke off: {error}"), true),
+        Err(error) => recorder.fault(check::CAVEAT, format!("the run broke off: {error}"), true),
     }
 
     drop(cpu_probe);
     let ops = recorder.take();
     // First of all: whatever goes wrong from here on, it can be judged again.
     let saved = write_history(&options.folder, &ops);
-    tell(&format!("judging {} entries", ops.len()));
-    let mut verdict = check::check(&ops, options.bounds);
-    let write_page = |()| std::fs::write(options.folder.join(PAGE), page(&ops, &verdict));
+    progress(&format!("judging {} entries", ops.len()));
+    let mut results = check::check(&ops, options.bounds);
+    let write_page = |()| std::fs::write(options.folder.join(PAGE), page(&ops, &results));
     if let Err(error) = saved.and_then(write_page) {
-        verdict.doubts.push(format!("the results cannot be written: {error}"));
+        results.caveats.push(format!("the results cannot be written: {error}"));
     }
     match nemesis {
         Some(nemesis) => {
             let site = nemesis.site;
-            let done = if verdict.is_good() { site.discard() } else { site.lay_out() };
+            let done = if results.is_good() { site.discard() } else { site.lay_out() };
             if let Err(error) = done {
-                tell(&format!("what the nodes stored could not be put away: {error}"));
+                progress(&format!("what the nodes stored could not be put away: {error}"));
             }
         }
         // The cluster is not ours.
-        None if verdict.is_good() => world.delete_topics().await,
-        None => tell(&format!("the topics {}-… are left for you to look at", world.name())),
+        None if results.is_good() => world.delete_topics().await,
+        None => progress(&format!("the topics {}-… are left for you to look at", world.name())),
     }
-    Ok((verdict, check::rare_states(&ops)))
+    Ok((results, check::rare_states(&ops)))
 }
 
 fn sets_default_factor(target: &Target) -> bool {
@@ -342,7 +343,7 @@ fn tools(options: &Options, site: &Site, is_mirrored: bool) -> Tools {
         command_config: site.command_config(),
         mutant: match &options.target {
             Target::Own(own) => own.mutant.clone(),
-            Target::Standing(_) => None,
+            Target::External(_) => None,
         },
         is_mirrored,
         bucket: site.bucket.clone(),
@@ -352,12 +353,16 @@ fn tools(options: &Options, site: &Site, is_mirrored: bool) -> Tools {
 }
 
 /// Says which workloads these brokers cannot have.
-fn is_worth_it(options: &Options, world: &World, tell: &mut impl FnMut(&str)) -> Result<(), Error> {
+fn is_worth_it(
+    options: &Options,
+    world: &World,
+    progress: &mut impl FnMut(&str),
+) -> Result<(), Error> {
     let missing = options.workloads.iter().filter(|one| !world.workloads().contains(one));
     let missing =
         missing.map(|one| format!("{one:?}: these brokers lack the group protocol of KIP-848"));
     for what in missing.chain(world.txn_refusal.iter().map(|error| format!("Txn: {error}"))) {
-        tell(&format!("left out: {what}"));
+        progress(&format!("left out: {what}"));
         if world.workload_names().is_empty() {
             return Err(Error::Unsupported(what));
         }
@@ -366,7 +371,7 @@ fn is_worth_it(options: &Options, world: &World, tell: &mut impl FnMut(&str)) ->
 }
 
 /// Whether results can go there: nothing is there, or those of an earlier run.
-fn check_room(folder: &Path) -> Result<(), Error> {
+fn check_results_folder(folder: &Path) -> Result<(), Error> {
     let first = std::fs::read_to_string(folder.join(MARK)).unwrap_or_default();
     let is_free = first.starts_with(MARK_LINE)
         || !folder.exists()
@@ -374,8 +379,8 @@ fn check_room(folder: &Path) -> Result<(), Error> {
     if is_free { Ok(()) } else { Err(Error::Occupied(folder.to_owned())) }
 }
 
-/// Makes the folder for the results, or clears it of those of an earlier run. [`check_room`] comes before.
-fn make_room(options: &Options) -> Result<(), Error> {
+/// Makes the folder for the results, or clears it of those of an earlier run. [`check_results_folder`] comes before.
+fn prepare_results_folder(options: &Options) -> Result<(), Error> {
     let folder = &options.folder;
     let failed = |error| Error::Folder(folder.clone(), error);
     std::fs::create_dir_all(folder).map_err(failed)?;
@@ -453,20 +458,20 @@ async fn drive(
     world: &Arc<World>,
     nemesis: &mut Option<Nemesis>,
     stop: Shutdown,
-    tell: &mut impl FnMut(&str),
+    progress: &mut impl FnMut(&str),
 ) -> Result<(), Error> {
     let mut running = world.start();
     running.push(world.watch_leaders(nemesis.is_some()));
     let until = Instant::now() + options.time;
     match nemesis {
         Some(nemesis) if nemesis.has_faults() => {
-            go_on(world, nemesis.run(until, tell).await)?;
+            go_on(world, nemesis.run(until, progress).await)?;
             if !world.recorder.look(|ops| ops.iter().any(|op| check::injection(op).is_some())) {
                 let what = "no fault was injected: there was no time";
-                world.recorder.fault(check::DOUBT, what, true);
+                world.recorder.fault(check::CAVEAT, what, true);
             }
         }
-        _ => wait(world, until, stop, tell).await,
+        _ => wait(world, until, stop, progress).await,
     }
     if world.recorder.is_full() {
         let wanted = options.time.as_secs();
@@ -475,30 +480,30 @@ async fn drive(
             "ended after {} of {wanted} s, as a longer history is too large to check: run it more often",
             wanted - left
         );
-        tell(&what);
-        world.recorder.fault(check::DOUBT, what, true);
+        progress(&what);
+        world.recorder.fault(check::CAVEAT, what, true);
     }
     for what in workload::idle(world) {
-        world.recorder.fault(check::DOUBT, what, true);
+        world.recorder.fault(check::CAVEAT, what, true);
     }
     if let Some(nemesis) = nemesis {
-        tell("ending all faults");
+        progress("ending all faults");
         go_on(world, nemesis.mend().await)?;
     } else {
         let seconds = options.bounds.recovery_ms_max / 1000;
-        tell(&format!(
+        progress(&format!(
             "heal your faults now: every partition must accept writes within {seconds} s"
         ));
         world.recorder.fault(check::ALL, "the end", false);
     }
-    let patience = Duration::from_millis(options.bounds.recovery_ms_max);
+    let timeout = Duration::from_millis(options.bounds.recovery_ms_max);
     let ready = async {
         match nemesis {
             Some(nemesis) => nemesis.all_ready().await,
             None => Ok(()),
         }
     };
-    let written = workload::write_all(world, patience + Duration::from_secs(5));
+    let written = workload::write_all(world, timeout + Duration::from_secs(5));
     let (ready, _) = tokio::join!(ready, written);
     go_on(world, ready)?;
     world.stop();
@@ -506,23 +511,23 @@ async fn drive(
         // Each ends after what it is doing.
         let _ = process.await;
     }
-    tell("reading everything back");
+    progress("reading everything back");
     // Somebody else's cluster may still be broken.
-    let (unread, unknown, patience) = match nemesis {
+    let (unread, unknown, timeout) = match nemesis {
         Some(_) => (check::UNREADABLE, check::UNREADABLE, READ_MAX),
-        None => (check::UNREAD, check::DOUBT, patience),
+        None => (check::UNREAD, check::CAVEAT, timeout),
     };
-    if let Err(error) = workload::read_all(world, patience).await {
+    if let Err(error) = workload::read_all(world, timeout).await {
         let what = format!("not everything could be read back: {error}");
         world.recorder.fault(unread, what, true);
-    } else if let Err(error) = workload::last_values(world, patience).await {
+    } else if let Err(error) = workload::last_values(world, timeout).await {
         let what = format!("not every last value could be read: {error}");
         world.recorder.fault(unknown, what, true);
     }
     if let Some(run) = state::Run::of(world) {
-        run.finish(patience).await;
+        run.finish(timeout).await;
     }
-    let queues = share::Run::all(world).into_iter().map(|queue| queue.finish(patience));
+    let queues = share::Run::all(world).into_iter().map(|queue| queue.finish(timeout));
     futures::future::join_all(queues).await;
     world.expect_uploads().await;
     if let Some(nemesis) = nemesis {
@@ -538,14 +543,14 @@ const READ_MAX: Duration = Duration::from_secs(120);
 const SIGN_EVERY: Duration = Duration::from_secs(10);
 
 /// Waits for the end of a load without faults of ours.
-async fn wait(world: &World, until: Instant, mut stop: Shutdown, tell: &mut impl FnMut(&str)) {
+async fn wait(world: &World, until: Instant, mut stop: Shutdown, progress: &mut impl FnMut(&str)) {
     while Instant::now() < until && !stop.has_begun() && !world.recorder.is_full() {
         let left = until.saturating_duration_since(Instant::now());
         tokio::select! {
             () = tokio::time::sleep(left.min(SIGN_EVERY)) => {}
             () = stop.wait() => {}
         }
-        tell(&format!("{} entries so far", world.recorder.look(<[Op]>::len)));
+        progress(&format!("{} entries so far", world.recorder.look(<[Op]>::len)));
     }
 }
 
@@ -570,7 +575,7 @@ fn setup(options: &Options, world: &World) -> Setup {
         started_ms: SystemClock.now().0 - world.recorder.elapsed_ms(),
         workloads: world.workload_names(),
         topics: world.layout(),
-        is_standing: matches!(options.target, Target::Standing(_)),
+        is_standing: matches!(options.target, Target::External(_)),
         is_routine: options.routine.is_some(),
         selected: faults.map(str::to_owned).chain(chores.map(|chore| chore.name())).collect(),
         ..Setup::default()

@@ -409,21 +409,21 @@ mod tests {
     async fn what_is_cut_off_waits_and_goes_on() {
         let relays = Relays::new(2).await.expect("addresses");
         let mut client = client(&relays).await;
-        let mut answer = [0; 4];
+        let mut response = [0; 4];
         client.write_all(b"ping").await.expect("sent");
-        client.read_exact(&mut answer).await.expect("answered");
+        client.read_exact(&mut response).await.expect("answered");
         relays.drop_packets(1, CLIENTS);
         client.write_all(b"pong").await.expect("sent");
-        let silence = timeout(SHORT, client.read_exact(&mut answer)).await;
+        let silence = timeout(SHORT, client.read_exact(&mut response)).await;
         assert!(silence.is_err(), "the answer does not pass");
         relays.heal();
-        client.read_exact(&mut answer).await.expect("answered");
-        assert_eq!(&answer, b"pong");
+        client.read_exact(&mut response).await.expect("answered");
+        assert_eq!(&response, b"pong");
         relays.drop_packets_of_clients(2);
         client.write_all(b"more").await.expect("sent");
-        client.read_exact(&mut answer).await.expect("node 1 is not concerned");
+        client.read_exact(&mut response).await.expect("node 1 is not concerned");
         drop(relays);
-        let ended = timeout(Duration::from_secs(5), client.read(&mut answer)).await;
+        let ended = timeout(Duration::from_secs(5), client.read(&mut response)).await;
         assert!(matches!(ended, Ok(Ok(0) | Err(_))), "the relay is gone: {ended:?}");
     }
 }

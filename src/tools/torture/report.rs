@@ -2,24 +2,24 @@
 //!
 //! Must never: say "good" of what was not checked.
 
-use super::check::Verdict;
+use super::check::CheckResults;
 use std::fmt::Write as _;
 
 /// The summary that a run ends with.
 #[must_use]
-pub fn summary(verdict: &Verdict) -> String {
-    let totals = verdict.totals;
+pub fn summary(results: &CheckResults) -> String {
+    let totals = results.totals;
     let mut text = format!(
         "{} operations, {} faults\n{} records acknowledged, {} failed, {} indeterminate; {} read\n",
         totals.ops, totals.faults, totals.acknowledged, totals.failed, totals.unknown, totals.read
     );
     // Writing to a string cannot fail.
-    if !verdict.injected.is_empty() {
-        let counts = verdict.injected.iter().map(|(name, count)| format!("{name} {count}"));
+    if !results.injected.is_empty() {
+        let counts = results.injected.iter().map(|(name, count)| format!("{name} {count}"));
         let _ = writeln!(text, "faults: {}", counts.collect::<Vec<_>>().join(", "));
     }
     let (faults, allowed): (Vec<_>, Vec<_>) =
-        verdict.counts.iter().partition(|(anomaly, _)| anomaly.is_fault());
+        results.counts.iter().partition(|(anomaly, _)| anomaly.is_fault());
     if !allowed.is_empty() {
         let names = allowed.iter().map(|(anomaly, count)| format!("{} {count}", anomaly.name()));
         let _ = writeln!(
@@ -29,7 +29,7 @@ pub fn summary(verdict: &Verdict) -> String {
         );
     }
     for (anomaly, count) in faults {
-        let findings = || verdict.findings.iter().filter(|finding| finding.anomaly == *anomaly);
+        let findings = || results.findings.iter().filter(|finding| finding.anomaly == *anomaly);
         let first_ns = findings().map(|finding| finding.time_ns).min().unwrap_or_default();
         let (name, first_s) = (anomaly.name(), first_ns as f64 / 1e9);
         let _ = writeln!(text, "\n{name}: {count}, first after {first_s:.1} s");
@@ -44,15 +44,15 @@ pub fn summary(verdict: &Verdict) -> String {
             }
         }
     }
-    if !verdict.unchecked.is_empty() {
-        let names: Vec<&str> = verdict.unchecked.iter().map(|anomaly| anomaly.name()).collect();
+    if !results.unchecked.is_empty() {
+        let names: Vec<&str> = results.unchecked.iter().map(|anomaly| anomaly.name()).collect();
         let _ = writeln!(text, "not checked, for lack of what would show it: {}", names.join(", "));
     }
-    for doubt in &verdict.doubts {
-        let _ = writeln!(text, "\ninconclusive: {doubt}");
+    for caveat in &results.caveats {
+        let _ = writeln!(text, "\ninconclusive: {caveat}");
     }
-    let _ = match verdict.faults() {
-        0 if verdict.doubts.is_empty() => writeln!(text, "nothing wrong was found"),
+    let _ = match results.faults() {
+        0 if results.caveats.is_empty() => writeln!(text, "nothing wrong was found"),
         0 => writeln!(text, "nothing wrong was found in what there was"),
         faults => writeln!(text, "\n{faults} findings"),
     };

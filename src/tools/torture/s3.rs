@@ -168,8 +168,8 @@ impl Shared {
             if state.is_stopped {
                 return;
             }
-            let has_room = state.connections.len() < CONNECTIONS_MAX;
-            let Some(stream) = stream.ok().filter(|_| has_room).map(Arc::new) else { continue };
+            let has_capacity = state.connections.len() < CONNECTIONS_MAX;
+            let Some(stream) = stream.ok().filter(|_| has_capacity).map(Arc::new) else { continue };
             let (shared, served) = (Arc::clone(&self), Arc::clone(&stream));
             let thread = Builder::new().name("s3".to_owned()).spawn(move || {
                 // Clients are killed in the middle of requests.
@@ -220,10 +220,10 @@ impl Shared {
                 ("HEAD", _) => {}
                 ("GET", Action::Truncate) => return stream.write_all(&body[..length / 2]),
                 ("GET", Action::FlipBit) if length > 0 => {
-                    let mut damaged = body.to_vec();
+                    let mut corrupted = body.to_vec();
                     let bit = crc32c::crc32c(&body) as usize % (length * 8);
-                    damaged[bit / 8] ^= 1 << (bit % 8);
-                    stream.write_all(&damaged)?;
+                    corrupted[bit / 8] ^= 1 << (bit % 8);
+                    stream.write_all(&corrupted)?;
                 }
                 _ => stream.write_all(&body)?,
             }

@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const PARTITIONS: i32 = 3;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The codec that a client writes here: each another one.
 fn codec_of(client: Client) -> &'static str {
-    let place = CLIENTS.iter().position(|known| *known == client).expect("one of them");
-    CODECS[place]
+    let index = CLIENTS.iter().position(|known| *known == client).expect("one of them");
+    CODECS[index]
 }
 
 /// Idempotent producers: nothing is lost, nothing is there twice, and the order is kept.
@@ -39,7 +39,7 @@ pub fn every_client_goes_on_while_a_node_is_killed() {
     let topics: Vec<String> =
         CLIENTS.iter().map(|client| topic_of(*client, codec_of(*client))).collect();
     create(cluster.nodes()[1].bootstrap(), &topics, PARTITIONS, 3);
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
 
     let (writing, reading) =
         (cluster.nodes()[0].bootstrap().to_owned(), cluster.nodes()[1].bootstrap().to_owned());
@@ -48,7 +48,7 @@ pub fn every_client_goes_on_while_a_node_is_killed() {
     let from = now_ms() - 1000;
     let failed = write_and_kill(&mut cluster, &setup(&writing), &reading, &topics);
     assert!(failed.is_empty(), "writers failed:\n{}\n{}", failed.join("\n"), cluster.logs());
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
     let failed = compare(&setup(&reading), (from, now_ms() + 1000));
     assert!(failed.is_empty(), "not what was sent:\n{}\n{}", failed.join("\n"), cluster.logs());
     cluster.assert_alive();
@@ -68,8 +68,8 @@ fn write_and_kill(
             let failed = for_every(&CLIENTS, |client| {
                 let topic = topic_of(client, codec_of(client));
                 let written = client.write(setup, &topic, codec_of(client));
-                let tell = |error| format!("{} cannot write: {error}", client.name());
-                written.map_err(tell).err().into_iter().collect()
+                let report = |error| format!("{} cannot write: {error}", client.name());
+                written.map_err(report).err().into_iter().collect()
             });
             done.store(true, Ordering::Release);
             failed
@@ -112,8 +112,8 @@ fn compare(setup: &Setup<'_>, span: (i64, i64)) -> Vec<String> {
     }
     let contents = contents.into_inner().expect("whole");
     failed.extend(for_every(&CLIENTS, |reader| {
-        let place = CLIENTS.iter().position(|client| *client == reader).expect("one of them");
-        let neighbour = CLIENTS[(place + 1) % CLIENTS.len()];
+        let index = CLIENTS.iter().position(|client| *client == reader).expect("one of them");
+        let neighbour = CLIENTS[(index + 1) % CLIENTS.len()];
         let topic = topic_of(neighbour, codec_of(neighbour));
         let fault = match reader.read(setup, &topic) {
             Ok(lines) => compare_with_reference(reader, &topic, &lines, &contents[&topic]),

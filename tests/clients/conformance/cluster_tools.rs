@@ -17,7 +17,7 @@ const QUORUM: &str = "org.apache.kafka.tools.MetadataQuorumCommand";
 const REASSIGN: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
 
 /// How long the cluster may take to get where a tool sent it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Bytes of records in the topic that is moved: at the slow rate below they take minutes.
 const MOVED_BYTES: usize = 4 << 20;
@@ -77,7 +77,7 @@ fn drain(cluster: &Cluster) {
     let id = ids[1].to_string();
     let on = ["--entity-type", "brokers", "--entity-name", id.as_str()];
     at(cluster, 0, CONFIGS, &[&on[..], &["--alter", "--add-config", "purlin.drain=true"]].concat());
-    cluster.wait_until("the drained node leads nothing", PATIENCE, |view| {
+    cluster.wait_until("the drained node leads nothing", TIMEOUT, |view| {
         view.values().all(|partition| partition.leader.is_some_and(|leader| leader != ids[1]))
     });
     has(&at(cluster, 2, CONFIGS, &[&on[..], &["--describe"]].concat()), "purlin.drain=true");
@@ -91,7 +91,7 @@ fn leader_election(cluster: &mut Cluster) {
     let wanted = partition(&view, "led", 0).expect("there").replicas[0];
     let survivor = cluster.ids().iter().position(|id| *id != wanted).expect("another node");
     cluster.node(wanted).kill_nine();
-    cluster.wait_until("another node leads", PATIENCE, |view| {
+    cluster.wait_until("another node leads", TIMEOUT, |view| {
         let leader = partition(view, "led", 0).and_then(|partition| partition.leader);
         leader.is_some_and(|leader| leader != wanted)
     });
@@ -101,17 +101,17 @@ fn leader_election(cluster: &mut Cluster) {
     has(&refused.all(), "PreferredLeaderNotAvailable");
 
     cluster.restart(wanted);
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
     let said = at(cluster, survivor, ELECTION, &elect);
     has(&said, "Successfully completed leader election (PREFERRED) for partitions led-0");
     let leads = |view: &crate::common::cluster::View| {
         partition(view, "led", 0).is_some_and(|partition| partition.leader == Some(wanted))
     };
-    cluster.wait_until("the preferred replica leads", PATIENCE, leads);
+    cluster.wait_until("the preferred replica leads", TIMEOUT, leads);
     has(&at(cluster, survivor, ELECTION, &elect), "Valid replica already elected");
     let all = ["--election-type", "PREFERRED", "--all-topic-partitions"];
     at(cluster, survivor, ELECTION, &all);
-    cluster.wait_until("every preferred replica leads", PATIENCE, |view| {
+    cluster.wait_until("every preferred replica leads", TIMEOUT, |view| {
         view.values().all(|partition| partition.leader == partition.replicas.first().copied())
     });
 }
@@ -131,11 +131,12 @@ fn reassignment(cluster: &Cluster) {
     fill(cluster, "moved", MOVED_BYTES);
 
     let folder = scratch("reassign-");
-    let wish = write(folder.path(), "topics.json", r#"{"version":1,"topics":[{"topic":"moved"}]}"#);
+    let request_json =
+        write(folder.path(), "topics.json", r#"{"version":1,"topics":[{"topic":"moved"}]}"#);
     let brokers = format!("{},{}", to[0], to[1]);
     let generate = ["--generate", "--broker-list", &brokers, "--topics-to-move-json-file"];
-    let wish = wish.display().to_string();
-    let said = at(cluster, 1, REASSIGN, &[&generate[..], &[&wish]].concat());
+    let request_json = request_json.display().to_string();
+    let said = at(cluster, 1, REASSIGN, &[&generate[..], &[&request_json]].concat());
     let proposed = said.lines().rfind(|line| line.starts_with('{')).expect("a plan in JSON");
     has(proposed, r#""topic":"moved""#);
     let plan = format!(
@@ -171,7 +172,7 @@ fn reassignment(cluster: &Cluster) {
             has(&said, "Clearing topic-level throttles");
             break;
         }
-        assert!(started.elapsed() < PATIENCE, "not moved in {PATIENCE:?}:\n{said}");
+        assert!(started.elapsed() < TIMEOUT, "not moved in {TIMEOUT:?}:\n{said}");
     }
     let view = cluster.view().expect("an answer");
     assert_eq!(partition(&view, "moved", 0).expect("there").replicas, to);
@@ -192,7 +193,7 @@ fn fill(cluster: &Cluster, topic: &str, bytes: usize) {
         let record = BaseRecord::<(), [u8]>::to(topic).payload(&value[..]);
         producer.send(record).unwrap_or_else(|(error, _)| panic!("{error}"));
     }
-    producer.flush(PATIENCE).expect("written");
+    producer.flush(TIMEOUT).expect("written");
 }
 
 /// `kafka-metadata-quorum describe`, at the controller and elsewhere.
@@ -287,7 +288,7 @@ fn unregister(cluster: &mut Cluster) {
     let plan = format!(r#"{{"version":1,"partitions":[{}]}}"#, rows.join(","));
     let plan = write(folder.path(), "plan.json", &plan).display().to_string();
     at(cluster, 1, REASSIGN, &["--execute", "--reassignment-json-file", &plan]);
-    cluster.wait_until("nothing is left on the fourth node", PATIENCE, |view| {
+    cluster.wait_until("nothing is left on the fourth node", TIMEOUT, |view| {
         view.values().all(|partition| !partition.replicas.contains(&ids[3]))
     });
 

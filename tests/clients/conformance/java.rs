@@ -34,7 +34,7 @@ pub fn java(class: &str) -> Result<Command, String> {
 /// A JVM that runs one tool after the other (`Toolbox.java`).
 struct Toolbox {
     java: Guard,
-    answers: mpsc::Receiver<Output>,
+    responses: mpsc::Receiver<Output>,
 }
 
 thread_local! {
@@ -51,16 +51,16 @@ impl Toolbox {
         let mut java = Guard(command.spawn().map_err(|error| format!("{command:?}: {error}"))?);
         let mut stdout = java.0.stdout.take().ok_or("stdout is not piped")?;
         // There is one answer at a time.
-        let (sender, answers) = mpsc::sync_channel(1);
+        let (sender, responses) = mpsc::sync_channel(1);
         std::thread::spawn(move || {
             // It ends with the JVM.
-            while let Ok(answer) = read_answer(&mut stdout) {
-                if sender.send(answer).is_err() {
+            while let Ok(response) = read_response(&mut stdout) {
+                if sender.send(response).is_err() {
                     break;
                 }
             }
         });
-        Ok(Self { java, answers })
+        Ok(Self { java, responses })
     }
 
     fn run(&mut self, class: &str, arguments: &[&str]) -> Result<Output, String> {
@@ -72,11 +72,11 @@ impl Toolbox {
         }
         let stdin = self.java.0.stdin.as_mut().ok_or("stdin is not piped")?;
         stdin.write_all(&order).and_then(|()| stdin.flush()).map_err(|error| error.to_string())?;
-        self.answers.recv_timeout(TOOL_LIMIT).map_err(|error| error.to_string())
+        self.responses.recv_timeout(TOOL_LIMIT).map_err(|error| error.to_string())
     }
 }
 
-fn read_answer(from: &mut impl Read) -> Result<Output, Error> {
+fn read_response(from: &mut impl Read) -> Result<Output, Error> {
     let number = |from: &mut dyn Read| {
         let mut bytes = [0; 4];
         from.read_exact(&mut bytes).map(|()| i32::from_be_bytes(bytes))

@@ -20,9 +20,11 @@ fn output(mut command: Command) -> String {
 
 /// Reads `count` records with Java's consumer; `--partition` makes it use `assign`.
 fn java(bootstrap: &str, topic: &str, count: &str) -> String {
-    let place = ["--bootstrap-server", bootstrap, "--topic", topic, "--partition", "0"];
-    let read =
-        tool(CONSUMER, &[&place[..], &["--offset", "earliest", "--max-messages", count]].concat());
+    let target_args = ["--bootstrap-server", bootstrap, "--topic", topic, "--partition", "0"];
+    let read = tool(
+        CONSUMER,
+        &[&target_args[..], &["--offset", "earliest", "--max-messages", count]].concat(),
+    );
     assert!(read.success, "{}", read.all());
     read.text()
 }

@@ -186,15 +186,15 @@ pub fn compare_with_reference(
     for line in lines {
         let partition: i32 =
             line.split('\t').next().and_then(|number| number.parse().ok()).unwrap_or(-1);
-        let place = at.entry(partition).or_default();
-        let wanted = reference.get(&partition).and_then(|hashes| hashes.get(*place));
+        let index = at.entry(partition).or_default();
+        let wanted = reference.get(&partition).and_then(|hashes| hashes.get(*index));
         if wanted != Some(&hash(line)) {
             let name = reader.name();
             return Some(format!(
-                "{topic}: {name} reads, as number {place} of partition {partition}:\n    {line}"
+                "{topic}: {name} reads, as number {index} of partition {partition}:\n    {line}"
             ));
         }
-        *place += 1;
+        *index += 1;
     }
     let wanted: usize = reference.values().map(Vec::len).sum();
     (lines.len() != wanted)
@@ -227,11 +227,11 @@ pub fn every_client_reads_what_every_client_wrote(broker: &Broker) {
     // Clocks of client and test are the same; a second of grace is for rounding.
     let from = now_ms() - 1000;
     let failed = for_every(&clients, |client| {
-        let tell = |codec, error| format!("{} cannot write {codec}: {error}", client.name());
+        let report = |codec, error| format!("{} cannot write {codec}: {error}", client.name());
         let write = |codec| {
             client
                 .write(&setup, &topic_of(client, codec), codec)
-                .map_err(|error| tell(codec, error))
+                .map_err(|error| report(codec, error))
         };
         CODECS.into_iter().filter_map(|codec| write(codec).err()).collect()
     });
@@ -259,11 +259,11 @@ pub fn every_client_reads_what_every_client_wrote(broker: &Broker) {
     let turns = if crate::runs_every_combination() { CODECS.len() } else { 2 };
     eprintln!("each reads {turns} codecs, from as many writers:");
     let failed = for_every(&clients, |reader| {
-        let place = clients.iter().position(|client| *client == reader).expect("one of them");
+        let index = clients.iter().position(|client| *client == reader).expect("one of them");
         let mut faults = Vec::new();
         for turn in 1..=turns {
-            let writer = clients[(place + turn) % clients.len()];
-            let topic = topic_of(writer, CODECS[(place + 2 * turn) % CODECS.len()]);
+            let writer = clients[(index + turn) % clients.len()];
+            let topic = topic_of(writer, CODECS[(index + 2 * turn) % CODECS.len()]);
             match reader.read(&setup, &topic) {
                 Ok(lines) => {
                     faults.extend(compare_with_reference(reader, &topic, &lines, &contents[&topic]))

@@ -114,8 +114,9 @@ pub fn offsets_and_deletion(broker: &Broker) {
     has(&offsets("earliest"), "visits:1:0");
     has(&offsets("max-timestamp"), "visits:1:");
     let file = folder.path().join("delete.json");
-    let wish = r#"{"version":1,"partitions":[{"topic":"visits","partition":1,"offset":100}]}"#;
-    std::fs::write(&file, wish).expect("written");
+    let request_json =
+        r#"{"version":1,"partitions":[{"topic":"visits","partition":1,"offset":100}]}"#;
+    std::fs::write(&file, request_json).expect("written");
     let path = file.display().to_string();
     let said = tool_well(DELETE_RECORDS, &[&at[..], &["--offset-json-file", &path]].concat());
     has(&said, "partition: visits-1\tlow_watermark: 100");

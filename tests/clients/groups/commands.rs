@@ -1,8 +1,8 @@
 //! `kafka-consumer-groups`, `kafka-console-consumer --group`, and the console consumer's formatters
 //! for `__consumer_offsets`, on groups of both protocols.
 
-use super::members::{Group, KINDS, Kind, Place};
-use super::site::{PATIENCE, Site};
+use super::members::{Group, GroupSetup, KINDS, Kind};
+use super::site::{Site, TIMEOUT};
 use super::watch::committed;
 use crate::common::history::Id;
 use crate::common::load::librdkafka::producer_config;
@@ -95,7 +95,7 @@ impl Tools {
                 producer.send(record).expect("room for a few records");
             }
         }
-        producer.flush(PATIENCE).expect("the records are written");
+        producer.flush(TIMEOUT).expect("the records are written");
     }
 
     /// `kafka-console-consumer --group`: so many records, whose offsets it commits in the end.
@@ -135,13 +135,13 @@ impl Tools {
     /// A member joins each group; what the tools say of it, and what they refuse while it is there.
     fn with_members(&self) {
         let folder = scratch("tools-");
-        let place = Place {
+        let setup = GroupSetup {
             bootstrap: self.bootstrap.clone(),
             topic: TOPIC.to_owned(),
             folder: folder.path().to_owned(),
             short_session: false,
         };
-        let group = |name: &str, kind| Group::new(kind, name.to_owned(), &place);
+        let group = |name: &str, kind| Group::new(kind, name.to_owned(), &setup);
         let mut groups =
             [group(&self.shop, kind("java-classic")), group(&self.store, kind("java-consumer"))];
         groups.iter_mut().for_each(Group::add);
@@ -254,7 +254,7 @@ impl Tools {
             if done(&values) {
                 return values;
             }
-            assert!(started.elapsed() < PATIENCE, "not everything is in\n{said}");
+            assert!(started.elapsed() < TIMEOUT, "not everything is in\n{said}");
         }
     }
 
@@ -269,11 +269,11 @@ impl Tools {
             mine.pop().map(|value| value["value"]["data"].clone()).unwrap_or_default()
         };
         let ends = [15, 20, 30];
-        let places = || {
+        let positions = || {
             [&self.shop, &self.store].into_iter().flat_map(|g| (0..).zip(ends).map(move |e| (g, e)))
         };
         let values = self.formatted(OFFSETS_FORMATTER, |values| {
-            places()
+            positions()
                 .all(|(group, (partition, end))| last(values, group, partition)["offset"] == end)
         });
         for value in of(&values, &self.shop) {

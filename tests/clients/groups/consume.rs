@@ -2,8 +2,8 @@
 //! coordinator is killed again and again.
 
 use super::journal::{Poll, check};
-use super::members::{Group, KINDS, Kind, Place, Program};
-use super::site::{PATIENCE, Site};
+use super::members::{Group, GroupSetup, KINDS, Kind, Program};
+use super::site::{Site, TIMEOUT};
 use super::watch::{committed, watch};
 use crate::common::load::{Load, Plan, Start, Watch};
 use crate::common::wait::Wait;
@@ -74,20 +74,20 @@ impl Consumption {
         site.create_topic(TOPIC, PARTITIONS);
         let folder = scratch("groups-");
         let bootstrap = site.bootstrap();
-        let place = Place {
+        let setup = GroupSetup {
             bootstrap: bootstrap.clone(),
             topic: TOPIC.to_owned(),
             folder: folder.path().to_owned(),
             short_session,
         };
-        let wished: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
-        let names = site.names_of_one_shard(&wished);
+        let prefixes: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
+        let names = site.names_of_one_shard(&prefixes);
         let watches = names.iter().map(|name| watch(&bootstrap, name, TOPIC, PARTITIONS)).collect();
         // Each batch costs a write on three nodes and a fetch by every group.
         let plan =
             Plan { rate: RATE, value_bytes: 60, ..Plan::new(TOPIC, PARTITIONS).lingering(500) };
         let load = Load::start(&bootstrap, plan, Start::now());
-        let group = |(kind, name): (&Kind, String)| Group::new(*kind, name, &place);
+        let group = |(kind, name): (&Kind, String)| Group::new(*kind, name, &setup);
         let groups = kinds.iter().zip(names).map(group).collect();
         let mut all = Self { site, groups, load: Some(load), watches, _folder: folder };
         for _ in 0..2 {
@@ -115,7 +115,7 @@ impl Consumption {
     }
 
     fn wait(&mut self, what: &str, done: impl Fn(&Group) -> bool) {
-        let deadline = Wait::up_to(PATIENCE).start();
+        let deadline = Wait::up_to(TIMEOUT).start();
         while !self.groups.iter().all(&done) {
             self.groups.iter_mut().for_each(Group::assert_alive);
             deadline.pause(|| {

@@ -2,10 +2,10 @@
 
 use super::journal::Event;
 use super::librdkafka::EACH_RECORD;
-use super::members::{Group, Kind, Place, Program};
+use super::members::{Group, GroupSetup, Kind, Program};
 use crate::common::cluster::Cluster;
 use crate::common::load::{Load, Plan, Start};
-use crate::common::site::PATIENCE;
+use crate::common::site::TIMEOUT;
 use crate::common::wait::Wait;
 use crate::common::{now_ms, scratch, setting};
 
@@ -18,7 +18,7 @@ fn kind(name: &'static str, program: Program) -> Kind {
 
 /// Waits until the member of each group owns so many partitions, and has then committed.
 fn wait_for_share(groups: &mut [Group], partitions: i32) {
-    let deadline = Wait::up_to(PATIENCE).start();
+    let deadline = Wait::up_to(TIMEOUT).start();
     for group in groups {
         let owned = |group: &Group| group.journal.state().owned.values().flatten().count();
         while i32::try_from(owned(group)) != Ok(partitions) {
@@ -36,18 +36,18 @@ pub fn no_commit_fails_while_another_member_joins_and_leaves() {
     let cluster = Cluster::start_with(1, &["--set=group.consumer.heartbeat.interval.ms=200"]);
     cluster.create_topic(TOPIC, PARTITIONS, 1, &[]);
     let folder = scratch("deploys-");
-    let place = Place {
+    let setup = GroupSetup {
         bootstrap: cluster.bootstrap(),
         topic: TOPIC.to_owned(),
         folder: folder.path().to_owned(),
         short_session: false,
     };
     let kinds = [kind("librdkafka", Program::Librdkafka), kind("java", Program::Java)];
-    let mut residents = kinds.map(|kind| Group::new(kind, kind.name.to_owned(), &place));
+    let mut residents = kinds.map(|kind| Group::new(kind, kind.name.to_owned(), &setup));
     // librdkafka visits both groups, because it starts quickly.
-    let mut visitors = kinds.map(|kind| Group::new(kinds[0], kind.name.to_owned(), &place));
+    let mut visitors = kinds.map(|kind| Group::new(kinds[0], kind.name.to_owned(), &setup));
     let plan = Plan { rate: 500, value_bytes: 60, ..Plan::new(TOPIC, PARTITIONS) };
-    let load = Load::start(&place.bootstrap, plan, Start::now());
+    let load = Load::start(&setup.bootstrap, plan, Start::now());
     residents.iter_mut().for_each(Group::add);
     wait_for_share(&mut residents, PARTITIONS);
     for _ in 0..setting("PURLIN_GROUPS_VISITS", 2) {

@@ -48,15 +48,17 @@ impl Line {
             "revoked" => Event::Revoked(partitions()?),
             "lost" => Event::Lost(partitions()?),
             "handled" => match numbers()?[..] {
-                [place, offset, number] => Event::Handled {
-                    partition: partition(place)?,
+                [topic_partition, offset, number] => Event::Handled {
+                    partition: partition(topic_partition)?,
                     offset,
                     number: u64::try_from(number).ok()?,
                 },
                 _ => return None,
             },
             "committed" => match numbers()?[..] {
-                [place, offset] => Event::Committed { partition: partition(place)?, offset },
+                [topic_partition, offset] => {
+                    Event::Committed { partition: partition(topic_partition)?, offset }
+                }
                 _ => return None,
             },
             "failed" => Event::Failed(rest.to_owned()),
@@ -149,7 +151,7 @@ impl State {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Poll {
     /// Before the question, in milliseconds since 1970.
-    pub asked_ms: i64,
+    pub requested_ms: i64,
     /// The next offset of each partition that has one.
     pub offsets: BTreeMap<i32, i64>,
 }
@@ -170,7 +172,7 @@ pub struct Summary {
 /// Where a member is in a partition since it was assigned.
 struct Session {
     /// The highest offset that had been acknowledged as committed before.
-    floor: i64,
+    min_offset: i64,
     /// The offset that has to come next; none before the first record.
     next: Option<i64>,
 }
@@ -198,20 +200,20 @@ pub fn check(lines: &[Line], polls: &[Poll], ends: &[i64]) -> Result<Summary, Ve
             Event::Assigned(partitions) => {
                 summary.assignments += usize::from(!partitions.is_empty());
                 for partition in partitions {
-                    let floor = committed.get(partition).copied().unwrap_or(0);
-                    sessions.insert((member, *partition), Session { floor, next: None });
+                    let min_offset = committed.get(partition).copied().unwrap_or(0);
+                    sessions.insert((member, *partition), Session { min_offset, next: None });
                 }
             }
             Event::Handled { partition, offset, number } => {
                 summary.handled += 1;
-                let place = usize::try_from(*partition).ok().zip(usize::try_from(*offset).ok());
-                let slot = place.and_then(|(p, o)| seen.get_mut(p)?.get_mut(o));
+                let position = usize::try_from(*partition).ok().zip(usize::try_from(*offset).ok());
+                let slot = position.and_then(|(p, o)| seen.get_mut(p)?.get_mut(o));
                 let Some(slot) = slot else {
                     wrong.push(format!("{line:?} is beyond the end"));
                     continue;
                 };
                 summary.repeated += usize::from(std::mem::replace(slot, true));
-                if place.map(|(p, o)| (o * ends.len() + p) as u64) != Some(*number) {
+                if position.map(|(p, o)| (o * ends.len() + p) as u64) != Some(*number) {
                     wrong.push(format!("{line:?} is another record than was written there"));
                 }
                 let Some(session) = sessions.get_mut(&(member, *partition)) else {
@@ -219,9 +221,9 @@ pub fn check(lines: &[Line], polls: &[Poll], ends: &[i64]) -> Result<Summary, Ve
                     continue;
                 };
                 match session.next.replace(offset + 1) {
-                    None if *offset < session.floor => wrong.push(format!(
+                    None if *offset < session.min_offset => wrong.push(format!(
                         "{line:?} begins below {}, which had been committed",
-                        session.floor
+                        session.min_offset
                     )),
                     Some(next) if next != *offset => {
                         wrong.push(format!("{line:?} where {next} comes next"));
@@ -268,7 +270,7 @@ fn check_polls(lines: &[&Line], polls: &[Poll]) -> Vec<String> {
         .peekable();
     for poll in polls {
         while let Some((at_ms, partition, offset)) =
-            commits.next_if(|(at_ms, _, _)| *at_ms < poll.asked_ms)
+            commits.next_if(|(at_ms, _, _)| *at_ms < poll.requested_ms)
         {
             let best = known.entry(partition).or_default();
             *best = (*best).max((offset, at_ms));
@@ -279,13 +281,13 @@ fn check_polls(lines: &[&Line], polls: &[Poll]) -> Vec<String> {
                 wrong.push(format!(
                     "partition {partition} was at {found} when asked at {}, though {offset} had \
                      been committed at {at_ms}",
-                    poll.asked_ms
+                    poll.requested_ms
                 ));
             }
         }
         for (partition, offset) in &poll.offsets {
             let best = known.entry(*partition).or_default();
-            *best = (*best).max((*offset, poll.asked_ms));
+            *best = (*best).max((*offset, poll.requested_ms));
         }
     }
     wrong.truncate(20);
@@ -328,13 +330,13 @@ mod tests {
     }
 
     fn poll(after: i64, offsets: &[(i32, i64)]) -> Poll {
-        Poll { asked_ms: START + after, offsets: BTreeMap::from_iter(offsets.iter().copied()) }
+        Poll { requested_ms: START + after, offsets: BTreeMap::from_iter(offsets.iter().copied()) }
     }
 
     /// The good lines with one replaced, and none that an empty text replaces.
-    fn changed(place: usize, text: &str) -> Vec<Line> {
+    fn changed(index: usize, text: &str) -> Vec<Line> {
         let mut texts = GOOD.to_vec();
-        texts[place].1 = text;
+        texts[index].1 = text;
         texts.retain(|(_, text)| !text.is_empty());
         lines(&texts)
     }
@@ -345,8 +347,8 @@ mod tests {
         let summary = check(&lines(&GOOD), &polls, &[3, 3]).expect("nothing is wrong");
         assert_eq!((summary.handled, summary.repeated, summary.commits), (7, 1, 4));
 
-        let sees = |place: usize, text: &str, word: &str| {
-            let wrong = check(&changed(place, text), &[], &[3, 3]).expect_err(text);
+        let sees = |index: usize, text: &str, word: &str| {
+            let wrong = check(&changed(index, text), &[], &[3, 3]).expect_err(text);
             assert!(wrong.iter().any(|line| line.contains(word)), "`{word}` in {wrong:?}");
         };
         sees(12, "", "never handled");

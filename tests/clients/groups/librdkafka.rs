@@ -31,7 +31,8 @@ fn say(words: std::fmt::Arguments<'_>) {
 }
 
 fn say_partitions(word: &str, list: &TopicPartitionList) {
-    let mut numbers: Vec<i32> = list.elements().iter().map(|place| place.partition()).collect();
+    let mut numbers: Vec<i32> =
+        list.elements().iter().map(|topic_partition| topic_partition.partition()).collect();
     numbers.sort_unstable();
     let numbers: String = numbers.iter().map(|number| format!(" {number}")).collect();
     say(format_args!("{word}{numbers}"));

@@ -174,12 +174,12 @@ pub struct Group {
     members: Vec<Member>,
     /// How many members there were so far.
     started: usize,
-    place: Place,
+    setup: GroupSetup,
 }
 
 /// What all members of a run have in common.
 #[derive(Clone)]
-pub struct Place {
+pub struct GroupSetup {
     /// `HOST:PORT,…`.
     pub bootstrap: String,
     /// What they consume.
@@ -199,18 +199,18 @@ struct Member {
 
 impl Group {
     /// A group without members.
-    pub fn new(kind: Kind, name: String, place: &Place) -> Self {
+    pub fn new(kind: Kind, name: String, setup: &GroupSetup) -> Self {
         let journal = Arc::default();
-        Self { kind, name, journal, members: Vec::new(), started: 0, place: place.clone() }
+        Self { kind, name, journal, members: Vec::new(), started: 0, setup: setup.clone() }
     }
 
     /// Starts one more member.
     pub fn add(&mut self) {
         let program = self.kind.program;
         let mut command = program.command().unwrap_or_else(|error| panic!("{error}"));
-        let settings = self.kind.all_settings(self.place.short_session);
+        let settings = self.kind.all_settings(self.setup.short_session);
         let orders =
-            [&[self.place.bootstrap.as_str(), &self.name, &self.place.topic], &settings[..]];
+            [&[self.setup.bootstrap.as_str(), &self.name, &self.setup.topic], &settings[..]];
         if program == Program::Librdkafka {
             command.env(librdkafka::ORDERS, orders.concat().join(" "));
         } else {
@@ -235,7 +235,7 @@ impl Group {
     }
 
     fn errors(&self, number: usize) -> PathBuf {
-        self.place.folder.join(format!("{}-{number}.err", self.name))
+        self.setup.folder.join(format!("{}-{number}.err", self.name))
     }
 
     /// Kills the member that has been there for longest, with SIGKILL.

@@ -3,7 +3,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::load::{Load, Plan, Start};
-use crate::common::site::{PATIENCE, Site};
+use crate::common::site::{Site, TIMEOUT};
 use crate::common::wait::Wait;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::message::Message as _;
@@ -29,14 +29,14 @@ fn consumer(bootstrap: &str, group: &str) -> BaseConsumer {
     config.set("enable.auto.commit", "false").set("auto.offset.reset", "earliest");
     let consumer: BaseConsumer = config.create().expect("librdkafka takes the settings");
     let offsets = list(&[0, 1], Offset::Offset(COMMITTED));
-    Wait::up_to(PATIENCE).until("a commit", || consumer.commit(&offsets, CommitMode::Sync).is_ok());
+    Wait::up_to(TIMEOUT).until("a commit", || consumer.commit(&offsets, CommitMode::Sync).is_ok());
     consumer
 }
 
 /// The offset of the first record of each partition, and the errors that came meanwhile.
 fn first_records(consumer: &BaseConsumer) -> (Vec<i64>, Vec<String>) {
     let (mut first, mut errors) = (BTreeMap::new(), Vec::new());
-    let deadline = Wait::up_to(PATIENCE).start();
+    let deadline = Wait::up_to(TIMEOUT).start();
     while first.len() < 2 {
         match consumer.poll(Duration::from_millis(100)) {
             Some(Ok(record)) => _ = first.entry(record.partition()).or_insert(record.offset()),
@@ -51,7 +51,7 @@ pub fn librdkafka_reads_on_when_it_asks_a_former_coordinator_for_offsets() {
     let cluster = Cluster::start_with(2, &["--set=offsets.topic.num.partitions=1"]);
     cluster.create_topic(TOPIC, 2, 1, &[]);
     let load = Load::start(&cluster.bootstrap(), Plan::new(TOPIC, 2), Start::now());
-    load.wait_for_more(20, PATIENCE);
+    load.wait_for_more(20, TIMEOUT);
     drop(load.stop());
     let [plain, growing] = ["plain", "growing"].map(|group| consumer(&cluster.bootstrap(), group));
 
@@ -60,7 +60,7 @@ pub fn librdkafka_reads_on_when_it_asks_a_former_coordinator_for_offsets() {
     let former = site.coordinator(&groups);
     let next = 3 - former;
     cluster.output(&format!("partition reassign __consumer_offsets:0 --to {next},{former}"));
-    Wait::up_to(PATIENCE).until("the move", || {
+    Wait::up_to(TIMEOUT).until("the move", || {
         // Fails until the new leader is in sync.
         let _ = cluster.command(&["partition", "elect", "__consumer_offsets:0"]);
         site.coordinator(&groups) == next

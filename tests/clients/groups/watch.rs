@@ -1,7 +1,7 @@
 //! Somebody who asks for a group's committed offsets all along, with librdkafka.
 
 use super::journal::Poll;
-use super::site::PATIENCE;
+use super::site::TIMEOUT;
 use crate::common::load::Watch;
 use crate::common::now_ms;
 use rdkafka::client::ClientContext;
@@ -27,12 +27,12 @@ impl ConsumerContext for Quiet {}
 
 /// Asks until it is stopped, and gives all answers.
 pub fn watch(bootstrap: &str, group: &str, topic: &str, partitions: i32) -> Watch<Vec<Poll>> {
-    let asker = Asker::new(bootstrap, group, topic, partitions);
+    let poller = OffsetPoller::new(bootstrap, group, topic, partitions);
     Watch::start(move |stop| {
         let mut polls = Vec::new();
         while !stop.load(Ordering::SeqCst) {
             // Errors tell of a coordinator that is gone; the next question finds another.
-            polls.extend(asker.ask());
+            polls.extend(poller.query());
             std::thread::sleep(PAUSE);
         }
         polls
@@ -47,17 +47,18 @@ pub fn committed(
     offsets: &[Option<i64>],
     report: impl Fn() -> String,
 ) {
-    let asker = Asker::new(bootstrap, group, topic, i32::try_from(offsets.len()).expect("few"));
+    let poller =
+        OffsetPoller::new(bootstrap, group, topic, i32::try_from(offsets.len()).expect("few"));
     let wanted = (0..).zip(offsets).filter_map(|(partition, offset)| Some((partition, (*offset)?)));
     let wanted: BTreeMap<i32, i64> = wanted.collect();
     let started = Instant::now();
     loop {
-        let poll = asker.ask();
+        let poll = poller.query();
         if poll.as_ref().is_some_and(|poll| poll.offsets == wanted) {
             return;
         }
         assert!(
-            started.elapsed() < PATIENCE,
+            started.elapsed() < TIMEOUT,
             "{group} has committed {poll:?}, not {wanted:?}\n{}",
             report()
         );
@@ -65,12 +66,12 @@ pub fn committed(
     }
 }
 
-struct Asker {
+struct OffsetPoller {
     consumer: BaseConsumer<Quiet>,
     list: TopicPartitionList,
 }
 
-impl Asker {
+impl OffsetPoller {
     fn new(bootstrap: &str, group: &str, topic: &str, partitions: i32) -> Self {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", bootstrap).set("group.id", group);
@@ -83,17 +84,17 @@ impl Asker {
         Self { consumer, list }
     }
 
-    fn ask(&self) -> Option<Poll> {
-        let asked_ms = now_ms();
+    fn query(&self) -> Option<Poll> {
+        let requested_ms = now_ms();
         let limit = Duration::from_secs(5);
-        let answer = self.consumer.committed_offsets(self.list.clone(), limit).ok()?;
+        let response = self.consumer.committed_offsets(self.list.clone(), limit).ok()?;
         let mut offsets = BTreeMap::new();
-        for place in answer.elements() {
-            place.error().ok()?;
-            if let Offset::Offset(offset) = place.offset() {
-                offsets.insert(place.partition(), offset);
+        for topic_partition in response.elements() {
+            topic_partition.error().ok()?;
+            if let Offset::Offset(offset) = topic_partition.offset() {
+                offsets.insert(topic_partition.partition(), offset);
             }
         }
-        Some(Poll { asked_ms, offsets })
+        Some(Poll { requested_ms, offsets })
     }
 }

@@ -13,7 +13,7 @@ use honest::Honest;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
-use wire::{Answer, connect, frame, read_frame, request, send_all};
+use wire::{RawResponse, connect, frame, read_frame, request, send_all};
 
 /// Resident memory that a node may reach under any attack here.
 const RSS_BYTES_MAX: u64 = 220 * 1024 * 1024;
@@ -78,7 +78,7 @@ fn five_thousand_idle_connections_cost_little_and_stop_nobody() {
     for stream in idle.iter_mut().step_by(500) {
         send_all(stream, &request(18, 0, 7, &[]));
         assert!(
-            matches!(read_frame(stream), Answer::Frame(_)),
+            matches!(read_frame(stream), RawResponse::Frame(_)),
             "a connection that was idle is not served"
         );
     }
@@ -106,9 +106,9 @@ fn soak_garbage_gets_an_error_or_a_closed_connection() {
         let size = usize::try_from(8 + chance.below(512)).expect("fits");
         let bytes: Vec<u8> = (0..size).map(|_| chance.next().to_be_bytes()[0]).collect();
         send_all(&mut stream, &frame(&bytes));
-        let answer = read_frame(&mut stream);
+        let response = read_frame(&mut stream);
         assert!(
-            !matches!(answer, Answer::Silence),
+            !matches!(response, RawResponse::Silence),
             "random frame neither answered nor closed: {bytes:02x?}"
         );
     }
@@ -157,7 +157,7 @@ fn soak_impossible_lengths_close_the_connection() {
             send_all(&mut stream, &vec![0; usize::try_from(length).expect("fits")]);
         }
         assert!(
-            matches!(read_frame(&mut stream), Answer::Closed),
+            matches!(read_frame(&mut stream), RawResponse::Closed),
             "a frame of length {length} must close the connection"
         );
     }
@@ -194,7 +194,7 @@ fn soak_counts_that_promise_more_than_there_is_are_refused() {
         let mut stream = connect(scene.address());
         send_all(&mut stream, &request(3, version, 4, &i32::MAX.to_be_bytes()));
         assert!(
-            matches!(read_frame(&mut stream), Answer::Closed),
+            matches!(read_frame(&mut stream), RawResponse::Closed),
             "Metadata v{version} with INT_MAX topics must close the connection"
         );
     }
@@ -212,7 +212,7 @@ fn soak_unknown_apis_and_versions_are_refused() {
         let mut stream = connect(scene.address());
         send_all(&mut stream, &request(key, version, 5, &[]));
         assert!(
-            matches!(read_frame(&mut stream), Answer::Closed),
+            matches!(read_frame(&mut stream), RawResponse::Closed),
             "API {key} version {version} must close the connection"
         );
     }
@@ -220,14 +220,17 @@ fn soak_unknown_apis_and_versions_are_refused() {
     // connection stays open. (The header of an unknown version is read as the newest: one tag byte.)
     let mut stream = connect(scene.address());
     send_all(&mut stream, &request(18, 99, 6, &[0]));
-    let Answer::Frame(answer) = read_frame(&mut stream) else {
+    let RawResponse::Frame(response) = read_frame(&mut stream) else {
         panic!("ApiVersions v99 is not answered")
     };
-    assert_eq!(answer[..4], 6_i32.to_be_bytes(), "the correlation id");
-    assert_eq!(answer[4..6], 35_i16.to_be_bytes(), "UNSUPPORTED_VERSION");
-    assert!(answer.len() > 10, "the range of ApiVersions itself is listed");
+    assert_eq!(response[..4], 6_i32.to_be_bytes(), "the correlation id");
+    assert_eq!(response[4..6], 35_i16.to_be_bytes(), "UNSUPPORTED_VERSION");
+    assert!(response.len() > 10, "the range of ApiVersions itself is listed");
     send_all(&mut stream, &request(18, 0, 8, &[]));
-    assert!(matches!(read_frame(&mut stream), Answer::Frame(_)), "the connection stays usable");
+    assert!(
+        matches!(read_frame(&mut stream), RawResponse::Frame(_)),
+        "the connection stays usable"
+    );
     scene.check("unknown APIs and versions");
     scene.close();
 }
@@ -271,13 +274,13 @@ fn soak_a_decompression_bomb_is_not_unpacked_into_memory() {
 #[test]
 fn soak_clients_that_do_not_read_are_bounded() {
     let mut scene = Scene::open();
-    let ask = request(3, 1, 9, &(-1_i32).to_be_bytes());
+    let query = request(3, 1, 9, &(-1_i32).to_be_bytes());
     let mut deaf = Vec::new();
     for _ in 0..20 {
         let mut stream = connect(scene.address());
         stream.set_write_timeout(Some(Duration::from_millis(200))).expect("a timeout can be set");
         for _ in 0..20_000 {
-            match stream.write_all(&ask) {
+            match stream.write_all(&query) {
                 Ok(()) => {}
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>

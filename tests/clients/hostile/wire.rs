@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// How long an answer may take on a busy machine.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(20);
 
 /// What came back.
 #[derive(Debug)]
-pub enum Answer {
+pub enum RawResponse {
     /// A whole frame, without its length.
     Frame(Vec<u8>),
     /// The end of the connection.
@@ -36,8 +36,8 @@ pub fn allow_descriptors(wanted: u64) {
 /// A connection.
 pub fn connect(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).expect("the port answers");
-    stream.set_read_timeout(Some(ANSWER_LIMIT)).expect("a timeout can be set");
-    stream.set_write_timeout(Some(ANSWER_LIMIT)).expect("a timeout can be set");
+    stream.set_read_timeout(Some(RESPONSE_LIMIT)).expect("a timeout can be set");
+    stream.set_write_timeout(Some(RESPONSE_LIMIT)).expect("a timeout can be set");
     stream
 }
 
@@ -70,7 +70,7 @@ fn put_string(bytes: &mut Vec<u8>, text: &str) {
 }
 
 /// Reads one frame, or sees the end.
-pub fn read_frame(stream: &mut TcpStream) -> Answer {
+pub fn read_frame(stream: &mut TcpStream) -> RawResponse {
     let mut length = [0; 4];
     if let Err(error) = stream.read_exact(&mut length) {
         return ended(error.kind());
@@ -79,15 +79,15 @@ pub fn read_frame(stream: &mut TcpStream) -> Answer {
     assert!(length < 64 * 1024 * 1024, "an answer of {length} bytes");
     let mut bytes = vec![0; length];
     match stream.read_exact(&mut bytes) {
-        Ok(()) => Answer::Frame(bytes),
+        Ok(()) => RawResponse::Frame(bytes),
         Err(error) => ended(error.kind()),
     }
 }
 
-fn ended(kind: ErrorKind) -> Answer {
+fn ended(kind: ErrorKind) -> RawResponse {
     match kind {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => Answer::Silence,
-        _ => Answer::Closed,
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => RawResponse::Silence,
+        _ => RawResponse::Closed,
     }
 }
 
@@ -168,16 +168,16 @@ pub fn produce(address: &str, topic: &str, partition: i32, batch: &[u8]) -> (i16
     let mut stream = connect(address);
     send_all(&mut stream, &request(0, 7, 2, &body));
     match read_frame(&mut stream) {
-        Answer::Frame(answer) => {
+        RawResponse::Frame(response) => {
             // Correlation id, one topic with its name, one partition with its index.
             let at = 4 + 4 + 2 + topic.len() + 4 + 4;
-            let code = i16::from_be_bytes(answer[at..at + 2].try_into().expect("two bytes"));
+            let code = i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"));
             let offset =
-                i64::from_be_bytes(answer[at + 2..at + 10].try_into().expect("eight bytes"));
+                i64::from_be_bytes(response[at + 2..at + 10].try_into().expect("eight bytes"));
             (code, offset)
         }
         // A closed connection stores nothing; told from error codes by a number that is none.
-        Answer::Closed => (i16::MIN, -1),
-        Answer::Silence => panic!("a produce request is neither answered nor closed"),
+        RawResponse::Closed => (i16::MIN, -1),
+        RawResponse::Silence => panic!("a produce request is neither answered nor closed"),
     }
 }

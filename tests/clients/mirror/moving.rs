@@ -8,7 +8,7 @@ use crate::common::shell::Guard;
 use crate::common::wait::Wait;
 use crate::common::{link::Links, send_signal};
 use crate::groups::journal::Event;
-use crate::groups::members::{Group, KINDS, Place};
+use crate::groups::members::{Group, GroupSetup, KINDS};
 use std::time::Duration;
 
 const PAGE: &str = include_str!("../../../docs/using/MIGRATING.md");
@@ -18,12 +18,12 @@ const MOVED: [&str; 4] =
 const FAILED_OVER: [&str; 4] =
     ["kafkajs", "librdkafka-cooperative", "java-classic", "franz-go-consumer"];
 /// On a busy machine, the JVMs take minutes to start.
-const PATIENCE: Wait = Wait::up_to(Duration::from_secs(240)).every_ms(200);
+const TIMEOUT: Wait = Wait::up_to(Duration::from_secs(240)).every_ms(200);
 
 fn groups(pair: &Pair, bootstrap: &str, topic: &str, clients: &[&str]) -> Vec<Group> {
     let every = [MOVED, FAILED_OVER].concat();
     let clients = if crate::runs_every_combination() { &every[..] } else { clients };
-    let place = Place {
+    let setup = GroupSetup {
         bootstrap: bootstrap.to_owned(),
         topic: topic.to_owned(),
         folder: pair.shell.folder.path().to_owned(),
@@ -33,7 +33,7 @@ fn groups(pair: &Pair, bootstrap: &str, topic: &str, clients: &[&str]) -> Vec<Gr
         KINDS
             .into_iter()
             .filter(|kind| clients.contains(&kind.name))
-            .map(|kind| Group::new(kind, format!("{topic}-{}", kind.name), &place)),
+            .map(|kind| Group::new(kind, format!("{topic}-{}", kind.name), &setup)),
     );
     all.iter_mut().for_each(Group::add);
     all
@@ -45,7 +45,7 @@ fn names(groups: &[Group]) -> String {
 
 /// Waits until each group has committed up to `end`, and handled these numbers: each once, unless a failover has dropped some.
 fn expect(groups: &[Group], numbers: &[u64], end: i64) {
-    let deadline = PATIENCE.start();
+    let deadline = TIMEOUT.start();
     for group in groups {
         let mut handled = loop {
             let (mut handled, mut has_committed) = (Vec::new(), false);
@@ -74,7 +74,7 @@ fn expect(groups: &[Group], numbers: &[u64], end: i64) {
 /// Repeats a script until it succeeds, for as long as it fails with one of the `causes`.
 #[track_caller]
 fn repeat(pair: &Pair, script: &str, causes: &[&str]) {
-    let deadline = PATIENCE.every_ms(1_000).start();
+    let deadline = TIMEOUT.every_ms(1_000).start();
     loop {
         let output = pair.shell.output(&format!("source prelude.sh; trap - EXIT\n{script}"));
         if output.success {

@@ -30,7 +30,7 @@ fn connections_use_verified_tls_and_the_password_stays_secret() {
         &format!("{table} INSERT INTO items VALUES (1); CREATE ROLE app LOGIN SUPERUSER PASSWORD $${PASSWORD}$$"),
     );
     let topic = Topic::create(broker.bootstrap(), "t", &["-p", "1"]);
-    let (trusted, stranger) = (authority("trusted"), authority("stranger"));
+    let (trusted, foreign) = (authority("trusted"), authority("stranger"));
     let port = server.port().to_owned();
     let source = |host: &str, query: &str| {
         let url = format!("postgres://app@{host}:{port}/shop?{query}");
@@ -38,7 +38,7 @@ fn connections_use_verified_tls_and_the_password_stays_secret() {
         let source = Pipeline::source(broker.bootstrap(), &url, "t", settings);
         source.write_file("password", &format!("{PASSWORD}\n"));
         source.write_file("our ca.pem", &trusted.pem());
-        source.write_file("stranger.pem", &stranger.pem());
+        source.write_file("stranger.pem", &foreign.pem());
         source
     };
     assert_mentions(&source("127.0.0.1", "sslmode=require").failure("run"), "not support TLS");
@@ -132,7 +132,7 @@ fn certificates_from_plain_openssl_work_wherever_psql_connects() {
     let folders = [SELF_SIGNED, &version_1, &from_company_ca].map(openssl);
     let mut rows = 0;
     for (folder, other) in folders.iter().zip(folders.iter().cycle().skip(1)) {
-        let stranger = other.path().join("root.crt");
+        let foreign = other.path().join("root.crt");
         for name in ["server.crt", "server.key"] {
             server.write_file(name, &std::fs::read_to_string(folder.path().join(name)).unwrap());
         }
@@ -144,7 +144,7 @@ fn certificates_from_plain_openssl_work_wherever_psql_connects() {
             ("127.0.0.1", verified("verify-ca", &root), true),
             ("localhost", verified("verify-full", &root) + "&channel_binding=require", true),
             ("127.0.0.1", verified("verify-full", &root), false),
-            ("localhost", verified("verify-ca", &stranger), false),
+            ("localhost", verified("verify-ca", &foreign), false),
         ] {
             let url = format!("postgres://app:pw@{host}:{}/shop?{query}", server.port());
             let mut psql = Command::new(Postgres::programs().join("psql"));

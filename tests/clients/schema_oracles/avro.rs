@@ -1,7 +1,7 @@
 //! Families of related Avro schemas: each member is parsed, printed, and checked against the others.
 
 use super::registry::Registry;
-use super::{ask, assert_none};
+use super::{assert_none, query};
 use crate::common::{setting, tools};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -43,63 +43,63 @@ struct Generator {
 type Typed = (String, Option<String>);
 
 impl Generator {
-    fn below(&self, place: &str, what: &str, bound: usize) -> usize {
+    fn below(&self, path: &str, what: &str, bound: usize) -> usize {
         let hash = |salt: (u64, bool)| {
             let mut hasher = DefaultHasher::new();
-            (self.family, place, what, salt).hash(&mut hasher);
+            (self.family, path, what, salt).hash(&mut hasher);
             hasher.finish() as usize
         };
         let overrides = self.member > 0 && hash((self.member, true)).is_multiple_of(16);
         hash((if overrides { self.member } else { 0 }, false)) % bound
     }
 
-    fn pick<T: Copy>(&self, place: &str, what: &str, choices: &[T]) -> T {
-        choices[self.below(place, what, choices.len())]
+    fn pick<T: Copy>(&self, path: &str, what: &str, choices: &[T]) -> T {
+        choices[self.below(path, what, choices.len())]
     }
 
-    fn schema(&mut self, place: &str, in_union: bool) -> Typed {
-        let kinds = if place.len() > 3 {
+    fn schema(&mut self, path: &str, in_union: bool) -> Typed {
+        let kinds = if path.len() > 3 {
             6
         } else if in_union {
             10
         } else {
             12
         };
-        match if place.is_empty() { 8 } else { self.below(place, "kind", kinds) } {
-            0..=2 => self.primitive(place),
+        match if path.is_empty() { 8 } else { self.below(path, "kind", kinds) } {
+            0..=2 => self.primitive(path),
             3 => {
                 let symbols =
-                    self.pick(place, "symbols", &[r#""A""#, r#""A","B""#, r#""B","C","A""#]);
-                let default = self.pick(place, "fallback", &["", r#","default":"A""#]);
-                let name = self.name(place);
+                    self.pick(path, "symbols", &[r#""A""#, r#""A","B""#, r#""B","C","A""#]);
+                let default = self.pick(path, "fallback", &["", r#","default":"A""#]);
+                let name = self.name(path);
                 (
                     format!(r#"{{"symbols":[{symbols}]{default},{name},"type":"enum"}}"#),
                     Some(r#""A""#.into()),
                 )
             }
             4 => {
-                let size = self.pick(place, "size", &[2, 2, 3]);
+                let size = self.pick(path, "size", &[2, 2, 3]);
                 let default = format!("\"{}\"", "x".repeat(size));
-                (format!(r#"{{"type":"fixed","size":{size},{}}}"#, self.name(place)), Some(default))
+                (format!(r#"{{"type":"fixed","size":{size},{}}}"#, self.name(path)), Some(default))
             }
             5 => (
-                format!("\"{}\"", self.names[self.below(place, "use", 1000) % self.names.len()]),
+                format!("\"{}\"", self.names[self.below(path, "use", 1000) % self.names.len()]),
                 None,
             ),
             6 => {
-                let items = self.schema(&format!("{place}i"), false).0;
+                let items = self.schema(&format!("{path}i"), false).0;
                 (format!(r#"{{"type":"array","items":{items}}}"#), Some("[]".into()))
             }
             7 => {
-                let values = self.schema(&format!("{place}i"), false).0;
+                let values = self.schema(&format!("{path}i"), false).0;
                 (format!(r#"{{"values":{values},"type":"map"}}"#), Some("{}".into()))
             }
-            8 | 9 => self.record(place),
+            8 | 9 => self.record(path),
             _ => {
                 let mut branches = Vec::new();
                 for branch in ["x", "y", "z"] {
-                    if self.below(place, branch, 4) > 0 {
-                        branches.push(self.schema(&format!("{place}{branch}"), true));
+                    if self.below(path, branch, 4) > 0 {
+                        branches.push(self.schema(&format!("{path}{branch}"), true));
                     }
                 }
                 let default = branches.last().and_then(|branch| branch.1.clone());
@@ -109,8 +109,8 @@ impl Generator {
         }
     }
 
-    fn primitive(&self, place: &str) -> Typed {
-        let group: &[(&str, &str)] = match self.below(place, "group", 5) {
+    fn primitive(&self, path: &str) -> Typed {
+        let group: &[(&str, &str)] = match self.below(path, "group", 5) {
             0 => &[(r#""null""#, "null"), (r#"{"type":"boolean"}"#, "true")],
             1 | 2 => &[
                 (r#""int""#, "-1"),
@@ -127,42 +127,42 @@ impl Generator {
                 (r#"{"type":"bytes","logicalType":"decimal","precision":9}"#, r#""""#),
             ],
         };
-        let (text, default) = self.pick(place, "primitive", group);
+        let (text, default) = self.pick(path, "primitive", group);
         (text.to_owned(), Some(default.to_owned()))
     }
 
-    fn name(&mut self, place: &str) -> String {
-        let namespace = self.pick(place, "namespace", &["a", "a", "b.c"]);
-        let name = format!("{}_{place}", self.pick(place, "name", &["T", "T", "U"]));
-        let aliases = match self.below(place, "aliases", 3) {
+    fn name(&mut self, path: &str) -> String {
+        let namespace = self.pick(path, "namespace", &["a", "a", "b.c"]);
+        let name = format!("{}_{path}", self.pick(path, "name", &["T", "T", "U"]));
+        let aliases = match self.below(path, "aliases", 3) {
             0 => String::new(),
-            1 => format!(r#""aliases":["T_{place}"],"#),
-            _ => format!(r#""aliases":["a.U_{place}","b.c.T_{place}"],"#),
+            1 => format!(r#""aliases":["T_{path}"],"#),
+            _ => format!(r#""aliases":["a.U_{path}","b.c.T_{path}"],"#),
         };
         self.names.push(format!("{namespace}.{name}"));
         format!(r#"{aliases}"namespace":"{namespace}","name":"{name}""#)
     }
 
-    fn record(&mut self, place: &str) -> Typed {
-        let name = self.name(place);
+    fn record(&mut self, path: &str) -> Typed {
+        let name = self.name(path);
         let (mut fields, mut members) = (Vec::new(), Some(Vec::new()));
         for letter in ["a", "b", "c"] {
-            let place = format!("{place}{letter}");
-            if self.below(&place, "present", 4) == 0 {
+            let path = format!("{path}{letter}");
+            if self.below(&path, "present", 4) == 0 {
                 continue;
             }
-            let (kind, value) = self.schema(&place, false);
-            let name = format!("{letter}{}", self.pick(&place, "rename", &["", "", "2"]));
+            let (kind, value) = self.schema(&path, false);
+            let name = format!("{letter}{}", self.pick(&path, "rename", &["", "", "2"]));
             let usual = if name == letter { format!("{letter}2") } else { letter.to_owned() };
-            let alias = match self.below(&place, "alias", 40) {
+            let alias = match self.below(&path, "alias", 40) {
                 0 => "a",
                 1..20 => &usual,
                 _ => "other",
             };
-            let default = match (self.below(&place, "default", 60), &value) {
+            let default = match (self.below(&path, "default", 60), &value) {
                 (0, _) => format!(
                     r#""default":{},"#,
-                    self.pick(&place, "odd", &["null", "1.5", "[0]", "{}"])
+                    self.pick(&path, "odd", &["null", "1.5", "[0]", "{}"])
                 ),
                 (1..30, Some(value)) => format!(r#""default":{value},"#),
                 _ => String::new(),
@@ -196,16 +196,16 @@ fn avro_verdicts_and_texts_equal_those_of_avro_for_java() {
     }
     let mut java = tools::java();
     java.args(["-cp", &tools::maven_project("clients/schema_oracles/java").unwrap(), "AvroOracle"]);
-    let output = ask(java, &pairs);
-    let mut answers = output.lines().map(|line| line.split_once('\t').unwrap());
+    let output = query(java, &pairs);
+    let mut responses = output.lines().map(|line| line.split_once('\t').unwrap());
 
     let registry = Registry::start();
-    let (mut differences, mut verdicts) = (Vec::new(), [0; 2]);
+    let (mut differences, mut results) = (Vec::new(), [0; 2]);
     for (number, family) in families.iter().enumerate() {
         for (index, writer) in family.iter().enumerate() {
-            let answers: Vec<_> = answers.by_ref().take(family.len()).collect();
+            let responses: Vec<_> = responses.by_ref().take(family.len()).collect();
             let subject = format!("s{number}-{index}");
-            match (registry.register(&subject, "AVRO", writer), answers[index]) {
+            match (registry.register(&subject, "AVRO", writer), responses[index]) {
                 (Err(_), ("invalid", _)) => continue,
                 (Ok(ours), (_, theirs)) if ours == theirs => {}
                 (ours, theirs) => {
@@ -213,13 +213,13 @@ fn avro_verdicts_and_texts_equal_those_of_avro_for_java() {
                     continue;
                 }
             }
-            for (reader, (verdict, _)) in family.iter().zip(answers) {
-                if reader != writer && verdict != "invalid" {
+            for (reader, (result, _)) in family.iter().zip(responses) {
+                if reader != writer && result != "invalid" {
                     let ours = registry.reads(reader, &subject);
-                    verdicts[usize::from(ours)] += 1;
-                    if ours != (verdict == "compatible") {
+                    results[usize::from(ours)] += 1;
+                    if ours != (result == "compatible") {
                         differences.push(format!(
-                            "Java: {verdict}\n  reader: {reader}\n  writer: {writer}"
+                            "Java: {result}\n  reader: {reader}\n  writer: {writer}"
                         ));
                     }
                 }
@@ -232,6 +232,6 @@ fn avro_verdicts_and_texts_equal_those_of_avro_for_java() {
         r#"{"type":"record","name":"R","fields":[{"name":"f","type":["null",{"type":"R"}]}]}"#;
     let plain = wrapped.replace(r#"{"type":"R"}"#, r#""R""#);
     assert_eq!(registry.register("wrapped", "AVRO", wrapped).ok(), Some(plain));
-    println!("{} compatible and {} incompatible pairs agree", verdicts[1], verdicts[0]);
-    assert!(verdicts.iter().all(|count| *count > families.len()), "too one-sided: {verdicts:?}");
+    println!("{} compatible and {} incompatible pairs agree", results[1], results[0]);
+    assert!(results.iter().all(|count| *count > families.len()), "too one-sided: {results:?}");
 }

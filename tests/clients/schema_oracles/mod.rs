@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// Runs an oracle on a file that holds `input`, and returns its output.
-fn ask(mut oracle: Command, input: &str) -> String {
+fn query(mut oracle: Command, input: &str) -> String {
     let folder = crate::common::scratch("oracle-");
     let file = folder.path().join("input");
     std::fs::write(&file, input).unwrap();

@@ -2,7 +2,7 @@
 //! descriptor and its stored text mean what protoc's descriptor means.
 
 use super::registry::Registry;
-use super::{ask, assert_none};
+use super::{assert_none, query};
 use crate::common::data::Chance;
 use crate::common::{setting, tools};
 use serde_json::{Value, json};
@@ -113,7 +113,7 @@ fn generate(chance: &mut Chance) -> String {
 pub(super) fn protoc(cases: &[Value]) -> Vec<Value> {
     let mut python = Command::new(tools::kafka_python().unwrap());
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/schema_oracles/protoc.py"));
-    serde_json::from_str(&ask(python, &json!(cases).to_string())).unwrap()
+    serde_json::from_str(&query(python, &json!(cases).to_string())).unwrap()
 }
 
 #[test]

@@ -32,12 +32,12 @@ impl Registry {
             }
             None => self.agent.get(url).call(),
         };
-        let answer: Value =
+        let json: Value =
             serde_json::from_reader(response.unwrap().body_mut().as_reader()).unwrap();
-        match answer["error_code"].as_u64() {
-            None => Ok(answer),
-            Some(42201) => Err(answer["message"].to_string()),
-            Some(_) => panic!("{path}: {answer}"),
+        match json["error_code"].as_u64() {
+            None => Ok(json),
+            Some(42201) => Err(json["message"].to_string()),
+            Some(_) => panic!("{path}: {json}"),
         }
     }
 
@@ -61,7 +61,7 @@ impl Registry {
     /// Whether an Avro schema reads the data of a subject's schema.
     pub fn reads(&self, text: &str, subject: &str) -> bool {
         let path = format!("/compatibility/subjects/{subject}/versions/1");
-        let verdict = self.call(&path, Some(json!({ "schema": text })));
-        verdict.is_ok_and(|verdict| verdict["is_compatible"].as_bool().unwrap())
+        let result = self.call(&path, Some(json!({ "schema": text })));
+        result.is_ok_and(|result| result["is_compatible"].as_bool().unwrap())
     }
 }

@@ -85,7 +85,7 @@ fn avro_values_are_those_of_avro_for_java() {
             &tools::maven_project("clients/schema_oracles/java").unwrap(),
             "AvroValues",
         ]);
-        super::ask(java, &lines.collect::<String>()).lines().map(str::to_owned).collect()
+        super::query(java, &lines.collect::<String>()).lines().map(str::to_owned).collect()
     });
 }
 

@@ -8,7 +8,7 @@ use crate::common::cluster::{Cluster, id_of, metric};
 use crate::common::ports::Ports;
 use crate::common::shell::Guard;
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, scratch, setting, tools};
+use crate::common::{Node, NodeLocation, scratch, setting, tools};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -74,8 +74,8 @@ fn scenario_01_serializers_round_trip_with_prefix_and_header_through_kills() {
     for (number, address) in addresses.iter().enumerate() {
         let seed = nodes.first().map(|first| first.ready().rpc.clone());
         let how = seed.as_deref().map_or(vec!["init"], |seed| vec!["join", "--seed", seed]);
-        let place = Place::loopback(&folder.path().join(number.to_string()));
-        nodes.push(Node::start_at(place, &how, vec![format!("--schema-registry={address}")]));
+        let location = NodeLocation::loopback(&folder.path().join(number.to_string()));
+        nodes.push(Node::start_at(location, &how, vec![format!("--schema-registry={address}")]));
     }
     let mut cluster = Cluster::of(nodes);
     cluster.wait_for_voters();

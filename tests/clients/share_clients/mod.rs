@@ -7,7 +7,7 @@ use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::load::native;
 use crate::common::scratch;
-use crate::common::site::{PATIENCE, Site};
+use crate::common::site::{Site, TIMEOUT};
 use crate::common::wait::Wait;
 use crate::conformance::java::{tool, tool_well};
 use purlin_client_core::{Producer, ProducerOptions, ProducerRecord};
@@ -78,7 +78,7 @@ impl Run {
     }
 
     fn wait(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
-        let deadline = Wait::up_to(PATIENCE).every_ms(100).start();
+        let deadline = Wait::up_to(TIMEOUT).every_ms(100).start();
         while !is_done(self) {
             self.groups.iter_mut().for_each(Group::assert_alive);
             deadline.pause(|| {

@@ -55,7 +55,7 @@ impl Worker {
 pub struct Group {
     pub name: &'static str,
     /// The bootstrap addresses and the topic.
-    place: [String; 2],
+    target_args: [String; 2],
     folder: PathBuf,
     workers: Vec<Worker>,
 }
@@ -63,8 +63,8 @@ pub struct Group {
 impl Group {
     /// Starts two members.
     pub fn start(name: &'static str, bootstrap: &str, topic: &str, folder: &Path) -> Self {
-        let place = [bootstrap, topic].map(str::to_owned);
-        let mut group = Self { name, place, folder: folder.to_owned(), workers: Vec::new() };
+        let target_args = [bootstrap, topic].map(str::to_owned);
+        let mut group = Self { name, target_args, folder: folder.to_owned(), workers: Vec::new() };
         group.add();
         group.add();
         group
@@ -74,7 +74,9 @@ impl Group {
         let output = self.folder.join(format!("{}-{}.out", self.name, self.workers.len()));
         let file = |path: &Path| File::create(path).expect("a file");
         let mut command = command(self.name);
-        command.args([self.place[0].as_str(), self.name, &self.place[1]]).stdin(Stdio::null());
+        command
+            .args([self.target_args[0].as_str(), self.name, &self.target_args[1]])
+            .stdin(Stdio::null());
         command.stdout(file(&output)).stderr(file(&output.with_extension("err")));
         let process = Some(Guard(command.spawn().expect("the worker starts")));
         self.workers.push(Worker { process, output });

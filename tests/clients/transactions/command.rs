@@ -1,14 +1,14 @@
 //! `kafka-transactions`, on transactions that librdkafka holds open.
 
 use super::harness::{Reader, has_open_transaction};
-use super::site::{PATIENCE, Site};
+use super::site::{Site, TIMEOUT};
 use crate::common::load::librdkafka::producer_config;
 use crate::common::wait::Wait;
 use crate::conformance::java::{tool, tool_well};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use std::collections::BTreeMap;
 
-const WAIT: Wait = Wait::up_to(PATIENCE).every_ms(50);
+const WAIT: Wait = Wait::up_to(TIMEOUT).every_ms(50);
 
 const TOOL: &str = "org.apache.kafka.tools.TransactionsCommand";
 const TOPIC: &str = "orders";
@@ -34,10 +34,10 @@ fn begin(site: &Site, id: &str) -> ThreadedProducer<DefaultProducerContext> {
     let mut config = producer_config(&site.bootstrap());
     config.set("transactional.id", id).set("transaction.timeout.ms", "600000");
     let producer: ThreadedProducer<_> = config.create().expect("a producer");
-    producer.init_transactions(PATIENCE).expect("InitProducerId");
+    producer.init_transactions(TIMEOUT).expect("InitProducerId");
     producer.begin_transaction().expect("a transaction");
     producer.send(BaseRecord::to(TOPIC).key("").payload(id)).expect("queued");
-    producer.flush(PATIENCE).expect("written");
+    producer.flush(TIMEOUT).expect("written");
     producer
 }
 
@@ -51,7 +51,7 @@ pub fn lists_describes_and_aborts() {
     let partition = format!("--topic {TOPIC} --partition 0");
 
     // Offsets: 0 is committed, 1 is its marker, 2 and 3 stay open.
-    begin(&site, "done").commit_transaction(PATIENCE).expect("committed");
+    begin(&site, "done").commit_transaction(TIMEOUT).expect("committed");
     wait_for("done", "CompleteCommit");
     let _stuck = begin(&site, "stuck");
     let zombie = begin(&site, "zombie");
@@ -94,7 +94,7 @@ pub fn lists_describes_and_aborts() {
 
     run(&site, "forceTerminateTransaction --transactionalId zombie");
     WAIT.until("a stable partition", || has_open_transaction(&bootstrap, TOPIC, 1) == Some(false));
-    zombie.commit_transaction(PATIENCE).expect_err("the producer is fenced");
+    zombie.commit_transaction(TIMEOUT).expect_err("the producer is fenced");
 
     let read = |isolation| Reader::read_all(&bootstrap, TOPIC, 1, isolation).table[""].clone();
     assert_eq!(read("read_committed"), ["done"]);

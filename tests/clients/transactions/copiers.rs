@@ -54,14 +54,14 @@ fn transaction_coordinator(site: &Site, id: &str) -> i32 {
         coordinator_keys: vec![Str::from(id)],
         ..Default::default()
     };
-    site.ask_until("a transaction coordinator", &request, 4, |response| {
+    site.request_until("a transaction coordinator", &request, 4, |response| {
         let found = response.coordinators.first()?;
         (found.error_code == ErrorCode::None).then_some(found.node_id.0)
     })
 }
 
 fn output_leader(site: &Site) -> i32 {
-    site.ask_until("a leader of the output", &MetadataRequest::default(), 12, |response| {
+    site.request_until("a leader of the output", &MetadataRequest::default(), 12, |response| {
         let topic = response.topics.iter().find(|topic| topic.name.as_deref() == Some(OUTPUT))?;
         Some(topic.partitions.first()?.leader_id.0).filter(|id| *id >= 0)
     })

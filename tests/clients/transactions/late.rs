@@ -4,7 +4,7 @@ use crate::common::cluster::Cluster;
 use crate::common::load::librdkafka::producer_config;
 use crate::common::ports::Ports;
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, Place, binary, scratch};
+use crate::common::{Node, NodeLocation, binary, scratch};
 use purlin_base::protocol::ApiKey;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use std::io::{self, Read as _, Write as _};
@@ -106,11 +106,12 @@ struct Scene {
 impl Scene {
     fn new() -> Self {
         let (dir, ports, relay) = (scratch("late-"), Ports::reserve(), Relay::default());
-        let place = Place::loopback(&dir.path().join("data"));
-        let [kafka, ..] = ports.addresses(&place.ip);
+        let location = NodeLocation::loopback(&dir.path().join("data"));
+        let [kafka, ..] = ports.addresses(&location.ip);
         let address = relay.start(kafka);
         let flags = vec![format!("--advertise={address}")];
-        let cluster = Cluster::of(vec![Node::start_on(&binary(), ports, place, &["init"], flags)]);
+        let cluster =
+            Cluster::of(vec![Node::start_on(&binary(), ports, location, &["init"], flags)]);
         cluster.output("topic create t -p 1");
         let mut config = producer_config(&address);
         config.set("transactional.id", "id").set("transaction.timeout.ms", "120000");

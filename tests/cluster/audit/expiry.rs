@@ -4,7 +4,7 @@ use super::{Transactional, committed, coordinator_of, create, leader, record, se
 use crate::common::cluster::{Cluster, metric};
 use crate::common::shell::run_well;
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, Place, now_ms, scratch};
+use crate::common::{Node, NodeLocation, now_ms, scratch};
 use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::protocol::{ErrorCode, Str};
@@ -68,15 +68,15 @@ pub fn start(
 ) -> Cluster {
     let mut nodes: Vec<Node> = Vec::new();
     for (index, own) in settings.iter().enumerate() {
-        let mut place = Place::loopback(&dir.join(index.to_string()));
+        let mut location = NodeLocation::loopback(&dir.join(index.to_string()));
         if let Some((clock, _)) = shifted.filter(|(_, nodes)| nodes.contains(&(index + 1))) {
-            place.within.clone_from(&clock.within);
+            location.within.clone_from(&clock.within);
         }
         let flags = SETTINGS.iter().chain(own.iter()).map(|one| format!("--set={one}")).collect();
         let seed = nodes.first().map(|first| first.ready().rpc.clone());
         nodes.push(match &seed {
-            None => Node::start_at(place, &["init"], flags),
-            Some(seed) => Node::start_at(place, &["join", "--seed", seed], flags),
+            None => Node::start_at(location, &["init"], flags),
+            Some(seed) => Node::start_at(location, &["join", "--seed", seed], flags),
         });
     }
     let cluster = Cluster::of(nodes);
@@ -169,12 +169,12 @@ pub fn batches(cluster: &Cluster, topic: &str) -> Vec<BatchHeader> {
 }
 
 fn producer_count(cluster: &Cluster, topic: &str) -> usize {
-    let asked = TopicRequest {
+    let requested = TopicRequest {
         name: Str::from(topic),
         partition_indexes: vec![PartitionIndex(0)],
         ..Default::default()
     };
-    let request = DescribeProducersRequest { topics: vec![asked], ..Default::default() };
+    let request = DescribeProducersRequest { topics: vec![requested], ..Default::default() };
     let described = leader(cluster, topic).call(&request, 0).expect("a response");
     described.topics[0].partitions[0].active_producers.len()
 }

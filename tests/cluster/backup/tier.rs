@@ -126,8 +126,8 @@ fn scenario_22_a_restore_beside_a_live_source_takes_a_prefix_and_leaves_its_obje
     let before = objects(&old);
 
     assert_refused(&source, "restore", root, "own tier");
-    for place in [root, &old, &old.join("topics/backup")] {
-        assert_refused(&source, "backup", place, "holds the tiered storage");
+    for location in [root, &old, &old.join("topics/backup")] {
+        assert_refused(&source, "backup", location, "holds the tiered storage");
     }
     let plain = Cluster::start(1);
     assert_refused(&plain, "restore", root, "purlin.remote.url");
@@ -418,12 +418,12 @@ fn a_url_with_a_backup_and_a_tier_restores_the_chosen_one_despite_later_defaults
     });
     report(&source, "backup", later.path());
 
-    for place in [&old, later.path()] {
+    for location in [&old, later.path()] {
         let elsewhere = scratch("tier-");
         let (target, _) = start(1, elsewhere.path());
         assert_refused(&target, "restore", dir.path(), "both a backup and tiered storage");
         assert_eq!(report(&target, "restore --snapshot 1", dir.path())["topics"], 0);
-        report(&target, "restore", place);
+        report(&target, "restore", location);
         assert_eq!(records(&target, "t").len(), 3);
     }
 }
@@ -456,18 +456,18 @@ fn values_that_an_upgrade_stored_still_yield_to_a_nodes_own_after_a_restore() {
     catalog_with(&prefix, "2345678");
     report(&source, "backup", backup.path());
 
-    for place in [&prefix, backup.path()] {
+    for location in [&prefix, backup.path()] {
         let elsewhere = scratch("tier-");
         let target =
             start_with(elsewhere.path(), &format!("--set={AUTO}=true --set={THRESHOLD}=70"));
-        report(&target, "restore", place);
+        report(&target, "restore", location);
         let in_force = admin(&target, async |admin| {
             let node = admin.describe_cluster().await.expect("described").brokers[0].id;
             admin.describe_configs(&Resource::Broker(Some(node)), false).await.expect("configs")
         });
         for (key, value) in [(AUTO, "true"), (THRESHOLD, "-1"), (TIMEOUT, "-1")] {
             let entry = in_force.iter().find(|entry| entry.name == key).expect("listed");
-            assert_eq!(entry.value.as_deref(), Some(value), "{key} from {}", place.display());
+            assert_eq!(entry.value.as_deref(), Some(value), "{key} from {}", location.display());
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::common::commands::{finish, well_text};
 use crate::common::shell::Output;
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -46,7 +46,7 @@ fn mode(path: &Path) -> u32 {
 fn contexts_choose_the_cluster_unless_a_flag_or_variable_does() {
     let home = scratch("contexts-");
     let user = User(home.path());
-    let secure = Place::loopback(&home.path().join("data"));
+    let secure = NodeLocation::loopback(&home.path().join("data"));
     let (prod, test) = (Node::start_at(secure, &["init", "--secure"], Vec::new()), Node::init(&[]));
     assert_eq!(user.json("context list"), serde_json::json!([]));
     user.says("context add prod --command-config data/admin.properties", 0, "the current one");

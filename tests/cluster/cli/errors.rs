@@ -142,8 +142,8 @@ fn input_that_is_wrong_is_named_by_file_and_record() {
     let json = written(folder.path(), "records.jsonl", b"{\"value\":\"x\"}\n{\"vlaue\":\"y\"}\n");
     let parts = ["records.jsonl, record 2", "did you mean 'value'?"];
     fails(&mut purlin(&broker, &["produce", "input", "-i", "jsonl", &json]), 1, &parts);
-    let cut = written(folder.path(), "cut.bin", b"\0\0\0\x09short");
-    let words = ["produce", "input", "--framing", "length", &cut];
+    let truncated = written(folder.path(), "cut.bin", b"\0\0\0\x09short");
+    let words = ["produce", "input", "--framing", "length", &truncated];
     fails(&mut purlin(&broker, &words), 1, &["cut.bin", "ends inside a record"]);
     fails(&mut purlin(&broker, &["produce", "input", "/no/such/file"]), 1, &["/no/such/file"]);
     let far = written(folder.path(), "far.jsonl", b"{\"value\":\"x\",\"partition\":9}\n");
@@ -173,15 +173,15 @@ fn a_record_that_is_too_large_for_its_topic_says_which_setting_to_raise() {
 #[ignore = "tests/tier long"]
 fn a_remote_location_never_becomes_a_backup_directory() {
     let folder = scratch("errors-");
-    let verify = |place: &str| {
-        let mut command = purlin_at("127.0.0.1:1", &["cluster", "backup", "--verify", place]);
+    let verify = |location: &str| {
+        let mut command = purlin_at("127.0.0.1:1", &["cluster", "backup", "--verify", location]);
         finish(command.current_dir(folder.path())).all()
     };
-    for place in ["ops@host:/backups", "s3:bucket/prod", "sftp:ops@host:backups"] {
-        assert!(verify(place).contains("is a URL"), "{place}");
+    for location in ["ops@host:/backups", "s3:bucket/prod", "sftp:ops@host:backups"] {
+        assert!(verify(location).contains("is a URL"), "{location}");
     }
     std::fs::create_dir(folder.path().join("s3:old")).expect("a directory");
-    for place in ["s3:old", "prod@12:30/a"] {
-        assert!(verify(place).contains("there is no backup"), "{place}");
+    for location in ["s3:old", "prod@12:30/a"] {
+        assert!(verify(location).contains("there is no backup"), "{location}");
     }
 }

@@ -292,8 +292,8 @@ fn a_pattern_finds_topics() {
     }
     let alone = finish(&mut purlin(&broker, &["consume", "^logs-.*", "-e"]));
     assert_eq!(alone.code, 2);
-    let told = String::from_utf8_lossy(&alone.stderr);
-    assert!(told.contains("--group"), "it says what patterns need: {told}");
+    let reported = String::from_utf8_lossy(&alone.stderr);
+    assert!(reported.contains("--group"), "it says what patterns need: {reported}");
     let words = ["consume", "^logs-.*", "-g", "g", "-q", "-n", "2"];
     let text = well_text(&mut purlin(&broker, &words));
     assert_eq!(text.lines().collect::<BTreeSet<_>>(), BTreeSet::from(["logs-a", "logs-b"]));

@@ -59,8 +59,8 @@ fn a_backup_goes_to_the_home_directory_or_is_refused() {
         purlin cluster backup '~/backup'; test -f home/backup/index
         purlin cluster restore '~/backup' -t t --as back; purlin cluster backup './a~b'"#,
     );
-    for place in ["~ann/backup", "$HOME/backup", "nightly/${DAY}", "file:///~/backup"] {
-        shell.ends(&format!("purlin cluster backup '{place}'"), 2, &["was not expanded"]);
+    for location in ["~ann/backup", "$HOME/backup", "nightly/${DAY}", "file:///~/backup"] {
+        shell.ends(&format!("purlin cluster backup '{location}'"), 2, &["was not expanded"]);
     }
     shell.ends("purlin cluster backup 'file://~/backup'", 2, &["file:///ABSOLUTE/PATH"]);
     shell.ends("env -u HOME purlin cluster backup '~/backup'", 2, &["was not expanded"]);

@@ -4,7 +4,7 @@ use super::{json_lines, well_text};
 use crate::common::purlin;
 use purlin_metadata::state::configs::named::Named;
 use purlin_settings::{
-    ABSENT, BROKER, Dynamic, Listed, Setting, TOPIC, Valid, Verdict, listed, verdict,
+    ABSENT, BROKER, ChangeOutcome, Dynamic, Listed, Setting, TOPIC, Valid, change_outcome, listed,
 };
 
 const REGENERATE: &str = "PURLIN_TEST_REGENERATE=1 cargo test --test cluster cli::reference";
@@ -117,10 +117,10 @@ fn broker_settings(text: &mut String) {
         let follows_size =
             row.is_some_and(|row| row["value"].is_null()) && definition.default.is_some();
         let default = if follows_size { "by cluster size".to_owned() } else { default(definition) };
-        let outcome = match verdict(definition.name()).expect("a row") {
-            Verdict::Works => "works",
-            Verdict::Ignored => "ignored",
-            Verdict::Refused(_) => "refused",
+        let outcome = match change_outcome(definition.name()).expect("a row") {
+            ChangeOutcome::Works => "works",
+            ChangeOutcome::Ignored => "ignored",
+            ChangeOutcome::Refused(_) => "refused",
         };
         push_row(text, definition, &default, &format!("{} | {outcome}", ways.join(", ")));
     }

@@ -49,8 +49,11 @@ fn a_terminal_is_told_how_many_records_a_change_destroys_and_is_asked() {
         ("group delete g", "forgets which records"),
     ] {
         let (succeeded, shown) = on_terminal(command(&cluster, line), "n\n");
-        let is_told = shown.contains(expected) && shown.contains("cannot be undone");
-        assert!(!succeeded && is_told && shown.contains("nothing was changed"), "{line}: {shown}");
+        let is_reported = shown.contains(expected) && shown.contains("cannot be undone");
+        assert!(
+            !succeeded && is_reported && shown.contains("nothing was changed"),
+            "{line}: {shown}"
+        );
     }
     let groups_off = command(&cluster, "cluster config set purlin.acl.groups.enable=false");
     let (succeeded, shown) = on_terminal(groups_off, "n\n");

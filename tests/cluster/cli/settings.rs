@@ -2,7 +2,7 @@
 
 use super::{finish, json_lines, purlin_at, well_text, written};
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -38,7 +38,7 @@ fn refused(command: &mut Command, parts: &[&str]) {
 }
 
 fn start(data: &Path, how: &[&str]) -> Node {
-    Node::start_at(Place::loopback(data), how, Vec::new())
+    Node::start_at(NodeLocation::loopback(data), how, Vec::new())
 }
 
 /// `retention.ms` of topic `t`, as the node reports it.
@@ -133,12 +133,12 @@ fn a_config_file_in_a_pipe_is_read_once_and_never_reloaded() {
     let folder = scratch("settings-");
     let script = r#"exec "$@" --config <(echo 'log.retention.hours = -1')"#;
     let within = ["bash", "-c", script, "bash"].map(str::to_owned).to_vec();
-    let place = Place { within, ..Place::loopback(&folder.path().join("data")) };
-    let mut node = Node::start_at(place.clone(), &["init", "--or-start"], Vec::new());
+    let location = NodeLocation { within, ..NodeLocation::loopback(&folder.path().join("data")) };
+    let mut node = Node::start_at(location.clone(), &["init", "--or-start"], Vec::new());
     well_text(&mut purlin_at(node.bootstrap(), &["topic", "create", "t"]));
     assert_eq!(retention(&node), "-1");
     node.kill_nine();
-    let node = Node::start_at(place, &["init", "--or-start"], Vec::new());
+    let node = Node::start_at(location, &["init", "--or-start"], Vec::new());
     reload(&node, "not a regular file");
     assert_eq!(retention(&node), "-1");
 
@@ -264,8 +264,8 @@ fn an_unrelated_variable_is_a_warning_and_a_misspelled_one_an_error() {
     let folder = scratch("settings-");
     let script = r#"PURLIN_VERSION=0.1.0 LATIN=$'\xfc' exec "$@""#;
     let within = ["bash", "-c", script, "bash"].map(str::to_owned).to_vec();
-    let place = Place { within, ..Place::loopback(&folder.path().join("data")) };
-    let node = Node::start_at(place, &["init"], Vec::new());
+    let location = NodeLocation { within, ..NodeLocation::loopback(&folder.path().join("data")) };
+    let node = Node::start_at(location, &["init"], Vec::new());
     WAIT.until("a warning", || node.log().contains("ignoring variable PURLIN_VERSION"));
     let mut misspelled = config(&["check"]);
     refused(misspelled.env("PURLIN_LOG_RETENTON_MS", "-1"), &["'PURLIN_LOG_RETENTION_MS'"]);

@@ -9,8 +9,8 @@ fn warnings(text: &str, flags: &[&str], variables: &[(&str, &str)]) -> Vec<Strin
     let file = written(folder.path(), "purlin.toml", text.as_bytes());
     let mut command = purlin();
     command.args(["config", "check", "-o", "jsonl", &file]).args(flags);
-    let verdict = json_lines(&well_text(command.envs(variables.iter().copied()))).remove(0);
-    serde_json::from_value(verdict["warnings"].clone()).expect("a list of texts")
+    let result = json_lines(&well_text(command.envs(variables.iter().copied()))).remove(0);
+    serde_json::from_value(result["warnings"].clone()).expect("a list of texts")
 }
 
 /// The value that a node would start with, or the error.

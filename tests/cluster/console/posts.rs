@@ -4,7 +4,7 @@ use super::{LIMIT, api_as, connect, connect_from, login_headers, run, send, unti
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::shell::Guard;
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, scratch};
+use crate::common::{Node, NodeLocation, scratch};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -171,8 +171,11 @@ fn a_search_finds_each_committed_match_once_and_stays_within_its_bounds() {
 fn actions_obey_the_acls_of_the_browsers_address_and_are_audited() {
     let folder = scratch("console-");
     let few = ["--set", "offsets.topic.num.partitions=1"].map(String::from).to_vec();
-    let node =
-        Node::start_at(Place::loopback(&folder.path().join("1")), &["init", "--secure"], few);
+    let node = Node::start_at(
+        NodeLocation::loopback(&folder.path().join("1")),
+        &["init", "--secure"],
+        few,
+    );
     let admin = |line: &str, input: &str| {
         let mut command = purlin_at(node.bootstrap(), &line.split(' ').collect::<Vec<_>>());
         command.arg("--command-config").arg(node.data().join("admin.properties"));
@@ -334,8 +337,8 @@ fn dead_letters_and_groups_need_each_right_at_the_browsers_address() {
     let folder = scratch("console-");
     let few = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"]
         .map(|topic| format!("--set={topic}.num.partitions=1"));
-    let place = Place::loopback(&folder.path().join("1"));
-    let node = Node::start_at(place, &["init", "--secure"], few.to_vec());
+    let location = NodeLocation::loopback(&folder.path().join("1"));
+    let node = Node::start_at(location, &["init", "--secure"], few.to_vec());
     let admin = |line: &str, input: &str| {
         let mut command = purlin_at(node.bootstrap(), &line.split(' ').collect::<Vec<_>>());
         command.arg("--command-config").arg(node.data().join("admin.properties"));

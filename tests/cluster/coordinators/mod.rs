@@ -43,7 +43,7 @@ fn coordinator(node: &mut Direct, key_type: i8) -> i32 {
 }
 
 /// Repeats a request while its coordinator moves, loads or asks for that.
-fn settled(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
+fn settled(mut attempt: impl FnMut() -> ErrorCode) -> ErrorCode {
     use ErrorCode as E;
     let passing = [
         E::NotCoordinator,
@@ -51,7 +51,7 @@ fn settled(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
         E::CoordinatorLoadInProgress,
         E::ConcurrentTransactions,
     ];
-    eventually("a final response", || Some(ask()).filter(|code| !passing.contains(code)))
+    eventually("a final response", || Some(attempt()).filter(|code| !passing.contains(code)))
 }
 
 /// Commits an offset in partition 0 of `t`, from outside the group.

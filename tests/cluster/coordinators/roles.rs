@@ -55,9 +55,9 @@ fn until_named(node: &mut Direct, name: &str) {
     })
 }
 
-type Ask = fn(&mut Direct) -> ErrorCode;
+type SendRequest = fn(&mut Direct) -> ErrorCode;
 
-const REQUESTS: [(&str, Ask); 9] = [
+const REQUESTS: [(&str, SendRequest); 9] = [
     ("OffsetCommit", |node| commit(node, "g", 0, LeaderEpoch::NONE)),
     ("InitProducerId", |node| call(node, &init_request(), 4).error_code),
     ("ShareGroupHeartbeat", |node| {
@@ -117,13 +117,13 @@ fn a_named_node_serves_the_requests_that_come_before_it_has_taken_the_role() {
     let _groups = name_coordinator(&mut cluster, GROUP, "__consumer_offsets");
     let _transactions = name_coordinator(&mut cluster, TRANSACTION, "__transaction_state");
     let began = stall.began;
-    let asking = REQUESTS.map(|(api, ask)| {
+    let querying = REQUESTS.map(|(api, send_request)| {
         let mut node = cluster.node(1).direct();
-        std::thread::spawn(move || (api, ask(&mut node), began.elapsed()))
+        std::thread::spawn(move || (api, send_request(&mut node), began.elapsed()))
     });
     std::thread::sleep(HOLD / 10);
     stall.end();
-    let mut responses = asking.map(|thread| thread.join().expect("a response")).to_vec();
+    let mut responses = querying.map(|thread| thread.join().expect("a response")).to_vec();
     println!("{responses:?}");
     // On a starved machine the hold may run out.
     responses.retain(|(_, code, after)| code.is_err() && !(*after >= HOLD && code.is_retriable()));
@@ -178,9 +178,9 @@ fn a_coordinator_that_another_node_names_knows_of_its_role() {
     until_named(&mut second, "__consumer_offsets");
     let coordinator_keys = vec!["a".into(), "b".into()];
     let request = msg!(find_coordinator::FindCoordinatorRequest { coordinator_keys });
-    let asked = Instant::now();
+    let requested_at = Instant::now();
     let found = call(&mut second, &request, 4).coordinators;
-    let has_given_up = asked.elapsed() >= FIND_WAIT;
+    let has_given_up = requested_at.elapsed() >= FIND_WAIT;
     let group = found.iter().find(|row| row.node_id == NodeId(2)).expect("each node leads a shard");
     let code = commit(&mut named, &group.key, 0, LeaderEpoch::NONE);
     assert!(code.is_ok() || has_given_up || began.elapsed() >= HOLD, "{code}");

@@ -5,7 +5,7 @@ use crate::common::data::Chance;
 use crate::common::fuzz::{Visitor, visit};
 use crate::common::neighbours::registry;
 use crate::common::ports::Ports;
-use crate::common::rest::{answer_in, simple, tunnelled};
+use crate::common::rest::{response_in, simple, tunnelled};
 use crate::common::share::{OK, Queue};
 use crate::common::wait::{LIMIT, Wait};
 use crate::common::wire::{Client, batch, create_request, idempotent, patched};
@@ -252,8 +252,8 @@ impl Tenant<'_> {
                     }
                     _ => {}
                 }
-                let answer = answer_in(&self.client.call(&tunnelled(&line, &body), 1));
-                assert!(!answer.1.to_string().contains(SECRET), "{line}: {answer:?}");
+                let response = response_in(&self.client.call(&tunnelled(&line, &body), 1));
+                assert!(!response.1.to_string().contains(SECRET), "{line}: {response:?}");
             }
         }
     }

@@ -50,14 +50,14 @@ fn narrow_connection(node: &Node) -> TcpStream {
 }
 
 /// Sends a request, and reads nothing.
-fn ask(mut stream: TcpStream, frame: &[u8]) -> TcpStream {
+fn send_request(mut stream: TcpStream, frame: &[u8]) -> TcpStream {
     stream.write_all(frame).unwrap();
     stream.set_nonblocking(true).unwrap();
     stream
 }
 
 /// Whether a response has begun to arrive; `None` while the client still waits.
-fn is_answered(stream: &TcpStream) -> Option<bool> {
+fn has_response(stream: &TcpStream) -> Option<bool> {
     match stream.peek(&mut [0]) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => None,
         peeked => Some(peeked.is_ok_and(|bytes| bytes > 0)),
@@ -68,13 +68,14 @@ fn is_answered(stream: &TcpStream) -> Option<bool> {
 fn flood(node: &Node, api: ApiKey, frame: &[u8]) {
     /// Those that still wait after such a pause do so for the memory of the others.
     const PAUSE: Duration = Duration::from_millis(400);
-    let clients = Vec::from_iter((0..CLIENTS).map(|_| ask(narrow_connection(node), frame)));
+    let clients =
+        Vec::from_iter((0..CLIENTS).map(|_| send_request(narrow_connection(node), frame)));
     let mut served = 0;
     let mut served_at = Instant::now();
     Wait::up_to(LIMIT).every_ms(10).until(api.name(), || {
         let peak = peak_without_code_mib(node);
         assert!(peak < BUDGET_MIB, "{api}: {peak} MiB");
-        let count = clients.iter().filter_map(is_answered).count();
+        let count = clients.iter().filter_map(has_response).count();
         if count > served {
             served = count;
             served_at = Instant::now();
@@ -82,7 +83,7 @@ fn flood(node: &Node, api: ApiKey, frame: &[u8]) {
         served == CLIENTS || (served > 0 && served_at.elapsed() > PAUSE)
     });
     let is_login = matches!(api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
-    assert!(is_login || clients.iter().any(|client| is_answered(client) == Some(true)), "{api}");
+    assert!(is_login || clients.iter().any(|client| has_response(client) == Some(true)), "{api}");
 }
 
 /// Checks that these cases find their state, because an error is a response too.
@@ -160,11 +161,11 @@ fn configs_are_left_out_only_of_responses_that_would_exceed_the_pool() {
         request.validate_only = true;
         let rows = client.call(&request, 7).topics;
         assert_eq!(rows.len(), count);
-        for (place, row) in rows.iter().enumerate() {
+        for (index, row) in rows.iter().enumerate() {
             assert_eq!((row.error_code, row.num_partitions), (ErrorCode::None, 1), "{row:?}");
             let has_configs = row.configs.as_ref().is_some_and(|configs| !configs.is_empty());
             let code = if has_configs { ErrorCode::None } else { ErrorCode::PolicyViolation };
-            assert_eq!((has_configs, row.topic_config_error_code), (place < 512, code), "{place}");
+            assert_eq!((has_configs, row.topic_config_error_code), (index < 512, code), "{index}");
         }
     }
 }
@@ -176,10 +177,10 @@ fn a_stalled_reader_keeps_its_response_until_another_needs_the_memory() {
     let mut client = connect(node.bootstrap());
     stable_group(&mut client);
     let request = msg!(describe_groups::DescribeGroupsRequest { groups: vec!["stable".into()] });
-    let stall = || ask(narrow_connection(&node), &encoded(&request, 5));
+    let stall = || send_request(narrow_connection(&node), &encoded(&request, 5));
 
     let patient = stall();
-    assert!(eventually("a response", || is_answered(&patient)));
+    assert!(eventually("a response", || has_response(&patient)));
     // A reader is judged once a second.
     std::thread::sleep(Duration::from_millis(2_500));
     patient.set_nonblocking(false).unwrap();
@@ -207,7 +208,7 @@ fn writes_and_small_requests_get_turns_while_a_crowd_asks_for_all_metadata() {
     // The node finds all requests at once.
     let all = newest(&msg!(metadata::MetadataRequest { topics: None }));
     node.signal(Signal::STOP);
-    let mut waiting = Vec::from_iter(crowd.into_iter().map(|stream| ask(stream, &all)));
+    let mut waiting = Vec::from_iter(crowd.into_iter().map(|stream| send_request(stream, &all)));
     node.signal(Signal::CONT);
 
     let mut turns = 0;
@@ -216,7 +217,8 @@ fn writes_and_small_requests_get_turns_while_a_crowd_asks_for_all_metadata() {
         assert!(began.elapsed() < LIMIT, "{} clients still wait", waiting.len());
         assert_eq!(write(&mut client, &topic, 0, &record), ErrorCode::None);
         assert_eq!(client.call(&own, 12).topics.len(), 1);
-        waiting.retain(|stream| is_answered(stream).inspect(|is_open| assert!(*is_open)).is_none());
+        waiting
+            .retain(|stream| has_response(stream).inspect(|is_open| assert!(*is_open)).is_none());
         turns += 1;
     }
     assert!(turns >= 15, "{turns} turns while the crowd was served");

@@ -3,7 +3,7 @@
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::neighbours::{REGISTRY, connect};
 use crate::common::wire::Client;
-use crate::common::{Node, Place, msg, scratch};
+use crate::common::{Node, NodeLocation, msg, scratch};
 use crate::console::{connect_from, connect_securely, exchange, login_headers, posts, with_input};
 use purlin_base::protocol::{ErrorCode, Str};
 use serde_json::Value;
@@ -38,7 +38,7 @@ impl Site {
             settings.iter().chain(more).flat_map(|it| ["--set", it]).map(String::from).collect();
         let folder = scratch("tenants-");
         let node = Node::start_at(
-            Place::loopback(&folder.path().join("data")),
+            NodeLocation::loopback(&folder.path().join("data")),
             &["init", "--secure"],
             extra,
         );

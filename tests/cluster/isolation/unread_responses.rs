@@ -32,7 +32,7 @@ fn wait_for_response(address: &str, path: &str, bytes_min: usize) {
     });
 }
 
-fn ask_without_reading(address: &str, path: &str) -> TcpStream {
+fn request_without_reading(address: &str, path: &str) -> TcpStream {
     let mut socket = TcpStream::connect(address).unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n");
     socket.write_all(request.as_bytes()).unwrap();
@@ -87,7 +87,7 @@ fn clients_that_do_not_read_take_little_memory_on_any_http_port() {
     for Case { address, large, large_bytes_min, small } in cases {
         wait_for_response(address, large, large_bytes_min);
         let before = node.rss_bytes();
-        let stalled = Vec::from_iter((0..CLIENTS).map(|_| ask_without_reading(address, large)));
+        let stalled = Vec::from_iter((0..CLIENTS).map(|_| request_without_reading(address, large)));
         assert_eq!(node.admin_get("/livez").0, 200);
         wait_for_response(address, small, 1);
         let growth_mib = node.rss_bytes().saturating_sub(before) >> 20;

@@ -5,10 +5,10 @@ use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, purlin_at};
 use crate::common::pki::{TokenIssuer, replace};
 use crate::common::ports::Ports;
-use crate::common::rest::{Answer, JSON, Rest, exchange, simple};
+use crate::common::rest::{JSON, Rest, RestResponse, exchange, simple};
 use crate::common::shell::Output;
 use crate::common::wait::eventually;
-use crate::common::{Node, Place, msg, now_ms, scratch};
+use crate::common::{Node, NodeLocation, msg, now_ms, scratch};
 use purlin_base::protocol::ErrorCode;
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ impl Site {
                 .first()
                 .map_or(vec!["init"], |first| vec!["join", "--seed", &first.ready().rpc]);
             let node = Node::start_at(
-                Place::loopback(&folder.path().join(index.to_string())),
+                NodeLocation::loopback(&folder.path().join(index.to_string())),
                 &how,
                 extra,
             );
@@ -92,7 +92,7 @@ impl Site {
     }
 }
 
-fn call(port: &Rest, token: &str, line: &str, body: &str) -> Answer {
+fn call(port: &Rest, token: &str, line: &str, body: &str) -> RestResponse {
     let headers = format!("{JSON}authorization: Bearer {token}\r\n");
     exchange(&mut port.connect().expect("connects"), line, &headers, body).expect("a response")
 }

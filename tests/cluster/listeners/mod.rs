@@ -14,7 +14,7 @@ use crate::common::pki::{Authority, TokenIssuer, replace};
 use crate::common::ports::Ports;
 use crate::common::shell::Output;
 use crate::common::wait::eventually;
-use crate::common::{Node, Place, scratch};
+use crate::common::{Node, NodeLocation, scratch};
 use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin_base::protocol::messages::metadata::MetadataRequest;
@@ -66,8 +66,8 @@ impl Site {
             provider.url,
         );
         let file = replace(&folder.path().join("server.properties"), &settings);
-        let place = Place::loopback(&folder.path().join("data"));
-        let node = Node::start_at(place, &["init"], vec!["--config".to_owned(), file]);
+        let location = NodeLocation::loopback(&folder.path().join("data"));
+        let node = Node::start_at(location, &["init"], vec!["--config".to_owned(), file]);
         let site = Self { node, mutual, secure, open, ca, issuer, provider, folder, _ports: ports };
         for user in ["alice", "b,o=b"] {
             Raw::connect(site.node.bootstrap()).create_user(user, PASSWORD);

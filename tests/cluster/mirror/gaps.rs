@@ -4,7 +4,7 @@ use super::{SMALL, node, single_nodes};
 use crate::common::cluster::{Cluster, metric};
 use crate::common::mirror::Pair;
 use crate::common::share::offset_at;
-use crate::common::{Node, Place, binary, link::Links, msg, ports::Ports, scratch, wire};
+use crate::common::{Node, NodeLocation, binary, link::Links, msg, ports::Ports, scratch, wire};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::Offset;
 use std::time::Duration;
@@ -210,7 +210,7 @@ fn s32_unrelated_groups_are_read_in_batches() {
     let source = Node::start_on(
         &binary(),
         ports,
-        Place::loopback(&folder.path().join("data")),
+        NodeLocation::loopback(&folder.path().join("data")),
         &["init"],
         flags,
     );

@@ -4,7 +4,7 @@
 use super::gaps::{AUTHORIZER, REGISTRY};
 use super::{SMALL, node};
 use crate::common::mirror::Pair;
-use crate::common::{Node, Place, scratch};
+use crate::common::{Node, NodeLocation, scratch};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -227,7 +227,7 @@ fn s34_success_means_that_every_difference_was_waived() {
     let draw = |about: &str| BuildHasherDefault::<DefaultHasher>::default().hash_one((seed, about));
     let data = folder.path().join("a");
     let source = Node::start_at(
-        Place::loopback(&data),
+        NodeLocation::loopback(&data),
         &["init", "--secure", REGISTRY],
         SMALL.map(str::to_owned).into(),
     );

@@ -1,6 +1,6 @@
 //! The Rust share consumer.
 
-use super::{PATIENCE, join, shown, take, wait_for_lag, write};
+use super::{TIMEOUT, join, shown, take, wait_for_lag, write};
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::load::native;
 use purlin_base::protocol::ErrorCode;
@@ -68,7 +68,7 @@ fn a_share_consumer_reports_its_acknowledgements_and_follows_a_failover() {
         assert_eq!(second.commit().await.confirmed.len(), 2);
 
         cluster.output("group seek readers --to earliest --topic jobs");
-        let client = native::connect(&cluster.bootstrap(), PATIENCE).await;
+        let client = native::connect(&cluster.bootstrap(), TIMEOUT).await;
         let joined = ShareConsumer::join(client, ShareOptions::new("readers", vec!["jobs".into()]));
         let error = joined.await.expect_err("a consumer group has that name");
         assert_eq!(error.code(), Some(ErrorCode::GroupIdNotFound), "{error}");

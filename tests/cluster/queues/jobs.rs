@@ -135,9 +135,9 @@ impl Jobs {
     }
 
     /// Makes the first of `replicas` the leader.
-    pub(super) fn place(&self, replicas: &str) {
+    pub(super) fn assign_replicas(&self, replicas: &str) {
         self.cluster.output(&format!("partition reassign jobs --to {replicas}"));
-        self.cluster.elect_preferred(super::PATIENCE);
+        self.cluster.elect_preferred(super::TIMEOUT);
         let mut leader = self.client(replicas[..1].parse().expect("a node"));
         eventually(|| (leader.fetch(&self.queue.topic, 0).error_code == OK).then_some(()));
     }

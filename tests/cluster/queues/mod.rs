@@ -17,7 +17,7 @@ use purlin_client_core::{
 };
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes one record per value to partition 0, each with the key `k`.
 async fn write(cluster: &Cluster, topic: &str, values: &[&str]) {
@@ -25,7 +25,7 @@ async fn write(cluster: &Cluster, topic: &str, values: &[&str]) {
 }
 
 async fn write_to(cluster: &Cluster, topic: &str, partition: i32, values: &[&str]) {
-    let client = native::connect(&cluster.bootstrap(), PATIENCE).await;
+    let client = native::connect(&cluster.bootstrap(), TIMEOUT).await;
     let producer = Producer::start(client, ProducerOptions::default()).await.expect("a producer");
     for value in values {
         let record = ProducerRecord::new(topic.into(), value.to_string());
@@ -37,14 +37,14 @@ async fn write_to(cluster: &Cluster, topic: &str, partition: i32, values: &[&str
 
 /// Joins the group that has the name of its topic.
 async fn join(cluster: &Cluster, name: &str) -> ShareConsumer {
-    let client = native::connect(&cluster.bootstrap(), PATIENCE).await;
+    let client = native::connect(&cluster.bootstrap(), TIMEOUT).await;
     ShareConsumer::join(client, ShareOptions::new(name, vec![name.into()])).await.expect("joined")
 }
 
 async fn take(consumer: &mut ShareConsumer, count: usize) -> Vec<ShareRecord> {
     let (begun, mut records) = (Instant::now(), Vec::new());
     while records.len() < count {
-        assert!(begun.elapsed() < PATIENCE, "only {records:?}");
+        assert!(begun.elapsed() < TIMEOUT, "only {records:?}");
         records.extend(consumer.poll(Duration::from_millis(200)).await.expect("polled"));
     }
     assert_eq!(records.len(), count, "{records:?}");
@@ -61,7 +61,7 @@ fn shown(records: &[ShareRecord]) -> Vec<String> {
 }
 
 fn wait_for_lag(cluster: &Cluster, group: &str, lag: i64) {
-    let deadline = Wait::up_to(PATIENCE).every_ms(50).start();
+    let deadline = Wait::up_to(TIMEOUT).every_ms(50).start();
     loop {
         let described = cluster.json(&format!("group describe {group}"));
         if described[0]["lag"] == lag {

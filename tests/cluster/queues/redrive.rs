@@ -22,7 +22,7 @@ fn redrive(jobs: &Jobs, flags: &str) -> Value {
 
 /// Writes a record in a transaction.
 async fn begin(jobs: &Jobs) -> TransactionalProducer {
-    let cluster = native::connect(&jobs.cluster.bootstrap(), super::PATIENCE).await;
+    let cluster = native::connect(&jobs.cluster.bootstrap(), super::TIMEOUT).await;
     let mut producer = TransactionalProducer::init(cluster, TransactionOptions::new("t"))
         .await
         .expect("a producer");
@@ -280,7 +280,7 @@ fn runs_without_time_get_past_the_letters_that_they_skip() {
     jobs.reject(400);
     jobs.queue.delete_records(399);
     let totals = block_on(async {
-        let cluster = native::connect(&jobs.cluster.bootstrap(), super::PATIENCE).await;
+        let cluster = native::connect(&jobs.cluster.bootstrap(), super::TIMEOUT).await;
         let letters = DeadLetters::open(cluster, "workers", None).await.unwrap().unwrap();
         let (mut from, mut totals) = (None, Vec::new());
         while totals.is_empty() || (from.is_some() && totals.len() < 9) {

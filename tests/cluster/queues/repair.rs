@@ -1,6 +1,6 @@
 //! A share group that meets corrupt records.
 
-use super::{PATIENCE, join, shown, take, wait_for_lag, write};
+use super::{TIMEOUT, join, shown, take, wait_for_lag, write};
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::purlin;
 use crate::common::shell::run;
@@ -82,7 +82,7 @@ fn a_group_works_through_corrupt_jobs_state_and_dead_letters_while_peers_repair_
         write_jobs(&cluster, "j k l m").await;
     });
     wait_for_lag(&cluster, "jobs", 5);
-    cluster.wait_in_sync(PATIENCE);
+    cluster.wait_in_sync(TIMEOUT);
 
     // Whoever leads has lost a third of each log.
     let (ids, mut intact) = (cluster.ids(), Vec::new());
@@ -119,7 +119,7 @@ fn a_group_works_through_corrupt_jobs_state_and_dead_letters_while_peers_repair_
         assert_eq!(shown(&take(&mut member, 5).await), ["c/1", "e/1", "g/1", "i/1", "a/1"]);
     });
 
-    let deadline = Wait::up_to(PATIENCE).every_ms(100).start();
+    let deadline = Wait::up_to(TIMEOUT).every_ms(100).start();
     for (path, bytes) in intact {
         while !fs::read(&path).is_ok_and(|now| now.starts_with(&bytes)) {
             deadline.pause(|| format!("{} is not repaired", path.display()));
@@ -154,7 +154,7 @@ fn a_job_that_no_replica_has_is_skipped_only_after_an_offline_repair() {
     cluster.node(1).terminate();
     let mut repair = purlin();
     repair.args(["log", "repair", "--apply", "--data-dir"]).arg(cluster.node(1).data());
-    let output = run(&mut repair, PATIENCE).expect("it runs");
+    let output = run(&mut repair, TIMEOUT).expect("it runs");
     assert_eq!(output.code, 0, "{}", output.all());
     cluster.restart(1);
     block_on(async {

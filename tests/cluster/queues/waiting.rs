@@ -37,13 +37,13 @@ fn key_order_outlasts_the_removal_of_a_follower_a_planned_move_and_a_restart() {
         assert_eq!(next(&mut other), [(offset..offset + 1, 1)]);
         other.ack(offset..offset + 1, ACCEPT);
     };
-    jobs.place("1,2,3");
+    jobs.assign_replicas("1,2,3");
     add(&jobs, 1, &["k", "k"]);
     let mut holder = jobs.member(1);
     assert_eq!(next(&mut holder), [(0..1, 1)]);
-    jobs.place("1,2");
+    jobs.assign_replicas("1,2");
     expect_held(&jobs, 1, 2);
-    jobs.place("2");
+    jobs.assign_replicas("2");
     expect_held(&jobs, 2, 3);
     (holder.client, holder.epoch) = (jobs.client(2), 0);
     assert_eq!(holder.poll(9), []);
@@ -214,7 +214,7 @@ fn idle_worker_helps(nodes: usize) {
         assert_eq!(shown(&take(&mut busy, 1).await), ["long/1"]);
         let mut idle = join(&cluster, "jobs").await;
         // Some clients would wait at a node without jobs.
-        let deadline = crate::common::wait::Wait::up_to(super::PATIENCE).every_ms(10).start();
+        let deadline = crate::common::wait::Wait::up_to(super::TIMEOUT).every_ms(10).start();
         while let rows = cluster.json("group describe jobs")[0]["partitions"].clone()
             && [&rows[0]["members"], &rows[1]["members"]] != [2 / nodes; 2]
         {

@@ -17,7 +17,7 @@ const VALIDATED: [(&str, &str); 1] = [("confluent.value.schema.validation", "tru
 fn rest_of(node: &Node) -> Rest {
     let mut direct = Direct::connect(node.bootstrap(), LIMIT).unwrap();
     let response = direct.call(&rest::tunnelled("GET /purlin/v1/url", &Value::Null), 1);
-    Rest::at(rest::answer_in(&response.unwrap()))
+    Rest::at(rest::response_in(&response.unwrap()))
 }
 
 fn leader(cluster: &Cluster) -> i32 {
@@ -91,15 +91,15 @@ fn scenario_03_concurrent_registrations_stay_consistent_through_a_kill(cluster: 
     let acknowledged = Mutex::new(Vec::new());
     let register = |client: usize, subject: &str, schema: Value| {
         let mut turn = client;
-        let answer = WAIT.eventually("a verdict", || {
+        let response = WAIT.eventually("a verdict", || {
             turn += 1;
             let line = format!("POST /subjects/{subject}/versions");
-            rests[turn % 3].try_call(&line, &schema).ok().filter(|answer| answer.0 < 500)
+            rests[turn % 3].try_call(&line, &schema).ok().filter(|response| response.0 < 500)
         });
-        if answer.0 == 409 {
+        if response.0 == 409 {
             return;
         }
-        acknowledged.lock().unwrap().push(answer.ok());
+        acknowledged.lock().unwrap().push(response.ok());
     };
     let client = |client: usize| {
         for round in 0..ROUNDS {
@@ -107,11 +107,11 @@ fn scenario_03_concurrent_registrations_stay_consistent_through_a_kill(cluster: 
             let doc = json!([{ "name": "n", "type": "long", "doc": round.to_string() }]);
             register(client, "same", record("Same", doc));
             // Each of these may follow the base, but none may follow another.
-            let rival = format!("rival-{round}");
-            register(client, &rival, record("Rival", json!([])));
+            let competitor = format!("rival-{round}");
+            register(client, &competitor, record("Rival", json!([])));
             let kind = json!({ "type": "fixed", "name": "F", "size": client + 1 });
             let field = json!([{ "name": "f", "type": ["null", kind], "default": null }]);
-            register(client, &rival, record("Rival", field));
+            register(client, &competitor, record("Rival", field));
         }
     };
     std::thread::scope(|scope| {
@@ -129,8 +129,8 @@ fn scenario_03_concurrent_registrations_stay_consistent_through_a_kill(cluster: 
     let stored =
         WAIT.eventually("the listing", || Some(rest.get("/schemas")).filter(|it| it.0 == 200)).ok();
     let stored = stored.as_array().unwrap();
-    for answer in acknowledged.into_inner().unwrap() {
-        assert!(stored.contains(&answer), "{answer} is lost");
+    for response in acknowledged.into_inner().unwrap() {
+        assert!(stored.contains(&response), "{response} is lost");
     }
     let distinct =
         |key: &dyn Fn(&Value) -> String| stored.iter().map(key).collect::<BTreeSet<_>>().len();
@@ -153,23 +153,33 @@ fn without_the_registry_known_ids_pass_and_others_are_retried_in_order() {
     let known = rest.register("orders-value", &simple("Known")).id();
     let unseen = rest.register("orders-value", &simple("Unseen")).id();
     let survivor = leader(&cluster) % 3 + 1;
-    let place = ("orders", led(&cluster, "orders")[&survivor]);
-    assert_eq!(produce(cluster.node(survivor), place, known, None), Ok(0));
+    let topic_partition = ("orders", led(&cluster, "orders")[&survivor]);
+    assert_eq!(produce(cluster.node(survivor), topic_partition, known, None), Ok(0));
 
     // Its leader cannot be replaced while the other voters stand still.
     let others: Vec<i32> = cluster.ids().into_iter().filter(|id| *id != survivor).collect();
     others.iter().for_each(|id| cluster.node(*id).signal(rustix::process::Signal::STOP));
     let node = cluster.node(survivor);
-    assert_eq!(produce(node, place, known, None), Ok(1));
-    assert_eq!(produce(node, place, unseen, Some((7, 0))), Err(ErrorCode::NotEnoughReplicas));
-    assert!(produce(node, place, known, Some((7, 1))).is_err(), "it overtook its predecessor");
+    assert_eq!(produce(node, topic_partition, known, None), Ok(1));
+    assert_eq!(
+        produce(node, topic_partition, unseen, Some((7, 0))),
+        Err(ErrorCode::NotEnoughReplicas)
+    );
+    assert!(
+        produce(node, topic_partition, known, Some((7, 1))).is_err(),
+        "it overtook its predecessor"
+    );
     assert!(node.admin_get("/healthz").1.contains("schema_registry_unavailable"));
 
     others.iter().for_each(|id| cluster.node(*id).signal(rustix::process::Signal::CONT));
     let node = cluster.node(survivor);
-    assert_eq!(WAIT.eventually("the retry", || produce(node, place, unseen, Some((7, 0))).ok()), 2);
     assert_eq!(
-        WAIT.eventually("its successor", || produce(node, place, known, Some((7, 1))).ok()),
+        WAIT.eventually("the retry", || produce(node, topic_partition, unseen, Some((7, 0))).ok()),
+        2
+    );
+    assert_eq!(
+        WAIT.eventually("its successor", || produce(node, topic_partition, known, Some((7, 1)))
+            .ok()),
         3
     );
 }

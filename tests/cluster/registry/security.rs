@@ -1,11 +1,11 @@
 //! TLS, logins, ACLs and the audit log.
 
 use super::WAIT;
-use super::rest::{Answer, JSON, Rest, exchange, record, simple};
+use super::rest::{JSON, Rest, RestResponse, exchange, record, simple};
 use crate::common::commands::well_text;
 use crate::common::pki::{Authority, TokenIssuer, replace};
 use crate::common::ports::Ports;
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, NodeLocation, purlin, scratch};
 use base64::Engine as _;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -33,7 +33,7 @@ impl Https {
         self.with(&format!("Basic {encoded}"))
     }
 
-    fn try_call(&self, line: &str, body: &Value) -> std::io::Result<Answer> {
+    fn try_call(&self, line: &str, body: &Value) -> std::io::Result<RestResponse> {
         let read = |path: &Path| CertificateDer::pem_file_iter(path).unwrap().map(Result::unwrap);
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(read(&self.ca));
@@ -54,11 +54,11 @@ impl Https {
         exchange(&mut stream, line, &format!("{JSON}{}", self.authorization), &body)
     }
 
-    fn call(&self, line: &str, body: &Value) -> Answer {
+    fn call(&self, line: &str, body: &Value) -> RestResponse {
         self.try_call(line, body).expect("a response")
     }
 
-    fn ask(&self, line: &str) -> Answer {
+    fn send_request(&self, line: &str) -> RestResponse {
         self.call(line, &Value::Null)
     }
 }
@@ -84,8 +84,8 @@ fn a_secure_node_requires_tls_and_a_login_and_applies_acls_to_subjects() {
     how.extend(["--schema-registry", &registry]);
     how.extend(settings.iter().flat_map(|setting| ["--set", setting.as_str()]));
     let within = ["env", "PURLIN_LOG=warn,purlin::audit=info"].map(str::to_owned).into();
-    let place = Place { within, ..Place::loopback(&folder.path().join("data")) };
-    let node = Node::start_at(place, &how, Vec::new());
+    let location = NodeLocation { within, ..NodeLocation::loopback(&folder.path().join("data")) };
+    let node = Node::start_at(location, &how, Vec::new());
     let run = |line: &str| {
         let mut command = purlin();
         command.args(line.split(' ')).args(["--connect-timeout", "60", "--command-config"]);
@@ -99,18 +99,21 @@ fn a_secure_node_requires_tls_and_a_login_and_applies_acls_to_subjects() {
         certificate: None,
     };
     assert!(nobody.rest.get("/subjects").fails(400).contains("https"));
-    nobody.ask("GET /subjects").fails(401);
-    nobody.basic("admin", "wrong").ask("GET /subjects").fails(401);
-    nobody.with(&format!("Bearer {}", issuer.token("admin", -3600))).ask("GET /").fails(401);
-    let stranger = Authority::new(folder.path(), "strangers").issue("admin");
-    let stranger = Https { certificate: Some(stranger), ..nobody.clone() };
-    assert!(stranger.try_call("GET /subjects", &Value::Null).is_err());
+    nobody.send_request("GET /subjects").fails(401);
+    nobody.basic("admin", "wrong").send_request("GET /subjects").fails(401);
+    nobody
+        .with(&format!("Bearer {}", issuer.token("admin", -3600)))
+        .send_request("GET /")
+        .fails(401);
+    let foreign = Authority::new(folder.path(), "strangers").issue("admin");
+    let foreign = Https { certificate: Some(foreign), ..nobody.clone() };
+    assert!(foreign.try_call("GET /subjects", &Value::Null).is_err());
 
     let admin = nobody.basic("admin", "a long enough password");
     let secret = admin.call("POST /subjects/payroll-value/versions", &simple("Payroll")).id();
     run(&format!("user create app --password-file {password}"));
     let app = nobody.basic("app", "a long enough password");
-    app.ask("GET /associations/resources/-/orders").fails(404);
+    app.send_request("GET /associations/resources/-/orders").fails(404);
     let register = || app.call("POST /subjects/orders-value/versions", &simple("Order"));
     assert!(register().fails(40301).contains("Write on Subject 'orders-value'"));
     run("acl add --user app --producer --topic orders --subject orders- --prefix");
@@ -123,12 +126,14 @@ fn a_secure_node_requires_tls_and_a_login_and_applies_acls_to_subjects() {
         app.clone(),
     ];
     for user in &logins {
-        user.ask(&format!("GET /schemas/ids/{id}")).ok();
-        assert_eq!(user.ask("GET /subjects").ok(), json!(["orders-value"]));
+        user.send_request(&format!("GET /schemas/ids/{id}")).ok();
+        assert_eq!(user.send_request("GET /subjects").ok(), json!(["orders-value"]));
     }
-    assert_eq!(app.ask("GET /schemas").ok().as_array().unwrap().len(), 1);
-    assert_eq!(app.ask(&format!("GET /schemas/ids/{secret}/subjects")).ok(), json!([]));
-    assert!(!app.ask(&format!("GET /schemas/ids/{secret}")).fails(40301).contains("payroll"));
+    assert_eq!(app.send_request("GET /schemas").ok().as_array().unwrap().len(), 1);
+    assert_eq!(app.send_request(&format!("GET /schemas/ids/{secret}/subjects")).ok(), json!([]));
+    assert!(
+        !app.send_request(&format!("GET /schemas/ids/{secret}")).fails(40301).contains("payroll")
+    );
     let mut leak = record("Leak", json!([{ "name": "p", "type": "Payroll" }]));
     leak["references"] = json!([{ "name": "Payroll", "subject": "payroll-value", "version": 1 }]);
     app.call("POST /subjects/orders-leak/versions", &leak).fails(40301);
@@ -140,10 +145,10 @@ fn a_secure_node_requires_tls_and_a_login_and_applies_acls_to_subjects() {
         "GET /purlin/v1/export",
         "POST /purlin/v1/import",
     ] {
-        app.ask(line).fails(40301);
+        app.send_request(line).fails(40301);
     }
     run("acl remove --user app --subject orders- --prefix --yes");
-    app.ask(&format!("GET /schemas/ids/{id}")).fails(40301);
+    app.send_request(&format!("GET /schemas/ids/{id}")).fails(40301);
 
     for words in [
         ["administrative change", "User:app", "RegisterSchema", "subject orders-value"],

@@ -77,8 +77,8 @@ fn answers_and_guards(cluster: &mut Cluster) {
 
     // The metadata still has the node in its ISRs at this moment.
     cluster.node(3).kill_nine();
-    let (status, verdict) = route(cluster, 1, "");
-    assert!(status == 503 && verdict["waiting_helps"] == true, "{verdict}");
+    let (status, decision) = route(cluster, 1, "");
+    assert!(status == 503 && decision["waiting_helps"] == true, "{decision}");
     eventually("the mark of a node that is down", || {
         cluster.command(&["node", "maintenance", "3"]).ok()
     });
@@ -116,10 +116,10 @@ fn the_stop_check_guards_maintenance_and_foretells_what_a_stop_costs() {
         cluster.wait_in_sync(LIMIT);
         let list: Vec<String> = stopped.iter().map(ToString::to_string).collect();
         let query = format!("nodes={}&allow-unavoidable", list.join(","));
-        let (_, verdict) = eventually("a cluster that is whole", || {
+        let (_, decision) = eventually("a cluster that is whole", || {
             Some(route(&mut cluster, third, &query)).filter(|(status, _)| *status == 200)
         });
-        let costs = verdict["costs"].as_array().expect("costs");
+        let costs = decision["costs"].as_array().expect("costs");
         let foretold = |harm: &str| costs.iter().find(|cost| cost["harm"] == harm);
 
         cluster.kill_together(stopped);
@@ -127,7 +127,7 @@ fn the_stop_check_guards_maintenance_and_foretells_what_a_stop_costs() {
         let survivors: Vec<&str> = survivors.split(',').collect();
         let change = || changes_metadata(survivors[0], &format!("round-{round}"));
         if foretold("quorum").is_some() {
-            assert!(!change(), "{stopped:?}: {verdict}");
+            assert!(!change(), "{stopped:?}: {decision}");
             let (status, unknown) = route(&mut cluster, third, "allow-unavoidable");
             assert!(status == 503 && unknown["costs"].is_null(), "{unknown}");
             continue;
@@ -137,9 +137,9 @@ fn the_stop_check_guards_maintenance_and_foretells_what_a_stop_costs() {
         for topic in ["three", "pair", "single", "strict"] {
             let write = || survivors.iter().any(|address| takes_a_write(address, topic));
             if blocked.is_some_and(|topics| topics.contains(&json!(topic))) {
-                assert!(!write(), "{topic} without {stopped:?}: {verdict}");
+                assert!(!write(), "{topic} without {stopped:?}: {decision}");
             } else {
-                eventually(&format!("{topic} without {stopped:?}: {verdict}"), || {
+                eventually(&format!("{topic} without {stopped:?}: {decision}"), || {
                     write().then_some(())
                 });
             }

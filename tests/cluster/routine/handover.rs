@@ -60,7 +60,7 @@ impl Writer {
         for record in sent {
             let Outcome::Acknowledged(offset) = record.outcome else { panic!("{record:?}") };
             if !stored.contains(&(offset, record.id)) {
-                let step = self.steps.range(record.answered_us..).next().map(|(_, step)| step);
+                let step = self.steps.range(record.responded_us..).next().map(|(_, step)| step);
                 *lost.entry(step).or_insert(0) += 1;
             }
         }

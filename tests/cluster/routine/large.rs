@@ -188,7 +188,7 @@ fn audits_of_many_partitions_load_one_large_batch_at_a_time() {
         create(&mut cluster, &name, replicas, "max.message.bytes=100000000");
         send(&cluster, &name, batch.clone(), None);
     }
-    let peaks = |cluster: &Cluster| [0, 1].map(|place| peak_mib(cluster.nodes()[place].pid()));
+    let peaks = |cluster: &Cluster| [0, 1].map(|index| peak_mib(cluster.nodes()[index].pid()));
     for node in cluster.nodes() {
         // Lowers the peak to the current size.
         std::fs::write(format!("/proc/{}/clear_refs", node.pid()), "5").unwrap();

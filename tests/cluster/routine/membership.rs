@@ -5,7 +5,7 @@ use crate::common::commands::finish;
 use crate::common::ports::Ports;
 use crate::common::shell::{Output, run};
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, Place, binary, purlin, scratch};
+use crate::common::{Node, NodeLocation, binary, purlin, scratch};
 use purlin_base::types::{DirectoryId, IncarnationId};
 use purlin_metadata::{Admission, admission_call};
 use std::path::Path;
@@ -31,7 +31,7 @@ fn follow_advice(cluster: &Cluster, line: &str, cause: &str) {
 
 fn join(seed: &str, data: &Path) -> Node {
     Node::start_at(
-        Place::loopback(data),
+        NodeLocation::loopback(data),
         &["join", "--or-start", "--seed", seed],
         FLAGS.map(str::to_owned).into(),
     )
@@ -163,13 +163,13 @@ fn a_node_that_never_finished_joining_can_be_removed() {
 fn machines_that_each_created_a_cluster_are_told_so_and_come_together() {
     let (folder, ports) = (scratch("apart-"), Ports::reserve());
     let [_, seed, _] = ports.addresses("127.0.0.1");
-    let place = |name: &str| Place::loopback(&folder.path().join(name));
-    let mut second = Node::start_at(place("2"), &["init"], Vec::new());
+    let location = |name: &str| NodeLocation::loopback(&folder.path().join(name));
+    let mut second = Node::start_at(location("2"), &["init"], Vec::new());
     assert!(second.terminate().success());
     second.restart_with(&["--seed", &seed]);
     let health = command(&format!("cluster health -b {}", second.bootstrap()));
     assert!(health.success, "a silent seed is no conflict: {}", health.all());
-    let first = Node::start_on(&binary(), ports, place("1"), &["init"], Vec::new());
+    let first = Node::start_on(&binary(), ports, location("1"), &["init"], Vec::new());
     let ids = [&first, &second].map(|node| node.ready().cluster.clone());
     let names_both = |output: &Output| ids.iter().all(|id| output.all().contains(id));
     let both = format!("-b {},{}", first.bootstrap(), second.bootstrap());

@@ -152,7 +152,7 @@ fn compare_at_random(rounds: usize) {
         let expected: Vec<usize> =
             (0..rows.len()).filter(|id| holds(&one[*id], &other[*id])).collect();
         // Only text can be in doubt.
-        let mut judge = |topic: &str, tool: &str, found: Vec<usize>, is_reported: bool| {
+        let mut check = |topic: &str, tool: &str, found: Vec<usize>, is_reported: bool| {
             assert!(
                 if is_reported { topic == "csv" } else { found == expected },
                 "{test} on {topic} in {tool}: {found:?}, not {expected:?}; PURLIN_TEST_SEED={seed}"
@@ -162,10 +162,10 @@ fn compare_at_random(rounds: usize) {
         let filter = format!(".value | {test}");
         for topic in TOPICS {
             let (found, said) = consume(&shell, topic, &filter);
-            judge(topic, "consume", found, !said.is_empty());
+            check(topic, "consume", found, !said.is_empty());
             let (found, progress) = site.search(topic, &json!({ "filter": filter }));
             let found = found.iter().map(|it| it["offset"].as_u64().unwrap() as usize).collect();
-            judge(
+            check(
                 topic,
                 "the console",
                 found,
@@ -190,7 +190,7 @@ fn compare_at_random(rounds: usize) {
             .lines()
             .map(|id| id.parse().unwrap())
             .collect();
-        judge(topic, "a pipeline", found, !run.success || run.all().contains("tonumber"));
+        check(topic, "a pipeline", found, !run.success || run.all().contains("tonumber"));
     }
     assert!(
         agreed >= rounds * 2 / 5,

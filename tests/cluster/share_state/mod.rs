@@ -16,7 +16,7 @@ const TOPIC: Str = Str::from_static("jobs");
 const RECORDS: i64 = 8;
 
 /// Sends a request to each node in turn, until `read` takes a response. Also returns that connection.
-fn ask<R: Request<Response: Debug>, T>(
+fn send_request<R: Request<Response: Debug>, T>(
     cluster: &Cluster,
     request: &R,
     version: i16,
@@ -44,14 +44,14 @@ fn heartbeat(cluster: &Cluster, member_epoch: i32) -> i32 {
         member_epoch,
         subscribed_topic_names: Some(vec![TOPIC]),
     });
-    ask(cluster, &request, 1, |it| it.error_code.is_ok().then_some(it.member_epoch)).0
+    send_request(cluster, &request, 1, |it| it.error_code.is_ok().then_some(it.member_epoch)).0
 }
 
 /// The topic's id, and the leader of its first partition.
 fn look_up(cluster: &Cluster, topic: &str) -> (TopicId, i32) {
     let topics = Some(vec![msg!(metadata::MetadataRequestTopic { name: Some(topic.into()) })]);
     let request = msg!(metadata::MetadataRequest { topics, allow_auto_topic_creation: false });
-    let found = ask(cluster, &request, 12, |response| {
+    let found = send_request(cluster, &request, 12, |response| {
         let leader = response.topics[0].partitions.first()?.leader_id.0;
         (leader >= 0).then_some((response.topics[0].topic_id, leader))
     });
@@ -89,7 +89,7 @@ fn work(cluster: &Cluster, topic_id: TopicId, offset: i64) -> Vec<i64> {
     });
     let mut first_seen = None;
     for _ in 0..5 {
-        let (acquired, mut leader) = ask(cluster, &fetch, 2, |response| {
+        let (acquired, mut leader) = send_request(cluster, &fetch, 2, |response| {
             let ranges = &response.responses.first()?.partitions.first()?.acquired_records;
             let offsets = ranges.iter().flat_map(|it| it.first_offset.0..=it.last_offset.0);
             Some(offsets.collect::<Vec<_>>()).filter(|offsets| !offsets.is_empty())
@@ -111,7 +111,7 @@ fn progress(cluster: &Cluster) -> (i64, i64) {
     let groups =
         vec![msg!(describe_share_group_offsets::DescribeShareOffsetsGroup { group_id: GROUP })];
     let request = msg!(describe_share_group_offsets::DescribeShareGroupOffsetsRequest { groups });
-    let found = ask(cluster, &request, 1, |response| {
+    let found = send_request(cluster, &request, 1, |response| {
         let row = response.groups[0].topics.first()?.partitions.first()?;
         (row.lag >= 0).then_some((row.start_offset.0, row.lag))
     });
@@ -134,11 +134,11 @@ fn soak_members_and_accepts_survive_the_loss_of_each_coordinator() {
     cluster.create_topic(&TOPIC, 1, 3, &[]);
     let (topic_id, _) = look_up(&cluster, &TOPIC);
     let find = msg!(find_coordinator::FindCoordinatorRequest { key: GROUP });
-    ask(&cluster, &find, 3, |it| it.error_code.is_ok().then_some(()));
+    send_request(&cluster, &find, 3, |it| it.error_code.is_ok().then_some(()));
     let produce = direct::produce(&TOPIC, 0, "job", 60_000);
     let mut end = 0;
     while end < RECORDS {
-        (end, _) = ask(&cluster, &produce, direct::PRODUCE_VERSION, |response| {
+        (end, _) = send_request(&cluster, &produce, direct::PRODUCE_VERSION, |response| {
             let row = &response.responses[0].partition_responses[0];
             row.error_code.is_ok().then_some(row.base_offset.0 + 1)
         });
@@ -148,7 +148,7 @@ fn soak_members_and_accepts_survive_the_loss_of_each_coordinator() {
         vec![msg!(alter_share_group_offsets::AlterShareTopic { topic_name: TOPIC, partitions })];
     let seek =
         msg!(alter_share_group_offsets::AlterShareGroupOffsetsRequest { group_id: GROUP, topics });
-    ask(&cluster, &seek, 0, |it| {
+    send_request(&cluster, &seek, 0, |it| {
         it.responses.first()?.partitions[0].error_code.is_ok().then_some(())
     });
     let epoch = heartbeat(&cluster, 0);

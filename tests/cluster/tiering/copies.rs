@@ -6,7 +6,7 @@ use crate::audit;
 use crate::common::cluster::Cluster;
 use crate::common::ports::Ports;
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Node, Place, binary};
+use crate::common::{Node, NodeLocation, binary};
 use crate::recovery::{back_up, restore, snapshot};
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
@@ -37,12 +37,12 @@ fn start_clone(site: &Site, copy: &Path) -> Cluster {
 fn start_copy(site: &Site, copy: &Path, ports: Ports) -> Cluster {
     let variables =
         site.s3.variables("staging-key").into_iter().map(|(name, value)| format!("{name}={value}"));
-    let place = Place {
+    let location = NodeLocation {
         within: ["env".to_owned()].into_iter().chain(variables).collect(),
-        ..Place::loopback(copy)
+        ..NodeLocation::loopback(copy)
     };
 
-    Cluster::of(vec![Node::start_on(&binary(), ports, place, &["start"], vec![])])
+    Cluster::of(vec![Node::start_on(&binary(), ports, location, &["start"], vec![])])
 }
 
 fn wait_for_dispute(site: &Site) {

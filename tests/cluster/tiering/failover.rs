@@ -68,10 +68,10 @@ fn scenario_5_and_7_a_leader_with_other_segments_covers_counts_and_expires_each_
     site.assert_log(0..24);
 
     site.write(24..36);
-    let told = site.wait_for(EARLIEST, 8);
+    let reported = site.wait_for(EARLIEST, 8);
     site.cluster.node(2).kill_nine();
     site.wait_for_leader(Some(1));
-    assert!(site.offset(EARLIEST) >= told);
+    assert!(site.offset(EARLIEST) >= reported);
     site.wait_for(PENDING, 36);
     let start = site.offset(EARLIEST);
     assert!(start <= 11, "fewer than 26,000 bytes are left from {start}");

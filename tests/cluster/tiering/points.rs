@@ -273,13 +273,13 @@ fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_a_wrong_retention_an
             .then_some(())
     });
 
-    let damaged = site.objects(".data");
-    damaged.iter().for_each(|(name, bytes)| site.s3.put(name, vec![0; bytes.len()].into()));
+    let corrupted = site.objects(".data");
+    corrupted.iter().for_each(|(name, bytes)| site.s3.put(name, vec![0; bytes.len()].into()));
     eventually("a new snapshot", || {
         site.cluster
             .command(&["cluster", "verify", "t"])
             .ok()
-            .filter(|_| site.objects(&damaged[0].0).is_empty())
+            .filter(|_| site.objects(&corrupted[0].0).is_empty())
     });
     site.cluster.output("cluster config set purlin.remote.delete.grace.ms=3600000");
     let before = now_ms();

@@ -51,10 +51,10 @@ fn partition(topic: &str) -> Partition {
 
 /// The start and the end of a topic's only partition.
 fn range(cluster: &Cluster, topic: &str) -> (i64, i64) {
-    let ask = async {
+    let query = async {
         Admin::new(native::connect(&cluster.bootstrap(), LIMIT).await).offsets(topic).await
     };
-    let (start, end) = block_on(ask).expect("offsets")[&0];
+    let (start, end) = block_on(query).expect("offsets")[&0];
     (start.0, end.0)
 }
 
@@ -228,7 +228,7 @@ impl Run {
         let console =
             |path: &str| get(&cluster.nodes()[1].ready().admin, &format!("/api/v1/{path}"));
         let (listed, on_console) = (cluster.json("group list"), console("groups"));
-        for (place, group) in GROUPS.into_iter().enumerate() {
+        for (index, group) in GROUPS.into_iter().enumerate() {
             let described = cluster.json(&format!("group describe {group}"))[0].take();
             let (page, by_http) = (
                 console(&format!("group?id={group}")),
@@ -252,8 +252,8 @@ impl Run {
                     (total.0 + expected.0, total.1.into_iter().chain(expected.1).min(), deleted);
             }
             let totals = [
-                ("list", listed[place].clone()),
-                ("console's list", on_console["groups"]["items"][place].clone()),
+                ("list", listed[index].clone()),
+                ("console's list", on_console["groups"]["items"][index].clone()),
                 ("console's total", page["group"].clone()),
                 ("describe's total", described),
                 ("HTTP's total", by_http),
@@ -335,7 +335,7 @@ fn every_place_shows_the_positions_of_the_reference_model() {
     );
     assert!(run.view("compacted").records[0].offset > 0, "nothing was compacted");
     assert!(!run.site.objects(".data").is_empty(), "nothing was tiered");
-    assert!(run.model.verdict().is_empty());
+    assert!(run.model.check_all().is_empty());
 
     let downloads = run.site.when(|request| is_get(request, ".data"), Action::Serve);
     for _ in 0..5 {

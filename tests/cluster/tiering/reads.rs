@@ -179,9 +179,9 @@ fn soak_scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_del
         // In a block, that is the base offset, which the batch's own checksum leaves out.
         let mut flipped = intact.to_vec();
         flipped[7] ^= 1;
-        for damaged in [Some(flipped.into()), Some(intact.slice(..20)), None] {
+        for corrupted in [Some(flipped.into()), Some(intact.slice(..20)), None] {
             site.s3.remove(&name);
-            damaged.into_iter().for_each(|bytes| site.s3.put(&name, bytes));
+            corrupted.into_iter().for_each(|bytes| site.s3.put(&name, bytes));
             site.crash_and_restart(1);
             // The first read may fail because the node has yet to connect to the bucket.
             eventually("a finding that names the object", || {

@@ -4,7 +4,7 @@ use super::site::Site;
 use crate::common::cluster::Cluster;
 use crate::common::commands::finish;
 use crate::common::wait::eventually;
-use crate::common::{Node, Place, node, purlin, scratch};
+use crate::common::{Node, NodeLocation, node, purlin, scratch};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource};
 
@@ -104,7 +104,8 @@ fn one_nodes_url_serves_the_cluster_despite_restarts_a_wrong_node_and_its_remova
     let folder = scratch("tiering-");
     let path = |name: &str| folder.path().join(name);
     let url = |name: &str| format!("--set=purlin.remote.url=file://{}", path(name).display());
-    let start = |name, how: &[&str]| Node::start_at(Place::loopback(&path(name)), how, Vec::new());
+    let start =
+        |name, how: &[&str]| Node::start_at(NodeLocation::loopback(&path(name)), how, Vec::new());
     let first = start("1", &["init", &url("right")]);
     let seed = format!("--seed={}", first.ready().rpc);
     let (second, third) =

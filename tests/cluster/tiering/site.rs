@@ -6,7 +6,7 @@ use crate::common::cluster::{Cluster, Plan};
 use crate::common::commands::finish;
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Place, now_ms, purlin, scratch};
+use crate::common::{NodeLocation, now_ms, purlin, scratch};
 use bytes::Bytes;
 use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
@@ -69,14 +69,14 @@ impl Site {
 
     pub fn start_on(s3: Server, nodes: usize, settings: &str) -> Self {
         let dir = scratch("tiering-");
-        let place = |id: usize| {
+        let location = |id: usize| {
             let key = dir.path().join(format!("{id}.key"));
             std::fs::write(&key, format!("node-key-{id}")).expect("written");
             let mut variables = s3.variables("");
             variables.push(("AWS_ACCESS_KEY_ID_FILE", key.display().to_string()));
             let variables = variables.iter().map(|(name, value)| format!("{name}={value}"));
             let within = ["env".to_owned()].into_iter().chain(variables).collect();
-            Place { within, ..Place::loopback(&dir.path().join(id.to_string())) }
+            NodeLocation { within, ..NodeLocation::loopback(&dir.path().join(id.to_string())) }
         };
         let usual = "purlin.remote.url=s3://bucket/prod purlin.remote.upload.interval.ms=100 \
                      purlin.remote.delete.grace.ms=0 \
@@ -87,7 +87,8 @@ impl Site {
             .filter(is_kept)
             .chain(settings.split_whitespace().filter(|it| it.contains('=')));
         let extra = words.map(|word| format!("--set={word}")).collect();
-        let cluster = Cluster::start_plan(Plan { places: (1..=nodes).map(place).collect(), extra });
+        let cluster =
+            Cluster::start_plan(Plan { locations: (1..=nodes).map(location).collect(), extra });
         Self { cluster, s3, _dir: dir }
     }
 

@@ -4,7 +4,7 @@ use super::s3::{Action, Request, Server};
 use super::site::Site;
 use crate::common::script::Shell;
 use crate::common::wait::eventually;
-use crate::common::{Node, Place, scratch};
+use crate::common::{Node, NodeLocation, scratch};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[test]
@@ -17,8 +17,8 @@ fn a_store_like_googles_needs_no_batches() {
     let within = ["env".to_owned()].into_iter().chain(variables).collect();
     let settings = ["url=gs://bucket/prod", "upload.interval.ms=100", "delete.grace.ms=0"];
     let settings = settings.map(|setting| format!("--set=purlin.remote.{setting}"));
-    let place = Place { within, ..Place::loopback(&dir.path().join("data")) };
-    let node = Node::start_at(place, &["init"], settings.into());
+    let location = NodeLocation { within, ..NodeLocation::loopback(&dir.path().join("data")) };
+    let node = Node::start_at(location, &["init"], settings.into());
     let shell = Shell::new(node.bootstrap());
     let has_records = || store.objects().keys().any(|key| key.ends_with(".data"));
 

@@ -1,13 +1,13 @@
 //! Nodes on disks that forget.
 
 use crate::common::cluster::{Cluster, Plan};
-use crate::common::{Node, Place, scratch, setting};
+use crate::common::{Node, NodeLocation, scratch, setting};
 use purlin_torture::disk::{Cut, Losses, PowerDisk};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How long anything may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Each test has a cluster of its own; several at once would only be slower.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -44,15 +44,15 @@ impl Bench {
             PowerDisk::mount(&below("store"), &below("disk")).unwrap_or_else(|e| panic!("{e}"))
         };
         let disks: Vec<PowerDisk> = (1..=nodes).map(disk).collect();
-        let place = |disk: &PowerDisk| Place {
+        let location = |disk: &PowerDisk| NodeLocation {
             within: within.to_vec(),
-            ..Place::loopback(&disk.path().join("data"))
+            ..NodeLocation::loopback(&disk.path().join("data"))
         };
-        let places = disks.iter().map(place).collect();
+        let locations = disks.iter().map(location).collect();
         let direct =
             (setting("PURLIN_POWER_DIRECT", 0) > 0).then_some("--set=purlin.direct.writes=all");
         let extra = extra.iter().chain(&direct).map(|word| (*word).to_owned()).collect();
-        let cluster = Cluster::start_plan(Plan { places, extra });
+        let cluster = Cluster::start_plan(Plan { locations, extra });
         Self { cluster, disks, _folder: folder, _turn: turn }
     }
 
@@ -64,8 +64,8 @@ impl Bench {
 
     /// The disk of the node with this id.
     pub(crate) fn disk_of(&mut self, id: i32) -> &mut PowerDisk {
-        let place = self.cluster.ids().iter().position(|found| *found == id);
-        &mut self.disks[place.expect("a node of this cluster")]
+        let index = self.cluster.ids().iter().position(|found| *found == id);
+        &mut self.disks[index.expect("a node of this cluster")]
     }
 
     /// Kills all nodes at the same time, drops what the cut takes, and starts them again.

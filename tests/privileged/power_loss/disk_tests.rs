@@ -126,8 +126,8 @@ fn a_move_between_directories_is_one_step() {
             RealDisk.sync_dir(&bench.path(sync)).expect("synced");
         }
         bench.cut(Cut::Everything);
-        let places = (bench.names("from").len(), bench.names("to").len());
-        assert_eq!(places, if sync.is_empty() { (1, 0) } else { (0, 1) }, "synced: {sync:?}");
+        let counts = (bench.names("from").len(), bench.names("to").len());
+        assert_eq!(counts, if sync.is_empty() { (1, 0) } else { (0, 1) }, "synced: {sync:?}");
     }
 }
 

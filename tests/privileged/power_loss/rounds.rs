@@ -1,6 +1,6 @@
 //! The power of all nodes cut at once, under load.
 
-use super::bench::{Bench, PATIENCE};
+use super::bench::{Bench, TIMEOUT};
 use crate::common::data::Chance;
 use crate::common::history::History;
 use crate::common::load::librdkafka::read_all;
@@ -25,7 +25,7 @@ fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
     let run = Run::start(&bench.cluster.clients(), Plan::new("payments", PARTITIONS));
     println!("round | acknowledged | lost writes | lost names | ready ms | in sync ms");
     for round in 1..=rounds {
-        run.load.wait_for_more(500 + chance.below(500), PATIENCE);
+        run.load.wait_for_more(500 + chance.below(500), TIMEOUT);
         // Every other time all goes that may go; else a part, and what is left may be torn.
         let seed = chance.next();
         let acknowledged = run.load.acknowledged();
@@ -36,7 +36,7 @@ fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
         let begin = Instant::now();
         let losses = bench.power_cycle(cut);
         let ready = begin.elapsed();
-        bench.cluster.wait_in_sync(PATIENCE);
+        bench.cluster.wait_in_sync(TIMEOUT);
         println!(
             "{round:5} | {acknowledged:12} | {:5}/{:5} | {:4}/{:5} | {:8} | {:10}",
             losses.writes,
@@ -47,7 +47,7 @@ fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
             begin.elapsed().as_millis(),
         );
     }
-    run.load.wait_for_more(500, PATIENCE);
+    run.load.wait_for_more(500, TIMEOUT);
     let errors = run.load.errors();
     let history = run.finish(true);
     history.assert_faultless("power loss");
@@ -59,10 +59,10 @@ fn one_cut(bench: &mut Bench, topic: &str, before: impl Fn(&PowerDisk)) -> Histo
     bench.disks.iter().for_each(before);
     let bootstrap = bench.cluster.bootstrap();
     let load = Load::start(&bootstrap, Plan::new(topic, PARTITIONS), Start::now());
-    load.wait_for_more(300, PATIENCE);
+    load.wait_for_more(300, TIMEOUT);
     let sent = load.stop();
     bench.power_cycle(|_| Cut::Everything);
-    bench.cluster.wait_until("a leader for each", PATIENCE, |view| {
+    bench.cluster.wait_until("a leader for each", TIMEOUT, |view| {
         view.values().all(|partition| partition.leader.is_some())
     });
     History { sent, end: read_all(&bootstrap, topic, PARTITIONS), ..History::default() }

@@ -1,6 +1,6 @@
 //! One hung or full disk of three.
 
-use super::bench::{Bench, PATIENCE};
+use super::bench::{Bench, TIMEOUT};
 use crate::common::cluster::View;
 use crate::common::load::{Plan, Run};
 use purlin_torture::disk::PowerDisk;
@@ -21,16 +21,16 @@ fn writes_continue(code: &str, set_fault: impl Fn(&mut PowerDisk, bool)) {
     let run = Run::start(&bench.cluster.clients(), Plan { rate: 300, ..plan });
     let turns = if crate::runs_every_combination() { 2 } else { 1 };
     for on_controller in [true, false].into_iter().take(turns) {
-        bench.cluster.elect_preferred(PATIENCE);
-        run.load.wait_for_more(150, PATIENCE);
+        bench.cluster.elect_preferred(TIMEOUT);
+        run.load.wait_for_more(150, TIMEOUT);
         let controller = bench.cluster.controller().unwrap_or(1);
         let victim = if on_controller { controller } else { controller % 3 + 1 };
         set_fault(bench.disk_of(victim), true);
         let fault_us = run.start.us();
         let others = bench.cluster.bootstrap_without(&[victim]);
         let is_out = |view: &View| view.values().all(|one| !one.isr.contains(&victim));
-        let moved = bench.cluster.wait_until_at(&others, "it left every ISR", PATIENCE, is_out);
-        run.load.wait_for_each(run.start.us(), PATIENCE);
+        let moved = bench.cluster.wait_until_at(&others, "it left every ISR", TIMEOUT, is_out);
+        run.load.wait_for_each(run.start.us(), TIMEOUT);
         let resumed_ms = (run.start.us() - fault_us) / 1000;
         println!(
             "{code}, controller {on_controller}: moved in {moved:?}, resumed in {resumed_ms} ms"

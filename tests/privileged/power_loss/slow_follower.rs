@@ -1,6 +1,6 @@
 //! A disk that works, but so slowly that every write would wait for it.
 
-use super::bench::{Bench, PATIENCE};
+use super::bench::{Bench, TIMEOUT};
 use crate::common::wait::Wait;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn a_slow_follower_leaves_the_isr_where_the_minimum_allows_and_is_named() {
     let cluster = &bench.cluster;
     let isr = |topic: &str| cluster.view().expect("a view")[&(topic.to_owned(), 0)].isr.clone();
     let mut leader = cluster.nodes()[0].direct();
-    Wait::up_to(PATIENCE).until("a smaller ISR", || {
+    Wait::up_to(TIMEOUT).until("a smaller ISR", || {
         leader.write("loose", "x").expect("acknowledged");
         isr("loose") == [1, 2]
     });
@@ -25,5 +25,5 @@ fn a_slow_follower_leaves_the_isr_where_the_minimum_allows_and_is_named() {
     leader.write("strict", "x").expect("acknowledged");
     assert_eq!((isr("loose"), isr("strict")), (vec![1, 2], vec![1, 2, 3]));
     bench.disk_of(3).slow_syncs(Duration::ZERO);
-    bench.cluster.wait_in_sync(PATIENCE);
+    bench.cluster.wait_in_sync(TIMEOUT);
 }

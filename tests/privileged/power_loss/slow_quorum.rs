@@ -1,6 +1,6 @@
 //! The metadata quorum on slow disks.
 
-use super::bench::{Bench, PATIENCE};
+use super::bench::{Bench, TIMEOUT};
 use crate::common::cluster::View;
 use std::time::Duration;
 
@@ -19,6 +19,6 @@ fn the_controller_fails_over_within_10_s_when_syncs_take_250_ms() {
         println!("failover with {sync_ms} ms syncs: {} ms", took.as_millis());
         bench.disks.iter().for_each(|disk| disk.slow_syncs(Duration::ZERO));
         bench.cluster.restart(controller);
-        bench.cluster.wait_in_sync(PATIENCE);
+        bench.cluster.wait_in_sync(TIMEOUT);
     }
 }

@@ -1,6 +1,6 @@
 //! The write-ahead log of a single node, which no peer can make up for.
 
-use super::bench::{Bench, PATIENCE};
+use super::bench::{Bench, TIMEOUT};
 use crate::common::cluster::metric;
 use crate::common::history::History;
 use crate::common::load::native::read_all;
@@ -15,14 +15,14 @@ fn cut_after_load(bench: &mut Bench, topic: &str, cut: Cut, before: impl Fn(&mut
     bench.create_topic(topic, PARTITIONS, &[]);
     let bootstrap = bench.cluster.bootstrap();
     let load = Load::start(&bootstrap, Plan::native(topic, PARTITIONS), Start::now());
-    load.wait_for_more(500, PATIENCE);
+    load.wait_for_more(500, TIMEOUT);
     before(bench);
-    load.wait_for_more(500, PATIENCE);
+    load.wait_for_more(500, TIMEOUT);
     let sent = load.stop();
     bench.disks[0].lift_faults();
     let losses = bench.power_cycle(|_| cut);
     println!("{topic}: {losses:?}");
-    bench.cluster.wait_in_sync(PATIENCE);
+    bench.cluster.wait_in_sync(TIMEOUT);
     let end = read_all(&bootstrap, topic, PARTITIONS);
     History { sent, end, ..History::default() }.assert_faultless(topic);
 }
@@ -37,7 +37,7 @@ fn unsynced_segments_are_restored_and_a_failing_write_ahead_log_is_bypassed() {
         let path_part = ".wal".to_owned();
         bench.disks[0].inject(Fault { on: On::Sync, path_part, skip: 0, times: 20, errno: 5 });
         let admin = bench.cluster.node(1).ready().admin.clone();
-        let deadline = Wait::up_to(PATIENCE).start();
+        let deadline = Wait::up_to(TIMEOUT).start();
         while metric(&admin, "purlin_wal_rejections_total").is_none_or(|count| count == 0) {
             deadline.pause(|| "no sync failed");
         }
@@ -65,9 +65,9 @@ fn a_failed_background_sync_takes_the_replica_offline_and_loses_nothing() {
     bench.cluster.produce("t", "record\n");
     bench
         .cluster
-        .wait_until("offline", PATIENCE, |view| view.values().all(|one| one.leader.is_none()));
+        .wait_until("offline", TIMEOUT, |view| view.values().all(|one| one.leader.is_none()));
     bench.cluster.node(1).wait_for_code("replica_failed");
     bench.power_cycle(|_| Cut::Everything);
-    bench.cluster.wait_in_sync(PATIENCE);
+    bench.cluster.wait_in_sync(TIMEOUT);
     assert_eq!(bench.cluster.output("consume t --offset 0 -e"), "record\n");
 }

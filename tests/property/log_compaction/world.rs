@@ -9,7 +9,7 @@ use purlin_base::protocol::records::{BatchBuilder, Compression, ControlKind, Con
 use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
-use purlin_storage::compact::{Allowance, CompactTarget, Expiry, compact};
+use purlin_storage::compact::{CompactTarget, CompactionLimits, Expiry, compact};
 use purlin_storage::{
     AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
 };
@@ -346,9 +346,9 @@ impl World {
         }
         // Seven keys at a time, or all.
         let keys_bytes_max = if self.keys_fit { 1 << 20 } else { 8 * 38 };
-        let allowance = Allowance { stable, keys_bytes_max };
+        let limits = CompactionLimits { stable, keys_bytes_max };
         let target = Busy { steps: RefCell::new(0), world: RefCell::new(self) };
-        let done = compact(&target, &allowance, Expiry::Below(Offset(i64::MAX)), &mut |_| true);
+        let done = compact(&target, &limits, Expiry::Below(Offset(i64::MAX)), &mut |_| true);
         self.trace(&format!("compacted: {done:?}"));
         match done {
             Ok(Some(done)) => {
@@ -481,7 +481,7 @@ impl World {
         self.is_dead = false;
         self.disk.crash(seed);
         let report = self.open(false).expect("a log opens after every crash");
-        assert_eq!(report.damaged_batches, 0);
+        assert_eq!(report.corrupt_batches, 0);
         let (start, end) = (self.log().log_start_offset(), self.log().log_end_offset());
         self.trace(&format!("crashed, {start} to {end} are left: {report:?}"));
         assert!(end >= self.promised, "{} was flushed, {end} is left", self.promised);

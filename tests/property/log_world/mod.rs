@@ -514,7 +514,7 @@ impl World {
         self.log = None;
         self.disk.crash(seed);
         let report = self.open(false).expect("a log opens after every crash");
-        assert_eq!(report.damaged_batches, 0);
+        assert_eq!(report.corrupt_batches, 0);
         let end = self.log().log_end_offset();
         let start = self.log().log_start_offset();
         assert_eq!(self.log().flushed_offset(), end);

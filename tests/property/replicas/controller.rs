@@ -31,7 +31,7 @@ pub struct Broker {
 
 /// How a proposal ended.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ProposalResult {
     Accepted,
     /// Never to be applied.
     Refused,
@@ -168,7 +168,7 @@ impl Controller {
         broker_epoch: BrokerEpoch,
         index: usize,
         proposal: &IsrProposal,
-    ) -> Answer {
+    ) -> ProposalResult {
         let brokers = &self.now.brokers;
         let decided = &mut self.now.partitions[index];
         if brokers.get(&from).is_none_or(|broker| broker.epoch != broker_epoch)
@@ -176,7 +176,7 @@ impl Controller {
             || decided.leader_epoch != proposal.leader_epoch
             || decided.partition_epoch != proposal.partition_epoch
         {
-            return Answer::Outdated;
+            return ProposalResult::Outdated;
         }
         let eligible = |(node, epoch): &(NodeId, Option<BrokerEpoch>)| {
             *node == from
@@ -185,7 +185,7 @@ impl Controller {
                 }))
         };
         if !proposal.isr.iter().all(eligible) {
-            return Answer::Refused;
+            return ProposalResult::Refused;
         }
         let isr: BTreeSet<NodeId> = proposal.isr.iter().map(|(node, _)| *node).collect();
         if isr.len() >= self.isr_min {
@@ -197,6 +197,6 @@ impl Controller {
         decided.isr = isr;
         decided.partition_epoch = decided.partition_epoch.next();
         self.publish();
-        Answer::Accepted
+        ProposalResult::Accepted
     }
 }

@@ -54,7 +54,10 @@ fn what_was_committed_survives_on_every_replica() {
             all.acknowledged > lives && all.elections > lives && all.crashes > lives / 2,
             "the test must have tested something: {all:?}"
         );
-        assert!(all.cuts > 0 && all.retries > 0, "logs never diverged, or nothing was retried");
+        assert!(
+            all.truncations > 0 && all.retries > 0,
+            "logs never diverged, or nothing was retried"
+        );
     }
 }
 

@@ -65,7 +65,7 @@ pub struct Running {
     /// Fetchers by leader.
     pub cores: BTreeMap<NodeId, Core>,
     /// Requests under way, by leader.
-    pub asked: BTreeMap<NodeId, BTreeSet<u64>>,
+    pub requested: BTreeMap<NodeId, BTreeSet<u64>>,
     /// Fetches of others that wait here, with the follower's number for each.
     pub waiting: Vec<(NodeId, u64, Fetching)>,
     pub ears: Arc<Ears>,
@@ -149,7 +149,7 @@ impl Node {
             flusher,
             server,
             cores: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            requested: BTreeMap::new(),
             waiting: Vec::new(),
             ears,
             broker_epoch,

@@ -1,6 +1,6 @@
 //! The nodes, the network between them, the clients, and what must hold.
 
-use super::controller::{Answer, Controller};
+use super::controller::{Controller, ProposalResult};
 use super::node::{ISR_MIN, LAG_MS_MAX, Node, TOPIC};
 use bytes::Bytes;
 use purlin_base::env::clock::{Clock, ManualClock};
@@ -28,7 +28,7 @@ pub struct Tally {
     pub crashes: u64,
     pub stops: u64,
     pub retries: u64,
-    pub cuts: u64,
+    pub truncations: u64,
     pub lost_connections: u64,
 }
 
@@ -39,7 +39,7 @@ impl Tally {
         self.crashes += other.crashes;
         self.stops += other.stops;
         self.retries += other.retries;
-        self.cuts += other.cuts;
+        self.truncations += other.truncations;
         self.lost_connections += other.lost_connections;
     }
 }
@@ -139,24 +139,24 @@ impl World {
     }
 
     pub fn step(&mut self) {
-        let place = self.pick(NODES.len());
+        let node_index = self.pick(NODES.len());
         match self.dice.below(500) {
             0..=79 => self.produce(),
-            80..=159 => self.flush(place),
+            80..=159 => self.flush(node_index),
             160..=259 => {
-                self.ask(place);
-                self.ask((place + 1) % NODES.len());
+                self.send_request(node_index);
+                self.send_request((node_index + 1) % NODES.len());
             }
             260..=359 => {
                 for _ in 0..8 {
                     self.deliver();
                 }
             }
-            360..=389 => self.answer_waiting(place),
+            360..=389 => self.respond_to_waiting(node_index),
             390..=424 => {
-                for place in 0..NODES.len() {
+                for node_index in 0..NODES.len() {
                     if self.dice.chance(70) {
-                        self.learn(place);
+                        self.learn(node_index);
                     }
                 }
             }
@@ -165,17 +165,17 @@ impl World {
                 self.decide();
             }
             450..=464 => self.pass_time(),
-            465..=468 => self.checkpoint(place),
+            465..=468 => self.checkpoint(node_index),
             469..=471 => self.delete_records(),
             472..=474 => self.lose_connection(),
-            475..=477 => self.begin_crash(place),
-            478 => self.stop_cleanly(place),
-            479..=480 => self.controller.fence(NODES[place]),
+            475..=477 => self.begin_crash(node_index),
+            478 => self.stop_cleanly(node_index),
+            479..=480 => self.controller.fence(NODES[node_index]),
             481..=482 => {
                 let index = self.pick(PARTITIONS);
-                self.controller.elect(index, NODES[place]);
+                self.controller.elect(index, NODES[node_index]);
             }
-            _ => self.revive(place),
+            _ => self.revive(node_index),
         }
         self.end_crashes();
         self.hear();
@@ -336,14 +336,14 @@ impl World {
 
     // ---- nodes ----
 
-    fn flush(&mut self, place: usize) {
-        if let Some(running) = &self.nodes[place].up {
+    fn flush(&mut self, node_index: usize) {
+        if let Some(running) = &self.nodes[node_index].up {
             running.flusher.flush_waiting();
         }
     }
 
-    fn checkpoint(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
+    fn checkpoint(&mut self, node_index: usize) {
+        let node = &mut self.nodes[node_index];
         let Some(running) = &node.up else { return };
         for (index, partition) in running.partitions.iter().enumerate() {
             partition.advance_recovery_point();
@@ -365,10 +365,10 @@ impl World {
         }
     }
 
-    fn learn(&mut self, place: usize) {
+    fn learn(&mut self, node_index: usize) {
         let now_ms = self.clock.monotonic_ms();
         let skip = self.pick(3);
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[node_index];
         let Some(running) = &mut node.up else { return };
         let next = (running.applied + skip).min(self.controller.log.len().saturating_sub(1));
         if running.applied < self.controller.log.len() {
@@ -383,21 +383,21 @@ impl World {
             return;
         };
         match self.controller.alter(from, broker_epoch, index, &proposal) {
-            Answer::Refused => {
+            ProposalResult::Refused => {
                 let boot = self.nodes.iter().find(|n| n.id == from).and_then(|n| n.up.as_ref());
                 if let Some(running) = boot.filter(|running| running.broker_epoch == broker_epoch) {
                     running.partitions[index].isr_refused(proposal.partition_epoch);
                 }
             }
-            Answer::Accepted | Answer::Outdated => {}
+            ProposalResult::Accepted | ProposalResult::Outdated => {}
         }
     }
 
     /// Cuts the power at one of the next changes of the disk; the machine is gone soon after.
-    fn begin_crash(&mut self, place: usize) {
+    fn begin_crash(&mut self, node_index: usize) {
         let soon = self.dice.below(8);
         let steps = self.dice.below(20);
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[node_index];
         if node.up.is_some() && node.doomed.is_none() {
             node.disk.cut_power_at(node.disk.changes() + soon);
             node.doomed = Some(steps);
@@ -405,23 +405,23 @@ impl World {
     }
 
     fn end_crashes(&mut self) {
-        for place in 0..self.nodes.len() {
-            match self.nodes[place].doomed {
-                Some(0) => self.crash(place),
-                Some(steps) => self.nodes[place].doomed = Some(steps - 1),
+        for node_index in 0..self.nodes.len() {
+            match self.nodes[node_index].doomed {
+                Some(0) => self.crash(node_index),
+                Some(steps) => self.nodes[node_index].doomed = Some(steps - 1),
                 None => {}
             }
         }
     }
 
-    fn crash(&mut self, place: usize) {
+    fn crash(&mut self, node_index: usize) {
         // What was answered before the power went is promised.
         for index in 0..PARTITIONS {
             self.settle(index);
         }
         self.tally.crashes += 1;
         let seed = self.dice.next_u64();
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[node_index];
         node.up = None;
         node.doomed = None;
         node.disk.crash(seed);
@@ -429,15 +429,15 @@ impl World {
         self.cut_off(id);
     }
 
-    fn stop_cleanly(&mut self, place: usize) {
-        if self.nodes[place].doomed.is_some() || self.nodes[place].up.is_none() {
+    fn stop_cleanly(&mut self, node_index: usize) {
+        if self.nodes[node_index].doomed.is_some() || self.nodes[node_index].up.is_none() {
             return;
         }
         for index in 0..PARTITIONS {
             self.settle(index);
         }
         self.tally.stops += 1;
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[node_index];
         let running = node.up.take().expect("runs");
         for (index, partition) in running.partitions.iter().enumerate() {
             let closed = partition.close().expect("a sound disk");
@@ -446,15 +446,15 @@ impl World {
         let id = node.id;
         self.cut_off(id);
         let epoch = self.controller.register(id);
-        self.nodes[place].start(epoch, self.controller.log.len() - 1, true);
+        self.nodes[node_index].start(epoch, self.controller.log.len() - 1, true);
     }
 
-    fn revive(&mut self, place: usize) {
-        let id = self.nodes[place].id;
-        if self.nodes[place].up.is_none() {
+    fn revive(&mut self, node_index: usize) {
+        let id = self.nodes[node_index].id;
+        if self.nodes[node_index].up.is_none() {
             let epoch = self.controller.register(id);
-            self.nodes[place].start(epoch, self.controller.log.len() - 1, false);
-        } else if self.nodes[place].doomed.is_none() {
+            self.nodes[node_index].start(epoch, self.controller.log.len() - 1, false);
+        } else if self.nodes[node_index].doomed.is_none() {
             self.controller.unfence(id);
         }
     }
@@ -469,14 +469,14 @@ impl World {
         self.nodes.iter_mut().find(|node| node.id == id)?.up.as_mut()
     }
 
-    fn ask(&mut self, place: usize) {
+    fn send_request(&mut self, node_index: usize) {
         let now_ms = self.clock.monotonic_ms();
-        let me = self.nodes[place].id;
-        let Some(running) = self.nodes[place].up.as_mut() else { return };
+        let me = self.nodes[node_index].id;
+        let Some(running) = self.nodes[node_index].up.as_mut() else { return };
         let mut out = Vec::new();
         for (leader, core) in &mut running.cores {
             while let Some(sent) = core.next_request(now_ms) {
-                running.asked.entry(*leader).or_default().insert(sent.id);
+                running.requested.entry(*leader).or_default().insert(sent.id);
                 out.push((*leader, Message::Fetch(sent.id, sent.request)));
             }
             if let Some(report) = core.flush_report() {
@@ -515,50 +515,50 @@ impl World {
             Message::Fetch(id, request) => match running.server.begin(from, request) {
                 Ok(fetching) => {
                     running.waiting.push((from, id, fetching));
-                    let place = self.nodes.iter().position(|n| n.id == to).expect("known");
-                    self.answer_waiting(place);
+                    let node_index = self.nodes.iter().position(|n| n.id == to).expect("known");
+                    self.respond_to_waiting(node_index);
                 }
                 Err(error) => {
                     self.send(to, from, Message::Fetched(id, FetchResponse::refused(error)));
                 }
             },
             Message::Fetched(id, response) => {
-                let known = running.asked.entry(from).or_default().remove(&id);
+                let known = running.requested.entry(from).or_default().remove(&id);
                 let before: Vec<_> = running.partitions.iter().map(end_of).collect();
                 if known && let Some(core) = running.cores.get_mut(&from) {
                     core.on_response(now_ms, id, response);
                 }
                 let after: Vec<_> = running.partitions.iter().map(end_of).collect();
-                let cut = before.iter().zip(&after).any(|(before, after)| after < before);
-                self.tally.cuts += u64::from(cut);
+                let was_truncated = before.iter().zip(&after).any(|(before, after)| after < before);
+                self.tally.truncations += u64::from(was_truncated);
                 let node = self.nodes.iter_mut().find(|node| node.id == to).expect("known");
                 node.write_lowered();
             }
             Message::Report(report) => {
-                let answer = running.server.report(from, &report);
-                self.send(to, from, Message::Reported(report, answer));
+                let reply = running.server.report(from, &report);
+                self.send(to, from, Message::Reported(report, reply));
             }
-            Message::Reported(report, answer) => {
+            Message::Reported(report, reply) => {
                 if let Some(core) = running.cores.get_mut(&from) {
-                    core.on_report(&report, Some(&answer));
+                    core.on_report(&report, Some(&reply));
                 }
             }
         }
     }
 
-    fn answer_waiting(&mut self, place: usize) {
-        let me = self.nodes[place].id;
-        let Some(running) = self.nodes[place].up.as_mut() else { return };
+    fn respond_to_waiting(&mut self, node_index: usize) {
+        let me = self.nodes[node_index].id;
+        let Some(running) = self.nodes[node_index].up.as_mut() else { return };
         let server = Arc::clone(&running.server);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         running.waiting.retain(|(follower, id, fetching)| match server.poll(fetching) {
             Some(response) => {
-                answers.push((*follower, *id, response));
+                responses.push((*follower, *id, response));
                 false
             }
             None => true,
         });
-        for (follower, id, response) in answers {
+        for (follower, id, response) in responses {
             self.send(me, follower, Message::Fetched(id, response));
         }
     }
@@ -582,7 +582,7 @@ impl World {
             // What a follower asked on it is answered by nobody; the leader's side is gone, too.
             let lost = self.links.remove(&(from, to)).unwrap_or_default();
             if let Some(running) = self.running(from) {
-                for id in running.asked.remove(&to).unwrap_or_default() {
+                for id in running.requested.remove(&to).unwrap_or_default() {
                     if let Some(core) = running.cores.get_mut(&to) {
                         core.on_failure(now_ms, id);
                     }
@@ -601,8 +601,8 @@ impl World {
 
     /// Carries on what the partitions said.
     fn hear(&mut self) {
-        for place in 0..self.nodes.len() {
-            let node = &mut self.nodes[place];
+        for node_index in 0..self.nodes.len() {
+            let node = &mut self.nodes[node_index];
             let Some(running) = node.up.as_mut() else { continue };
             let (proposals, reports, failed) = {
                 let mut said = running.ears.0.lock().expect("whole");
@@ -658,9 +658,9 @@ impl World {
 
     /// Everybody comes back and catches up; then the logs are equal, and hold what was promised.
     pub fn heal_and_compare(&mut self) {
-        for place in 0..NODES.len() {
-            if self.nodes[place].doomed.is_some() {
-                self.crash(place);
+        for node_index in 0..NODES.len() {
+            if self.nodes[node_index].doomed.is_some() {
+                self.crash(node_index);
             }
         }
         let mut rounds = 0;
@@ -668,14 +668,14 @@ impl World {
             rounds += 1;
             assert!(rounds < 400, "not whole: {}", self.describe());
             self.clock.advance(60);
-            for place in 0..NODES.len() {
-                self.revive(place);
+            for node_index in 0..NODES.len() {
+                self.revive(node_index);
                 for _ in 0..3 {
-                    self.learn(place);
+                    self.learn(node_index);
                 }
-                self.flush(place);
-                self.ask(place);
-                self.answer_waiting(place);
+                self.flush(node_index);
+                self.send_request(node_index);
+                self.respond_to_waiting(node_index);
             }
             while self.links.values().any(|queue| !queue.is_empty()) {
                 self.deliver();
@@ -710,7 +710,7 @@ impl World {
                     node.id,
                     running.applied,
                     self.controller.log.len(),
-                    running.asked,
+                    running.requested,
                     running.waiting.len()
                 );
                 for partition in &running.partitions {
@@ -777,15 +777,15 @@ fn read_all(
     let mut found = BTreeMap::new();
     let mut offset = from;
     loop {
-        let answer = partition.read_from_any(ReadRequest {
+        let response = partition.read_from_any(ReadRequest {
             offset,
             bytes_max: 700,
             at_least_one: true,
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: LeaderEpoch::NONE,
         });
-        let Ok(answer) = answer else { return found };
-        let bytes = runtime.block_on(partition.load(answer.records)).expect("loads");
+        let Ok(response) = response else { return found };
+        let bytes = runtime.block_on(partition.load(response.records)).expect("loads");
         if bytes.is_empty() {
             return found;
         }

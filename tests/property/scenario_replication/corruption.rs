@@ -27,14 +27,14 @@ fn restart_with_wrong_contents(trio: &mut Trio, id: NodeId) {
 /// Reads from the disk: a restart has emptied the tail cache.
 fn read_cold(trio: &Trio, id: NodeId) -> Result<Bytes, Error> {
     let partition = trio.partition(id);
-    let answer = partition.read_from_any(ReadRequest {
+    let response = partition.read_from_any(ReadRequest {
         offset: Offset(0),
         bytes_max: 1 << 20,
         at_least_one: true,
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: LeaderEpoch::NONE,
     })?;
-    trio.block_on(partition.load(answer.records))
+    trio.block_on(partition.load(response.records))
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn scenario_28_a_follower_cuts_what_is_damaged_once_it_cannot_be_elected_and_cop
     let mut trio = Trio::led();
     trio.produce_each(&["a", "b", "c"]);
     restart_with_wrong_contents(&mut trio, TWO);
-    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(0)));
+    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(0)));
     // Still in the ISR, as far as it knows: it cuts nothing, and asks from the damage on.
     trio.elect(ONE, 2, &[ONE, TWO, THREE]);
     trio.fetch(TWO);
@@ -72,16 +72,16 @@ fn scenario_28_a_follower_cuts_what_is_damaged_once_it_cannot_be_elected_and_cop
     // Even a start that scans nothing knows.
     trio.crash(TWO);
     trio.start(TWO);
-    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(0)));
+    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(0)));
     trio.elect(ONE, 2, &[ONE, THREE]);
     trio.settle();
-    assert_eq!(trio.partition(TWO).damaged_from(), None);
+    assert_eq!(trio.partition(TWO).corrupt_from(), None);
     assert_eq!(trio.values(TWO), ["a", "b", "c"]);
     assert_eq!(trio.proposals(ONE), [vec![ONE, TWO, THREE]]);
 }
 
 /// Two of three committed three records, and the second has damaged bytes that it can't be spared.
-fn damaged_and_needed() -> Trio {
+fn corrupt_and_needed() -> Trio {
     let mut trio = Trio::led();
     trio.node(THREE).running = None;
     trio.elect(ONE, 1, &[ONE, TWO]);
@@ -90,7 +90,7 @@ fn damaged_and_needed() -> Trio {
     trio.elect(ONE, 1, &[ONE, TWO]);
     trio.settle();
     assert_eq!(trio.proposals(ONE), Vec::<Vec<NodeId>>::new());
-    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(0)));
+    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(0)));
     trio
 }
 
@@ -98,7 +98,7 @@ fn damaged_and_needed() -> Trio {
 /// hears that the follower is out: the follower must not cut on the word of the metadata alone.
 #[test]
 fn scenario_28_nothing_is_cut_while_the_leader_may_be_asking_for_the_followers_return() {
-    let mut trio = damaged_and_needed();
+    let mut trio = corrupt_and_needed();
     trio.start(THREE);
     trio.elect(ONE, 1, &[ONE, TWO]);
     trio.settle();
@@ -116,7 +116,7 @@ fn scenario_28_nothing_is_cut_while_the_leader_may_be_asking_for_the_followers_r
     assert_eq!(trio.proposals(ONE), [vec![ONE, THREE]]);
     trio.elect(ONE, 1, &[ONE, THREE]);
     trio.settle();
-    assert_eq!(trio.partition(TWO).damaged_from(), None);
+    assert_eq!(trio.partition(TWO).corrupt_from(), None);
     assert_eq!(trio.values(TWO), ["a", "b", "c"]);
     assert_eq!(trio.proposals(ONE), [vec![ONE, TWO, THREE]]);
 }
@@ -125,7 +125,7 @@ fn scenario_28_nothing_is_cut_while_the_leader_may_be_asking_for_the_followers_r
 /// copies and comes back.
 #[test]
 fn scenario_28_a_damaged_member_of_the_elr_leaves_it_and_then_repairs_itself() {
-    let mut trio = damaged_and_needed();
+    let mut trio = corrupt_and_needed();
     trio.crash(TWO);
     trio.start(TWO);
     trio.elr = [TWO].into();
@@ -138,7 +138,7 @@ fn scenario_28_a_damaged_member_of_the_elr_leaves_it_and_then_repairs_itself() {
     trio.elr.clear();
     trio.elect(ONE, 1, &[ONE]);
     trio.settle();
-    assert_eq!(trio.partition(TWO).damaged_from(), None);
+    assert_eq!(trio.partition(TWO).corrupt_from(), None);
     assert_eq!(trio.values(TWO), ["a", "b", "c"]);
     assert_eq!(trio.proposals(ONE), [vec![ONE, TWO]]);
 }
@@ -194,7 +194,7 @@ fn scenario_28_a_follower_whose_last_epoch_never_was_copies_the_batch_again() {
     flip_epoch(&mut trio, TWO, 2, 3);
     trio.elect(ONE, 2, &[ONE, TWO, THREE]);
     trio.partition(TWO).distrust_epochs_after(LeaderEpoch(2));
-    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(2)));
+    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(2)));
     trio.produce(ONE, "d").expect("taken");
     trio.settle();
     assert_eq!(trio.proposals(ONE), [vec![ONE, THREE]]);
@@ -262,7 +262,7 @@ fn scenario_28_the_last_replica_keeps_what_it_has() {
     flip(&mut trio, ONE, 64);
     assert!(matches!(read_cold(&trio, ONE), Err(Error::Corrupt(_))));
     assert!(trio.partition(ONE).is_leader());
-    assert_eq!(trio.partition(ONE).damaged_from(), Some(Offset(0)));
+    assert_eq!(trio.partition(ONE).corrupt_from(), Some(Offset(0)));
 }
 
 #[test]

@@ -2,13 +2,13 @@
 
 use super::trio::{ONE, THREE, TOPIC, TWO, Trio};
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_replication::partition::{LeaderAnswer, Took};
+use purlin_replication::partition::{LeaderResponse, Took};
 use purlin_replication::replica::FetchClaim;
 use purlin_rpc::replica::ReplicaError;
 
 /// Appends to a leader that nobody follows, on disk.
 fn write(trio: &mut Trio, id: NodeId, epoch: i32, values: &[&str]) {
-    trio.tell(id, id, epoch, &[ONE, TWO, THREE]);
+    trio.notify(id, id, epoch, &[ONE, TWO, THREE]);
     for value in values {
         trio.produce(id, value).expect("taken");
     }
@@ -89,19 +89,19 @@ fn scenario_05_a_leader_that_lags_says_so_and_nobody_cuts_on_a_stale_answer() {
     trio.produce(ONE, "a").expect("taken");
     trio.settle();
     // The follower is in epoch 2, the leader still in 1.
-    trio.tell(TWO, ONE, 2, &[ONE, TWO, THREE]);
-    let sent = trio.ask(TWO).expect("it fetches");
-    let response = trio.answer(TWO, ONE, &sent);
+    trio.notify(TWO, ONE, 2, &[ONE, TWO, THREE]);
+    let sent = trio.send_request(TWO).expect("it fetches");
+    let response = trio.response(TWO, ONE, &sent);
     assert_eq!(
         response.partitions.first().expect("answered").outcome,
         Err(ReplicaError::UnknownLeaderEpoch)
     );
     trio.take(TWO, &sent, response);
     // And the other way round.
-    trio.tell(ONE, ONE, 3, &[ONE, TWO, THREE]);
+    trio.notify(ONE, ONE, 3, &[ONE, TWO, THREE]);
     trio.clock.advance(1_000);
-    let sent = trio.ask(TWO).expect("it fetches");
-    let response = trio.answer(TWO, ONE, &sent);
+    let sent = trio.send_request(TWO).expect("it fetches");
+    let response = trio.response(TWO, ONE, &sent);
     assert_eq!(
         response.partitions.first().expect("answered").outcome,
         Err(ReplicaError::FencedLeaderEpoch)
@@ -109,7 +109,7 @@ fn scenario_05_a_leader_that_lags_says_so_and_nobody_cuts_on_a_stale_answer() {
     trio.take(TWO, &sent, response);
     // An answer that was on its way while the role changed cuts nothing.
     let stale =
-        LeaderAnswer::Diverging { epoch: LeaderEpoch(0), end: Offset(0), log_start: Offset(0) };
+        LeaderResponse::Diverging { epoch: LeaderEpoch(0), end: Offset(0), log_start: Offset(0) };
     let took = trio.partition(TWO).append_from_leader(LeaderEpoch(1), Offset(1), stale.clone());
     assert_eq!(took.expect("nothing happened"), Took::Stale);
     let took = trio.partition(TWO).append_from_leader(LeaderEpoch(2), Offset(0), stale);
@@ -127,12 +127,12 @@ fn scenario_06_a_fetch_of_an_old_epoch_counts_for_nothing() {
         }
         trio.flush(TWO);
         trio.note_flushes(TWO);
-        trio.ask(TWO).expect("it fetches")
+        trio.send_request(TWO).expect("it fetches")
     };
     assert_eq!(old.request.partitions.len(), 1);
-    trio.tell(ONE, ONE, 2, &[ONE, TWO, THREE]);
+    trio.notify(ONE, ONE, 2, &[ONE, TWO, THREE]);
     trio.flush(ONE);
-    let response = trio.answer(TWO, ONE, &old);
+    let response = trio.response(TWO, ONE, &old);
     assert!(response.partitions.iter().all(|partition| partition.outcome.is_err()));
     let partition = trio.partition(ONE);
     assert_eq!(partition.offsets().expect("open").high_watermark, Offset(0));
@@ -169,8 +169,8 @@ fn scenario_24_another_topic_of_the_same_name_is_never_merged() {
     // And a fetch for the new id finds nothing at a leader that has the old one.
     let server = std::sync::Arc::clone(&trio.running(ONE).server);
     let sent = {
-        trio.tell(THREE, ONE, 2, &[ONE, THREE]);
-        trio.ask(THREE).expect("it fetches")
+        trio.notify(THREE, ONE, 2, &[ONE, THREE]);
+        trio.send_request(THREE).expect("it fetches")
     };
     let mut request = sent.request;
     request.wait_ms_max = 0;

@@ -120,7 +120,7 @@ fn scenario_15_a_new_leader_says_not_available_rather_than_a_lower_offset() {
     trio.flush(ONE);
     assert_eq!(trio.offsets(ONE).high_watermark, Offset(1));
     assert_eq!(trio.offsets(TWO).high_watermark, Offset(0), "it has not heard");
-    trio.tell(ONE, TWO, 2, &[ONE, TWO, THREE]);
+    trio.notify(ONE, TWO, 2, &[ONE, TWO, THREE]);
     trio.elect(TWO, 2, &[TWO, THREE]);
     let latest = |trio: &Trio| {
         let partition = trio.partition(TWO);

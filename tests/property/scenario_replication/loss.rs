@@ -96,8 +96,8 @@ fn scenario_21_a_zombie_commits_nothing() {
     trio.produce(ONE, "a").expect("taken");
     trio.settle();
     // The others hear of the election; the zombie does not.
-    trio.tell(TWO, TWO, 2, &[TWO, THREE]);
-    trio.tell(THREE, TWO, 2, &[TWO, THREE]);
+    trio.notify(TWO, TWO, 2, &[TWO, THREE]);
+    trio.notify(THREE, TWO, 2, &[TWO, THREE]);
     let lost = trio.produce(ONE, "lost").expect("it believes that it leads");
     trio.flush(ONE);
     trio.produce(TWO, "b").expect("taken");
@@ -111,7 +111,7 @@ fn scenario_21_a_zombie_commits_nothing() {
     assert_eq!(trio.offsets(ONE).high_watermark, Offset(1));
     assert!(!trio.is_acknowledged(ONE, &lost));
     // It hears, is told that it does not lead, cuts, and follows.
-    trio.tell(ONE, TWO, 2, &[TWO, THREE]);
+    trio.notify(ONE, TWO, 2, &[TWO, THREE]);
     assert!(matches!(trio.produce(ONE, "more"), Err(Error::NotLeader)));
     trio.settle();
     assert_eq!(trio.values(ONE), ["a", "b"]);

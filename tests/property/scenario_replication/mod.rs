@@ -2,7 +2,7 @@
 //! leaders, fetch sessions and fetchers of the project on disks in memory. What touches the
 //! metadata alone is in `tests/property/scenario_metadata.rs`.
 
-mod damage;
+mod corruption;
 mod epochs;
 mod isr;
 mod loss;

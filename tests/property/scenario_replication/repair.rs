@@ -14,7 +14,7 @@ use purlin_base::types::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
 };
 use purlin_replication::partition::{
-    Acks, Checkpoint, Isolation, LeaderAnswer, ReadRequest, next_offset,
+    Acks, Checkpoint, Isolation, LeaderResponse, ReadRequest, next_offset,
 };
 use purlin_rpc::replica::RangeRequest;
 use purlin_storage::{Origin, Reason, read_small};
@@ -265,7 +265,7 @@ fn followers_repair_a_corrupt_batch_before_an_epoch_that_only_the_leader_has() {
                 trio.node(id).running = None;
                 trio.start(id);
             }
-            assert_eq!(trio.partition(ONE).damaged_from(), Some(Offset(53)));
+            assert_eq!(trio.partition(ONE).corrupt_from(), Some(Offset(53)));
             trio.elr = elr.into_iter().collect();
             trio.elect(ONE, 7, &[ONE]);
             trio.settle();
@@ -311,14 +311,14 @@ fn a_flipped_bit_in_a_running_leaders_transaction_index_shows_no_aborted_record(
         let index = segments(&mut trio, ONE).pop().expect("a segment").with_extension("txnindex");
         trio.node(ONE).disk.flip_bit(&index, 9, 0);
         let aborted = || {
-            let answer = trio.partition(ONE).read(ReadRequest {
+            let response = trio.partition(ONE).read(ReadRequest {
                 offset: Offset(54),
                 bytes_max: 1 << 20,
                 at_least_one: true,
                 isolation: Isolation::ReadCommitted,
                 current_leader_epoch: LeaderEpoch::NONE,
             });
-            answer.ok().and_then(|answer| answer.aborted)
+            response.ok().and_then(|response| response.aborted)
         };
         let expected = Some(vec![(ProducerId(8), Offset(54))]);
         let first = aborted();
@@ -338,7 +338,7 @@ fn a_bad_block_that_the_scrub_finds_is_repaired_from_a_peer() {
             trio.node(id).disk.make_unreadable(&path, 300);
             let (partition, peer) = (trio.partition(id), trio.partition(THREE));
             let _ = partition.scrub(&mut |_| true);
-            let is_reported = partition.damaged_from().is_some();
+            let is_reported = partition.corrupt_from().is_some();
             for _ in 0..2 {
                 let _ = partition.repair(&mut |range| peer.read_range(range).ok());
             }
@@ -366,7 +366,7 @@ fn a_bad_block_that_a_followers_fetch_meets_is_repaired_and_the_leader_stays() {
     trio.elect(ONE, 4, &[ONE, TWO]);
     trio.settle();
     let (leader, peer) = (trio.partition(ONE), trio.partition(TWO));
-    assert!(leader.is_leader() && leader.damaged_from().is_some());
+    assert!(leader.is_leader() && leader.corrupt_from().is_some());
     assert_eq!(leader.repair(&mut |range| peer.read_range(range).ok()).expect("repaired"), 1);
     trio.clock.advance(5_000);
     trio.settle();
@@ -425,7 +425,7 @@ fn with_divergent_holes(holes: u8) -> Trio {
     trio.fetch(TWO);
     trio.fetch(TWO);
     assert_eq!(trio.offsets(TWO).log_end, Offset(1 + i64::from(holes)));
-    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
+    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(1)));
     trio
 }
 
@@ -442,16 +442,16 @@ fn assert_rejoins(trio: &mut Trio, epoch: i32, values: &[&str]) {
         trio.clock.advance(1_000);
     }
     assert_eq!(isr, ALL);
-    assert_eq!(trio.partition(TWO).damaged_from(), None);
+    assert_eq!(trio.partition(TWO).corrupt_from(), None);
     assert_eq!(trio.values(TWO), values);
 }
 
 /// The second replica takes a response to a fetch from its log end.
 fn respond(trio: &Trio, epoch: i32, records: Bytes) {
-    let answer =
-        LeaderAnswer::Records { high_watermark: Offset(1), log_start: Offset::ZERO, records };
+    let response =
+        LeaderResponse::Records { high_watermark: Offset(1), log_start: Offset::ZERO, records };
     let end = trio.offsets(TWO).log_end;
-    trio.partition(TWO).append_from_leader(LeaderEpoch(epoch), end, answer).expect("taken");
+    trio.partition(TWO).append_from_leader(LeaderEpoch(epoch), end, response).expect("taken");
 }
 
 #[test]
@@ -467,7 +467,7 @@ fn a_follower_rejoins_although_an_older_leader_calls_a_split_batch_empty() {
     let mut trio = with_divergent_holes(1);
     respond(&trio, 4, Bytes::new());
     assert_eq!(trio.partition(TWO).repair(&mut |_| Some(Bytes::new())).expect("no error"), 0);
-    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
+    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(1)));
     assert_rejoins(&mut trio, 4, &["a", "b", "c", "d"]);
 }
 
@@ -577,7 +577,7 @@ fn corruption_that_no_scrub_has_located_is_no_loss_of_committed_records() {
         }
         restart_with_hidden_epochs(&mut trio, &[]);
         assert_eq!(trio.offsets(TWO).high_watermark, Offset(3 + i64::from(is_committed)));
-        assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
+        assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(1)));
         trio.start(ONE);
         trio.elect(ONE, 4, &[ONE]);
         trio.settle();
@@ -605,7 +605,7 @@ fn a_committed_hole_whose_epoch_is_known_is_reported_as_lost() {
     trio.node(TWO).running = None;
     trio.start(TWO);
     assert_eq!(trio.offsets(TWO).high_watermark, Offset(2));
-    assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(1)));
+    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(1)));
     trio.start(ONE);
     trio.elect(ONE, 3, &[ONE]);
     trio.settle();

@@ -14,17 +14,17 @@ fn scenario_23_a_session_that_does_not_fit_ends_and_everything_is_named_again() 
     trio.settle();
     // Another session, as after a lost answer.
     trio.produce(ONE, "b").expect("taken");
-    let sent = trio.ask(TWO).expect("it fetches");
+    let sent = trio.send_request(TWO).expect("it fetches");
     let mut wrong = sent.request.clone();
     wrong.session_epoch += 7;
     let server = std::sync::Arc::clone(&trio.running(ONE).server);
     assert_eq!(server.begin(TWO, wrong).map(|_| ()), Err(ReplicaError::SessionEpoch));
-    let response = trio.answer(TWO, ONE, &sent);
+    let response = trio.response(TWO, ONE, &sent);
     assert_eq!(response.error, Some(ReplicaError::SessionNotFound));
     trio.take(TWO, &sent, response);
-    let again = trio.ask(TWO).expect("at once");
+    let again = trio.send_request(TWO).expect("at once");
     assert_eq!((again.request.session_id, again.request.partitions.len()), (0, 1));
-    let response = trio.answer(TWO, ONE, &again);
+    let response = trio.response(TWO, ONE, &again);
     trio.take(TWO, &again, response);
     trio.settle();
     assert_eq!(trio.values(TWO), ["a", "b"]);
@@ -39,7 +39,7 @@ fn scenario_23_a_session_that_does_not_fit_ends_and_everything_is_named_again() 
     trio.settle();
     assert_eq!(trio.values(TWO), ["a", "b", "c", "d"]);
     // An answer of a session that is over changes nothing.
-    let sent = trio.ask(TWO);
+    let sent = trio.send_request(TWO);
     if let Some(sent) = sent {
         trio.take(TWO, &sent, FetchResponse::refused(ReplicaError::SessionNotFound));
         trio.take(TWO, &sent, FetchResponse::refused(ReplicaError::SessionNotFound));

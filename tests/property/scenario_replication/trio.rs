@@ -189,7 +189,7 @@ impl Trio {
     }
 
     /// The decision as one node hears of it.
-    pub fn tell(&mut self, to: NodeId, leader: NodeId, epoch: i32, isr: &[NodeId]) {
+    pub fn notify(&mut self, to: NodeId, leader: NodeId, epoch: i32, isr: &[NodeId]) {
         let registrations =
             |(id, node): (&NodeId, &Node)| (*id, node.running.as_ref().map(|_| node.broker_epoch));
         let assignment = Assignment {
@@ -222,7 +222,7 @@ impl Trio {
     pub fn elect(&mut self, leader: NodeId, epoch: i32, isr: &[NodeId]) {
         self.partition_epoch += 1;
         for id in [ONE, TWO, THREE] {
-            self.tell(id, leader, epoch, isr);
+            self.notify(id, leader, epoch, isr);
         }
     }
 
@@ -261,14 +261,14 @@ impl Trio {
     }
 
     /// The next request of a follower, if it has one.
-    pub fn ask(&mut self, follower: NodeId) -> Option<Sent> {
+    pub fn send_request(&mut self, follower: NodeId) -> Option<Sent> {
         let now_ms = self.clock.monotonic_ms();
         let (_, _, core) = self.running(follower).core.as_mut()?;
         core.next_request(now_ms)
     }
 
     /// The leader's answer, without waiting for news.
-    pub fn answer(&mut self, follower: NodeId, leader: NodeId, sent: &Sent) -> FetchResponse {
+    pub fn response(&mut self, follower: NodeId, leader: NodeId, sent: &Sent) -> FetchResponse {
         let server = Arc::clone(&self.running(leader).server);
         let mut request = sent.request.clone();
         request.wait_ms_max = 0;
@@ -292,8 +292,8 @@ impl Trio {
         if self.node(leader).running.is_none() {
             return;
         }
-        if let Some(sent) = self.ask(follower) {
-            let response = self.answer(follower, leader, &sent);
+        if let Some(sent) = self.send_request(follower) {
+            let response = self.response(follower, leader, &sent);
             self.take(follower, &sent, response);
         }
     }
@@ -353,15 +353,15 @@ impl Trio {
         let mut offset = self.offsets(id).log_start;
         let mut found = Vec::new();
         loop {
-            let answer = partition.read_from_any(ReadRequest {
+            let response = partition.read_from_any(ReadRequest {
                 offset,
                 bytes_max: 1 << 20,
                 at_least_one: true,
                 isolation: Isolation::ReadUncommitted,
                 current_leader_epoch: LeaderEpoch::NONE,
             });
-            let Ok(answer) = answer else { return found };
-            let bytes = self.runtime.block_on(partition.load(answer.records)).expect("loads");
+            let Ok(response) = response else { return found };
+            let bytes = self.runtime.block_on(partition.load(response.records)).expect("loads");
             if bytes.is_empty() {
                 return found;
             }

@@ -1,7 +1,7 @@
 //! For every anomaly a history that has it, and nothing else that is wrong, and one much like it that is
 //! fine. Both the judge and the witness have to say so.
 
-use super::{notation, witness};
+use super::{notation, reference};
 use purlin_torture::check::check;
 use purlin_torture::{Anomaly, Bounds};
 use std::collections::BTreeSet;
@@ -707,11 +707,11 @@ const TOGETHER: &[(&[Anomaly], &str, &str)] = &[
     ),
 ];
 
-fn judged(text: &str) -> BTreeSet<Anomaly> {
+fn anomalies_of(text: &str) -> BTreeSet<Anomaly> {
     let ops = notation::parse(text);
-    let judge: BTreeSet<Anomaly> = check(&ops, Bounds::default()).counts.into_keys().collect();
-    assert_eq!(judge, witness::check(&ops), "judge and witness on\n{text}");
-    judge
+    let found: BTreeSet<Anomaly> = check(&ops, Bounds::default()).counts.into_keys().collect();
+    assert_eq!(found, reference::check(&ops), "judge and witness on\n{text}");
+    found
 }
 
 #[test]
@@ -735,9 +735,9 @@ fn a_torn_transaction_is_reported_among_many_lost_writes() {
     }
     text += "0 invoke txn send 1:21 2:1\n0 ok txn send 1:21@21 2:1@0\n\
              0 invoke txn send 2:2\n0 ok txn send 2:2@1\n1 ok poll 1:21@21 2:2@1";
-    let verdict = check(&notation::parse(&text), Bounds::default());
-    assert_eq!(verdict.counts[&Anomaly::LostWrite], 21);
-    let mut findings = verdict.findings.iter();
+    let results = check(&notation::parse(&text), Bounds::default());
+    assert_eq!(results.counts[&Anomaly::LostWrite], 21);
+    let mut findings = results.findings.iter();
     assert!(findings.any(|finding| finding.what.starts_with("torn transaction: value 1 of key 2")));
 }
 
@@ -745,13 +745,13 @@ fn a_torn_transaction_is_reported_among_many_lost_writes() {
 fn every_anomaly_is_found_and_nothing_else() {
     let mut seen = BTreeSet::new();
     for (anomaly, bad, good) in CASES {
-        assert_eq!(judged(bad), BTreeSet::from([*anomaly]), "{bad}");
-        assert_eq!(judged(good), BTreeSet::new(), "{good}");
+        assert_eq!(anomalies_of(bad), BTreeSet::from([*anomaly]), "{bad}");
+        assert_eq!(anomalies_of(good), BTreeSet::new(), "{good}");
         seen.insert(*anomaly);
     }
     for (anomalies, bad, good) in TOGETHER {
-        assert_eq!(judged(bad), anomalies.iter().copied().collect(), "{bad}");
-        assert_eq!(judged(good), BTreeSet::new(), "{good}");
+        assert_eq!(anomalies_of(bad), anomalies.iter().copied().collect(), "{bad}");
+        assert_eq!(anomalies_of(good), BTreeSet::new(), "{good}");
         seen.extend(anomalies.iter().copied());
     }
     let missing: Vec<_> = Anomaly::ALL.iter().filter(|anomaly| !seen.contains(anomaly)).collect();

@@ -3,4 +3,4 @@
 mod histories;
 mod notation;
 mod random;
-mod witness;
+mod reference;

@@ -92,10 +92,12 @@ fn action(words: &[&str]) -> Action {
             let value = (*value != "-").then(|| number(value));
             Action::Read(Register { name: (*name).to_owned(), node }, value)
         }
-        ["watermark", key] => Action::Watermark(Watermark { key: Key(number(key)), told: None }),
+        ["watermark", key] => {
+            Action::Watermark(Watermark { key: Key(number(key)), reported: None })
+        }
         ["watermark", key, epoch, offset] => {
-            let told = Some((number(epoch), number(offset)));
-            Action::Watermark(Watermark { key: Key(number(key)), told })
+            let reported = Some((number(epoch), number(offset)));
+            Action::Watermark(Watermark { key: Key(number(key)), reported })
         }
         ["txn", steps @ ..] => Action::Txn(self::steps(steps)),
         steps => Action::Steps(self::steps(steps)),

@@ -1,6 +1,6 @@
 //! Judge and witness on random histories: small ones, in which much goes wrong.
 
-use super::{notation, witness};
+use super::{notation, reference};
 use purlin_base::env::rng::Seeded;
 use purlin_torture::Bounds;
 use purlin_torture::check::check;
@@ -101,13 +101,13 @@ fn judge_and_witness_agree_on_random_histories() {
     for seed in seed..seed + HISTORIES {
         let text = history(&mut Seeded::new(seed));
         let ops = notation::parse(&text);
-        let judge: BTreeSet<_> = check(&ops, Bounds::default()).counts.into_keys().collect();
+        let found: BTreeSet<_> = check(&ops, Bounds::default()).counts.into_keys().collect();
         assert_eq!(
-            judge,
-            witness::check(&ops),
+            found,
+            reference::check(&ops),
             "PURLIN_TEST_SEED={seed}: judge and witness on\n{text}"
         );
-        met.extend(judge);
+        met.extend(found);
     }
     assert!(met.len() > 15, "only {met:?} came up");
 }

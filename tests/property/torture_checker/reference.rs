@@ -61,12 +61,12 @@ pub fn check(ops: &[Op]) -> BTreeSet<Anomaly> {
         Anomaly::Duplicate,
         pairs().any(|(one, other)| one.0 == other.0 && one.1 != other.1 && one.2 == other.2),
     );
-    let told = |name: &str, begins: bool| world.told(name, begins);
-    let is_cut_off = told("run", true) && !told("run", false);
-    let was_all_read = !told("unread", true) && !told("unreadable", true) && !is_cut_off;
+    let reported = |name: &str, begins: bool| world.reported(name, begins);
+    let is_cut_off = reported("run", true) && !reported("run", false);
+    let was_all_read = !reported("unread", true) && !reported("unreadable", true) && !is_cut_off;
     let is_lost = |send: &Send| world.is_lost(send, was_all_read);
     say(Anomaly::LostWrite, world.sends.iter().any(is_lost));
-    if was_all_read && told("run", false) {
+    if was_all_read && reported("run", false) {
         say(Anomaly::LostWrite, world.loses_what_was_read());
     }
     let unseen = |send: &Send| {
@@ -93,10 +93,10 @@ pub fn check(ops: &[Op]) -> BTreeSet<Anomaly> {
         say(anomaly, (0..world.reads.len()).any(|read| world.step_of(read) == Some(anomaly)));
     }
     let stands = |send: &Send| {
-        let mut places = known.iter().filter(|one| one.0 == send.key && one.2 == send.value);
+        let mut positions = known.iter().filter(|one| one.0 == send.key && one.2 == send.value);
         send.offset.or_else(|| {
-            let first = places.next()?.1;
-            Some(places.map(|one| one.1).fold(first, i64::min))
+            let first = positions.next()?.1;
+            Some(positions.map(|one| one.1).fold(first, i64::min))
         })
     };
     let acknowledged: Vec<Send> = world
@@ -110,8 +110,8 @@ pub fn check(ops: &[Op]) -> BTreeSet<Anomaly> {
         .filter_map(|send| Some(Send { offset: Some(stands(send)?), ..*send }))
         .collect();
     let turned = |is_same_op: bool| {
-        acknowledged.iter().enumerate().any(|(place, later)| {
-            let mut before = acknowledged[..place].iter().rev();
+        acknowledged.iter().enumerate().any(|(index, later)| {
+            let mut before = acknowledged[..index].iter().rev();
             let last = before.find(|one| one.process == later.process && one.key == later.key);
             last.is_some_and(|last| {
                 last.offset >= later.offset && (last.op == later.op) == is_same_op
@@ -130,9 +130,9 @@ pub fn check(ops: &[Op]) -> BTreeSet<Anomaly> {
 /// Each send with what became of it: the last word of its process on that value.
 fn sends(ops: &[Op]) -> Vec<Send> {
     let mut sends: Vec<Send> = Vec::new();
-    for (place, op) in ops.iter().enumerate() {
+    for (index, op) in ops.iter().enumerate() {
         for (key, value, offset) in op.steps().iter().filter_map(Step::sent) {
-            let new = Send { op: place, process: op.process, key, value, offset, kind: op.kind };
+            let new = Send { op: index, process: op.process, key, value, offset, kind: op.kind };
             let known = sends.iter().position(|one| one.key == key && one.value == value);
             match known {
                 Some(known) => {
@@ -159,7 +159,7 @@ fn reads(ops: &[Op]) -> Vec<Read> {
         for step in entry.steps() {
             let Step::Poll(rows) = step else { continue };
             for (key, rows) in rows {
-                for (place, (offset, value)) in rows.iter().enumerate() {
+                for (index, (offset, value)) in rows.iter().enumerate() {
                     reads.push(Read {
                         op,
                         process: entry.process,
@@ -167,7 +167,7 @@ fn reads(ops: &[Op]) -> Vec<Read> {
                         offset: *offset,
                         value: *value,
                         kind: entry.kind,
-                        is_first: place == 0 && !seen.contains(key),
+                        is_first: index == 0 && !seen.contains(key),
                     });
                 }
                 seen.insert(*key);
@@ -209,7 +209,7 @@ impl World<'_> {
         })
     }
 
-    fn told(&self, name: &str, begins: bool) -> bool {
+    fn reported(&self, name: &str, begins: bool) -> bool {
         let is_it = |op: &Op| matches!(&op.action, Action::Fault(fault) if fault.name == name && fault.begins == begins);
         self.ops.iter().any(is_it)
     }
@@ -221,8 +221,8 @@ impl World<'_> {
         match (send.kind, send.offset) {
             (Kind::Ok, Some(offset)) => self.reads.iter().any(|read| {
                 let known = self.known();
-                let places = known.iter().filter(|one| one.0 == read.key && one.2 == read.value);
-                read.key == send.key && places.map(|one| one.1).min() >= Some(offset)
+                let positions = known.iter().filter(|one| one.0 == read.key && one.2 == read.value);
+                read.key == send.key && positions.map(|one| one.1).min() >= Some(offset)
             }),
             (Kind::Info, _) if was_all_read && self.is_atomic(send) => {
                 let invoked = |of: &Send| {
@@ -244,12 +244,12 @@ impl World<'_> {
     }
 
     /// What is wrong with the step that a reader took to this read, if anything.
-    fn step_of(&self, place: usize) -> Option<Anomaly> {
-        let read = self.reads[place];
+    fn step_of(&self, index: usize) -> Option<Anomaly> {
+        let read = self.reads[index];
         let from = if read.is_first {
             self.stands_at(read.process, read.key, read.op)
         } else {
-            let before = self.reads[..place].iter().rev();
+            let before = self.reads[..index].iter().rev();
             before.clone().find(|one| one.key == read.key).map(|one| one.offset + 1)
         };
         let from = from?;
@@ -269,7 +269,7 @@ impl World<'_> {
     fn stands_at(&self, process: Process, key: Key, until: usize) -> Option<i64> {
         let mut at = None;
         let mut is_vague = false;
-        for (place, op) in self.ops[..until].iter().enumerate() {
+        for (index, op) in self.ops[..until].iter().enumerate() {
             if op.process != process {
                 continue;
             }
@@ -288,7 +288,7 @@ impl World<'_> {
                 (Action::Own(own), _) => (at, is_vague) = (own.from.get(&key).copied(), false),
                 (_, Kind::Ok) => {
                     let mut own =
-                        self.reads.iter().rev().filter(|one| one.op == place && one.key == key);
+                        self.reads.iter().rev().filter(|one| one.op == index && one.key == key);
                     at = own.next().map(|one| one.offset + 1).or(at);
                 }
                 _ => {}
@@ -301,25 +301,25 @@ impl World<'_> {
         // Operations: where they begin, and where they end well.
         let mut all: Vec<(usize, Option<usize>, bool)> = Vec::new();
         let mut of = vec![usize::MAX; self.ops.len()];
-        for (place, op) in self.ops.iter().enumerate() {
+        for (index, op) in self.ops.iter().enumerate() {
             let is_one = |op: &Op| matches!(op.action, Action::Steps(_) | Action::Txn(_));
             if !is_one(op) {
                 continue;
             }
-            let earlier = (0..place)
+            let earlier = (0..index)
                 .rev()
                 .find(|one| self.ops[*one].process == op.process && is_one(&self.ops[*one]));
             let opened = earlier
                 .filter(|one| op.kind != Kind::Invoke && self.ops[*one].kind == Kind::Invoke);
-            of[place] = match opened {
+            of[index] = match opened {
                 Some(opened) => of[opened],
                 None => {
-                    all.push((place, None, matches!(op.action, Action::Txn(_))));
+                    all.push((index, None, matches!(op.action, Action::Txn(_))));
                     all.len() - 1
                 }
             };
             if op.kind == Kind::Ok {
-                all[of[place]].1 = Some(place);
+                all[of[index]].1 = Some(index);
             }
         }
         let writer = |key: Key, value: u64| {
@@ -329,7 +329,7 @@ impl World<'_> {
                     .filter_map(Step::sent)
                     .any(|sent| sent.0 == key && sent.1 == value)
             };
-            self.ops.iter().position(is_it).map(|place| of[place])
+            self.ops.iter().position(is_it).map(|index| of[index])
         };
         let known = self.known();
         let mut writes = Vec::new();
@@ -423,24 +423,24 @@ impl World<'_> {
     }
 
     /// Where the operation of an entry was invoked.
-    fn invoked(&self, place: usize) -> usize {
-        let process = self.ops[place].process;
-        let mut before = (0..place).rev().filter(|one| self.ops[*one].process == process);
-        before.find(|one| self.ops[*one].kind == Kind::Invoke).unwrap_or(place)
+    fn invoked(&self, index: usize) -> usize {
+        let process = self.ops[index].process;
+        let mut before = (0..index).rev().filter(|one| self.ops[*one].process == process);
+        before.find(|one| self.ops[*one].kind == Kind::Invoke).unwrap_or(index)
     }
 
     /// What an entry says that a member has, if it says so.
-    fn own(&self, place: usize) -> Option<&Own> {
-        match &self.ops[place].action {
+    fn own(&self, index: usize) -> Option<&Own> {
+        match &self.ops[index].action {
             Action::Own(own) => Some(own),
             _ => None,
         }
     }
 
     /// The last entry before that one by which its process joined or was told what it has.
-    fn joined(&self, place: usize) -> Option<usize> {
-        let process = self.ops[place].process;
-        let mut before = (0..place).rev().filter(|one| self.ops[*one].process == process);
+    fn joined(&self, index: usize) -> Option<usize> {
+        let process = self.ops[index].process;
+        let mut before = (0..index).rev().filter(|one| self.ops[*one].process == process);
         before.find(|one| match self.ops[*one].action {
             Action::Subscribe(_) => self.ops[*one].kind == Kind::Invoke,
             Action::Own(_) => true,
@@ -449,18 +449,18 @@ impl World<'_> {
     }
 
     /// Keys that a member got by an entry, each with where it begins.
-    fn got(&self, place: usize) -> Vec<(Key, i64)> {
-        let had = self.joined(place).and_then(|joined| self.own(joined));
+    fn got(&self, index: usize) -> Vec<(Key, i64)> {
+        let had = self.joined(index).and_then(|joined| self.own(joined));
         let is_new = |key: &Key| had.is_none_or(|had| !had.from.contains_key(key));
-        let now = self.own(place).into_iter().flat_map(|own| &own.from);
+        let now = self.own(index).into_iter().flat_map(|own| &own.from);
         now.filter(|(key, _)| is_new(key)).map(|(key, from)| (*key, *from)).collect()
     }
 
     /// Whether a member reads a key that it did not have from before what had been committed: when it joined
     /// or was last told what it has, or by an owner of an earlier epoch.
-    fn begins_too_early(&self, place: usize) -> bool {
-        let Some(own) = self.own(place) else { return false };
-        let joined = self.joined(place);
+    fn begins_too_early(&self, index: usize) -> bool {
+        let Some(own) = self.own(index) else { return false };
+        let joined = self.joined(index);
         let is_binding = |at: usize, key: Key| {
             let had = matches!(self.ops[at].action, Action::Commit(_))
                 .then(|| self.joined(at).and_then(|joined| self.own(joined)))
@@ -470,14 +470,14 @@ impl World<'_> {
             });
             is_earlier || joined.is_some_and(|joined| at < joined)
         };
-        self.ops[..place].iter().enumerate().filter(|(_, op)| op.kind == Kind::Ok).any(
+        self.ops[..index].iter().enumerate().filter(|(_, op)| op.kind == Kind::Ok).any(
             |(at, op)| {
                 let (Action::Commit(of) | Action::Committed(of)) = &op.action else { return false };
                 of.group == own.group
-                    && self.got(place).into_iter().any(|(key, from)| {
+                    && self.got(index).into_iter().any(|(key, from)| {
                         of.offsets.get(&key).is_some_and(|least| from < *least)
                             && is_binding(at, key)
-                            && !self.may_come_late(place, &own.group, key, from)
+                            && !self.may_come_late(index, &own.group, key, from)
                     })
             },
         )
@@ -485,11 +485,11 @@ impl World<'_> {
 
     /// Whether a member reads a key that it did not have from behind a record, and nobody ever tried to
     /// commit that one.
-    fn begins_too_late(&self, place: usize) -> bool {
-        let Some(own) = self.own(place) else { return false };
-        self.got(place).into_iter().any(|(key, from)| {
+    fn begins_too_late(&self, index: usize) -> bool {
+        let Some(own) = self.own(index) else { return false };
+        self.got(index).into_iter().any(|(key, from)| {
             let is_tried = |offset: i64| {
-                self.ops[..place].iter().any(|op| match &op.action {
+                self.ops[..index].iter().any(|op| match &op.action {
                     Action::Commit(of) if of.group == own.group => {
                         of.offsets.get(&key).is_some_and(|tried| *tried > offset)
                     }
@@ -502,10 +502,10 @@ impl World<'_> {
     }
 
     /// Whether a commit was accepted of a member that another had followed in a key.
-    fn commits_anothers(&self, place: usize) -> bool {
-        let op = &self.ops[place];
+    fn commits_anothers(&self, index: usize) -> bool {
+        let op = &self.ops[index];
         let Action::Commit(of) = &op.action else { return false };
-        let mut before = (0..place).rev().filter(|one| self.ops[*one].process == op.process);
+        let mut before = (0..index).rev().filter(|one| self.ops[*one].process == op.process);
         let begun = before.find(|one| matches!(self.ops[*one].action, Action::Commit(_)));
         let begun = begun.filter(|one| self.ops[*one].kind == Kind::Invoke);
         let (Some(begun), Kind::Ok) = (begun, op.kind) else { return false };
@@ -521,7 +521,7 @@ impl World<'_> {
 
     /// Whether a commit of unknown fate may have taken effect after later ones: unless it was there before
     /// any greater was tried.
-    fn may_come_late(&self, place: usize, group: &str, key: Key, offset: i64) -> bool {
+    fn may_come_late(&self, index: usize, group: &str, key: Key, offset: i64) -> bool {
         let of = |op: &Op| match &op.action {
             Action::Commit(of) | Action::Committed(of) if of.group == group => {
                 of.offsets.get(&key).copied()
@@ -529,9 +529,9 @@ impl World<'_> {
             _ => None,
         };
         let is_commit = |op: &Op| matches!(op.action, Action::Commit(_));
-        let before = || self.ops[..place].iter().enumerate();
+        let before = || self.ops[..index].iter().enumerate();
         let is_unknown = before().any(|(at, op)| {
-            let mut later = self.ops[at + 1..place].iter();
+            let mut later = self.ops[at + 1..index].iter();
             is_commit(op)
                 && of(op) == Some(offset)
                 && match op.kind {
@@ -542,16 +542,17 @@ impl World<'_> {
                     _ => false,
                 }
         });
-        let told = before()
+        let reported = before()
             .find(|(_, op)| !is_commit(op) && op.kind == Kind::Ok && of(op) == Some(offset));
         let above = before().find(|(_, op)| is_commit(op) && of(op) > Some(offset));
-        let was_before = told.is_some_and(|(told, _)| above.is_none_or(|(above, _)| told < above));
+        let was_before =
+            reported.is_some_and(|(reported, _)| above.is_none_or(|(above, _)| reported < above));
         is_unknown && !was_before
     }
 
     fn groups(&self) -> BTreeSet<Anomaly> {
         let mut found = BTreeSet::new();
-        for (place, op) in self.ops.iter().enumerate() {
+        for (index, op) in self.ops.iter().enumerate() {
             match &op.action {
                 Action::Own(own) => {
                     for other in self.ops {
@@ -563,14 +564,15 @@ impl World<'_> {
                         }
                     }
                 }
-                Action::Committed(now) if op.kind == Kind::Ok && self.invoked(place) != place => {
-                    for earlier in &self.ops[..self.invoked(place)] {
+                Action::Committed(now) if op.kind == Kind::Ok && self.invoked(index) != index => {
+                    for earlier in &self.ops[..self.invoked(index)] {
                         let (Action::Commit(of) | Action::Committed(of)) = &earlier.action else {
                             continue;
                         };
                         let is_less = |(key, least): (&Key, &i64)| {
-                            now.offsets.get(key).is_none_or(|told| {
-                                told < least && !self.may_come_late(place, &of.group, *key, *told)
+                            now.offsets.get(key).is_none_or(|reported| {
+                                reported < least
+                                    && !self.may_come_late(index, &of.group, *key, *reported)
                             })
                         };
                         if earlier.kind == Kind::Ok
@@ -583,13 +585,13 @@ impl World<'_> {
                 }
                 _ => {}
             }
-            if self.begins_too_early(place) {
+            if self.begins_too_early(index) {
                 found.insert(Anomaly::CommitRegress);
             }
-            if self.begins_too_late(place) {
+            if self.begins_too_late(index) {
                 found.insert(Anomaly::PollSkip);
             }
-            if self.commits_anothers(place) {
+            if self.commits_anothers(index) {
                 found.insert(Anomaly::OwnedTwice);
             }
             let (Action::Commit(of) | Action::Committed(of)) = &op.action else { continue };
@@ -627,10 +629,10 @@ impl World<'_> {
     /// other has to come before.
     fn is_out_of_order(&self, name: &str) -> bool {
         let mut times: Vec<Touch> = Vec::new();
-        for (place, op) in self.ops.iter().enumerate() {
+        for (index, op) in self.ops.iter().enumerate() {
             match &op.action {
                 Action::Write(to, value) if to.name == name && op.kind == Kind::Invoke => {
-                    let mut later = self.ops.iter().enumerate().skip(place);
+                    let mut later = self.ops.iter().enumerate().skip(index);
                     let ended = later.find(|(_, op)| {
                         op.kind == Kind::Ok
                             && matches!(&op.action, Action::Write(to, one) if to.name == name && one == value)
@@ -638,20 +640,20 @@ impl World<'_> {
                     times.push(Touch {
                         value: Some(*value),
                         read_from: None,
-                        begun: place,
+                        begun: index,
                         ended: ended.map(|(at, _)| at),
                     });
                 }
                 Action::Read(from, value) if from.name == name && op.kind == Kind::Ok => {
                     let is_known = value.is_none_or(|value| {
-                        !matches!(self.fate(name, value, place), None | Some(Kind::Fail))
+                        !matches!(self.fate(name, value, index), None | Some(Kind::Fail))
                     });
                     if is_known {
                         times.push(Touch {
                             value: *value,
                             read_from: from.node,
-                            begun: self.invoked(place),
-                            ended: Some(place),
+                            begun: self.invoked(index),
+                            ended: Some(index),
                         });
                     }
                 }
@@ -681,13 +683,13 @@ impl World<'_> {
 
     fn registers(&self) -> BTreeSet<Anomaly> {
         let mut found = BTreeSet::new();
-        for (place, op) in self.ops.iter().enumerate().filter(|(_, op)| op.kind == Kind::Ok) {
-            let before = &self.ops[..self.invoked(place)];
+        for (index, op) in self.ops.iter().enumerate().filter(|(_, op)| op.kind == Kind::Ok) {
+            let before = &self.ops[..self.invoked(index)];
             match &op.action {
                 Action::Read(register, value) => {
                     if let Some(value) = value
                         && matches!(
-                            self.fate(&register.name, *value, place),
+                            self.fate(&register.name, *value, index),
                             None | Some(Kind::Fail)
                         )
                     {
@@ -698,13 +700,13 @@ impl World<'_> {
                     }
                 }
                 Action::Watermark(mark) => {
-                    let Some((epoch, offset)) = mark.told else { continue };
+                    let Some((epoch, offset)) = mark.reported else { continue };
                     for earlier in before {
                         let Action::Watermark(earlier) = earlier.action else { continue };
                         if earlier.key == mark.key
-                            && earlier
-                                .told
-                                .is_some_and(|(before, told)| before <= epoch && told > offset)
+                            && earlier.reported.is_some_and(|(before, reported)| {
+                                before <= epoch && reported > offset
+                            })
                         {
                             found.insert(Anomaly::WatermarkBack);
                         }
@@ -736,7 +738,8 @@ impl World<'_> {
         let limit_ns = self.ops[end].time_ns + 30_000_000_000;
         // Of what was cut off before the time is up, nothing can be said.
         let last_ns = self.ops.last().map_or(0, |op| op.time_ns);
-        let is_over = self.told("run", false) || !self.told("run", true) || last_ns > limit_ns;
+        let is_over =
+            self.reported("run", false) || !self.reported("run", true) || last_ns > limit_ns;
         for send in &self.sends {
             let serves = |op: &Op| {
                 let mut sent = op.steps().iter().filter_map(Step::sent);

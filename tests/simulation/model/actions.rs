@@ -248,7 +248,7 @@ fn may_decide(world: &World) -> bool {
 fn may_unfence(world: &World, node: &Node) -> bool {
     node.life == Life::Open
         && world.newest().unfenced(node.id).is_none()
-        && node.process.stop.as_ref().is_none_or(|stop| !stop.is_asking)
+        && node.process.stop.as_ref().is_none_or(|stop| !stop.is_querying)
 }
 
 fn has_served(world: &World, node: &Node) -> bool {
@@ -365,7 +365,7 @@ fn of_replica(world: &World, config: &Config, node: &Node, actions: &mut Vec<Act
             let epoch = follower.epoch();
             let waits = world.network.iter().any(|message| match message {
                 Message::Fetch { claim, .. } => claim.follower == id && claim.leader_epoch == epoch,
-                Message::Answer { to, epoch: of, .. } => *to == id && *of == epoch,
+                Message::FetchReply { to, epoch: of, .. } => *to == id && *of == epoch,
                 _ => false,
             });
             if !waits && (config.pace == Pace::Fine || has_news(world, node, follower)) {
@@ -396,7 +396,7 @@ fn intake(world: &World, node: &Node, replica: &replica::State) -> Intake {
 fn of_disk(world: &World, config: &Config, node: &Node, actions: &mut Vec<Action>) {
     let id = node.id;
     let is_other = world.spent.bad_node.is_some_and(|bad| bad != id);
-    if !config.has_bad_disk || world.spent.is_damaged || is_other {
+    if !config.has_bad_disk || world.spent.is_corrupt || is_other {
         return;
     }
     match &node.copy {
@@ -517,8 +517,8 @@ fn perform(world: &mut World, config: &Config, action: Action) -> bool {
             world.spent.bad_node = Some(id);
             world.node_mut(id).take_copy();
         }
-        Action::RollBack(id) => damage(world, id).roll_back(),
-        Action::LoseTail { node, kept, trace } => damage(world, node).lose_tail(kept, trace),
+        Action::RollBack(id) => corrupt_node(world, id).roll_back(),
+        Action::LoseTail { node, kept, trace } => corrupt_node(world, node).lose_tail(kept, trace),
         Action::Stop(id) => {
             world.spent.stops += 1;
             planned::begin_stop(world, id);
@@ -562,9 +562,9 @@ fn produce(world: &mut World, config: &Config, id: NodeId) {
     step(world, id, Input::Appended { end });
 }
 
-fn damage(world: &mut World, id: NodeId) -> &mut Node {
+fn corrupt_node(world: &mut World, id: NodeId) -> &mut Node {
     world.spent.bad_node = Some(id);
-    world.spent.is_damaged = true;
+    world.spent.is_corrupt = true;
     world.node_mut(id)
 }
 
@@ -583,7 +583,7 @@ fn crash(world: &mut World, config: &Config, id: NodeId, kept: usize, is_checkpo
 /// A process has ended. No answer reaches the next one, and the controller may have ended with it.
 pub fn disconnect(world: &mut World, config: &Config, id: NodeId) {
     world.network.retain(|message| match message {
-        Message::Answer { to, .. } | Message::Refused { to, .. } => *to != id,
+        Message::FetchReply { to, .. } | Message::Refused { to, .. } => *to != id,
         _ => true,
     });
     if !world.has_quorum(config) {

@@ -31,8 +31,8 @@ fn may_lose(world: &World, config: &Config) -> bool {
 }
 
 /// Whether this node's disk has been damaged. What it lacks is then the other replicas' affair.
-fn is_damaged(world: &World, id: NodeId) -> bool {
-    world.spent.is_damaged && world.spent.bad_node == Some(id)
+fn is_corrupt(world: &World, id: NodeId) -> bool {
+    world.spent.is_corrupt && world.spent.bad_node == Some(id)
 }
 
 /// A leader shows a new high watermark: what is below it counts as read and acknowledged.
@@ -43,13 +43,13 @@ pub fn committed(world: &mut World, id: NodeId, high_watermark: Offset) {
     }
     let upto = index(high_watermark).min(node.storage.records.len());
     let shown: Vec<Value> = node.storage.records[..upto].iter().map(|(_, value)| *value).collect();
-    let mut verdict = Ok(());
+    let mut result = Ok(());
     for (offset, before) in world.promises.committed.iter().enumerate().take(shown.len()) {
         let at = Offset(i64::try_from(offset).expect("small"));
-        verdict = verdict.and(catalogue::consistent_read(at, before, shown.get(offset)));
+        result = result.and(catalogue::consistent_read(at, before, shown.get(offset)));
     }
     if !world.promises.is_loss_accepted {
-        note(world, verdict);
+        note(world, result);
         if shown.len() > world.promises.committed.len() {
             world.promises.committed = shown;
         }
@@ -59,7 +59,7 @@ pub fn committed(world: &mut World, id: NodeId, high_watermark: Offset) {
 }
 
 /// A follower is about to cut what it may have known as committed.
-pub fn cut(world: &mut World, id: NodeId, to: Offset, unclean: bool) {
+pub fn truncation(world: &mut World, id: NodeId, to: Offset, unclean: bool) {
     let held = world.node(id).storage.records.len();
     let check = catalogue::check(
         Invariant::LeaderCompleteness,
@@ -174,7 +174,7 @@ fn acknowledged(world: &World) -> Check {
 
 fn completeness(world: &World, config: &Config) -> Check {
     let partition = world.partition();
-    for id in partition.isr.iter().chain(&partition.elr).filter(|id| !is_damaged(world, **id)) {
+    for id in partition.isr.iter().chain(&partition.elr).filter(|id| !is_corrupt(world, **id)) {
         let node = world.node(*id);
         if !config.write_caching {
             // What it would have after a power cut now.
@@ -192,12 +192,12 @@ fn completeness(world: &World, config: &Config) -> Check {
     // What a leader lost that is not up again is found when it is.
     if let Some(leader) = partition.leader
         && (world.node(leader).is_registered()
-            || !(config.write_caching || is_damaged(world, leader)))
+            || !(config.write_caching || is_corrupt(world, leader)))
     {
         catalogue::leader_completeness(&world.promises.committed, &image(world, leader))?;
     }
     // With a minimum of one, the damaged disk may have had the only copy.
-    if world.spent.is_damaged && world.newest().insync_min == 1 {
+    if world.spent.is_corrupt && world.newest().insync_min == 1 {
         return Ok(());
     }
     let logs: Vec<LogImage<'_, Value>> =
@@ -220,7 +220,7 @@ fn leaders(world: &World, config: &Config) -> Check {
         maximal.extend(replica.retained());
         catalogue::replication_quorum_superset(node.id, leader.isr(), &maximal, controller)?;
         if !config.write_caching && !world.promises.is_loss_accepted {
-            let intact = maximal.iter().filter(|id| !is_damaged(world, **id));
+            let intact = maximal.iter().filter(|id| !is_corrupt(world, **id));
             let flushed = intact.map(|id| (*id, world.node(*id).storage.view().flushed));
             catalogue::valid_high_watermark(node.id, replica.high_watermark(), flushed)?;
         }

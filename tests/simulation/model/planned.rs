@@ -11,7 +11,7 @@ use super::world::{Alter, PARTITION, TOPIC, World, reassignment};
 use purlin_base::types::{BrokerEpoch, NodeId};
 use purlin_metadata::state::handover::preparation::{Next, Preparation, Question, Readiness};
 use purlin_metadata::state::handover::stop::{Backlog, StopFacts, StopSequence, StopStep};
-use purlin_metadata::state::handover::{Clearance, Due, PlannedChange, Transfer};
+use purlin_metadata::state::handover::{ApprovedTransfers, Due, PlannedChange, Transfer};
 use purlin_metadata::state::{
     ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, State,
 };
@@ -65,14 +65,14 @@ pub struct Change {
     pub request: Request,
     preparation: Preparation,
     /// Set while its entry is on the way into the Raft log. Other requests wait for that.
-    pub cleared: Option<Clearance>,
+    pub cleared: Option<ApprovedTransfers>,
 }
 
 /// A node's planned stop.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Stop {
     sequence: StopSequence,
-    pub is_asking: bool,
+    pub is_querying: bool,
     collecting: Option<(Due, Preparation)>,
     is_done: bool,
 }
@@ -95,8 +95,8 @@ pub fn prepare(world: &mut World, at: usize) -> bool {
     if change.cleared.is_none() {
         let state = std::sync::Arc::clone(&world.metadata);
         let due = planned.rehearse(&state, world.index);
-        change.cleared = ask_leaders(world, &mut change.preparation, &state, &due);
-        let is_given_up = change.cleared.as_ref().is_some_and(Clearance::is_empty);
+        change.cleared = query_leaders(world, &mut change.preparation, &state, &due);
+        let is_given_up = change.cleared.as_ref().is_some_and(ApprovedTransfers::is_empty);
         world.seen.note(Sight::HandoverGivenUp, is_given_up && !due.optional.is_empty());
         // Only a clearance has to hold against failures between the check and the commit.
         if change.cleared.is_none() || !due.optional.is_empty() {
@@ -116,18 +116,18 @@ pub fn prepare(world: &mut World, at: usize) -> bool {
 }
 
 /// Makes the calls that are due. Returns the clearance once the change may be written.
-fn ask_leaders(
+fn query_leaders(
     world: &mut World,
     preparation: &mut Preparation,
     state: &State,
     due: &Due,
-) -> Option<Clearance> {
+) -> Option<ApprovedTransfers> {
     let now_ms = u64::from(world.planned_ms);
     // One round for each question, and one for the result.
     for _ in 0..3 {
         let inquiries = match preparation.next(now_ms, state, due) {
-            Next::Write(clearance) => return Some(clearance),
-            Next::Ask(inquiries) => inquiries,
+            Next::Write(approved_transfers) => return Some(approved_transfers),
+            Next::Query(inquiries) => inquiries,
         };
         for inquiry in inquiries {
             for transfer in inquiry.transfers {
@@ -184,7 +184,7 @@ pub fn begin_stop(world: &mut World, id: NodeId) {
     Shutdown::note_stop(world);
     let sequence = StopSequence::new(id, u64::from(world.planned_ms), STOP_WAIT_MS, STOP_WAIT_MS);
     world.node_mut(id).process.stop =
-        Some(Stop { sequence, is_asking: false, collecting: None, is_done: false });
+        Some(Stop { sequence, is_querying: false, collecting: None, is_done: false });
 }
 
 /// Takes the next step of a stop. Returns whether anything has changed.
@@ -205,7 +205,7 @@ pub fn go_on_stopping(world: &mut World, config: &Config, id: NodeId) -> bool {
             if due.forced.iter().any(|transfer| is_behind(world.node(transfer.leader))) {
                 return false;
             }
-            stop.is_done = ask_leaders(world, preparation, &image.state, due).is_some();
+            stop.is_done = query_leaders(world, preparation, &image.state, due).is_some();
         }
         None => hand_over(world, config, id, &mut stop),
     }
@@ -224,7 +224,7 @@ fn hand_over(world: &mut World, config: &Config, id: NodeId, stop: &mut Stop) {
         Some(Backlog { topic_id: TOPIC, partition: PARTITION, missing })
     });
     let has_quorum = world.has_quorum(config);
-    let is_heard = stop.is_asking && has_quorum;
+    let is_heard = stop.is_querying && has_quorum;
     let facts = StopFacts {
         state: &image.state,
         voters: &world.voters(config),
@@ -242,10 +242,11 @@ fn hand_over(world: &mut World, config: &Config, id: NodeId, stop: &mut Stop) {
             }
         }
         StopStep::PassOn(transfers) => {
-            let (change, clearance) = PlannedChange::passing_on(&world.metadata, &transfers);
-            world.apply_cleared(change, clearance);
+            let (change, approved_transfers) =
+                PlannedChange::passing_on(&world.metadata, &transfers);
+            world.apply_cleared(change, approved_transfers);
         }
-        StopStep::Ask => stop.is_asking = true,
+        StopStep::Query => stop.is_querying = true,
         StopStep::Collect(collection) => {
             if collection.must_announce {
                 announce_stop(world, id, &image.state);

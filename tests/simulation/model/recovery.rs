@@ -17,7 +17,7 @@ use purlin_metadata::state::{Command, ReplicasFailed};
 // The waits that the manual promises.
 pub const BRIEF_WAIT_MS: u64 = 2_000;
 const REPLICA_WAIT_MS: u64 = 20_000;
-const WITNESS_WAIT_MS: u64 = 300_000;
+const ELR_WAIT_MS: u64 = 300_000;
 
 /// The controller's choice of a leader.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -132,17 +132,17 @@ pub fn is_due(world: &World, waited_ms: u64) -> bool {
 
 /// The wait after which the controller elects, unless it waits for an operator.
 pub fn shortest_wait(world: &World) -> Option<u64> {
-    is_due(world, WITNESS_WAIT_MS).then_some(())?;
+    is_due(world, ELR_WAIT_MS).then_some(())?;
     let mut shorter = [0, BRIEF_WAIT_MS, REPLICA_WAIT_MS].into_iter();
-    Some(shorter.find(|ms| is_due(world, *ms)).unwrap_or(WITNESS_WAIT_MS))
+    Some(shorter.find(|ms| is_due(world, *ms)).unwrap_or(ELR_WAIT_MS))
 }
 
 pub fn decide(world: &mut World, waited_ms: u64) {
     let image = world.newest();
     let wait_for = |id: &NodeId| {
-        let is_witness = image.partition.elr.contains(id) && world.spent.bad_node != Some(*id);
-        if is_witness && image.insync_min > 1 {
-            WITNESS_WAIT_MS
+        let is_elr_member = image.partition.elr.contains(id) && world.spent.bad_node != Some(*id);
+        if is_elr_member && image.insync_min > 1 {
+            ELR_WAIT_MS
         } else if world.node(*id).is_registered() && image.state.is_active(*id) {
             REPLICA_WAIT_MS
         } else {
@@ -174,19 +174,19 @@ pub fn elect(world: &mut World, config: &Config, decision: Decision) {
     let risk =
         election.filter(|one| one.leader_epoch == image.partition.leader_epoch).map(|one| one.risk);
     let loses = !is_complete(world, leader);
-    let is_damaged = world.spent.is_damaged;
+    let is_corrupt = world.spent.is_corrupt;
     // Nothing can contradict a sole witness that looks intact.
     let may_be_sole = image.insync_min == 1 || world.spent.failures > 0;
-    let is_beyond_model = loses && is_damaged && may_be_sole && risk.is_none();
+    let is_beyond_model = loses && is_corrupt && may_be_sole && risk.is_none();
     let Decision { waited_ms, deserved_ms, .. } = decision;
     let owed_ms = if risk.is_some() { deserved_ms } else { deserved_ms.min(BRIEF_WAIT_MS) };
     // An earlier election may have accepted this loss, before any leader could show it.
     let is_hasty = loses && waited_ms < owed_ms && !world.promises.is_loss_accepted;
-    let patience = catalogue::check(Invariant::LeaderCompleteness, !is_hasty, || {
+    let completeness = catalogue::check(Invariant::LeaderCompleteness, !is_hasty, || {
         format!("node {leader} was elected after {waited_ms} ms, without a more complete replica")
     });
     let is_needless =
-        risk == Some(Risk::NoEligibleLog) && !is_damaged && check::keeps_eligibility(world, config);
+        risk == Some(Risk::NoEligibleLog) && !is_corrupt && check::keeps_eligibility(world, config);
     let alarm = catalogue::check(Invariant::MinIsrRecoveryQuorum, !is_needless, || {
         format!("no disk has failed, but node {leader} was elected without an eligible log")
     });
@@ -197,27 +197,27 @@ pub fn elect(world: &mut World, config: &Config, decision: Decision) {
     };
     // The disk of a node that is down may have been damaged after its report.
     let is_as_reported = world.node(leader).life != Life::Down;
-    let better = reporters.iter().find(extends).filter(|_| loses && is_damaged && is_as_reported);
+    let better = reporters.iter().find(extends).filter(|_| loses && is_corrupt && is_as_reported);
     let ranking = catalogue::check(Invariant::LeaderCompleteness, better.is_none(), || {
         format!("node {leader} was elected, although {better:?} has the same records and more")
     });
-    check::note(world, patience.and(alarm).and(ranking));
+    check::note(world, completeness.and(alarm).and(ranking));
 
     let has_commits = !world.promises.committed.is_empty();
     let was_reopened = world.node(leader).process.was_reopened;
-    let has_bad_witness = before.elr.iter().any(|id| !is_complete(world, *id));
+    let has_bad_elr_member = before.elr.iter().any(|id| !is_complete(world, *id));
     let is_resumed = world.promises.shutdown == Shutdown::Complete
         && before.leader_last_known.is_some_and(|id| world.node(id).life == Life::Down);
     world.seen.note(Sight::RecoveryElection, has_commits);
     world.seen.note(Sight::RiskRecorded, loses && risk.is_some());
-    world.seen.note(Sight::BadWitnessOutvoted, !loses && has_bad_witness);
+    world.seen.note(Sight::BadWitnessOutvoted, !loses && has_bad_elr_member);
     world.seen.note(Sight::ReopenedElected, has_commits && was_reopened);
     world.seen.note(Sight::ResumedWithoutOne, is_resumed);
 
     let promises = &mut world.promises;
     // Without a bad disk, even an unconfirmed witness has every committed record.
     promises.is_loss_accepted |=
-        is_beyond_model || risk == Some(Risk::NoEligibleLog) || (risk.is_some() && is_damaged);
+        is_beyond_model || risk == Some(Risk::NoEligibleLog) || (risk.is_some() && is_corrupt);
     if risk.is_some() || world.spent.has_faults() {
         promises.acknowledged.clear();
     }

@@ -5,12 +5,12 @@ use super::node::Life;
 use super::planned::{self, Request};
 use super::sights::Sight;
 use super::storage::{Storage, index};
-use super::world::{Alter, Image, Message, PARTITION, TOPIC, Told, World};
+use super::world::{Alter, FetchPayload, Image, Message, PARTITION, TOPIC, World};
 use super::{check, recovery};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
 use purlin_replication::replica::short::{self, Extension, News, Tallied, Tally};
-use purlin_replication::replica::{self, Effect, FetchClaim, Input, Settings, Verdict};
+use purlin_replication::replica::{self, Effect, FetchClaim, FetchValidation, Input, Settings};
 
 /// What the node makes of the metadata that it has applied.
 pub fn learn(world: &mut World, config: &Config, id: NodeId) {
@@ -60,9 +60,9 @@ fn assign(world: &mut World, image: &Image, id: NodeId) {
     let epoch = partition.leader_epoch;
     review_departures(world, id);
     let node = world.node_mut(id);
-    let is_witness = partition.replicas.len() > 1;
+    let is_replicated = partition.replicas.len() > 1;
     if let Some(replica) =
-        node.process.replica.as_mut().filter(|_| is_witness && partition.leader == Some(id))
+        node.process.replica.as_mut().filter(|_| is_replicated && partition.leader == Some(id))
     {
         let recorded = image.topic().bounds(PARTITION).commit;
         let log = &node.storage;
@@ -136,9 +136,9 @@ pub fn deliver(world: &mut World, config: &Config, message: Message) {
                 Input::Reported { follower, leader_epoch, broker_epoch, end, flushed, now_ms };
             step(world, to, report);
         }
-        Message::Answer { to, incarnation, epoch, asked, answer } => {
+        Message::FetchReply { to, incarnation, epoch, fetch_offset, reply } => {
             if world.node(to).incarnation == incarnation {
-                answered(world, to, epoch, asked, &answer);
+                on_response(world, to, epoch, fetch_offset, &reply);
             }
         }
         Message::Alter(alter) => planned::submit(world, Request::Alter(alter)),
@@ -160,12 +160,12 @@ fn fetched(world: &mut World, to: NodeId, claim: FetchClaim, flushed: Offset) {
     let is_tallied = tally(world, to, News::Fetched { claim, flushed, now_ms });
     let node = world.node(to);
     let Some(replica) = node.replica() else { return };
-    let verdict = match is_tallied {
-        true => Verdict::Serve,
-        false => replica.judge(&claim, node.storage.epoch_end(claim.last_epoch)),
+    let validation = match is_tallied {
+        true => FetchValidation::Serve,
+        false => replica.validate_fetch(&claim, node.storage.epoch_end(claim.last_epoch)),
     };
-    let told = match verdict {
-        Verdict::Serve => {
+    let payload = match validation {
+        FetchValidation::Serve => {
             let FetchClaim { follower, broker_epoch, leader_epoch, end, .. } = claim;
             let input =
                 Input::Fetched { follower, leader_epoch, broker_epoch, end, flushed, now_ms };
@@ -176,32 +176,38 @@ fn fetched(world: &mut World, to: NodeId, claim: FetchClaim, flushed: Offset) {
             let Some(replica) = node.replica() else { return };
             let from = index(end).min(node.storage.records.len());
             let records = node.storage.records[from..].to_vec();
-            Told::Records { high_watermark: replica.high_watermark(), records }
+            FetchPayload::Records { high_watermark: replica.high_watermark(), records }
         }
-        Verdict::Diverging { epoch, end } => Told::Diverging { epoch, end },
-        Verdict::OutOfRange => {
+        FetchValidation::Diverging { epoch, end } => FetchPayload::Diverging { epoch, end },
+        FetchValidation::OutOfRange => {
             let view = node.storage.view();
-            Told::OutOfRange { start: view.start, end: view.end }
+            FetchPayload::OutOfRange { start: view.start, end: view.end }
         }
         // An error changes nothing at the follower; it asks again.
         _ => return,
     };
     let incarnation = world.node(claim.follower).incarnation;
-    world.network.push(Message::Answer {
+    world.network.push(Message::FetchReply {
         to: claim.follower,
         incarnation,
         epoch: claim.leader_epoch,
-        asked: claim.end,
-        answer: told,
+        fetch_offset: claim.end,
+        reply: payload,
     });
 }
 
 /// A leader's answer reaches a follower.
-fn answered(world: &mut World, to: NodeId, epoch: LeaderEpoch, asked: Offset, told: &Told) {
+fn on_response(
+    world: &mut World,
+    to: NodeId,
+    epoch: LeaderEpoch,
+    fetch_offset: Offset,
+    payload: &FetchPayload,
+) {
     let node = world.node(to);
     let Some(replica) = node.replica() else { return };
-    if let Told::Records { high_watermark, records } = told
-        && short::continues(replica, epoch, asked, Offset::ZERO)
+    if let FetchPayload::Records { high_watermark, records } = payload
+        && short::continues(replica, epoch, fetch_offset, Offset::ZERO)
     {
         let storage = &mut world.node_mut(to).storage;
         records.iter().for_each(|(epoch, value)| storage.append(*epoch, *value));
@@ -209,12 +215,17 @@ fn answered(world: &mut World, to: NodeId, epoch: LeaderEpoch, asked: Offset, to
         let extension = Extension { end, flushed: None, high_watermark };
         return run(world, to, &[], |replica, effects| short::extend(replica, extension, effects));
     }
-    let answer = told.answer(&node.storage);
-    let records = match told {
-        Told::Records { records, .. } => records.clone(),
+    let reply = payload.reply(&node.storage);
+    let records = match payload {
+        FetchPayload::Records { records, .. } => records.clone(),
         _ => Vec::new(),
     };
-    step_with(world, to, Input::Answered { leader_epoch: epoch, asked, answer }, &records);
+    step_with(
+        world,
+        to,
+        Input::FetchResponded { leader_epoch: epoch, fetch_offset, reply },
+        &records,
+    );
 }
 
 pub fn propose(world: &mut World, from: NodeId, proposal: replica::IsrProposal) {
@@ -331,7 +342,7 @@ fn carry_out(world: &mut World, id: NodeId, effect: Effect, records: &[(LeaderEp
         Effect::ProposeIsr(proposal) => {
             propose(world, id, proposal);
         }
-        Effect::AppendAnswered => {
+        Effect::AppendFetched => {
             if records.is_empty() {
                 return;
             }
@@ -350,20 +361,20 @@ fn carry_out(world: &mut World, id: NodeId, effect: Effect, records: &[(LeaderEp
             world.network.push(Message::Report { to, claim, flushed: report.flushed });
         }
         Effect::Truncate { to, unclean } => {
-            check::cut(world, id, to, unclean);
+            check::truncation(world, id, to, unclean);
             let node = world.node_mut(id);
             node.storage.truncate(to);
             node.limit_checkpoint();
             let view = node.storage.view();
-            step(world, id, Input::Cut(view));
+            step(world, id, Input::Truncated(view));
         }
         Effect::Restart { at, unclean } => {
-            check::cut(world, id, at, unclean);
+            check::truncation(world, id, at, unclean);
             let node = world.node_mut(id);
             node.storage.truncate(Offset::ZERO);
             node.limit_checkpoint();
             let view = node.storage.view();
-            step(world, id, Input::Cut(view));
+            step(world, id, Input::Truncated(view));
         }
         Effect::RequestFlush
         | Effect::LeadershipLost

@@ -58,14 +58,14 @@ impl Storage {
     }
 
     /// The largest epoch up to the one asked for, and where it ended.
-    pub fn epoch_end(&self, asked: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        let later = self.epochs.partition_point(|(epoch, _)| *epoch <= asked);
+    pub fn epoch_end(&self, requested: LeaderEpoch) -> (LeaderEpoch, Offset) {
+        let later = self.epochs.partition_point(|(epoch, _)| *epoch <= requested);
         let before = later.checked_sub(1).map(|at| self.epochs[at]);
         match (before, self.epochs.get(later)) {
-            _ if !asked.is_known() => (LeaderEpoch::NONE, Offset::NONE),
-            (Some((epoch, _)), None) if epoch == asked => (epoch, self.end()),
+            _ if !requested.is_known() => (LeaderEpoch::NONE, Offset::NONE),
+            (Some((epoch, _)), None) if epoch == requested => (epoch, self.end()),
             (_, None) => (LeaderEpoch::NONE, Offset::NONE),
-            (None, Some((_, start))) => (asked, offset(*start)),
+            (None, Some((_, start))) => (requested, offset(*start)),
             (Some((epoch, _)), Some((_, start))) => (epoch, offset(*start)),
         }
     }

@@ -13,13 +13,13 @@ use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionEpoch,
     PartitionIndex, TimestampMs, TopicId,
 };
-use purlin_metadata::state::handover::{Clearance, PlannedChange};
+use purlin_metadata::state::handover::{ApprovedTransfers, PlannedChange};
 use purlin_metadata::state::recovery::{LogReports, Recovery};
 use purlin_metadata::state::{
     self, AdmitNode, AlterReassignments, ChangeFencing, Command, CreateTopics, Delta, Endpoint,
     FencingChange, NewTopic, Partition, Reassignment, RegisterBroker, Response, Topic, features,
 };
-use purlin_replication::replica::{Answer, FetchClaim, IsrProposal};
+use purlin_replication::replica::{FetchClaim, FetchReply, IsrProposal};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -109,12 +109,12 @@ pub enum Message {
         claim: FetchClaim,
         flushed: Offset,
     },
-    Answer {
+    FetchReply {
         to: NodeId,
         incarnation: u8,
         epoch: LeaderEpoch,
-        asked: Offset,
-        answer: Told,
+        fetch_offset: Offset,
+        reply: FetchPayload,
     },
     Report {
         to: NodeId,
@@ -137,25 +137,25 @@ pub enum Message {
 
 /// What a leader answers to a fetch.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Told {
+pub enum FetchPayload {
     Records { high_watermark: Offset, records: Vec<(LeaderEpoch, Value)> },
     Diverging { epoch: LeaderEpoch, end: Offset },
     OutOfRange { start: Offset, end: Offset },
 }
 
-impl Told {
-    pub fn answer(&self, storage: &Storage) -> Answer {
+impl FetchPayload {
+    pub fn reply(&self, storage: &Storage) -> FetchReply {
         match self {
             Self::Records { high_watermark, .. } => {
-                Answer::Records { high_watermark: *high_watermark, log_start: Offset::ZERO }
+                FetchReply::Records { high_watermark: *high_watermark, log_start: Offset::ZERO }
             }
-            Self::Diverging { epoch, end } => Answer::Diverging {
+            Self::Diverging { epoch, end } => FetchReply::Diverging {
                 epoch: *epoch,
                 end: *end,
                 log_start: Offset::ZERO,
                 local: storage.epoch_end(*epoch),
             },
-            Self::OutOfRange { start, end } => Answer::OutOfRange { start: *start, end: *end },
+            Self::OutOfRange { start, end } => FetchReply::OutOfRange { start: *start, end: *end },
         }
     }
 }
@@ -181,14 +181,14 @@ pub struct Spent {
     pub overdue: BTreeSet<NodeId>,
     /// The one node whose disk was copied or damaged.
     pub bad_node: Option<NodeId>,
-    pub is_damaged: bool,
+    pub is_corrupt: bool,
 }
 
 impl Spent {
     /// Whether a node has failed, or seemed to.
     pub fn has_faults(&self) -> bool {
         self.crashes + self.fences + self.shrinks + self.failures > 0
-            || self.is_damaged
+            || self.is_corrupt
             || self.has_timed_out
     }
 }
@@ -373,12 +373,16 @@ impl World {
     /// Applies a command for which no leader was drained.
     pub fn apply(&mut self, command: Command) -> Response {
         self.index += u64::from(matches!(command, Command::RegisterBroker(_)));
-        self.apply_cleared(command.into(), Clearance::default())
+        self.apply_cleared(command.into(), ApprovedTransfers::default())
     }
 
-    pub fn apply_cleared(&mut self, change: PlannedChange, clearance: Clearance) -> Response {
+    pub fn apply_cleared(
+        &mut self,
+        change: PlannedChange,
+        approved_transfers: ApprovedTransfers,
+    ) -> Response {
         let index = self.index;
-        self.write(|state, delta| change.apply(clearance, state, index, delta))
+        self.write(|state, delta| change.apply(approved_transfers, state, index, delta))
     }
 
     pub fn finalize(&mut self, version: MetadataVersion) {

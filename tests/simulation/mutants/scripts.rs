@@ -13,7 +13,9 @@ use purlin_base::types::{
 };
 use purlin_metadata::state::handover::PlannedChange;
 use purlin_metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
-use purlin_replication::replica::{self, Answer, Effect, Input, LogView, Settings, State, Verdict};
+use purlin_replication::replica::{
+    self, Effect, FetchReply, FetchValidation, Input, LogView, Settings, State,
+};
 use purlin_storage::{Log, LogConfig, OpenHints, Origin};
 use std::path::Path;
 use std::sync::Arc;
@@ -128,13 +130,14 @@ fn watermark_is(state: &State, wanted: i64) -> Check {
 fn old_answers_change_nothing() -> Check {
     let mut state = replica(4);
     follow(&mut state, 5);
-    let answer = Answer::Diverging {
+    let reply = FetchReply::Diverging {
         epoch: LeaderEpoch(0),
         end: Offset(1),
         log_start: Offset(0),
         local: (LeaderEpoch(0), Offset(4)),
     };
-    let stale = Input::Answered { leader_epoch: LeaderEpoch(4), asked: Offset(4), answer };
+    let stale =
+        Input::FetchResponded { leader_epoch: LeaderEpoch(4), fetch_offset: Offset(4), reply };
     let effects = replica::step(&mut state, stale);
     check(Invariant::LogMatching, effects.is_empty(), || format!("it led to {effects:?}"))
 }
@@ -151,8 +154,10 @@ fn old_fetches_count_for_nothing() -> Check {
         end: Offset(4),
         last_epoch: LeaderEpoch::NONE,
     };
-    let verdict = state.judge(&claim, (LeaderEpoch::NONE, Offset::NONE));
-    check(Invariant::LogMatching, verdict == Verdict::FencedEpoch, || format!("{verdict:?}"))
+    let validation = state.validate_fetch(&claim, (LeaderEpoch::NONE, Offset::NONE));
+    check(Invariant::LogMatching, validation == FetchValidation::FencedEpoch, || {
+        format!("{validation:?}")
+    })
 }
 
 fn old_processes_count_for_nothing() -> Check {
@@ -183,13 +188,17 @@ fn the_shorter_end_of_an_epoch_is_cut_at() -> Check {
     let mut state = replica(9);
     follow(&mut state, 5);
     let local = (LeaderEpoch(1), Offset(3));
-    let answer =
-        Answer::Diverging { epoch: LeaderEpoch(1), end: Offset(6), log_start: Offset(0), local };
+    let reply = FetchReply::Diverging {
+        epoch: LeaderEpoch(1),
+        end: Offset(6),
+        log_start: Offset(0),
+        local,
+    };
     let leader_epoch = LeaderEpoch(5);
-    let input = Input::Answered { leader_epoch, asked: Offset(9), answer };
+    let input = Input::FetchResponded { leader_epoch, fetch_offset: Offset(9), reply };
     let effects = replica::step(&mut state, input);
-    let cut = effects.iter().any(|one| matches!(one, Effect::Truncate { to: Offset(3), .. }));
-    check(Invariant::LogMatching, cut, || format!("it led to {effects:?}"))
+    let truncates = effects.iter().any(|one| matches!(one, Effect::Truncate { to: Offset(3), .. }));
+    check(Invariant::LogMatching, truncates, || format!("it led to {effects:?}"))
 }
 
 fn a_new_registration_is_unknown() -> Check {
@@ -228,7 +237,7 @@ fn only_the_leader_changes_the_isr() -> Check {
     let world = World::new(&Config::small("a script"));
     let now = world.partition().clone();
     let registered = |id: i32| world.metadata.broker(NodeId(id)).expect("registered").epoch;
-    let asks = |node: i32, broker_epoch: BrokerEpoch, leader_epoch: LeaderEpoch| {
+    let request_of = |node: i32, broker_epoch: BrokerEpoch, leader_epoch: LeaderEpoch| {
         let mut copy = world.clone();
         let isr = vec![(NodeId(node), registered(node))];
         let response = copy.apply(Command::AlterPartitions(AlterPartitions {
@@ -247,13 +256,13 @@ fn only_the_leader_changes_the_isr() -> Check {
         matches!(response, Response::AlterPartitions(results) if results[0].is_ok())
     };
     let epoch = now.leader_epoch;
-    assert!(asks(1, registered(1), epoch), "the leader itself may");
+    assert!(request_of(1, registered(1), epoch), "the leader itself may");
     let refused = |what: &str, done: bool| {
         check(Invariant::ReplicationQuorumSuperset, !done, || format!("{what} changed the ISR"))
     };
-    refused("a follower", asks(2, registered(2), epoch))?;
-    refused("an old leader", asks(1, registered(1), LeaderEpoch(epoch.0 - 1)))?;
-    refused("an old process", asks(1, BrokerEpoch(registered(1).0 - 1), epoch))
+    refused("a follower", request_of(2, registered(2), epoch))?;
+    refused("an old leader", request_of(1, registered(1), LeaderEpoch(epoch.0 - 1)))?;
+    refused("an old process", request_of(1, BrokerEpoch(registered(1).0 - 1), epoch))
 }
 
 fn members_are_who_the_leader_saw() -> Check {
@@ -335,8 +344,8 @@ fn a_move_leaves_enough_in_sync() -> Check {
         }],
     }));
     // Without a clearance, the leader would stay whatever the size of the ISR.
-    let clearance = change.rehearse(&metadata, world.index).optional.into_iter().collect();
-    world.apply_cleared(change, clearance);
+    let approved_transfers = change.rehearse(&metadata, world.index).optional.into_iter().collect();
+    world.apply_cleared(change, approved_transfers);
     let stays = world.partition().replicas.contains(&ME);
     stands("the move ended with one in sync", stays, &world)
 }

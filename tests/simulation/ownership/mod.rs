@@ -16,35 +16,35 @@ const STAGING: Scenario = Scenario {
     name: "a copy restarts beside its original",
     directories: &[&[Home], &[New]],
     neighbours: &[],
-    asked: &[],
+    requested: &[],
 };
 
 const TAKEOVER: Scenario = Scenario {
     name: "a copy may be given its original's address",
     directories: &[&[Home], &[New, Home]],
     neighbours: &[],
-    asked: &[],
+    requested: &[],
 };
 
 const ORIGINAL_DOWN: Scenario = Scenario {
     name: "only another node runs twice",
     directories: &[&[New]],
     neighbours: &[&[Peer], &[Seed]],
-    asked: &[Peer, Seed],
+    requested: &[Peer, Seed],
 };
 
 const MOVES: Scenario = Scenario {
     name: "nodes move, and swap addresses",
     directories: &[&[Home, Peer]],
     neighbours: &[&[Home, Peer]],
-    asked: &[Peer],
+    requested: &[Peer],
 };
 
 const REPLACEMENT: Scenario = Scenario {
     name: "an image replaces a dead machine, while a peer moves",
     directories: &[&[New]],
     neighbours: &[&[Peer, Seed]],
-    asked: &[Peer, Seed],
+    requested: &[Peer, Seed],
 };
 
 /// The steps of a scenario's short search.

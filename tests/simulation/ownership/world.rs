@@ -6,8 +6,8 @@
 
 use purlin_base::types::{IncarnationId, NodeId};
 use purlin_metadata::ownership::{
-    AddressRecord, CopyCheck, Decision, Holder, Presence, Probe, Process, Registrations, Round,
-    Start, Verdict,
+    AddressRecord, CopyCheck, CopyCheckOutcome, Decision, Holder, Presence, Probe, Process,
+    Registrations, Round, Start,
 };
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
@@ -38,7 +38,7 @@ pub struct Scenario {
     /// The same for node 1.
     pub neighbours: &'static [&'static [Address]],
     /// What a check asks beside the stored address. `Peer` is a stored peer, and the rest are seeds.
-    pub asked: &'static [Address],
+    pub requested: &'static [Address],
 }
 
 impl Scenario {
@@ -57,7 +57,7 @@ pub enum Action {
     /// The operator lifts the bar.
     ConfirmMove(usize),
     /// The next question of a round.
-    Ask {
+    Query {
         directory: usize,
         is_lost: bool,
     },
@@ -95,7 +95,7 @@ enum Phase {
 struct Search {
     check: CopyCheck,
     round: Round,
-    asked: usize,
+    requested: usize,
     /// Who responded in the previous round, for the model's own judgement.
     previous: BTreeSet<Process>,
 }
@@ -220,7 +220,7 @@ impl World {
             };
             actions.push(Action::Crash(directory));
             if running.search.is_some() {
-                actions.extend([false, true].map(|is_lost| Action::Ask { directory, is_lost }));
+                actions.extend([false, true].map(|is_lost| Action::Query { directory, is_lost }));
             }
             match running.phase {
                 Phase::Registering if self.requests.len() < self.directories.len() => {
@@ -253,7 +253,7 @@ impl World {
                 state.record = AddressRecord::new(state.record.stored().copied(), false);
                 state.has_seen_duplicate = false;
             }
-            Action::Ask { directory, is_lost } => self.ask(scenario, directory, is_lost),
+            Action::Query { directory, is_lost } => self.query(scenario, directory, is_lost),
             Action::Apply(directory) => self.decide(scenario, self.running(directory).placed, None),
             Action::Heartbeat(directory) => self.heartbeat(directory),
             Action::Advance { request, is_lost } => self.advance(scenario, request, is_lost),
@@ -308,7 +308,7 @@ impl World {
                     let address = addresses.find(|address| world.at(*address).is_none());
                     Action::Start { directory: 0, address: address.expect("a free address") }
                 }
-                Some(Phase::Checking) => Action::Ask { directory: 0, is_lost: false },
+                Some(Phase::Checking) => Action::Query { directory: 0, is_lost: false },
                 Some(Phase::Registering) if world.has_session => Action::ExpireSession,
                 Some(Phase::Registering) => Action::Apply(0),
                 Some(Phase::Registered { .. }) => Action::Heartbeat(0),
@@ -378,8 +378,12 @@ impl World {
             Start::Proceed => (Phase::Registering, None),
             Start::Check => {
                 let check = CopyCheck::new(process);
-                let search =
-                    Search { check, round: Round::default(), asked: 0, previous: BTreeSet::new() };
+                let search = Search {
+                    check,
+                    round: Round::default(),
+                    requested: 0,
+                    previous: BTreeSet::new(),
+                };
                 (Phase::Checking, Some(search))
             }
             Start::Refuse => {
@@ -390,10 +394,10 @@ impl World {
         state.running = Some(Running { placed: Placed { process, address }, phase, search });
     }
 
-    fn ask(&mut self, scenario: &Scenario, directory: usize, is_lost: bool) {
+    fn query(&mut self, scenario: &Scenario, directory: usize, is_lost: bool) {
         let stored = *self.directories[directory].record.stored().expect("it has registered");
-        let asked = self.running(directory).search.as_ref().expect("it searches").asked;
-        let address = scenario.asked.get(asked).copied().unwrap_or(stored);
+        let requested = self.running(directory).search.as_ref().expect("it searches").requested;
+        let address = scenario.requested.get(requested).copied().unwrap_or(stored);
         let found = self.at(address).filter(|_| !is_lost);
         let running = self.running_mut(directory);
         let own = running.placed.process;
@@ -403,25 +407,25 @@ impl World {
         } else {
             search.round.at_seeds.extend(found);
         }
-        if asked < scenario.asked.len() {
-            search.asked += 1;
+        if requested < scenario.requested.len() {
+            search.requested += 1;
             return;
         }
-        search.asked = 0;
+        search.requested = 0;
         let round = std::mem::take(&mut search.round);
         let mut others = responders(&round);
         others.remove(&own);
         let has_seen = others.iter().any(|other| other.node == NODE)
             || others.intersection(&search.previous).count() > 1;
         search.previous = others;
-        let verdict = search.check.observe(&round, false);
-        if verdict == Verdict::Clear {
+        let outcome = search.check.observe(&round, false);
+        if outcome == CopyCheckOutcome::Clear {
             running.phase = Phase::Registering;
         }
         if has_seen {
             self.note_duplicate(directory);
         }
-        if let Verdict::Duplicate(_) = verdict {
+        if let CopyCheckOutcome::Duplicate(_) = outcome {
             self.exit(scenario, directory);
         }
     }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const IN_FLIGHT_MAX: u64 = 3;
-const ANSWER_MS: i64 = 500;
+const RESPONSE_MS: i64 = 500;
 const RETRY_MS: i64 = 25;
 /// Between pipelined batches, so that a node can become the leader there.
 const SPACING_MS: i64 = 3;
@@ -40,7 +40,7 @@ struct Batch {
 
 /// What one producer sends to one partition.
 #[derive(Debug, Default)]
-struct Lane {
+struct PartitionQueue {
     next_number: u64,
     next_sequence: i32,
     window: BTreeMap<u64, Batch>,
@@ -57,20 +57,24 @@ struct Lane {
 /// One idempotent producer.
 pub struct Producer {
     id: u32,
-    lanes: Vec<Lane>,
+    queues: Vec<PartitionQueue>,
     records: u64,
 }
 
 impl Producer {
     pub fn new(id: u32, partitions: i32) -> Self {
-        Self { id, lanes: (0..partitions).map(|_| Lane::default()).collect(), records: 0 }
+        Self {
+            id,
+            queues: (0..partitions).map(|_| PartitionQueue::default()).collect(),
+            records: 0,
+        }
     }
 
     pub fn is_done(&self, batches: u64) -> bool {
-        self.lanes.iter().all(|lane| lane.next_number >= batches && lane.window.is_empty())
+        self.queues.iter().all(|queue| queue.next_number >= batches && queue.window.is_empty())
     }
 
-    fn build(&mut self, lane: usize, count: i32) {
+    fn build(&mut self, queue: usize, count: i32) {
         let first = self.records;
         let mut builder = BatchBuilder::with_capacity(Compression::None, 64);
         let mut ids = Vec::new();
@@ -82,13 +86,13 @@ impl Producer {
             ids.push((self.id, number));
         }
         self.records += ids.len() as u64;
-        let lane = &mut self.lanes[lane];
+        let queue = &mut self.queues[queue];
         let id = ProducerId(i64::from(self.id) + 1);
-        builder.set_producer(id, ProducerEpoch(0), Sequence(lane.next_sequence));
-        lane.next_sequence += count;
+        builder.set_producer(id, ProducerEpoch(0), Sequence(queue.next_sequence));
+        queue.next_sequence += count;
         let batch = Batch { bytes: builder.build(), ids, sent_at_ms: None, attempt: 0 };
-        lane.window.insert(lane.next_number, batch);
-        lane.next_number += 1;
+        queue.window.insert(queue.next_number, batch);
+        queue.next_number += 1;
     }
 }
 
@@ -143,11 +147,11 @@ impl Sim {
         topic: TopicId,
         partition: PartitionIndex,
     ) -> Option<(NodeId, LeaderEpoch)> {
-        let asked = NodeId(
+        let requested = NodeId(
             1 + i32::try_from(self.below(u64::try_from(self.plan.nodes).expect("few")))
                 .expect("few"),
         );
-        let node = self.node(asked);
+        let node = self.node(requested);
         if !node.up {
             return None;
         }
@@ -163,23 +167,23 @@ impl Sim {
 
     pub fn producer_tick(&mut self, at: usize) {
         let wanted = self.batches_wanted();
-        for lane in 0..self.producers[at].lanes.len() {
+        for queue in 0..self.producers[at].queues.len() {
             let count = 1 + i32::try_from(self.below(3)).expect("small");
             let now_ms = self.now_ms;
             let producer = &mut self.producers[at];
-            let entry = &mut producer.lanes[lane];
+            let entry = &mut producer.queues[queue];
             let late = entry
                 .window
                 .values()
-                .any(|batch| batch.sent_at_ms.is_some_and(|sent| now_ms - sent > ANSWER_MS));
+                .any(|batch| batch.sent_at_ms.is_some_and(|sent| now_ms - sent > RESPONSE_MS));
             let resend = entry.again || (late && !entry.window.is_empty());
             // Never further ahead of the oldest open batch than the broker remembers.
             let oldest = entry.window.keys().next().copied().unwrap_or(entry.next_number);
-            let room = entry.next_number - oldest < IN_FLIGHT_MAX;
-            if !resend && room && entry.next_number < wanted {
-                producer.build(lane, count);
+            let has_capacity = entry.next_number - oldest < IN_FLIGHT_MAX;
+            if !resend && has_capacity && entry.next_number < wanted {
+                producer.build(queue, count);
             }
-            self.transmit(at, lane, resend);
+            self.transmit(at, queue, resend);
         }
         if !self.producers[at].is_done(self.plan.batches_per_producer) {
             let pause = if self.calm {
@@ -192,14 +196,14 @@ impl Sim {
     }
 
     /// Sends what is new, or everything again, in order.
-    fn transmit(&mut self, at: usize, lane: usize, again: bool) {
-        let partition = i32::try_from(lane).expect("few");
+    fn transmit(&mut self, at: usize, queue: usize, again: bool) {
+        let partition = i32::try_from(queue).expect("few");
         let Some((node, epoch)) = self.leadership_seen(TOPIC, PartitionIndex(partition)) else {
             return;
         };
         let now_ms = self.now_ms;
         let connection = (node, self.node(node).boot);
-        let entry = &mut self.producers[at].lanes[lane];
+        let entry = &mut self.producers[at].queues[queue];
         if entry.leader_epoch > Some(epoch) {
             return;
         }
@@ -220,12 +224,12 @@ impl Sim {
         // A connection keeps the order.
         let sent_ms = self.now_ms + 1 + self.below(self.plan.delay_ms_max);
         for number in due {
-            let entry = &mut self.producers[at].lanes[lane];
+            let entry = &mut self.producers[at].queues[queue];
             let arrives = sent_ms.max(entry.arrives_ms + SPACING_MS);
             entry.arrives_ms = arrives;
             if !self.calm && self.rng.chance(self.plan.loss_percent) {
                 // A connection that breaks loses all that comes behind, too.
-                self.producers[at].lanes[lane].again = true;
+                self.producers[at].queues[queue].again = true;
                 return;
             }
             self.at(
@@ -244,8 +248,8 @@ impl Sim {
 
     /// A batch reaches a node.
     pub fn produce(&mut self, at: usize, node: NodeId, partition: i32, number: u64, attempt: u64) {
-        let lane = usize::try_from(partition).expect("from zero");
-        let Some(batch) = self.producers[at].lanes[lane].window.get(&number) else { return };
+        let queue = usize::try_from(partition).expect("from zero");
+        let Some(batch) = self.producers[at].queues[queue].window.get(&number) else { return };
         let bytes = batch.bytes.clone();
         let index = PartitionIndex(partition);
         let (taken, table) = (self.node(node).partition(index), self.node(node).table.clone());
@@ -278,39 +282,39 @@ impl Sim {
                 self.node_mut(node).waiting.push(waiting);
             }
             Err(error) => {
-                self.tell(|| format!("  {error}"));
+                self.trace(|| format!("  {error}"));
                 // On this code librdkafka fails for good, or changes its epoch and repeats records.
                 let is_safe = table.rejected().failed(&sent, code_of(&error))
                     != ErrorCode::OutOfOrderSequenceNumber;
-                let is_read = self.producers[at].lanes[lane].attempts == attempt;
+                let is_read = self.producers[at].queues[queue].attempts == attempt;
                 self.broken(catalogue::check(
                     catalogue::Invariant::EventuallyWritable,
                     is_safe || !is_read,
                     || format!("OutOfOrder: {error}"),
                 ));
-                self.answer(at, partition, number, attempt, Err(()));
+                self.reply(at, partition, number, attempt, Err(()));
             }
         }
         self.settle(node);
     }
 
-    pub fn answer(
+    pub fn reply(
         &mut self,
         producer: usize,
         partition: i32,
         number: u64,
         attempt: u64,
-        answer: Result<i64, ()>,
+        reply: Result<i64, ()>,
     ) {
         // A connection that breaks leaves the producer not knowing.
         let breaks = !self.calm && self.rng.chance(self.plan.loss_percent);
-        let answer = if breaks { Err(()) } else { answer };
+        let reply = if breaks { Err(()) } else { reply };
         let delay = 1 + self.below(self.plan.delay_ms_max);
-        self.after(delay, Event::Produced { producer, partition, number, attempt, answer });
+        self.after(delay, Event::Produced { producer, partition, number, attempt, reply });
     }
 
     /// Tells producers whose wait on this node is over.
-    pub fn answer_producers(&mut self, id: NodeId) {
+    pub fn reply_to_producers(&mut self, id: NodeId) {
         if self.node(id).waiting.is_empty() {
             return;
         }
@@ -325,11 +329,11 @@ impl Sim {
                     if let Err(error) = &outcome {
                         self.node(id).table.rejected().failed(&wait.sent, code_of(error));
                     }
-                    let answer = outcome.map(|()| wait.base_offset.0).map_err(|_| ());
-                    if answer.is_ok() {
+                    let reply = outcome.map(|()| wait.base_offset.0).map_err(|_| ());
+                    if reply.is_ok() {
                         self.acknowledge(&wait);
                     }
-                    self.answer(wait.producer, wait.partition.0, wait.number, wait.attempt, answer);
+                    self.reply(wait.producer, wait.partition.0, wait.number, wait.attempt, reply);
                 }
             }
         }
@@ -337,8 +341,9 @@ impl Sim {
 
     /// From here on the records are promised, whether the answer arrives or not.
     fn acknowledge(&mut self, wait: &Waiting) {
-        let lane = usize::try_from(wait.partition.0).expect("from zero");
-        let Some(batch) = self.producers[wait.producer].lanes[lane].window.get(&wait.number) else {
+        let queue = usize::try_from(wait.partition.0).expect("from zero");
+        let Some(batch) = self.producers[wait.producer].queues[queue].window.get(&wait.number)
+        else {
             return;
         };
         for (offset, id) in (wait.base_offset.0..).zip(batch.ids.clone()) {
@@ -359,17 +364,17 @@ impl Sim {
         partition: i32,
         number: u64,
         attempt: u64,
-        answer: Result<i64, ()>,
+        reply: Result<i64, ()>,
     ) {
-        let lane = &mut self.producers[at].lanes[usize::try_from(partition).expect("from zero")];
-        match answer {
+        let queue = &mut self.producers[at].queues[usize::try_from(partition).expect("from zero")];
+        match reply {
             Ok(_) => {
-                lane.window.remove(&number);
+                queue.window.remove(&number);
             }
             Err(()) => {
                 let current =
-                    lane.window.get(&number).is_some_and(|batch| batch.attempt == attempt);
-                lane.again |= current;
+                    queue.window.get(&number).is_some_and(|batch| batch.attempt == attempt);
+                queue.again |= current;
             }
         }
     }
@@ -384,19 +389,19 @@ impl Sim {
             return;
         }
         let Some(partition) = node.partition(partition) else { return };
-        let answer = partition.read(ReadRequest {
+        let reply = partition.read(ReadRequest {
             offset: self.readers[at].next,
             bytes_max: 400,
             at_least_one: true,
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: LeaderEpoch::NONE,
         });
-        let Ok(answer) = answer else { return };
-        let streamed = match &answer.records {
+        let Ok(reply) = reply else { return };
+        let streamed = match &reply.records {
             Records::Cold(plan) => plan.stream(self.readers[at].cursors.entry(leader).or_default()),
             Records::Ready(_) => None,
         };
-        let Ok(bytes) = self.runtime.block_on(partition.load(answer.records)) else { return };
+        let Ok(bytes) = self.runtime.block_on(partition.load(reply.records)) else { return };
         if let Some(streamed) = streamed {
             let agrees = bytes.starts_with(&streamed.first) || streamed.first.starts_with(&bytes);
             assert!(agrees, "a streamed read differs from a whole one");

@@ -18,7 +18,7 @@ const CUT_AT_LAST_MS: i64 = 60;
 
 impl Sim {
     pub fn fault(&mut self, kind: FaultKind) {
-        self.tell(|| format!("  fault {kind:?}"));
+        self.trace(|| format!("  fault {kind:?}"));
         let healed_after = match &kind {
             FaultKind::PowerCut { node, changes, .. } => {
                 let node = self.node_mut(NodeId(*node));
@@ -89,12 +89,12 @@ impl Sim {
                 self.back_up(NodeId(*node));
                 None
             }
-            FaultKind::Damage(damage) => {
-                self.damage(*damage, &dir_of(PartitionIndex(0)));
+            FaultKind::FileFault(file_fault) => {
+                self.inject_file_fault(*file_fault, &dir_of(PartitionIndex(0)));
                 None
             }
-            FaultKind::DamageIn { log, damage } => {
-                self.damage(*damage, &Path::new(DATA).join(log));
+            FaultKind::FileFaultIn { log, file_fault } => {
+                self.inject_file_fault(*file_fault, &Path::new(DATA).join(log));
                 None
             }
             FaultKind::Interrupt { .. }

@@ -60,7 +60,7 @@ impl Sim {
                         "partition {index}: leader {leader} has {wanted:?}, replica {replica} {found:?}"
                     ));
                 }
-                if self.damaged_files > 0
+                if self.corrupted_files > 0
                     && self.stored(*replica, index) != self.stored(leader, index)
                 {
                     return Some(format!("partition {index}: the bad replica is not repaired"));
@@ -83,11 +83,11 @@ impl Sim {
     pub fn finish(&mut self) {
         // The verdict reads the segment files, and staged batches reach them at a checkpoint.
         self.nodes.iter().flat_map(|node| &node.host).for_each(|host| host.checkpoint());
-        let verdict = self.verdict();
-        self.broken(verdict);
+        let outcome = self.outcome();
+        self.broken(outcome);
     }
 
-    fn verdict(&self) -> Check {
+    fn outcome(&self) -> Check {
         let state = self.group.newest();
         let Some(topic) = state.topic_by_id(TOPIC) else { return Ok(()) };
         let mut found = std::collections::BTreeMap::new();
@@ -114,9 +114,9 @@ impl Sim {
                 })?;
             }
         }
-        for (id, place) in &self.acknowledged {
-            check(Invariant::LeaderCompleteness, found.get(id) == Some(place), || {
-                format!("{id:?} was acknowledged at {place:?}, and is at {:?}", found.get(id))
+        for (id, position) in &self.acknowledged {
+            check(Invariant::LeaderCompleteness, found.get(id) == Some(position), || {
+                format!("{id:?} was acknowledged at {position:?}, and is at {:?}", found.get(id))
             })?;
         }
         Ok(())

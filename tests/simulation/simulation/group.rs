@@ -19,7 +19,7 @@ use purlin_metadata::liveness::{
     Beat, BrokerView, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
 use purlin_metadata::state::bounds::{self, AdvanceBounds};
-use purlin_metadata::state::handover::{Clearance, PlannedChange};
+use purlin_metadata::state::handover::{ApprovedTransfers, PlannedChange};
 use purlin_metadata::state::recovery::{self, ElectRecovered, LogReports, Recovery};
 use purlin_metadata::state::{
     self, ChangeFencing, Command, CreateTopics, Delta, Endpoint, FencingChange, NewTopic,
@@ -88,7 +88,7 @@ pub fn admission(id: NodeId) -> Command {
 fn founding_state(version: MetadataVersion) -> State {
     let mut state = State::default();
     let change = PlannedChange::from(Command::UpdateFeatures(features::finalize(version)));
-    change.apply(Clearance::default(), &mut state, 0, &mut Delta::default());
+    change.apply(ApprovedTransfers::default(), &mut state, 0, &mut Delta::default());
     assert_eq!(state.metadata_version(), version);
     state
 }
@@ -249,14 +249,18 @@ impl Sim {
     }
 
     fn apply(&mut self, command: Command) -> (state::Response, Delta) {
-        self.append(command.into(), Clearance::default())
+        self.append(command.into(), ApprovedTransfers::default())
     }
 
-    fn append(&mut self, change: PlannedChange, clearance: Clearance) -> (state::Response, Delta) {
+    fn append(
+        &mut self,
+        change: PlannedChange,
+        approved_transfers: ApprovedTransfers,
+    ) -> (state::Response, Delta) {
         let mut next = self.group.newest().clone();
         let mut delta = Delta::default();
         let index = self.group.log.len() as u64;
-        let response = change.apply(clearance, &mut next, index, &mut delta);
+        let response = change.apply(approved_transfers, &mut next, index, &mut delta);
         self.group.log.push(Entry { state: next });
         (response, delta)
     }
@@ -280,7 +284,7 @@ impl Sim {
     }
 
     /// A call of a node reaches the node that it takes for the controller.
-    pub fn asked_of(&mut self, to: NodeId, from: NodeId, boot: u32, id: u64, command: Command) {
+    pub fn requested_of(&mut self, to: NodeId, from: NodeId, boot: u32, id: u64, command: Command) {
         if self.group.controller != Some(to) {
             return;
         }
@@ -293,7 +297,7 @@ impl Sim {
     /// What the controller, or an administrator at it, proposes.
     pub fn administer(&mut self, command: Command) {
         let Some(controller) = self.group.controller else { return };
-        self.asked_of(controller, controller, 0, NO_CALL, command);
+        self.requested_of(controller, controller, 0, NO_CALL, command);
     }
 
     pub fn commit(
@@ -303,11 +307,11 @@ impl Sim {
         boot: u32,
         id: u64,
         change: PlannedChange,
-        clearance: Clearance,
+        approved_transfers: ApprovedTransfers,
     ) {
-        let (response, delta) = self.append(change, clearance);
+        let (response, delta) = self.append(change, approved_transfers);
         let index = self.group.log.len() - 1;
-        self.tell(|| format!("  entry {index}: {response:?}"));
+        self.trace(|| format!("  entry {index}: {response:?}"));
         self.replicate(controller, index);
         let deleted = delta.topics.iter().filter(|(_, it)| matches!(it, TopicChange::Deleted(_)));
         self.note_topics(deleted.map(|(id, _)| *id));
@@ -428,11 +432,11 @@ impl Sim {
         }
         let epoch = beat.broker_epoch;
         self.feed(Input::Heartbeat(beat));
-        let answer = self.group.liveness.answer(from, epoch);
+        let reply = self.group.liveness.response(from, epoch);
         let boot = self.node(from).boot;
         // A controller extends a session only while a quorum confirms its leadership.
         let lease_until_ms = if self.has_quorum(to) { sent_ms + lease_ms() } else { 0 };
-        self.send(to, from, Message::HeartbeatAnswer { boot, answer, lease_until_ms });
+        self.send(to, from, Message::BrokerHeartbeatResponse { boot, reply, lease_until_ms });
     }
 
     /// The controller's connection to a process was reset.
@@ -518,7 +522,14 @@ impl Sim {
             changes.extend(self.fencing_after(probed));
         }
         let command = Command::ChangeFencing(ChangeFencing { changes });
-        self.commit(controller, controller, 0, NO_CALL, command.into(), Clearance::default());
+        self.commit(
+            controller,
+            controller,
+            0,
+            NO_CALL,
+            command.into(),
+            ApprovedTransfers::default(),
+        );
     }
 
     /// Nodes that missed entries are sent them again.

@@ -8,7 +8,7 @@ use purlin_metadata::state::Command;
 use purlin_metadata::state::handover::preparation::{
     Inquiry, Next, Preparation, Question, Readiness,
 };
-use purlin_metadata::state::handover::{Clearance, Due, PlannedChange, Transfer};
+use purlin_metadata::state::handover::{ApprovedTransfers, Due, PlannedChange, Transfer};
 use purlin_node::simulated::readiness;
 
 /// How often the controller looks for postponed moves.
@@ -28,7 +28,7 @@ enum Progress {
     Preparing(Preparation),
     /// A postponed move, which is dropped unless a successor is ready.
     Retrying(Preparation),
-    Cleared(Clearance),
+    Cleared(ApprovedTransfers),
 }
 
 impl From<Command> for Pending {
@@ -37,7 +37,7 @@ impl From<Command> for Pending {
         let is_failover = matches!(&command, Command::ChangeFencing(fencing)
             if fencing.changes.iter().any(|change| change.fenced || !change.in_controlled_shutdown));
         let progress = if is_failover {
-            Progress::Cleared(Clearance::default())
+            Progress::Cleared(ApprovedTransfers::default())
         } else {
             Progress::Preparing(Preparation::default())
         };
@@ -53,7 +53,7 @@ impl From<Command> for Pending {
 pub enum Round {
     /// Time passes before the next, also after the last response.
     Again,
-    Write(Clearance),
+    Write(ApprovedTransfers),
     Dropped,
 }
 
@@ -66,18 +66,24 @@ impl Sim {
         }
         let is_retry = matches!(pending.progress, Progress::Retrying(_));
         let preparation = match &mut pending.progress {
-            Progress::Cleared(clearance) => return Round::Write(clearance.clone()),
+            Progress::Cleared(approved_transfers) => {
+                return Round::Write(approved_transfers.clone());
+            }
             Progress::Preparing(preparation) | Progress::Retrying(preparation) => preparation,
         };
         let index = self.group.log.len() - 1;
         let due = pending.change.rehearse(self.group.newest(), index as u64 + 1);
-        let Some(clearance) = self.inquire(controller, index, preparation, &due) else {
+        let Some(approved_transfers) = self.inquire(controller, index, preparation, &due) else {
             return Round::Again;
         };
-        if due.optional.iter().any(|transfer| !clearance.allows(transfer)) {
+        if due.optional.iter().any(|transfer| !approved_transfers.allows(transfer)) {
             self.count(Rare::LeaderStayed);
         }
-        if is_retry && clearance.is_empty() { Round::Dropped } else { Round::Write(clearance) }
+        if is_retry && approved_transfers.is_empty() {
+            Round::Dropped
+        } else {
+            Round::Write(approved_transfers)
+        }
     }
 
     /// Makes one round of calls for a caller that has applied the entry at `index`. Returns the
@@ -88,11 +94,11 @@ impl Sim {
         index: usize,
         preparation: &mut Preparation,
         due: &Due,
-    ) -> Option<Clearance> {
+    ) -> Option<ApprovedTransfers> {
         let now_ms = self.now_ms.unsigned_abs();
         let inquiries = match preparation.next(now_ms, &self.group.log[index].state, due) {
-            Next::Ask(inquiries) => inquiries,
-            Next::Write(clearance) => return Some(clearance),
+            Next::Query(inquiries) => inquiries,
+            Next::Write(approved_transfers) => return Some(approved_transfers),
         };
         for Inquiry { question, transfers, .. } in inquiries {
             for transfer in transfers {
@@ -143,8 +149,9 @@ impl Sim {
     /// A stopping leader's request travels to the controller, and may be lost.
     pub fn pass_on(&mut self, from: NodeId, transfers: &[Transfer]) {
         if self.group.controller.is_some_and(|controller| self.passes(from, controller)) {
-            let (change, clearance) = PlannedChange::passing_on(self.group.newest(), transfers);
-            self.submit(change, Progress::Cleared(clearance));
+            let (change, approved_transfers) =
+                PlannedChange::passing_on(self.group.newest(), transfers);
+            self.submit(change, Progress::Cleared(approved_transfers));
         }
     }
 

@@ -15,7 +15,7 @@ const ISOLATED_MS: i64 = 2_000;
 #[derive(Debug)]
 pub struct Leave {
     stage: Stage,
-    has_asked: bool,
+    has_requested: bool,
     has_saved: bool,
     /// Whether the controller has said that the node may stop.
     pub is_granted: bool,
@@ -32,7 +32,7 @@ enum Stage {
 
 impl Leave {
     pub fn wants_shutdown(&self) -> bool {
-        self.has_asked
+        self.has_requested
     }
 }
 
@@ -48,7 +48,7 @@ impl Sim {
             let has_saved = boot % 2 == 1;
             node.leave = Some(Leave {
                 stage,
-                has_asked: false,
+                has_requested: false,
                 has_saved,
                 is_granted: false,
                 back_after_ms,
@@ -75,7 +75,7 @@ impl Sim {
         }
         let step = self.next_step(id, &mut leave);
         let mut delay_ms = 1 + self.below(10);
-        let asks = step == StopStep::Ask;
+        let requests_stop = step == StopStep::RequestStop;
         match step {
             StopStep::Wait => {}
             StopStep::PassOn(transfers) => {
@@ -84,14 +84,14 @@ impl Sim {
                 delay_ms += self.below(self.plan.delay_ms_max * 4);
             }
             StopStep::Save => leave.has_saved = true,
-            StopStep::Ask => leave.has_asked = true,
+            StopStep::RequestStop => leave.has_requested = true,
             StopStep::Collect(collection) => {
                 let due = Due { optional: Vec::new(), forced: collection.transfers };
                 leave.stage = Stage::Collecting(Preparation::collecting(collection.within_ms), due);
             }
         }
         self.node_mut(id).leave = Some(leave);
-        if asks {
+        if requests_stop {
             self.send_heartbeat(id);
         }
         self.after(delay_ms, Event::Leave { node: id, boot });
@@ -108,7 +108,7 @@ impl Sim {
                     state,
                     voters: self.group.voters(),
                     backlogs: &backlogs,
-                    has_quorum: self.now_ms - node.answered_ms < ISOLATED_MS,
+                    has_quorum: self.now_ms - node.responded_ms < ISOLATED_MS,
                     may_stop: leave.is_granted,
                     has_saved: leave.has_saved,
                 };

@@ -28,7 +28,7 @@ use plan::{Mode, Plan};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::invariant::{EpochLeaders, Violation};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_metadata::liveness::{Beat, BeatAnswer};
+use purlin_metadata::liveness::{Beat, BeatResponse};
 use purlin_metadata::state::bounds::AdvanceBounds;
 use purlin_metadata::state::recovery::{ElectRecovered, LogReports};
 use purlin_metadata::state::{Command, Response};
@@ -74,9 +74,9 @@ pub enum Message {
     /// With the time at which it was sent.
     Heartbeat(Beat, i64),
     LogReports(LogReports),
-    HeartbeatAnswer {
+    BrokerHeartbeatResponse {
         boot: u32,
-        answer: BeatAnswer,
+        reply: BeatResponse,
         lease_until_ms: i64,
     },
     Propose {
@@ -185,7 +185,7 @@ pub enum Event {
         partition: i32,
         number: u64,
         attempt: u64,
-        answer: Result<i64, ()>,
+        reply: Result<i64, ()>,
     },
     ProducerTick {
         producer: usize,
@@ -206,7 +206,7 @@ pub enum Event {
 pub struct Outcome {
     pub violation: Option<Violation>,
     pub acknowledged: usize,
-    pub damaged_files: usize,
+    pub corrupted_files: usize,
     pub events: u64,
     pub simulated_ms: i64,
     pub counts: state::rare::Counts,
@@ -238,7 +238,7 @@ pub struct Sim {
     /// One-way cuts, counted, since they may overlap.
     pub cuts: BTreeMap<(i32, i32), u32>,
     pub calm: bool,
-    pub damaged_files: usize,
+    pub corrupted_files: usize,
     /// Records that were ever shown to a reader or acknowledged, by partition and offset.
     pub shown: BTreeMap<(i32, i64), Id>,
     /// Offsets that acknowledged records were said to have.
@@ -287,7 +287,7 @@ fn run_with(seed: u64, mode: Mode, skip: &BTreeSet<usize>, trace: Trace) -> Outc
     Outcome {
         violation: sim.violation,
         acknowledged: sim.acknowledged.len(),
-        damaged_files: sim.damaged_files,
+        corrupted_files: sim.corrupted_files,
         events: sim.events,
         simulated_ms: sim.now_ms,
         counts: sim.state.as_ref().map(state::Workload::counts).unwrap_or_default(),
@@ -318,7 +318,7 @@ impl Sim {
             state: plan.swarm.clone().map(|swarm| state::Workload::new(swarm, plan.seed)),
             cuts: BTreeMap::new(),
             calm: false,
-            damaged_files: 0,
+            corrupted_files: 0,
             shown: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -371,7 +371,7 @@ impl Sim {
         self.now_ms = at_ms;
         self.events += 1;
         self.state.iter().for_each(|workload| workload.set_time(at_ms));
-        self.tell(|| format!("{event:?}"));
+        self.trace(|| format!("{event:?}"));
         self.happen(event);
         self.heed_model();
         true
@@ -396,7 +396,7 @@ impl Sim {
     }
 
     /// Adds to the trace, where there is one: writing it takes longer than the run itself.
-    pub fn tell(&mut self, line: impl FnOnce() -> String) {
+    pub fn trace(&mut self, line: impl FnOnce() -> String) {
         match &mut self.trace {
             Trace::Off => {}
             Trace::Kept(trace) => drop(writeln!(trace, "{} {}", self.now_ms, line())),
@@ -408,7 +408,7 @@ impl Sim {
         if let Err(violation) = check
             && self.violation.is_none()
         {
-            self.tell(|| violation.to_string());
+            self.trace(|| violation.to_string());
             self.violation = Some(violation);
         }
     }
@@ -432,14 +432,14 @@ impl Sim {
         }
         let delay = 1 + self.below(self.plan.delay_ms_max);
         // A connection answers once; what asks may be sent again by who gets no answer.
-        let asks = matches!(
+        let is_request = matches!(
             message,
             Message::Fetch { .. }
                 | Message::Report { .. }
                 | Message::Heartbeat(..)
                 | Message::LogReports(_)
         );
-        if asks && !self.calm && self.rng.chance(self.plan.repeat_percent) {
+        if is_request && !self.calm && self.rng.chance(self.plan.repeat_percent) {
             let later = delay + self.below(self.plan.delay_ms_max * 4 + 1);
             self.after(later, Event::Arrive { from, to, message: message.clone() });
         }
@@ -484,8 +484,8 @@ impl Sim {
             Event::Commit { controller, term, .. } if !self.can_commit(controller, term) => {}
             Event::Commit { controller, term, from, boot, id, mut pending } => {
                 match self.prepare(controller, &mut pending) {
-                    handover::Round::Write(clearance) => {
-                        self.commit(controller, from, boot, id, pending.change, clearance);
+                    handover::Round::Write(approved_transfers) => {
+                        self.commit(controller, from, boot, id, pending.change, approved_transfers);
                     }
                     handover::Round::Again => {
                         let delay = 2 + self.below(self.plan.delay_ms_max * 2);
@@ -512,11 +512,11 @@ impl Sim {
                 if self.node(node).up && self.node(node).boot == boot {
                     self.produce(producer, node, partition, number, attempt);
                 } else {
-                    self.answer(producer, partition, number, attempt, Err(()));
+                    self.reply(producer, partition, number, attempt, Err(()));
                 }
             }
-            Event::Produced { producer, partition, number, attempt, answer } => {
-                self.produced(producer, partition, number, attempt, answer);
+            Event::Produced { producer, partition, number, attempt, reply } => {
+                self.produced(producer, partition, number, attempt, reply);
             }
             Event::ProducerTick { producer } => self.producer_tick(producer),
             Event::ReaderTick { reader } => self.reader_tick(reader),

@@ -39,7 +39,7 @@ pub const WALL_MS: i64 = 1_700_000_000_000;
 
 /// A proposal that is under way.
 #[derive(Debug, Clone)]
-pub enum Asked {
+pub enum PendingRequest {
     Register,
     Host,
 }
@@ -60,7 +60,7 @@ pub struct Node {
     /// Until then the controller cannot have fenced this process.
     pub lease_until_ms: i64,
     /// When a controller with a quorum last responded.
-    pub answered_ms: i64,
+    pub responded_ms: i64,
     pub leave: Option<Leave>,
     /// Power losses that wait for background work, each after so many changes to the disk.
     pub interrupts: Vec<(Work, u64)>,
@@ -88,8 +88,8 @@ pub struct Node {
     pub applied: usize,
     pub slow_until_ms: i64,
     pub waiting: Vec<Waiting>,
-    asked: BTreeMap<u64, Asked>,
-    answered: Vec<(u64, usize, Response)>,
+    requested: BTreeMap<u64, PendingRequest>,
+    responded: Vec<(u64, usize, Response)>,
     next_call: u64,
     pub wakes_at_ms: Option<i64>,
     flush_due: bool,
@@ -128,7 +128,7 @@ impl Node {
             host: None,
             process: None,
             lease_until_ms: 0,
-            answered_ms: 0,
+            responded_ms: 0,
             leave: None,
             interrupts: Vec::new(),
             ready: false,
@@ -149,8 +149,8 @@ impl Node {
             applied: 0,
             slow_until_ms: 0,
             waiting: Vec::new(),
-            asked: BTreeMap::new(),
-            answered: Vec::new(),
+            requested: BTreeMap::new(),
+            responded: Vec::new(),
             next_call: 0,
             wakes_at_ms: None,
             flush_due: false,
@@ -284,8 +284,8 @@ impl Sim {
         node.lease_until_ms = 0;
         node.host = None;
         node.ready = false;
-        node.asked.clear();
-        node.answered.clear();
+        node.requested.clear();
+        node.responded.clear();
         node.wakes_at_ms = None;
         node.flush_due = false;
         node.power_ends = None;
@@ -297,19 +297,20 @@ impl Sim {
 
     fn register(&mut self, id: NodeId) {
         let node = self.node(id);
-        let waits = node.asked.values().any(|asked| matches!(asked, Asked::Register));
+        let waits =
+            node.requested.values().any(|requested| matches!(requested, PendingRequest::Register));
         if waits || !node.up {
             return;
         }
         let command = super::group::registration(node.id, node.incarnation(), node.clean);
-        self.propose(id, command, Asked::Register);
+        self.propose(id, command, PendingRequest::Register);
     }
 
-    fn propose(&mut self, id: NodeId, command: Command, asked: Asked) {
+    fn propose(&mut self, id: NodeId, command: Command, requested: PendingRequest) {
         let node = self.node_mut(id);
         node.next_call += 1;
         let (call, boot) = (node.next_call, node.boot);
-        node.asked.insert(call, asked);
+        node.requested.insert(call, requested);
         if let Some(controller) = self.group.controller {
             let message = Message::Propose { boot, id: call, command: Box::new(command) };
             self.send(id, controller, message);
@@ -322,9 +323,9 @@ impl Sim {
         if !node.up || node.boot != boot {
             return;
         }
-        match node.asked.remove(&call) {
-            Some(Asked::Host) => node.host.as_mut().expect("it proposed").proposed(None),
-            Some(Asked::Register) => self.register(id),
+        match node.requested.remove(&call) {
+            Some(PendingRequest::Host) => node.host.as_mut().expect("it proposed").proposed(None),
+            Some(PendingRequest::Register) => self.register(id),
             None => return,
         }
         self.settle(id);
@@ -332,8 +333,8 @@ impl Sim {
 
     fn proposed(&mut self, id: NodeId, call: u64, response: Response) {
         let node = self.node_mut(id);
-        match (node.asked.remove(&call), response) {
-            (Some(Asked::Register), Response::RegisterBroker(Ok(epoch))) => {
+        match (node.requested.remove(&call), response) {
+            (Some(PendingRequest::Register), Response::RegisterBroker(Ok(epoch))) => {
                 node.broker_epoch = Some(epoch);
                 node.host.iter_mut().for_each(|host| host.set_broker_epoch(epoch));
                 for core in node.cores.values_mut() {
@@ -341,7 +342,7 @@ impl Sim {
                 }
                 self.reconcile(id);
             }
-            (Some(Asked::Host), response) => {
+            (Some(PendingRequest::Host), response) => {
                 node.host.as_mut().expect("it proposed").proposed(Some(response))
             }
             _ => {}
@@ -419,12 +420,12 @@ impl Sim {
         node.applied = upto;
         self.reconcile(id);
         let node = self.node_mut(id);
-        let ready: Vec<_> = std::mem::take(&mut node.answered);
+        let ready: Vec<_> = std::mem::take(&mut node.responded);
         for (call, index, response) in ready {
             if index <= self.node(id).applied {
                 self.proposed(id, call, response);
             } else {
-                self.node_mut(id).answered.push((call, index, response));
+                self.node_mut(id).responded.push((call, index, response));
             }
         }
         self.settle(id);
@@ -510,22 +511,24 @@ impl Sim {
             }
             Message::Heartbeat(beat, sent_ms) => self.heartbeat(to, from, beat, sent_ms),
             Message::LogReports(reports) => self.logs_reported(to, reports),
-            Message::HeartbeatAnswer { boot, answer, lease_until_ms } => {
+            Message::BrokerHeartbeatResponse { boot, reply, lease_until_ms } => {
                 if node.boot == boot {
                     let extended = node.lease_until_ms.max(lease_until_ms);
-                    node.lease_until_ms = if answer.fenced { 0 } else { extended };
+                    node.lease_until_ms = if reply.fenced { 0 } else { extended };
                     if lease_until_ms > 0 {
-                        node.answered_ms = now_ms;
+                        node.responded_ms = now_ms;
                         node.leave
                             .iter_mut()
-                            .for_each(|it| it.is_granted |= answer.shutdown_granted);
+                            .for_each(|it| it.is_granted |= reply.shutdown_granted);
                     }
                 }
-                if node.boot == boot && answer.unknown && node.asked.is_empty() {
+                if node.boot == boot && reply.unknown && node.requested.is_empty() {
                     node.broker_epoch = None;
                 }
             }
-            Message::Propose { boot, id, command } => self.asked_of(to, from, boot, id, *command),
+            Message::Propose { boot, id, command } => {
+                self.requested_of(to, from, boot, id, *command)
+            }
             Message::Proposed { boot, id, outcome } => {
                 if node.boot == boot
                     && let Some((index, response)) = outcome
@@ -533,7 +536,7 @@ impl Sim {
                     if index <= node.applied {
                         self.proposed(to, id, *response);
                     } else {
-                        node.answered.push((id, index, *response));
+                        node.responded.push((id, index, *response));
                     }
                 }
             }
@@ -607,7 +610,7 @@ impl Sim {
             return;
         }
         self.carry_notes(id);
-        self.answer_producers(id);
+        self.reply_to_producers(id);
         self.serve(id);
         self.fetch(id);
         self.watch(id);
@@ -624,26 +627,27 @@ impl Sim {
         let node = self.node_mut(id);
         let Some(broker_epoch) = node.broker_epoch else { return };
         node.direct_fetchers(broker_epoch);
-        let busy = node.asked.values().any(|asked| matches!(asked, Asked::Host));
+        let busy =
+            node.requested.values().any(|requested| matches!(requested, PendingRequest::Host));
         if !busy && let Some(command) = node.host.as_mut().and_then(Host::proposal) {
-            self.propose(id, command, Asked::Host);
+            self.propose(id, command, PendingRequest::Host);
         }
     }
 
     fn serve(&mut self, id: NodeId) {
         let node = self.node_mut(id);
         let server = Arc::clone(&node.server);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut open = Vec::new();
         for (from, core, sent, fetching) in std::mem::take(&mut node.fetching) {
             match server.poll(&fetching) {
-                Some(response) => answers.push((from, core, sent, response)),
+                Some(response) => responses.push((from, core, sent, response)),
                 None => open.push((from, core, sent, fetching)),
             }
         }
         let until = open.iter().map(|(.., fetching)| fetching.deadline_ms()).min();
         node.fetching = open;
-        for (from, core, sent, response) in answers {
+        for (from, core, sent, response) in responses {
             self.send(id, from, Message::Fetched { core, id: sent, response });
         }
         if let Some(until) = until {
@@ -712,7 +716,7 @@ impl Sim {
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: LeaderEpoch::NONE,
         };
-        match partition.read(request).map(|answer| answer.records) {
+        match partition.read(request).map(|reply| reply.records) {
             Ok(Records::Ready(bytes)) => {
                 BatchIter::new(&bytes).flatten().all(|(header, _)| !header.is_control())
             }

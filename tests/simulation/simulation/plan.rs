@@ -3,7 +3,7 @@
 
 use super::state::routine::chores::Chore;
 use super::state::swarm::{Focus, Swarm, Work};
-use super::storage::Damage;
+use super::storage::FileFault;
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::version::MetadataVersion;
 
@@ -19,7 +19,7 @@ pub enum Mode {
     /// Storage faults on one node, among crashes and network faults of all.
     BadNode,
     /// One storage fault under load, with node 1 as the leader.
-    One(Damage),
+    One(FileFault),
     /// A random subset of all features and faults, judged by the reference model.
     State(Focus),
 }
@@ -61,7 +61,7 @@ pub enum FaultKind {
     /// The disk is copied, for a later rollback.
     Backup { node: i32 },
     /// Files are corrupted, deleted or rolled back.
-    Damage(Damage),
+    FileFault(FileFault),
     /// The disk takes no more bytes for a while.
     DiskFull { node: i32, for_ms: i64 },
     /// The controller steps down.
@@ -74,8 +74,8 @@ pub enum FaultKind {
     PreferredLeaders,
     /// The wall clock of a node jumps.
     ClockJump { node: i32, by_ms: i64 },
-    /// As `Damage`, in the partition directory of this name.
-    DamageIn { log: String, damage: Damage },
+    /// As `FileFault`, in the partition directory of this name.
+    FileFaultIn { log: String, file_fault: FileFault },
     /// The node loses power after so many changes to its disk in its next work of this kind.
     Interrupt { node: i32, work: Work, changes: u64 },
     /// As `Reassign`, for any topic.
@@ -164,11 +164,11 @@ impl Plan {
             }
             Mode::State(focus) => plan.draw_state(&mut rng, focus),
             Mode::BadNode => plan.draw_bad_node(&mut rng),
-            Mode::One(damage) => {
-                plan.set_bad_node(damage.node, 300);
+            Mode::One(file_fault) => {
+                plan.set_bad_node(file_fault.node, 300);
                 (plan.nodes, plan.partitions, plan.loss_percent) = (3, 1, 0);
                 (plan.producers, plan.batches_per_producer, plan.calm_from_ms) = (2, 12, 1_200);
-                plan.faults.push(Fault { at_ms: 800, kind: FaultKind::Damage(damage) });
+                plan.faults.push(Fault { at_ms: 800, kind: FaultKind::FileFault(file_fault) });
             }
             Mode::Mixed => {
                 for _ in 0..1 + rng.below(6) {
@@ -210,11 +210,11 @@ impl Plan {
     fn draw_bad_node(&mut self, rng: &mut Seeded) {
         let node = 1 + small(rng.below(3));
         self.set_bad_node(node, big(rng.below(700)));
-        let all = Damage::all(node);
+        let all = FileFault::all(node);
         for _ in 0..1 + rng.below(2) {
-            let damage = all[usize::try_from(rng.below(all.len() as u64)).expect("few")];
+            let file_fault = all[usize::try_from(rng.below(all.len() as u64)).expect("few")];
             let at_ms = 300 + big(rng.below(1_500));
-            self.faults.push(Fault { at_ms, kind: FaultKind::Damage(damage) });
+            self.faults.push(Fault { at_ms, kind: FaultKind::FileFault(file_fault) });
         }
         for _ in 0..rng.below(4) {
             let kind = match self.draw_fault(rng) {

@@ -62,14 +62,14 @@ pub enum Moment {
 
 /// One storage fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Damage {
+pub struct FileFault {
     pub node: i32,
     pub target: Target,
     pub harm: Harm,
     pub moment: Moment,
 }
 
-impl Damage {
+impl FileFault {
     /// Every combination on one node.
     pub fn all(node: i32) -> Vec<Self> {
         use {Harm::*, Moment::*, Target::*};
@@ -194,12 +194,12 @@ impl Sim {
         }
     }
 
-    pub fn damage(&mut self, damage: Damage, partition: &Path) {
-        let bad = NodeId(damage.node);
+    pub fn inject_file_fault(&mut self, file_fault: FileFault, partition: &Path) {
+        let bad = NodeId(file_fault.node);
         for id in (1..=self.plan.nodes).map(NodeId) {
             let back_after_ms = 20 + self.below(300);
             let node = self.node_mut(id);
-            match damage.moment {
+            match file_fault.moment {
                 _ if !node.up => {}
                 _ if node.power_ends.is_some() => self.lose_power(id, back_after_ms),
                 Moment::QuickRestart if id == bad => self.kill(id, 1),
@@ -212,13 +212,13 @@ impl Sim {
                 Moment::KillDuringBoot => self.lose_power(id, back_after_ms),
             }
         }
-        if damage.moment == Moment::KillDuringBoot {
+        if file_fault.moment == Moment::KillDuringBoot {
             self.node_mut(bad).boot_changes_max = Some(self.rng.below(60));
         }
-        self.harm(bad, damage, partition);
+        self.harm(bad, file_fault, partition);
     }
 
-    fn harm(&mut self, id: NodeId, Damage { target, harm, .. }: Damage, dir: &Path) {
+    fn harm(&mut self, id: NodeId, FileFault { target, harm, .. }: FileFault, dir: &Path) {
         let disk = self.node(id).disk.clone();
         let backup = self.node(id).backup.clone().unwrap_or_default();
         let is_random = matches!(target, Target::AnyFile | Target::AnyKind);
@@ -250,7 +250,7 @@ impl Sim {
                 Harm::OlderVersion => read_small(&backup, &path).ok().flatten(),
                 _ if used == 0 => continue,
                 Harm::BadSector => {
-                    self.tell(|| format!("  {harm:?} in {} at byte {at}", path.display()));
+                    self.trace(|| format!("  {harm:?} in {} at byte {at}", path.display()));
                     disk.make_unreadable(&path, at as u64);
                     self.count(Rare::FileDamaged);
                     continue;
@@ -265,12 +265,12 @@ impl Sim {
                 }
                 Harm::Truncation => Some(bytes[..at].to_vec()),
             };
-            self.tell(|| format!("  {harm:?} of {} at byte {at} of {used}", path.display()));
+            self.trace(|| format!("  {harm:?} of {} at byte {at} of {used}", path.display()));
             // A sync that was set to fail may hit this write instead.
             let stored = store(&disk, &path, bytes);
             assert!(stored.is_ok() || self.state.is_some(), "{stored:?}");
             self.count(if harm == Harm::OlderVersion { Rare::OldCopy } else { Rare::FileDamaged });
-            self.damaged_files += 1;
+            self.corrupted_files += 1;
         }
         if whole && harm == Harm::Deletion && disk.exists(dir).expect("the disk works") {
             disk.remove_dir_all(dir).expect("the disk works");
@@ -291,7 +291,7 @@ impl Sim {
                 peers.find_map(|peer| peer.partition(index)?.read_range(request).ok())
             });
             if let Err(error) = scrubbed.and(repaired) {
-                self.tell(|| format!("  node {id}: {error}"));
+                self.trace(|| format!("  node {id}: {error}"));
             }
         }
     }

@@ -38,9 +38,9 @@ impl ClientContext for Deliveries {
 impl ProducerContext for Deliveries {
     type DeliveryOpaque = Box<usize>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, place: Self::DeliveryOpaque) {
+    fn delivery(&self, result: &DeliveryResult<'_>, index: Self::DeliveryOpaque) {
         let offset = result.as_ref().map(|message| message.offset());
-        self.0.resolve(*place, offset.map_err(|(error, _)| error.to_string()));
+        self.0.resolve(*index, offset.map_err(|(error, _)| error.to_string()));
     }
 }
 
@@ -66,8 +66,8 @@ fn produce(bootstrap: &str, shared: &Arc<Shared>, plan: &Plan) {
     }
     let producer: ThreadedProducer<Deliveries> =
         config.create_with_context(Deliveries(Arc::clone(shared))).expect("a producer");
-    send_by_plan(shared, plan, |partition, id, place| {
-        hand_over(&producer, plan, partition, id, place, shared);
+    send_by_plan(shared, plan, |partition, id, index| {
+        hand_over(&producer, plan, partition, id, index, shared);
     });
     if shared.abandon.load(Ordering::SeqCst) {
         return;
@@ -84,11 +84,11 @@ fn hand_over(
     plan: &Plan,
     partition: i32,
     id: Id,
-    place: usize,
+    index: usize,
     shared: &Shared,
 ) {
     let value = value_of(id, plan.value_bytes);
-    let mut record = BaseRecord::<(), str, _>::with_opaque_to(&plan.topic, Box::new(place))
+    let mut record = BaseRecord::<(), str, _>::with_opaque_to(&plan.topic, Box::new(index))
         .partition(partition)
         .payload(value.as_str());
     loop {
@@ -102,7 +102,7 @@ fn hand_over(
             }
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {
                 // The load has ended before this record, its last, was sent.
-                whole(&shared.sent).truncate(place);
+                whole(&shared.sent).truncate(index);
                 return;
             }
             Err((error, _)) => panic!("librdkafka refuses record {id}: {error}"),

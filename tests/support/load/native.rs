@@ -52,14 +52,14 @@ fn produce(bootstrap: &str, shared: &Arc<Shared>, plan: &Plan) {
     let producer = runtime.block_on(Producer::start(cluster, options)).expect("a producer");
     let topic: Arc<str> = plan.topic.as_str().into();
     let mut in_flight = JoinSet::new();
-    send_by_plan(shared, plan, |partition, id, place| {
+    send_by_plan(shared, plan, |partition, id, index| {
         let mut record = ProducerRecord::new(Arc::clone(&topic), value_of(id, plan.value_bytes));
         record.partition = Some(partition);
         let delivery = runtime.block_on(producer.send(record)).expect("the record is accepted");
         let shared = Arc::clone(shared);
         let resolve = async move {
             let offset = delivery.wait().await.map(|stored| stored.offset.0);
-            shared.resolve(place, offset.map_err(|error| error.to_string()));
+            shared.resolve(index, offset.map_err(|error| error.to_string()));
         };
         in_flight.spawn_on(resolve, runtime.handle());
         while in_flight.try_join_next().is_some() {}

@@ -54,10 +54,10 @@ impl Table {
         request: &R,
         rights: &[Right<'_>],
     ) {
-        let mut stranger = Client::connect(node());
-        stranger.send(request, *versions.end());
+        let mut unauthorized = Client::connect(node());
+        unauthorized.send(request, *versions.end());
         assert_eq!(
-            stranger.is_closed(),
+            unauthorized.is_closed(),
             R::KEY != ApiKey::ApiVersions,
             "{} without a login",
             R::KEY

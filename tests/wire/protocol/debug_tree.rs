@@ -62,9 +62,9 @@ pub fn assert_same(ours: &Tree, theirs: &Tree, path: &str) {
             let mut theirs = Vec::from_iter(theirs);
             for (name, value) in ours.iter().filter(|(name, _)| !OURS_ALONE.contains(&&**name)) {
                 let is_same = |other: &str| other == name || RENAMED.contains(&(name, other));
-                let place = theirs.iter().position(|(other, _)| is_same(other));
-                let place = place.unwrap_or_else(|| panic!("{path}.{name} is ours alone"));
-                assert_same(value, &theirs.remove(place).1, &format!("{path}.{name}"));
+                let position = theirs.iter().position(|(other, _)| is_same(other));
+                let position = position.unwrap_or_else(|| panic!("{path}.{name} is ours alone"));
+                assert_same(value, &theirs.remove(position).1, &format!("{path}.{name}"));
             }
             for (name, _) in theirs {
                 assert!(WITNESS_ALONE.contains(&&**name), "{path}.{name} is the witness's alone");

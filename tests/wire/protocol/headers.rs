@@ -99,12 +99,12 @@ fn trap_1_versions_api_versions_above_our_max() {
     let header = RequestHeader::decode(&mut reader).expect("a header");
     assert_eq!((header.api_key, header.api_version), (ApiKey::ApiVersions, 99));
     assert_eq!((header.correlation_id, header.client_id.as_deref()), (5, Some("me")));
-    let answer = ApiVersionsResponse {
+    let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
         api_keys: vec![ApiVersion { api_key: 18, max_version: 4, ..ApiVersion::default() }],
         ..ApiVersionsResponse::default()
     };
-    let frame = encode_response::<ApiVersionsRequest>(&answer, 0, 5).concat();
+    let frame = encode_response::<ApiVersionsRequest>(&response, 0, 5).concat();
     assert_eq!(
         frame,
         [0, 0, 0, 16, 0, 0, 0, 5, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4],

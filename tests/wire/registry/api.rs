@@ -173,8 +173,8 @@ fn scenario_08_a_transitive_level_checks_every_undeleted_version() {
     assert_eq!(check("s08-new/versions/latest").ok(), json!({ "is_compatible": true }));
     assert_eq!(check("s08-all/versions/1").ok(), json!({ "is_compatible": false }));
     check("s08-all/versions/9").fails(40402);
-    let verdict = check("s08-all/versions?verbose=true").ok();
-    assert!(verdict["messages"][0].as_str().unwrap().starts_with("version 1: "), "{verdict}");
+    let result = check("s08-all/versions?verbose=true").ok();
+    assert!(result["messages"][0].as_str().unwrap().starts_with("version 1: "), "{result}");
     assert!(rest.register("s08-all", &third).fails(40901).contains("version 1"));
     rest.delete("/subjects/s08-all/versions/1").ok();
     assert_eq!(rest.register("s08-all", &third).ok()["version"], 3);

@@ -9,7 +9,7 @@ use crate::harness::{Client, TestNode};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use purlin_base::protocol::messages::describe_acls::DescribeAclsRequest;
-use rest::{Answer, Rest};
+use rest::{Rest, RestResponse};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::OnceLock;
@@ -17,8 +17,8 @@ use std::sync::OnceLock;
 const SETTINGS: [(&str, &str); 2] =
     [("purlin.schema.registry.listener", "127.0.0.1:0"), ("log.cleaner.backoff.ms", "50")];
 
-fn through_kafka(node: SocketAddr, line: &str, body: &Value) -> Answer {
-    rest::answer_in(&Client::connect(node).call(&rest::tunnelled(line, body), 1))
+fn through_kafka(node: SocketAddr, line: &str, body: &Value) -> RestResponse {
+    rest::response_in(&Client::connect(node).call(&rest::tunnelled(line, body), 1))
 }
 
 fn rest_of(node: SocketAddr) -> Rest {

@@ -64,12 +64,12 @@ fn scenario_07_a_session_ends_with_the_connection_that_opened_it() {
 
     // The end of another member's session shows when the node has seen the old connection close.
     queue.fill(1, 1);
-    let mut witness =
+    let mut bystander =
         queue.member_on(std::mem::replace(&mut bob.client, Client::connect(node().0)));
-    assert_eq!(witness.fetch(1), [(2..3, 1)]);
+    assert_eq!(bystander.fetch(1), [(2..3, 1)]);
     bob.epoch = 0;
     assert_eq!(bob.poll(9), []);
-    drop(witness);
+    drop(bystander);
     assert_eq!(bob.fetch(9), [(2..3, 2)]);
     bob.ack(0..1, ACCEPT);
 

@@ -160,10 +160,12 @@ fn a_new_coordinator_doubts_a_late_copy_only_in_the_transaction_that_it_inherits
     let mut cluster = TestCluster::start();
     let topic = cluster.known_topic(1, "late");
     let group = Group { id: fresh_name("group").into(), topic, member: (Str::EMPTY, -1, None) };
-    let place = |kind, id: &Str| coordinator(&mut cluster.client(1), kind, id).node_id.0;
-    let first = place(0, &group.id);
-    let id = eventually(|| Some(Str::from(fresh_name("id"))).filter(|id| place(1, id) != first));
-    let mut session = Session::new(cluster.client(place(1, &id)), id, 600_000);
+    let coordinator_of = |kind, id: &Str| coordinator(&mut cluster.client(1), kind, id).node_id.0;
+    let first = coordinator_of(0, &group.id);
+    let id = eventually(|| {
+        Some(Str::from(fresh_name("id"))).filter(|id| coordinator_of(1, id) != first)
+    });
+    let mut session = Session::new(cluster.client(coordinator_of(1, &id)), id, 600_000);
     assert_eq!(group.send(&mut session.through(cluster.client(first)), 5, 6), OK);
     // A response shows that the node has accepted the connection before it takes over.
     let mut early = [1, 2, 3].map(|node| session.through(cluster.client(node)));
@@ -195,12 +197,14 @@ fn late_offsets_are_noticed_after_a_change_of_coordinator_unless_replaced() {
         let mut cluster = TestCluster::start();
         let topic = cluster.known_topic(1, "late");
         let other = cluster.known_topic(1, "other");
-        let place = |kind, id: &Str| coordinator(&mut cluster.client(1), kind, id).node_id.0;
+        let coordinator_of =
+            |kind, id: &Str| coordinator(&mut cluster.client(1), kind, id).node_id.0;
         let mut group =
             Group { id: fresh_name("group").into(), topic, member: (Str::EMPTY, -1, None) };
-        let first = place(0, &group.id);
-        let id =
-            eventually(|| Some(Str::from(fresh_name("id"))).filter(|id| place(1, id) == first));
+        let first = coordinator_of(0, &group.id);
+        let id = eventually(|| {
+            Some(Str::from(fresh_name("id"))).filter(|id| coordinator_of(1, id) == first)
+        });
         let mut session = Session::new(cluster.client(first), id, 600_000);
         group.add(&mut session);
         session.finish(END_V1, false);

@@ -54,7 +54,7 @@ pub(super) fn coordinator(client: &mut Client, key_type: i8, key: &Str) -> Coord
 }
 
 /// Repeats a request while its coordinator is loading or moving.
-pub(super) fn settled(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
+pub(super) fn settled(mut attempt: impl FnMut() -> ErrorCode) -> ErrorCode {
     use ErrorCode as E;
     let is_away = |code: &E| {
         matches!(
@@ -62,7 +62,7 @@ pub(super) fn settled(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
             E::NotCoordinator | E::CoordinatorNotAvailable | E::CoordinatorLoadInProgress
         )
     };
-    eventually(|| Some(ask()).filter(|code| !is_away(code)))
+    eventually(|| Some(attempt()).filter(|code| !is_away(code)))
 }
 
 pub(crate) struct Session {

@@ -18,14 +18,14 @@ use tokio::net::unix::pipe;
 const WAITING_MAX: usize = 1024;
 
 #[derive(Debug)]
-pub struct Doorbell {
+pub struct BatchWaker {
     pipe: PipeWriter,
     /// `None` once the runtime's task has ended.
     waiting: Mutex<Option<Vec<Waker>>>,
 }
 
 /// The runtime's side.
-struct Listener(Arc<Doorbell>);
+struct Listener(Arc<BatchWaker>);
 
 impl Drop for Listener {
     fn drop(&mut self) {
@@ -47,7 +47,7 @@ impl Listener {
     }
 }
 
-impl Doorbell {
+impl BatchWaker {
     /// A bell of the current runtime, for as long as that runs.
     pub fn install() -> io::Result<Arc<Self>> {
         let (sender, receiver) = pipe::pipe()?;
@@ -93,7 +93,7 @@ mod tests {
     fn the_runtime_wakes_each_waker_once_and_after_its_end_the_thread_does() {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(2).enable_io().build().unwrap();
-        let bell = runtime.block_on(async { Doorbell::install() }).unwrap();
+        let bell = runtime.block_on(async { BatchWaker::install() }).unwrap();
         let (sender, woken) = sync_channel(4);
         let waker = Waker::from(Arc::new(Teller(sender)));
         let ring = || {

@@ -43,12 +43,12 @@ pub struct Lease {
     joined: Option<OwnedSemaphorePermit>,
 }
 
-struct Paid {
+struct LeasedBytes {
     bytes: Bytes,
     _lease: Lease,
 }
 
-impl AsRef<[u8]> for Paid {
+impl AsRef<[u8]> for LeasedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -146,7 +146,7 @@ impl Lease {
 
     /// The same `bytes`, whose last slice pays the lease back.
     pub fn attach(self, bytes: Bytes) -> Bytes {
-        Bytes::from_owner(Paid { bytes, _lease: self })
+        Bytes::from_owner(LeasedBytes { bytes, _lease: self })
     }
 
     /// Bytes on this lease.

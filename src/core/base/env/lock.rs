@@ -57,15 +57,15 @@ pub fn hold(path: &Path) -> io::Result<LockOutcome> {
     }
 }
 
-/// As [`hold`], but asks again for up to `patience` while another process holds the file.
+/// As [`hold`], but asks again for up to `timeout` while another process holds the file.
 ///
 /// # Errors
 /// Those of the file system.
-pub fn hold_within(path: &Path, patience: Duration) -> io::Result<LockOutcome> {
+pub fn hold_within(path: &Path, timeout: Duration) -> io::Result<LockOutcome> {
     let begun = Instant::now();
     loop {
         match hold(path)? {
-            LockOutcome::HeldByOther(_) if begun.elapsed() < patience => thread::sleep(PAUSE),
+            LockOutcome::HeldByOther(_) if begun.elapsed() < timeout => thread::sleep(PAUSE),
             outcome => return Ok(outcome),
         }
     }

@@ -11,6 +11,7 @@
 
 pub mod alarm;
 pub mod backoff;
+pub mod batch_waker;
 pub mod budget;
 pub mod buffers;
 pub mod chores;
@@ -21,7 +22,6 @@ pub mod disk;
 mod disk_linux;
 pub mod disk_memory;
 pub mod disk_watch;
-pub mod doorbell;
 pub mod file_cache;
 pub mod lock;
 pub mod loggers;

@@ -13,7 +13,7 @@ pub const PIPELINE_GROUP_PREFIX: &str = "purlin-connect-";
 
 /// A leader's offsets while no transaction is committing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cut {
+pub struct OffsetSnapshot {
     pub start: Offset,
     /// The first record of a transaction that is open, or else the end.
     pub stable: Offset,
@@ -31,7 +31,7 @@ pub struct Snapshot {
 /// A cut whose records are in the bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saved {
-    pub cut: Cut,
+    pub cut: OffsetSnapshot,
     /// Of a tiered partition, only the records from the stable offset on.
     pub snapshot: Option<Snapshot>,
     /// The log has lost records of the snapshot before.

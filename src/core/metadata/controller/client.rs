@@ -6,7 +6,7 @@ use super::super::peers::Peers;
 use super::super::proposer::Proposer;
 use super::super::raft::{Contacts, node_id, raft_id};
 use super::super::{Error, wire};
-use super::messages::{ControlAnswer, ControlCall, Failure};
+use super::messages::{ControlCall, ControlResponse, Failure};
 use super::service::Service;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use purlin_base::ordered::SortDyn as _;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// Asks the controller on behalf of this node.
 #[derive(Debug)]
-pub(crate) struct Asker {
+pub(crate) struct ControllerClient {
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) service: Arc<Service>,
     pub(crate) peers: Arc<dyn Peers>,
@@ -43,13 +43,13 @@ enum Miss {
     Final(Error),
 }
 
-impl Asker {
+impl ControllerClient {
     /// Asks until there is an answer or the time is up.
-    pub(crate) async fn ask(
+    pub(crate) async fn send_request(
         &self,
         call: ControlCall,
         within: Duration,
-    ) -> Result<ControlAnswer, Error> {
+    ) -> Result<ControlResponse, Error> {
         let deadline = Instant::now() + within;
         let repeatable = !matches!(
             call,
@@ -77,8 +77,8 @@ impl Asker {
             let target = named.take().or(node.map(|node| Target { node, address: None }));
             let miss = match target {
                 None => Miss::Unreached(self.proposer.not_controller()),
-                Some(target) => match self.ask_once(&target, &call, left, repeatable).await {
-                    Ok(answer) => return Ok(answer),
+                Some(target) => match self.send_once(&target, &call, left, repeatable).await {
+                    Ok(response) => return Ok(response),
                     Err(miss) => miss,
                 },
             };
@@ -105,7 +105,7 @@ impl Asker {
     }
 
     /// Asks one node, once, whether its partitions follow so many entries, and waits until they do.
-    pub(crate) async fn ask_taken_up(
+    pub(crate) async fn query_taken_up(
         &self,
         node: NodeId,
         applied_count: u64,
@@ -113,47 +113,47 @@ impl Asker {
     ) -> bool {
         let call = ControlCall::TakenUp { applied_count };
         let target = Target { node, address: None };
-        let answer = self.ask_once(&target, &call, within, true).await;
-        matches!(answer, Ok(ControlAnswer::TakenUp))
+        let response = self.send_once(&target, &call, within, true).await;
+        matches!(response, Ok(ControlResponse::TakenUp))
     }
 
-    async fn ask_once(
+    async fn send_once(
         &self,
         target: &Target,
         call: &ControlCall,
         left: Duration,
         repeatable: bool,
-    ) -> Result<ControlAnswer, Miss> {
+    ) -> Result<ControlResponse, Miss> {
         let one_call = Duration::from_millis(CONTROL_CALL_MS_MAX);
         // A proposal can't be made again once it was sent, so it gets all the time there is.
-        let patience = if repeatable { left.min(one_call) } else { left };
-        let answer = if target.node == self.proposer.node_id {
-            match tokio::time::timeout(patience, self.service.answer(call.clone())).await {
-                Ok(answer) => answer,
-                Err(_) => return Err(Miss::Unclear(timeout(patience))),
+        let time_limit = if repeatable { left.min(one_call) } else { left };
+        let response = if target.node == self.proposer.node_id {
+            match tokio::time::timeout(time_limit, self.service.respond(call.clone())).await {
+                Ok(response) => response,
+                Err(_) => return Err(Miss::Unclear(timeout(time_limit))),
             }
         } else {
-            self.ask_other(target, call, patience, repeatable).await?
+            self.send_to_other(target, call, time_limit, repeatable).await?
         };
-        match answer {
-            ControlAnswer::Failed(failure) => Err(self.judge(target.node, failure)),
-            answer => Ok(answer),
+        match response {
+            ControlResponse::Failed(failure) => Err(self.classify_failure(target.node, failure)),
+            response => Ok(response),
         }
     }
 
-    async fn ask_other(
+    async fn send_to_other(
         &self,
         target: &Target,
         call: &ControlCall,
-        patience: Duration,
+        time_limit: Duration,
         repeatable: bool,
-    ) -> Result<ControlAnswer, Miss> {
+    ) -> Result<ControlResponse, Miss> {
         let unreached = || Miss::Unreached(self.proposer.not_controller());
         let node = target.node;
         let address = target.address.clone().or_else(|| self.proposer.address(node));
         let address = self.contacts.address(raft_id(node), &address.ok_or_else(unreached)?);
         // While nothing was sent, another controller may still be asked instead.
-        let connecting = self.peers.connect(node, &address, patience);
+        let connecting = self.peers.connect(node, &address, time_limit);
         let connected = tokio::select! {
             connected = connecting => connected,
             () = self.another_than(node) => {
@@ -167,14 +167,14 @@ impl Asker {
         }
         let payload = wire::pack(call);
         let response = tokio::select! {
-            response = self.peers.control(node, &address, payload, patience) => response,
+            response = self.peers.control(node, &address, payload, time_limit) => response,
             // A paused controller would hold the call until its deadline.
             () = self.another_than(node), if repeatable => {
                 return Err(Miss::Again(self.proposer.not_controller(), None));
             }
         };
         match response {
-            Ok(answer) => wire::unpack(&answer).map_err(|error| Miss::Unclear(unknown(&error))),
+            Ok(reply) => wire::unpack(&reply).map_err(|error| Miss::Unclear(unknown(&error))),
             Err(error) if error.is_certainly_not_done() => {
                 purlin_base::debug!(%node, %error, "the controller can't be reached");
                 Err(unreached())
@@ -212,7 +212,7 @@ impl Asker {
         }
     }
 
-    fn judge(&self, node: NodeId, failure: Failure) -> Miss {
+    fn classify_failure(&self, node: NodeId, failure: Failure) -> Miss {
         let here = self.proposer.node_id;
         match failure {
             Failure::NotController { controller, ref address } => {

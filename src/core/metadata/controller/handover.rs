@@ -12,14 +12,14 @@ use super::super::state::handover::preparation::{
     APPROACH_MS, FORCED_MS, Inquiry, Next, Preparation, Question, Readiness,
 };
 use super::super::state::handover::stop::Collection;
-use super::super::state::handover::{Clearance, Due, PlannedChange, Transfer};
+use super::super::state::handover::{ApprovedTransfers, Due, PlannedChange, Transfer};
 use super::super::state::proposal::Proposal;
 use super::super::state::{
     Command, ElectLeaders, ElectionKind, ElectionResult, RefusalKind, Response, State,
 };
 use super::super::{Error, Handle, wire};
 use super::LocalNode;
-use super::messages::{ControlAnswer, ControlCall};
+use super::messages::{ControlCall, ControlResponse};
 use super::validator::while_leading;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use futures::future::{BoxFuture, join, join_all};
@@ -74,7 +74,7 @@ impl Handovers {
         &self,
         proposer: &Proposer,
         proposal: &Proposal,
-    ) -> Option<(Clearance, MutexGuard<'_, ()>)> {
+    ) -> Option<(ApprovedTransfers, MutexGuard<'_, ()>)> {
         (proposal.may_transfer() && self.publisher.image().state().hands_over()).then_some(())?;
         let began = Instant::now();
         let mut preparation = Preparation::default();
@@ -90,14 +90,14 @@ impl Handovers {
                     move || change.rehearse(rehearsed.state(), rehearsed.applied_count());
                 let due = spawn::blocking("leader transfers", rehearse).await?;
                 match preparation.next(elapsed_ms(began), image.state(), &due) {
-                    Next::Ask(inquiries) => {
+                    Next::Query(inquiries) => {
                         // The state may change meanwhile, and with it the successors.
                         drop(turn);
                         self.inquire_all(&mut preparation, began, &inquiries).await;
                     }
-                    Next::Write(clearance) => {
+                    Next::Write(approved_transfers) => {
                         warn_of_undrained(&preparation, &due);
-                        return Some((clearance, turn));
+                        return Some((approved_transfers, turn));
                     }
                 }
             }
@@ -140,8 +140,8 @@ impl Handovers {
         };
         let calling = self.peers.control(*leader, &broker.rpc, wire::pack(&call), CALL_TIMEOUT);
         match calling.await.and_then(|payload| wire::unpack(&payload)) {
-            Ok(ControlAnswer::Approaching(responses)) => responses,
-            Ok(ControlAnswer::HandingOver(pending)) => {
+            Ok(ControlResponse::Approaching(responses)) => responses,
+            Ok(ControlResponse::HandingOver(pending)) => {
                 let mut rest = BTreeSet::new();
                 rest.extend(pending);
                 let response = |transfer: &Transfer| {
@@ -308,8 +308,9 @@ pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
         };
         attempt += 1;
         match proposer.handovers.prepare(&proposer, &proposal).await {
-            Some((clearance, _turn)) if !clearance.is_empty() => {
-                let commit = proposer.commit(proposal, Urgency::Immediate(clearance), CALL_TIMEOUT);
+            Some((approved_transfers, _turn)) if !approved_transfers.is_empty() => {
+                let commit =
+                    proposer.commit(proposal, Urgency::Immediate(approved_transfers), CALL_TIMEOUT);
                 if let Err(error) = commit.await {
                     purlin_base::info!(%error, "leaders were not moved; trying again");
                 }
@@ -324,9 +325,9 @@ pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
 
 /// Makes the transfers that a stopping leader asks for.
 pub(super) async fn pass_on(proposer: &Proposer, transfers: &[Transfer]) -> Result<Written, Error> {
-    let (change, clearance) =
+    let (change, approved_transfers) =
         PlannedChange::passing_on(proposer.publisher.image().state(), transfers);
-    proposer.commit(change.0, Urgency::Immediate(clearance), CALL_TIMEOUT).await
+    proposer.commit(change.0, Urgency::Immediate(approved_transfers), CALL_TIMEOUT).await
 }
 
 impl Handle {
@@ -356,7 +357,7 @@ impl Handle {
                 let mut preparation = Preparation::collecting(within_ms);
                 loop {
                     let next = preparation.next(elapsed_ms(began), self.image().state(), &due);
-                    let Next::Ask(inquiries) = next else { break };
+                    let Next::Query(inquiries) = next else { break };
                     handovers.inquire_all(&mut preparation, began, &inquiries).await;
                 }
             };

@@ -34,7 +34,7 @@ impl LinkWatch {
     }
 
     fn last_response(&self, node: NodeId) -> (NodeId, Option<TimestampMs>) {
-        (node, self.contacts.of(raft_id(node)).map(|contact| contact.answered))
+        (node, self.contacts.of(raft_id(node)).map(|contact| contact.last_response))
     }
 
     /// Whether a node responds neither to pings nor to Raft. Pings alone can fail on a full port.

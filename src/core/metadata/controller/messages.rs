@@ -39,7 +39,7 @@ pub struct Heartbeat {
 
 /// What the controller says to a [`Heartbeat`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HeartbeatAnswer {
+pub enum BrokerHeartbeatResponse {
     /// The session goes on.
     Known {
         /// Whether the broker is fenced now.
@@ -172,13 +172,13 @@ pub(crate) enum ControlCall {
 
 /// The answer to a [`ControlCall`], in kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ControlAnswer {
+pub(crate) enum ControlResponse {
     /// What was applied, and how many entries were applied with it.
     Proposed {
         response: Response,
         applied_count: u64,
     },
-    Heartbeat(HeartbeatAnswer),
+    Heartbeat(BrokerHeartbeatResponse),
     Registered {
         outcome: Result<BrokerEpoch, Refusal>,
         applied_count: u64,
@@ -208,7 +208,7 @@ pub(crate) enum ControlAnswer {
     ReleaseNoted,
 }
 
-impl ControlAnswer {
+impl ControlResponse {
     /// The answer that hands an error on.
     pub(crate) fn failed(error: &Error) -> Self {
         Self::Failed(Failure::of(error))

@@ -1,6 +1,6 @@
 //! The controller: what the leader of the Raft group does besides committing entries.
 //!
-//! `messages` are the calls; `Asker` makes them from any node, `Service` answers them on the
+//! `messages` are the calls; `ControllerClient` makes them from any node, `Service` answers them on the
 //! one that leads, and behind it `shell` is the task that acts: sessions and fencing,
 //! registrations, preferred leaders. `membership` decides who belongs to the Raft group, who
 //! votes and who leads next; `quorum` describes it. `rebalancer` moves replicas to even out the
@@ -9,7 +9,7 @@
 //! Invariants: all that the controller decides is a proposal, so one that was deposed without
 //! knowing it decides nothing; what it keeps in memory (sessions, contacts) may be lost with it.
 
-mod ask;
+mod client;
 mod handover;
 mod links;
 pub(super) mod membership;
@@ -23,14 +23,14 @@ mod shell;
 mod validator;
 
 pub use messages::{
-    Admission, Admitted, Heartbeat, HeartbeatAnswer, Quorum, Replica as QuorumReplica,
+    Admission, Admitted, BrokerHeartbeatResponse, Heartbeat, Quorum, Replica as QuorumReplica,
 };
 
 pub use rebalancer::LocalNode;
 
-pub(super) use ask::Asker;
+pub(super) use client::ControllerClient;
 pub(super) use handover::Handovers;
-pub(super) use messages::{ControlAnswer, ControlCall, Failure};
+pub(super) use messages::{ControlCall, ControlResponse, Failure};
 pub(super) use service::Service;
 
 use super::state::Refusal;
@@ -49,10 +49,10 @@ pub fn admission_call(admission: &Admission) -> Payload {
 ///
 /// # Errors
 /// See [`Error`]; the inner result is the cluster's refusal, with the way out.
-pub fn admission_answer(answer: &Payload) -> Result<Result<Admitted, Refusal>, Error> {
-    match wire::unpack(answer) {
-        Ok(ControlAnswer::Admitted(outcome)) => Ok(outcome),
-        Ok(ControlAnswer::Failed(failure)) => Err(failure.into_error(NodeId::NONE)),
+pub fn admission_response(response: &Payload) -> Result<Result<Admitted, Refusal>, Error> {
+    match wire::unpack(response) {
+        Ok(ControlResponse::Admitted(outcome)) => Ok(outcome),
+        Ok(ControlResponse::Failed(failure)) => Err(failure.into_error(NodeId::NONE)),
         Ok(other) => Err(Error::Unknown(format!("an unexpected response: {other:?}"))),
         Err(error) => Err(Error::Unknown(error.to_string())),
     }

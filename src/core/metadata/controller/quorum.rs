@@ -30,7 +30,7 @@ pub(super) fn describe(
         Replica {
             node_id: super::super::raft::node_id(id),
             log_end_offset: matched.map(|log_id| log_id.index + 1),
-            last_fetch_ms: contact.map_or(-1, |contact| contact.answered.0),
+            last_fetch_ms: contact.map_or(-1, |contact| contact.last_response.0),
             last_caught_up_ms: contact.and_then(|contact| contact.caught_up).map_or(-1, |at| at.0),
         }
     };

@@ -13,7 +13,7 @@ use super::super::state::rebalance::{
 };
 use super::super::state::{AlterReassignments, Response, State};
 use super::super::{Error, Handle, Image, wire};
-use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
+use super::messages::{ControlCall, ControlResponse, ReplicaSizes};
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::state::configs::{StaticConfigs, defaults};
@@ -159,7 +159,7 @@ impl Rebalancer {
         }
         let call = wire::pack(&ControlCall::ReplicaSizes);
         match wire::unpack(&self.peers.control(node, address, call, CALL_TIMEOUT).await.ok()?) {
-            Ok(ControlAnswer::ReplicaSizes(sizes)) => sizes,
+            Ok(ControlResponse::ReplicaSizes(sizes)) => sizes,
             _ => None,
         }
     }
@@ -214,7 +214,7 @@ impl Handle {
         let call = wire::pack(&ControlCall::HighWatermarks(partitions));
         let response = self.rebalancer().peers.control(node, &address, call, CALL_TIMEOUT).await;
         match response.as_ref().map(wire::unpack) {
-            Ok(Ok(ControlAnswer::HighWatermarks(ends))) => ends,
+            Ok(Ok(ControlResponse::HighWatermarks(ends))) => ends,
             _ => Vec::new(),
         }
     }

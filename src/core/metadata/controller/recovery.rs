@@ -31,7 +31,7 @@ impl Handle {
     /// Sends this node's reports on leaderless partitions to the controller.
     pub async fn report_logs(&self, reports: LogReports) -> Result<(), Error> {
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        self.ask(ControlCall::ReportLogs(reports), within).await.map(drop)
+        self.send_request(ControlCall::ReportLogs(reports), within).await.map(drop)
     }
 }
 
@@ -181,7 +181,7 @@ impl Elector {
             let mut probes = Vec::new();
             for broker in image.brokers().filter(|broker| broker.fenced) {
                 probes.push(async {
-                    if let Alive::Answers(found) = peers.probe(&broker.rpc).await {
+                    if let Alive::Responds(found) = peers.probe(&broker.rpc).await {
                         let now_ms = self.now_ms();
                         self.recovery.lock().probed(
                             now_ms,

@@ -13,7 +13,7 @@ use super::handover::{self, Handovers};
 use super::membership::succession::Succession;
 use super::membership::vote_move;
 use super::messages::{
-    Admission, Admitted, ControlAnswer, ControlCall, Failure, Heartbeat, HeartbeatAnswer,
+    Admission, Admitted, BrokerHeartbeatResponse, ControlCall, ControlResponse, Failure, Heartbeat,
 };
 use super::quorum;
 use super::rebalancer::Rebalancer;
@@ -103,19 +103,19 @@ impl Service {
     }
 
     /// Answers a call; most only if this node is the controller.
-    pub(crate) async fn answer(&self, call: ControlCall) -> ControlAnswer {
+    pub(crate) async fn respond(&self, call: ControlCall) -> ControlResponse {
         let mut failure = match self.act(call).await {
-            Ok(answer) => return answer,
+            Ok(response) => return response,
             Err(error) => Failure::of(&error),
         };
         // Whoever asks may not know that the controller moved.
         if let Failure::NotController { controller: Some(controller), address } = &mut failure {
             *address = self.proposer.address(*controller);
         }
-        ControlAnswer::Failed(failure)
+        ControlResponse::Failed(failure)
     }
 
-    async fn act(&self, call: ControlCall) -> Result<ControlAnswer, Error> {
+    async fn act(&self, call: ControlCall) -> Result<ControlResponse, Error> {
         match call {
             ControlCall::Propose(command) => {
                 let written = match command {
@@ -131,7 +131,7 @@ impl Service {
                     }
                 };
                 let (response, applied_count) = (written.response, written.applied_count);
-                Ok(ControlAnswer::Proposed { response, applied_count })
+                Ok(ControlResponse::Proposed { response, applied_count })
             }
             ControlCall::SetNamedConfigs(updates) => {
                 self.write(Extension::SetNamedConfigs(updates)).await
@@ -159,10 +159,10 @@ impl Service {
             ControlCall::Digest => {
                 let image = self.proposer.publisher.image();
                 let (applied_count, digest) = (image.applied_count(), image.digest().await?);
-                Ok(ControlAnswer::Digest { applied_count, digest })
+                Ok(ControlResponse::Digest { applied_count, digest })
             }
             ControlCall::ReportLogs(reports) => {
-                self.elector.report(reports).map(|()| ControlAnswer::LogsReported)
+                self.elector.report(reports).map(|()| ControlResponse::LogsReported)
             }
             // A follower's older metadata version would refuse it with another error.
             ControlCall::Rebalance(_) if !self.proposer.leads() => {
@@ -171,66 +171,66 @@ impl Service {
             ControlCall::Rebalance(change) => {
                 let written = self.rebalancer.propose(change).await?;
                 let (response, applied_count) = (written.response, written.applied_count);
-                Ok(ControlAnswer::Proposed { response, applied_count })
+                Ok(ControlResponse::Proposed { response, applied_count })
             }
             ControlCall::ReplicaSizes => {
-                Ok(ControlAnswer::ReplicaSizes(self.rebalancer.local_sizes().await))
+                Ok(ControlResponse::ReplicaSizes(self.rebalancer.local_sizes().await))
             }
             ControlCall::HighWatermarks(partitions) => {
-                Ok(ControlAnswer::HighWatermarks(self.rebalancer.local_ends(partitions).await))
+                Ok(ControlResponse::HighWatermarks(self.rebalancer.local_ends(partitions).await))
             }
             ControlCall::Approach { applied_count, transfers } => {
                 let serving = self.handovers().serve(applied_count, Question::Approach, &transfers);
-                Ok(ControlAnswer::Approaching(serving.await))
+                Ok(ControlResponse::Approaching(serving.await))
             }
             ControlCall::Collect { applied_count, registration, transfers } => {
                 let question = Question::Collect(registration);
                 let serving = self.handovers().serve(applied_count, question, &transfers);
-                Ok(ControlAnswer::Approaching(serving.await))
+                Ok(ControlResponse::Approaching(serving.await))
             }
             ControlCall::HandOver { applied_count, mut transfers } => {
                 let serving = self.handovers().serve(applied_count, Question::Drain, &transfers);
                 let mut responses = serving.await.into_iter();
                 transfers.retain(|_| responses.next() != Some(Readiness::Ready));
-                Ok(ControlAnswer::HandingOver(transfers))
+                Ok(ControlResponse::HandingOver(transfers))
             }
             ControlCall::PassOn(transfers) => {
                 let written = handover::pass_on(&self.proposer, &transfers).await?;
                 let applied_count = written.applied_count;
-                Ok(ControlAnswer::Proposed { response: written.response, applied_count })
+                Ok(ControlResponse::Proposed { response: written.response, applied_count })
             }
             ControlCall::Stopping(node, epoch) => {
                 self.handovers().note_stop(node, epoch).await;
-                Ok(ControlAnswer::StopNoted)
+                Ok(ControlResponse::StopNoted)
             }
             ControlCall::History(applied) => {
-                Ok(ControlAnswer::History(History::of(&self.voter, applied).await))
+                Ok(ControlResponse::History(History::of(&self.voter, applied).await))
             }
             ControlCall::Quorum => {
                 let quorum = quorum::describe(&self.proposer, &self.contacts, self.clock.now());
-                quorum.map(ControlAnswer::Quorum).ok_or_else(|| self.proposer.not_controller())
+                quorum.map(ControlResponse::Quorum).ok_or_else(|| self.proposer.not_controller())
             }
             ControlCall::MoveVote { order, is_dry_run } => {
                 let serving =
                     vote_move::serve(&self.proposer, self.succession(), order, is_dry_run);
-                Box::pin(serving).await.map(ControlAnswer::VoteMoved)
+                Box::pin(serving).await.map(ControlResponse::VoteMoved)
             }
             ControlCall::MoveController { order, is_dry_run } => {
                 let serving = self.succession().serve(order, is_dry_run);
-                Box::pin(serving).await.map(ControlAnswer::ControllerMoved)
+                Box::pin(serving).await.map(ControlResponse::ControllerMoved)
             }
             ControlCall::Release(release) => {
                 self.voter.note_release(release);
-                Ok(ControlAnswer::ReleaseNoted)
+                Ok(ControlResponse::ReleaseNoted)
             }
             ControlCall::Heartbeat(heartbeat) => {
-                self.heartbeat(heartbeat).await.map(ControlAnswer::Heartbeat)
+                self.heartbeat(heartbeat).await.map(ControlResponse::Heartbeat)
             }
             ControlCall::Register(command) => {
                 self.compare_clocks(&command);
-                let ask = |reply| Message::Register(Box::new(command), reply);
-                let (outcome, applied_count) = self.ask_shell(ask).await?;
-                Ok(ControlAnswer::Registered { outcome, applied_count })
+                let message_for = |reply| Message::Register(Box::new(command), reply);
+                let (outcome, applied_count) = self.call_shell(message_for).await?;
+                Ok(ControlResponse::Registered { outcome, applied_count })
             }
             ControlCall::Admit(admission) => self.admit(admission).await,
             ControlCall::TakenUp { applied_count } => {
@@ -238,33 +238,33 @@ impl Service {
                 let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
                 let waited = tokio::time::timeout(within, taken_up).await;
                 waited.map_err(|_| Error::Timeout(CONTROL_CALL_MS_MAX))?;
-                Ok(ControlAnswer::TakenUp)
+                Ok(ControlResponse::TakenUp)
             }
         }
     }
 
-    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatAnswer, Error> {
+    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<BrokerHeartbeatResponse, Error> {
         // This node confirms its own heartbeats where it sends them.
         let is_remote = heartbeat.node_id != self.proposer.node_id;
         let leaving = heartbeat.wants_shutdown;
-        let answer = self.ask_shell(|reply| Message::Heartbeat(heartbeat, reply)).await?;
+        let response = self.call_shell(|reply| Message::Heartbeat(heartbeat, reply)).await?;
         // An isolated controller does not know that its successor has fenced the nodes on its side.
         // A node that has handed over its partitions needs no quorum to stop.
-        if let HeartbeatAnswer::Known { fenced: false, may_stop } = answer
+        if let BrokerHeartbeatResponse::Known { fenced: false, may_stop } = response
             && is_remote
             && !(leaving && may_stop)
         {
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
             self.proposer.confirm_leadership(self.confirmation_age_max, within).await?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn write(&self, entry: Extension) -> Result<ControlAnswer, Error> {
+    async fn write(&self, entry: Extension) -> Result<ControlResponse, Error> {
         let written =
             self.proposer.write(entry, Duration::from_millis(CONTROL_CALL_MS_MAX)).await?;
         let (response, applied_count) = (written.response, written.applied_count);
-        Ok(ControlAnswer::Proposed { response, applied_count })
+        Ok(ControlResponse::Proposed { response, applied_count })
     }
 
     fn compare_clocks(&self, command: &RegisterBroker) {
@@ -277,25 +277,28 @@ impl Service {
         }
     }
 
-    async fn ask_shell<T>(&self, ask: impl FnOnce(Reply<T>) -> Message) -> Result<T, Error> {
+    async fn call_shell<T>(
+        &self,
+        message_for: impl FnOnce(Reply<T>) -> Message,
+    ) -> Result<T, Error> {
         if self.proposer.is_stopped() {
             return Err(Error::Stopped);
         }
         if !self.proposer.leads() {
             return Err(self.proposer.not_controller());
         }
-        let (reply, answer) = oneshot::channel();
-        self.shell.try_send(ask(reply)).map_err(|_| Error::Overloaded)?;
+        let (reply, response) = oneshot::channel();
+        self.shell.try_send(message_for(reply)).map_err(|_| Error::Overloaded)?;
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        match tokio::time::timeout(within, answer).await {
-            Ok(Ok(answer)) => answer,
+        match tokio::time::timeout(within, response).await {
+            Ok(Ok(response)) => response,
             // The term ended with the question on the table.
             Ok(Err(_)) => Err(Error::Unknown("the controller changed".to_owned())),
             Err(_) => Err(Error::Timeout(CONTROL_CALL_MS_MAX)),
         }
     }
 
-    async fn admit(&self, admission: Admission) -> Result<ControlAnswer, Error> {
+    async fn admit(&self, admission: Admission) -> Result<ControlResponse, Error> {
         let Admission { directory, wanted, rpc } = admission;
         let now = self.clock.now();
         let command = Command::AdmitNode(AdmitNode { directory, wanted, rpc, now });
@@ -303,9 +306,9 @@ impl Service {
         let written = self.proposer.write(command, within).await?;
         let cluster_id = self.proposer.cluster_id;
         match written.response {
-            Response::AdmitNode(outcome) => {
-                Ok(ControlAnswer::Admitted(outcome.map(|node_id| Admitted { node_id, cluster_id })))
-            }
+            Response::AdmitNode(outcome) => Ok(ControlResponse::Admitted(
+                outcome.map(|node_id| Admitted { node_id, cluster_id }),
+            )),
             other => unreachable!("invariant: AdmitNode is answered in kind, not {other:?}"),
         }
     }

@@ -11,9 +11,9 @@
 
 mod registration;
 
-use super::super::contact::own_session_cut_ms;
+use super::super::contact::own_session_reduction_ms;
 use super::super::liveness::{
-    Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, Patience, ProbeOutcome,
+    Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome, VoterTimeout,
 };
 use super::super::ownership::{Probe, Process, Registrations};
 use super::super::peers::Peers;
@@ -27,7 +27,7 @@ use super::super::state::{
 };
 use super::super::{ControllerOptions, Delta, Error, Image};
 use super::links::LinkWatch;
-use super::messages::{Heartbeat, HeartbeatAnswer};
+use super::messages::{BrokerHeartbeatResponse, Heartbeat};
 use super::rebalancer::Rebalancer;
 use super::roll_call::RollCall;
 use super::validator::Validator;
@@ -63,7 +63,7 @@ pub(super) type Registered = (Result<BrokerEpoch, Refusal>, u64);
 /// What the task is asked.
 #[derive(Debug)]
 pub(super) enum Message {
-    Heartbeat(Heartbeat, Reply<HeartbeatAnswer>),
+    Heartbeat(Heartbeat, Reply<BrokerHeartbeatResponse>),
     Register(Box<RegisterBroker>, Reply<Registered>),
     /// The connections of this process were closed or reset.
     Suspected(NodeId, IncarnationId),
@@ -240,7 +240,7 @@ struct Work {
     began: RunningInstant,
     liveness: Liveness,
     fitness: Fitness,
-    patience: Patience,
+    voter_timeout: VoterTimeout,
     links: LinkWatch,
     image: Arc<Image>,
     /// What is to be proposed next, and whether a proposal is under way.
@@ -284,7 +284,7 @@ impl Work {
             began: RunningInstant::now(),
             liveness: Liveness::new(config),
             fitness: Fitness::default(),
-            patience: Patience::new(options.session_timeout_ms, is_after_outage),
+            voter_timeout: VoterTimeout::new(options.session_timeout_ms, is_after_outage),
             links: LinkWatch::new(Arc::clone(&shell.contacts)),
             image: Arc::clone(image),
             fencing: BTreeMap::new(),
@@ -304,8 +304,8 @@ impl Work {
         }
         if let Some((predecessor, silence)) = predecessor {
             // A full lease from a still earlier controller has run for at least that silence.
-            let cut_ms = own_session_cut_ms(options.session_timeout_ms);
-            this.liveness.shorten(predecessor, cut_ms.min(silence.as_millis() as u64));
+            let reduction_ms = own_session_reduction_ms(options.session_timeout_ms);
+            this.liveness.shorten(predecessor, reduction_ms.min(silence.as_millis() as u64));
         }
         // Whoever died together with the last controller has a fresh session like all others; not
         // to wait for its end, everybody is looked up once.
@@ -398,8 +398,8 @@ impl Work {
                 _ = interrupted => None,
                 prepared = proposer.handovers.prepare(&proposer, &command) => prepared,
             };
-            let (clearance, _turn) = prepared.unzip();
-            let urgency = Urgency::Immediate(clearance.unwrap_or_default());
+            let (approved_transfers, _turn) = prepared.unzip();
+            let urgency = Urgency::Immediate(approved_transfers.unwrap_or_default());
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
             match proposer.commit(command, urgency, within).await {
                 Ok(written) => {
@@ -421,7 +421,7 @@ impl Work {
         let probing = self.probe_address(broker);
         self.beside.push(Box::pin(async move {
             let outcome = match probing.await {
-                Alive::Answers(found) => ProbeOutcome::Alive(found.incarnation),
+                Alive::Responds(found) => ProbeOutcome::Alive(found.incarnation),
                 Alive::Refused => ProbeOutcome::Refused,
                 Alive::Unknown => ProbeOutcome::Unknown,
             };
@@ -496,11 +496,11 @@ impl Work {
         }
     }
 
-    fn heartbeat(&mut self, heartbeat: Heartbeat) -> HeartbeatAnswer {
+    fn heartbeat(&mut self, heartbeat: Heartbeat) -> BrokerHeartbeatResponse {
         let (node_id, broker_epoch) = (heartbeat.node_id, heartbeat.broker_epoch);
         let process = Process { node: node_id, incarnation: heartbeat.incarnation };
         if !self.registrations.may_renew(process) {
-            return HeartbeatAnswer::RegisterAgain;
+            return BrokerHeartbeatResponse::RegisterAgain;
         }
         let demoted = self.take_beat(Beat {
             node_id,
@@ -510,13 +510,13 @@ impl Work {
             ready: heartbeat.ready,
             wants_shutdown: heartbeat.wants_shutdown,
         });
-        let answer = self.liveness.answer(node_id, broker_epoch);
-        if answer.unknown {
-            return HeartbeatAnswer::RegisterAgain;
+        let response = self.liveness.response(node_id, broker_epoch);
+        if response.unknown {
+            return BrokerHeartbeatResponse::RegisterAgain;
         }
-        HeartbeatAnswer::Known {
-            fenced: answer.fenced,
-            may_stop: answer.shutdown_granted || demoted,
+        BrokerHeartbeatResponse::Known {
+            fenced: response.fenced,
+            may_stop: response.shutdown_granted || demoted,
         }
     }
 
@@ -574,7 +574,7 @@ impl Work {
     /// The nodes that should lose their votes, if they have any.
     fn silent_nodes(&self, rebalancer: &Rebalancer) -> BTreeSet<NodeId> {
         let is_exempt = |node| !rebalancer.may_replace(self.image.state(), node);
-        self.patience.silent_nodes(self.now_ms(), &self.liveness, &self.fitness, is_exempt)
+        self.voter_timeout.silent_nodes(self.now_ms(), &self.liveness, &self.fitness, is_exempt)
     }
 
     /// Parked brokers send no heartbeats, so [`Liveness`] takes this controller for cut off, and

@@ -4,10 +4,10 @@
 //! the migration's entry.
 
 use super::Handle;
-use crate::controller::{ControlAnswer, ControlCall, Failure};
+use crate::controller::{ControlCall, ControlResponse, Failure};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::proposer::Urgency;
-use crate::state::handover::Clearance;
+use crate::state::handover::ApprovedTransfers;
 use crate::state::{Command, Response, UpdateFeatures, features, migration};
 use crate::{Error, Peers, wire};
 use openraft::ServerState;
@@ -47,7 +47,7 @@ impl Handle {
     pub async fn migrate(&self) -> Result<(), Error> {
         let Some(entry) = migration::entry(self.image().state()) else { return Ok(()) };
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        let urgency = Urgency::Immediate(Clearance::default());
+        let urgency = Urgency::Immediate(ApprovedTransfers::default());
         self.0.proposer.commit(entry, urgency, within).await.map(drop)
     }
 
@@ -74,20 +74,21 @@ impl Handle {
 ///
 /// That release has no call for it, but its controller names the version when it refuses to lower it.
 /// A refusal writes nothing.
-pub async fn ask_version(
+pub async fn query_version(
     peers: &dyn Peers,
     node: NodeId,
     address: &str,
 ) -> Option<MetadataVersion> {
-    let mut answer = ask_to_lower(peers, node, address).await?;
-    if let ControlAnswer::Failed(Failure::NotController {
+    let mut reply = request_lowering(peers, node, address).await?;
+    if let ControlResponse::Failed(Failure::NotController {
         controller: Some(controller),
         address: Some(address),
-    }) = answer.clone()
+    }) = reply.clone()
     {
-        answer = ask_to_lower(peers, controller, &address).await?;
+        reply = request_lowering(peers, controller, &address).await?;
     }
-    let ControlAnswer::Proposed { response: Response::UpdateFeatures(results), .. } = answer else {
+    let ControlResponse::Proposed { response: Response::UpdateFeatures(results), .. } = reply
+    else {
         return None;
     };
     version_in(&results.into_iter().next()?.err()?.message)
@@ -97,7 +98,11 @@ fn lowering() -> UpdateFeatures {
     UpdateFeatures { validate_only: true, ..features::finalize(MetadataVersion(0)) }
 }
 
-async fn ask_to_lower(peers: &dyn Peers, node: NodeId, address: &str) -> Option<ControlAnswer> {
+async fn request_lowering(
+    peers: &dyn Peers,
+    node: NodeId,
+    address: &str,
+) -> Option<ControlResponse> {
     let call = wire::pack(&ControlCall::Propose(Command::UpdateFeatures(lowering())));
     wire::unpack(&peers.control(node, address, call, CALL_MAX).await.ok()?).ok()
 }

@@ -1,7 +1,7 @@
 //! Responds to the Raft and control calls of other nodes.
 
 use super::Handle;
-use crate::controller::{ControlAnswer, ControlCall};
+use crate::controller::{ControlCall, ControlResponse};
 use crate::{Error, RaftCall, raft, wire};
 use futures::future::BoxFuture;
 use purlin_base::types::NodeId;
@@ -46,7 +46,7 @@ impl Handle {
         if self.is_paused() && !matches!(call, ControlCall::History(_)) {
             return Err(Declined("this node is migrating its metadata".to_owned()));
         }
-        Ok(wire::pack(&self.0.control_service.answer(call).await))
+        Ok(wire::pack(&self.0.control_service.respond(call).await))
     }
 
     /// As [`Self::serve_control`], compiled in this crate instead of the caller's.
@@ -71,13 +71,13 @@ impl Handle {
         // The same goes for the time of a migration.
         if self.is_paused() || self.image().state().nodes().next().is_none() {
             let nobody = Error::NotController { here: self.0.proposer.node_id, controller: None };
-            return Ok(wire::pack(&ControlAnswer::failed(&nobody)));
+            return Ok(wire::pack(&ControlResponse::failed(&nobody)));
         }
-        let answer = match self.admit(admission).await {
-            Ok(outcome) => ControlAnswer::Admitted(outcome),
-            Err(error) => ControlAnswer::failed(&error),
+        let response = match self.admit(admission).await {
+            Ok(outcome) => ControlResponse::Admitted(outcome),
+            Err(error) => ControlResponse::failed(&error),
         };
-        Ok(wire::pack(&answer))
+        Ok(wire::pack(&response))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Handle, Inner};
 use crate::contact::Contact;
-use crate::controller::{self, Asker};
+use crate::controller::{self, ControllerClient};
 use crate::limits::{
     METADATA_PROPOSAL_TIMEOUT_MS, METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS,
 };
@@ -110,7 +110,7 @@ impl Handle {
             Arc::clone(&options.peers),
             options.controller,
         ));
-        let asker = Asker {
+        let controller_client = ControllerClient {
             proposer: Arc::clone(&proposer),
             service: Arc::clone(&control_service),
             peers: Arc::clone(&options.peers),
@@ -118,14 +118,14 @@ impl Handle {
         };
         Self(Arc::new(Inner {
             proposer,
-            asker,
+            controller_client,
             raft_service: raft::Service::new(Arc::clone(&running.voter), cluster_id),
             voter: Arc::clone(&running.voter),
             control_service,
             contacts: Arc::clone(&running.contacts),
             calls: Semaphore::new(METADATA_PROPOSALS_MAX),
             contact: Contact::new(options.controller.session_timeout_ms),
-            doubts: Arc::default(),
+            suspects: Arc::default(),
             clock: Arc::clone(&options.clock),
             running: Mutex::new(Some(running)),
         }))
@@ -136,7 +136,7 @@ impl Handle {
         let Some(mut lost) = options.peers.disconnections() else { return };
         let voter = Arc::clone(&self.0.voter);
         let service = Arc::clone(&self.0.control_service);
-        let (doubts, clock) = (Arc::clone(&self.0.doubts), Arc::clone(&self.0.clock));
+        let (suspects, clock) = (Arc::clone(&self.0.suspects), Arc::clone(&self.0.clock));
         let mut roles = self.0.proposer.raft.role_changes();
         spawn::spawn("metadata suspicions", async move {
             loop {
@@ -149,7 +149,7 @@ impl Handle {
                 };
                 match event {
                     Ok(Disconnected { node, incarnation, .. }) => {
-                        doubts.raise(node, clock.monotonic_ms());
+                        suspects.raise(node, clock.monotonic_ms());
                         service.suspect(node, incarnation);
                         voter.suspect(node);
                     }
@@ -201,14 +201,14 @@ impl Handle {
         }
         // One task alone tells the image who the controller is; wait until it has.
         let mut changes = self.subscribe();
-        let told = async {
+        let reported = async {
             while self.image().controller() != Some(self.0.proposer.node_id) {
                 if changes.next().await.is_none() {
                     break;
                 }
             }
         };
-        tokio::time::timeout(timeout, told)
+        tokio::time::timeout(timeout, reported)
             .await
             .map_err(|_| Error::Timeout(METADATA_PROPOSAL_TIMEOUT_MS))
     }

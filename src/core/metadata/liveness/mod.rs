@@ -20,9 +20,9 @@ use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
 
 pub(crate) use fitness::Fitness;
 pub use sessions::Liveness;
-pub(crate) use silence::Patience;
 #[cfg(test)]
 pub(crate) use silence::Silence;
+pub(crate) use silence::VoterTimeout;
 
 /// How patient the controller is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +149,7 @@ pub enum Output {
     },
     /// Propose `in_controlled_shutdown`: leaderships move away. Once that is applied, and reported
     /// with [`Input::Registered`], its heartbeats are answered with
-    /// [`BeatAnswer::shutdown_granted`].
+    /// [`BeatResponse::shutdown_granted`].
     GrantShutdown {
         /// Who.
         node_id: NodeId,
@@ -160,7 +160,7 @@ pub enum Output {
 
 /// The answer to a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BeatAnswer {
+pub struct BeatResponse {
     /// Whether the broker is fenced.
     pub fenced: bool,
     /// Whether it may stop now: its partitions are in other hands, as far as there are any.

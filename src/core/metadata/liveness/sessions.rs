@@ -2,7 +2,7 @@
 
 use super::silence::Silence;
 use super::{
-    Beat, BeatAnswer, BrokerView, FenceReason, Input, LivenessConfig, Output, ProbeOutcome,
+    Beat, BeatResponse, BrokerView, FenceReason, Input, LivenessConfig, Output, ProbeOutcome,
 };
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{BrokerEpoch, NodeId};
@@ -31,7 +31,7 @@ struct Session {
     /// When it was last heard of, or when its session began.
     heard_ms: u64,
     /// How much shorter its session is, until its next heartbeat.
-    cut_ms: u64,
+    reduction_ms: u64,
     /// Its last heartbeat under this registration.
     beat: Option<Beat>,
     /// Why it is to be fenced although its session has not ended, found by a probe. A heartbeat
@@ -56,7 +56,7 @@ impl Session {
         Self {
             view,
             heard_ms: now_ms,
-            cut_ms: 0,
+            reduction_ms: 0,
             beat: None,
             gone: None,
             proposed: None,
@@ -68,7 +68,8 @@ impl Session {
     fn due(&self, now_ms: u64, rules: &Rules) -> Option<Output> {
         let BrokerView { node_id, broker_epoch, fenced, in_controlled_shutdown, index, .. } =
             self.view;
-        let expired = now_ms.saturating_sub(self.heard_ms) + self.cut_ms >= rules.config.session_ms;
+        let expired =
+            now_ms.saturating_sub(self.heard_ms) + self.reduction_ms >= rules.config.session_ms;
         let why = self.gone.or(expired.then_some(FenceReason::SessionExpired));
         if let Some(reason) = why {
             let is_held = rules.holds_expiry && self.gone.is_none();
@@ -148,9 +149,9 @@ impl Liveness {
     }
 
     /// Shortens the first session of the previous controller, whose lease is that much shorter.
-    pub(crate) fn shorten(&mut self, node_id: NodeId, cut_ms: u64) {
+    pub(crate) fn shorten(&mut self, node_id: NodeId, reduction_ms: u64) {
         if let Some(session) = self.session(node_id) {
-            session.cut_ms = cut_ms;
+            session.reduction_ms = reduction_ms;
         }
     }
 
@@ -174,7 +175,7 @@ impl Liveness {
         match sessions.get_mut(&node_id) {
             Some(session) if session.view.broker_epoch > view.broker_epoch => Vec::new(),
             Some(session) if session.view.broker_epoch == view.broker_epoch => {
-                if same_standing(&session.view, &view) {
+                if same_status(&session.view, &view) {
                     // Nothing new of this broker: it need not have seen a later state.
                     return Vec::new();
                 }
@@ -198,7 +199,7 @@ impl Liveness {
         if (view.broker_epoch, view.incarnation) != (beat.broker_epoch, beat.incarnation) {
             return Vec::new();
         }
-        (session.heard_ms, session.cut_ms) = (now_ms, 0);
+        (session.heard_ms, session.reduction_ms) = (now_ms, 0);
         session.gone = None;
         session.beat = Some(beat);
         propose(session, now_ms, &rules).into_iter().collect()
@@ -241,15 +242,15 @@ impl Liveness {
 
     /// What to answer to a heartbeat, after [`Self::step`] took it.
     #[must_use]
-    pub fn answer(&self, node_id: NodeId, broker_epoch: BrokerEpoch) -> BeatAnswer {
+    pub fn response(&self, node_id: NodeId, broker_epoch: BrokerEpoch) -> BeatResponse {
         let session = self.sessions.as_ref().and_then(|sessions| sessions.get(&node_id));
         let session = session.filter(|session| session.view.broker_epoch == broker_epoch);
         let Some(session) = session else {
-            return BeatAnswer { fenced: true, shutdown_granted: false, unknown: true };
+            return BeatResponse { fenced: true, shutdown_granted: false, unknown: true };
         };
         let view = &session.view;
         let wants = self.wants_shutdown(node_id);
-        BeatAnswer {
+        BeatResponse {
             fenced: view.fenced,
             // Who is fenced leads nothing: nobody waits for it.
             shutdown_granted: wants && (view.in_controlled_shutdown || view.fenced),
@@ -269,7 +270,7 @@ impl Liveness {
         fenced.map(move |(id, session)| {
             let silence = Silence {
                 quiet_ms: self.last_ms.saturating_sub(session.heard_ms),
-                asked_to_stop: session.beat.as_ref().map(|beat| beat.wants_shutdown),
+                stop_requested: session.beat.as_ref().map(|beat| beat.wants_shutdown),
                 in_controlled_shutdown: session.view.in_controlled_shutdown,
             };
             (*id, silence)
@@ -282,7 +283,9 @@ impl Liveness {
     pub fn next_expiry_ms(&self) -> Option<u64> {
         let sessions = self.sessions.iter().flat_map(BTreeMap::values);
         let unfenced = sessions.filter(|session| !session.view.fenced);
-        unfenced.map(|session| session.heard_ms + self.config.session_ms - session.cut_ms).min()
+        unfenced
+            .map(|session| session.heard_ms + self.config.session_ms - session.reduction_ms)
+            .min()
     }
 
     /// Milliseconds since each broker was last heard of, or since the term began; for status pages.
@@ -292,15 +295,17 @@ impl Liveness {
     }
 }
 
-fn same_standing(one: &BrokerView, other: &BrokerView) -> bool {
+fn same_status(one: &BrokerView, other: &BrokerView) -> bool {
     one.fenced == other.fenced && one.in_controlled_shutdown == other.in_controlled_shutdown
 }
 
 /// What is due, unless that was asked for a moment ago.
 fn propose(session: &mut Session, now_ms: u64, rules: &Rules) -> Option<Output> {
     let due = session.due(now_ms, rules)?;
-    let asked = session.proposed.as_ref();
-    if asked.is_some_and(|(last, at_ms)| *last == due && now_ms - at_ms < rules.config.repeat_ms) {
+    let requested = session.proposed.as_ref();
+    if requested
+        .is_some_and(|(last, at_ms)| *last == due && now_ms - at_ms < rules.config.repeat_ms)
+    {
         return None;
     }
     session.proposed = Some((due.clone(), now_ms));

@@ -26,19 +26,19 @@ pub(crate) struct Silence {
     /// The time since its last heartbeat, its registration or the start of the term.
     pub(crate) quiet_ms: u64,
     /// What its last heartbeat said, if this controller has had one under this registration.
-    pub(crate) asked_to_stop: Option<bool>,
+    pub(crate) stop_requested: Option<bool>,
     /// What the metadata says. A broker with a bad disk has this mark too.
     pub(crate) in_controlled_shutdown: bool,
 }
 
 /// How long the controller of one term waits for a voter.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience {
+pub(crate) struct VoterTimeout {
     silence_ms: u64,
     is_after_outage: bool,
 }
 
-impl Patience {
+impl VoterTimeout {
     /// `is_after_outage` says that this is the first controller that its process has known.
     pub(crate) fn new(session_ms: u64, is_after_outage: bool) -> Self {
         let silence_ms = session_ms.saturating_mul(SILENT_VOTER_SESSIONS).min(SILENT_VOTER_MS_MAX);
@@ -64,10 +64,10 @@ impl Patience {
 
     /// Whether the wait for one broker is over.
     pub(crate) fn is_over(self, term_ms: u64, silence: Silence, is_exempt: bool) -> bool {
-        let has_stopped = silence.asked_to_stop.unwrap_or(silence.in_controlled_shutdown);
+        let has_stopped = silence.stop_requested.unwrap_or(silence.in_controlled_shutdown);
         // No controller saw the last stops of a shutdown, so they look like crashes.
         let may_be_booting =
-            self.is_after_outage && silence.asked_to_stop.is_none() && term_ms < LATE_VOTER_MS;
+            self.is_after_outage && silence.stop_requested.is_none() && term_ms < LATE_VOTER_MS;
         let keeps_vote = (has_stopped && !Mutant::StoppedVoterReplaced.is_active())
             || (is_exempt && !Mutant::ExemptVoterReplaced.is_active())
             || (may_be_booting && !Mutant::LateVoterReplaced.is_active())
@@ -106,7 +106,7 @@ mod tests {
         broker: BrokerView,
         liveness: Liveness,
         fitness: Fitness,
-        patience: Patience,
+        voter_timeout: VoterTimeout,
         is_exempt: bool,
     }
 
@@ -123,7 +123,7 @@ mod tests {
                 broker,
                 liveness,
                 fitness: Fitness::default(),
-                patience: Patience::new(BROKER_SESSION_TIMEOUT_MS, is_after_outage),
+                voter_timeout: VoterTimeout::new(BROKER_SESSION_TIMEOUT_MS, is_after_outage),
                 is_exempt: false,
             }
         }
@@ -193,7 +193,7 @@ mod tests {
                 }
                 self.step(Input::Tick);
                 let is_exempt = |_| self.is_exempt;
-                let silent = self.patience.silent_nodes(
+                let silent = self.voter_timeout.silent_nodes(
                     self.now_ms,
                     &self.liveness,
                     &self.fitness,
@@ -214,7 +214,7 @@ mod tests {
         let again = term.successor(false).run(Conduct::Absent, MINUTE_MS);
         assert_eq!(again, Some(SILENCE_MS), "a new controller has heard nobody yet");
         assert!(again.is_some_and(|ms| SILENCE_MS + ms < MINUTE_MS));
-        assert!(Patience::new(u64::MAX, false).silence_ms < MINUTE_MS);
+        assert!(VoterTimeout::new(u64::MAX, false).silence_ms < MINUTE_MS);
     }
 
     #[test]

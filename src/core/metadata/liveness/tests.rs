@@ -82,8 +82,8 @@ fn the_previous_controller_has_a_shorter_session_until_it_sends_a_heartbeat() {
 fn what_had_no_effect_is_asked_for_again_until_it_has() {
     let mut liveness = term(vec![view(1, 7, false)]);
     let silent = || fence(1, 7, FenceReason::SessionExpired);
-    let asked = ticks(&mut liveness, 5_000, 6_700);
-    assert_eq!(asked, [(6_000, silent()), (6_300, silent()), (6_600, silent())]);
+    let requested = ticks(&mut liveness, 5_000, 6_700);
+    assert_eq!(requested, [(6_000, silent()), (6_300, silent()), (6_600, silent())]);
     assert_eq!(liveness.step(6_750, Input::Registered(view(1, 7, true))), []);
     assert_eq!(ticks(&mut liveness, 6_750, 9_000), []);
 }
@@ -91,16 +91,16 @@ fn what_had_no_effect_is_asked_for_again_until_it_has() {
 #[test]
 fn a_broker_is_unfenced_once_it_is_ready_and_has_seen_its_registration() {
     let mut liveness = term(vec![view(1, 7, true)]);
-    let ask = |liveness: &mut Liveness, applied_index, ready| {
+    let query = |liveness: &mut Liveness, applied_index, ready| {
         let beat = Beat { applied_index, ready, ..beat(1, 7) };
         liveness.step(5_100, Input::Heartbeat(beat))
     };
-    assert_eq!(ask(&mut liveness, 6, true), []);
-    assert_eq!(ask(&mut liveness, 7, false), []);
-    assert_eq!(ask(&mut liveness, 7, true), [unfence(1, 7)]);
-    assert!(liveness.answer(NodeId(1), BrokerEpoch(7)).fenced);
+    assert_eq!(query(&mut liveness, 6, true), []);
+    assert_eq!(query(&mut liveness, 7, false), []);
+    assert_eq!(query(&mut liveness, 7, true), [unfence(1, 7)]);
+    assert!(liveness.response(NodeId(1), BrokerEpoch(7)).fenced);
     liveness.step(5_150, Input::Registered(view(1, 7, false)));
-    assert!(!liveness.answer(NodeId(1), BrokerEpoch(7)).fenced);
+    assert!(!liveness.response(NodeId(1), BrokerEpoch(7)).fenced);
 }
 
 #[test]
@@ -160,14 +160,14 @@ fn another_registration_starts_anew_and_the_old_ones_words_count_for_nothing() {
     liveness.step(5_900, Input::Registered(view(1, 12, true)));
     assert_eq!(ticks(&mut liveness, 5_900, 6_800), [], "a whole session");
     assert_eq!(liveness.step(6_850, Input::Heartbeat(beat(1, 7))), []);
-    let stranger = Beat { incarnation: IncarnationId([50; 16]), ..beat(1, 12) };
-    assert_eq!(liveness.step(6_850, Input::Heartbeat(stranger)), []);
-    assert!(liveness.answer(NodeId(1), BrokerEpoch(7)).unknown);
+    let foreign = Beat { incarnation: IncarnationId([50; 16]), ..beat(1, 12) };
+    assert_eq!(liveness.step(6_850, Input::Heartbeat(foreign)), []);
+    assert!(liveness.response(NodeId(1), BrokerEpoch(7)).unknown);
     assert_eq!(liveness.step(6_850, Input::Heartbeat(beat(1, 12))), [unfence(1, 12)]);
     assert_eq!(liveness.step(6_860, Input::Registered(view(1, 7, false))), [], "an old image");
-    assert!(!liveness.answer(NodeId(1), BrokerEpoch(12)).unknown);
+    assert!(!liveness.response(NodeId(1), BrokerEpoch(12)).unknown);
     liveness.step(6_870, Input::Unregistered(NodeId(1)));
-    assert!(liveness.answer(NodeId(1), BrokerEpoch(12)).unknown);
+    assert!(liveness.response(NodeId(1), BrokerEpoch(12)).unknown);
     assert_eq!(ticks(&mut liveness, 6_870, 9_000), []);
 }
 
@@ -177,10 +177,10 @@ fn who_wants_to_stop_may_once_its_partitions_are_in_other_hands() {
     let stop = || Input::Heartbeat(Beat { wants_shutdown: true, ..beat(1, 7) });
     let grant = Output::GrantShutdown { node_id: NodeId(1), broker_epoch: BrokerEpoch(7) };
     assert_eq!(liveness.step(5_100, stop()), [grant]);
-    assert!(!liveness.answer(NodeId(1), BrokerEpoch(7)).shutdown_granted);
+    assert!(!liveness.response(NodeId(1), BrokerEpoch(7)).shutdown_granted);
     let stopping = BrokerView { in_controlled_shutdown: true, ..view(1, 7, false) };
     assert_eq!(liveness.step(5_110, Input::Registered(stopping)), []);
-    assert!(liveness.answer(NodeId(1), BrokerEpoch(7)).shutdown_granted);
+    assert!(liveness.response(NodeId(1), BrokerEpoch(7)).shutdown_granted);
     assert_eq!(liveness.step(5_200, stop()), []);
     // It is gone, and is fenced like any other.
     let silent = fence(1, 7, FenceReason::SessionExpired);
@@ -188,7 +188,7 @@ fn who_wants_to_stop_may_once_its_partitions_are_in_other_hands() {
 
     let mut liveness = term(vec![view(1, 7, true)]);
     assert_eq!(liveness.step(5_100, stop()), [], "it leads nothing");
-    assert!(liveness.answer(NodeId(1), BrokerEpoch(7)).shutdown_granted);
+    assert!(liveness.response(NodeId(1), BrokerEpoch(7)).shutdown_granted);
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn without_a_term_nothing_is_asked_for_and_nobody_is_known() {
     ] {
         assert_eq!(liveness.step(1, input), []);
     }
-    assert!(liveness.answer(NodeId(1), BrokerEpoch(7)).unknown);
+    assert!(liveness.response(NodeId(1), BrokerEpoch(7)).unknown);
     assert_eq!(liveness.ages_ms(9), []);
 }
 

@@ -18,11 +18,11 @@ pub struct Round {
 
 /// What the rounds so far have shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CopyCheckOutcome {
     /// Nothing suggests a copy.
     Clear,
     /// Another round is needed before the node may vote.
-    AskAgain,
+    QueryAgain,
     /// Two processes with this id were alive at the same time.
     Duplicate(NodeId),
 }
@@ -40,16 +40,16 @@ impl CopyCheck {
     }
 
     /// Judges the next round. `may_wait` is false once silent seeds have had their time to start.
-    pub fn observe(&mut self, round: &Round, may_wait: bool) -> Verdict {
+    pub fn observe(&mut self, round: &Round, may_wait: bool) -> CopyCheckOutcome {
         let responded = round.at_seeds.union(&round.at_stored_addresses).copied();
         let others: BTreeSet<Process> =
             responded.filter(|process| *process != self.own).collect_tree();
         // This process was alive throughout, so one response proves the overlap.
         if others.iter().any(|process| process.node == self.own.node) {
-            return Verdict::Duplicate(self.own.node);
+            return CopyCheckOutcome::Duplicate(self.own.node);
         }
         if Mutant::OnlyOwnIdCompared.is_active() {
-            return Verdict::Clear;
+            return CopyCheckOutcome::Clear;
         }
         // A node that restarts during a round responds as two processes. Those that respond in two
         // rounds were both alive between them.
@@ -57,14 +57,14 @@ impl CopyCheck {
             self.previous.contains(process) || Mutant::RestartTakenForCopy.is_active()
         };
         if let Some(node) = shared_id(others.iter().filter(is_confirmed)) {
-            return Verdict::Duplicate(node);
+            return CopyCheckOutcome::Duplicate(node);
         }
         let is_suspected = shared_id(others.iter()).is_some();
         self.previous = others;
         if is_suspected || (may_wait && self.may_have_starting_copies(round)) {
-            Verdict::AskAgain
+            CopyCheckOutcome::QueryAgain
         } else {
-            Verdict::Clear
+            CopyCheckOutcome::Clear
         }
     }
 

@@ -22,7 +22,7 @@ mod copy_check;
 mod record;
 mod registrations;
 
-pub use copy_check::{CopyCheck, Round, Verdict};
+pub use copy_check::{CopyCheck, CopyCheckOutcome, Round};
 pub use record::{AddressRecord, Start};
 pub use registrations::{Decision, Holder, Presence, Probe, Registrations};
 

@@ -19,15 +19,27 @@ fn round(at_seeds: &[Process], at_stored_addresses: &[Process]) -> Round {
 fn silent_seeds_are_awaited_only_if_no_seed_leads_to_the_running_cluster() {
     let own = process(3, 1);
     let peer = process(1, 2);
-    let verdict = |round: Round, may_wait| CopyCheck::new(own).observe(&round, may_wait);
-    assert_eq!(verdict(round(&[own], &[peer]), true), Verdict::AskAgain);
-    assert_eq!(verdict(round(&[own], &[peer]), false), Verdict::Clear, "the wait is bounded");
-    assert_eq!(verdict(round(&[own, peer], &[peer]), true), Verdict::Clear, "a replacement");
-    assert_eq!(verdict(round(&[own, peer], &[own]), true), Verdict::Clear, "all have moved");
+    let outcome = |round: Round, may_wait| CopyCheck::new(own).observe(&round, may_wait);
+    assert_eq!(outcome(round(&[own], &[peer]), true), CopyCheckOutcome::QueryAgain);
+    assert_eq!(
+        outcome(round(&[own], &[peer]), false),
+        CopyCheckOutcome::Clear,
+        "the wait is bounded"
+    );
+    assert_eq!(
+        outcome(round(&[own, peer], &[peer]), true),
+        CopyCheckOutcome::Clear,
+        "a replacement"
+    );
+    assert_eq!(
+        outcome(round(&[own, peer], &[own]), true),
+        CopyCheckOutcome::Clear,
+        "all have moved"
+    );
     let without_seeds = Round { has_silent_seed: false, ..round(&[], &[peer]) };
-    assert_eq!(verdict(without_seeds, true), Verdict::Clear);
-    let hasty = Mutant::SeedsNotAwaited.with(|| verdict(round(&[own], &[peer]), true));
-    assert_eq!(hasty, Verdict::Clear);
+    assert_eq!(outcome(without_seeds, true), CopyCheckOutcome::Clear);
+    let hasty = Mutant::SeedsNotAwaited.with(|| outcome(round(&[own], &[peer]), true));
+    assert_eq!(hasty, CopyCheckOutcome::Clear);
 }
 
 #[test]

@@ -64,7 +64,7 @@ pub(super) struct Piece {
 
 /// The answer to a [`Piece`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum SnapshotAnswer {
+pub(super) enum SnapshotPieceResponse {
     /// The member's vote. It took the piece, unless that is higher than the sender's.
     Taken(Vote),
     /// It does not follow what came before: begin again.
@@ -165,9 +165,9 @@ mod tests {
             "fb2c010201010501080104030202020102020203040103683a310203683a320303683a33\
              0403683a3405382d352d31fc000010000207ff01",
         );
-        assert_bytes(&SnapshotAnswer::Taken(leader()), "00fb2c010201");
+        assert_bytes(&SnapshotPieceResponse::Taken(leader()), "00fb2c010201");
         let at = |offset| Position { snapshot_id: "8-5-1".to_owned(), offset };
-        let mismatch = SnapshotAnswer::Mismatch(Mismatch { expect: at(0), got: at(9) });
+        let mismatch = SnapshotPieceResponse::Mismatch(Mismatch { expect: at(0), got: at(9) });
         assert_bytes(&mismatch, "0105382d352d310005382d352d3109");
     }
 

@@ -4,9 +4,9 @@
 //! surveys the others first (a pre-vote), and timeouts grow with its sync time and with every
 //! election that produced no leader.
 
-use super::rules::{self, Candidate, Survey, Verdict};
+use super::rules::{self, Candidate, PollResponses, PreVoteOutcome};
 use super::voter::Voter;
-use crate::limits::quorum::SURVEY_PAUSE_MS;
+use crate::limits::quorum::POLL_PAUSE_MS;
 use purlin_base::env::{pulse, rng};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,12 +25,12 @@ const ELECTION_DOUBLINGS_MAX: u32 = 4;
 /// Surveys in which a voter leaves the election to one with a longer log.
 const DEFERRALS_MAX: u32 = 3;
 
-const PAUSE: Duration = Duration::from_millis(SURVEY_PAUSE_MS);
+const PAUSE: Duration = Duration::from_millis(POLL_PAUSE_MS);
 
 /// Attempts since this member last knew a working leader.
 #[derive(Debug, Default)]
 struct Attempts {
-    surveys: u32,
+    polls: u32,
     elections: u32,
 }
 
@@ -68,13 +68,14 @@ impl Voter {
     /// The time until this member may stand; `None` if it may not.
     fn time_left(&self, elections: u32) -> Option<Duration> {
         let (vote, timing) = (self.log().vote(), self.timing());
-        if self.leads() || self.is_faulty() || !self.standing().may_vote_for(self.log().last()) {
+        if self.leads() || self.is_faulty() || !self.trust_status().may_vote_for(self.log().last())
+        {
             return None;
         }
         let leader = vote.committed.then_some(vote.leader_id.node_id);
         let membership = self.membership();
-        let mut rivals = membership.voter_ids().filter(|id| Some(*id) != leader);
-        let rank = rivals.position(|id| id == self.id)? as u64;
+        let mut candidates = membership.voter_ids().filter(|id| Some(*id) != leader);
+        let rank = candidates.position(|id| id == self.id)? as u64;
         if self.is_successor() {
             return Some(Duration::ZERO);
         }
@@ -93,33 +94,33 @@ impl Voter {
 
     async fn attempt(&self, attempts: &mut Attempts) {
         let (began, voters) = (Instant::now(), self.voters());
-        let enough = |survey: &Survey| {
-            rules::is_quorum(&voters, |id| id == self.id || survey.contains_key(&id))
+        let enough = |poll: &PollResponses| {
+            rules::is_quorum(&voters, |id| id == self.id || poll.contains_key(&id))
         };
-        let survey = self.survey(backed_off(PAUSE, attempts.surveys), enough).await;
+        let poll = self.poll(backed_off(PAUSE, attempts.polls), enough).await;
         let round_trip = began.elapsed();
         // A cold start still waits for a longer log, which may have what a rollback has lost.
-        let waived = self.with_waivers(survey.clone()).await;
+        let waived = self.with_waivers(poll.clone()).await;
         let silence = self.heard().at.elapsed();
         let candidate = Candidate {
             id: self.id,
             vote: self.log().vote(),
             last: self.log().last(),
             believes_leader: silence < self.timing().lease() * BUSY_LEADER_LEASES,
-            defers: attempts.surveys < DEFERRALS_MAX,
+            defers: attempts.polls < DEFERRALS_MAX,
         };
-        attempts.surveys = attempts.surveys.saturating_add(1);
-        let verdict = candidate.decide(&voters, &waived);
+        attempts.polls = attempts.polls.saturating_add(1);
+        let outcome = candidate.decide(&voters, &waived);
         let is_due = || self.time_left(attempts.elections) == Some(Duration::ZERO);
         let stands =
-            verdict != Verdict::Wait && self.cold_start.permits(self, &survey, is_due).await;
+            outcome != PreVoteOutcome::Wait && self.cold_start.permits(self, &poll, is_due).await;
         // A write in flight is a vote for another candidate, or an entry from a leader.
         let busy = self.log().activity().wrote_within(Duration::ZERO);
         if !stands || busy || !is_due() {
-            return sleep(backed_off(PAUSE, attempts.surveys - 1).min(self.timing().lease() / 2))
+            return sleep(backed_off(PAUSE, attempts.polls - 1).min(self.timing().lease() / 2))
                 .await;
         }
-        let after_loss = verdict == Verdict::StandAfterLoss;
+        let after_loss = outcome == PreVoteOutcome::StandAfterLoss;
         if after_loss {
             purlin_base::error!(
                 "a majority of the metadata voters was rolled back; continuing from the longest \
@@ -127,22 +128,22 @@ impl Voter {
             );
         }
         self.network.switches.count_rolled_back.store(after_loss, Ordering::Relaxed);
-        self.stand(&candidate, &survey).await;
+        self.stand(&candidate, &poll).await;
         self.await_leader(round_trip, attempts.elections).await;
         attempts.elections = attempts.elections.saturating_add(1);
     }
 
     /// Returns once the candidate's own vote is durable. Errors mean that openraft has stopped.
-    async fn stand(&self, candidate: &Candidate, survey: &Survey) {
+    async fn stand(&self, candidate: &Candidate, poll: &PollResponses) {
         if self.is_successor() {
             purlin_base::info!("the controller hands over to this node; standing for election");
         } else {
             purlin_base::info!("no controller responds; standing for election");
         }
-        if let Some(highest) = rules::vote_to_adopt(candidate.vote, survey) {
+        if let Some(highest) = rules::vote_to_adopt(candidate.vote, poll) {
             self.raft.adopt(highest).await;
         }
-        self.skip_terms(rules::misses_a_term(self.id, &self.voters(), survey)).await;
+        self.skip_terms(rules::misses_a_term(self.id, &self.voters(), poll)).await;
         let _ = self.raft.trigger().elect(false).await;
         let _ = self.raft.with_raft_state(|_| ()).await;
     }

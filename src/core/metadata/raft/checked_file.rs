@@ -33,7 +33,7 @@ pub(super) enum FileError {
     Io(#[from] io::Error),
     /// The content is not what was written.
     #[error("corrupt: {0}")]
-    Damaged(String),
+    Corrupt(String),
     /// The content is whole, in a version that this program does not know.
     #[error("{0}")]
     Version(String),
@@ -43,7 +43,7 @@ impl From<CodecError> for FileError {
     fn from(error: CodecError) -> Self {
         match error {
             CodecError::Version { .. } => Self::Version(error.to_string()),
-            CodecError::Malformed(what) => Self::Damaged(what),
+            CodecError::Malformed(what) => Self::Corrupt(what),
         }
     }
 }
@@ -88,18 +88,18 @@ pub(super) fn read(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    let damaged = |what: String| Err(FileError::Damaged(what));
+    let corrupted = |what: String| Err(FileError::Corrupt(what));
     let length = usize::try_from(file.len()?).unwrap_or(usize::MAX);
     if !(HEADER_BYTES..=HEADER_BYTES + METADATA_SNAPSHOT_BYTES_MAX).contains(&length) {
-        return damaged(format!("it has {length} bytes"));
+        return corrupted(format!("it has {length} bytes"));
     }
     let mut bytes = vec![0; length];
     if file.read_at(&mut bytes, 0)? != length {
-        return damaged("it got shorter while it was read".to_owned());
+        return corrupted("it got shorter while it was read".to_owned());
     }
     let payload = bytes.split_off(HEADER_BYTES);
     if bytes != header(magic, &payload) {
-        return damaged("its header does not fit its content".to_owned());
+        return corrupted("its header does not fit its content".to_owned());
     }
     Ok(Some(payload))
 }
@@ -168,16 +168,16 @@ mod tests {
         replace(&disk, dir.path(), "f", MAGIC, b"first").expect("written");
         replace(&disk, dir.path(), "f", MAGIC, b"hello").expect("written");
         assert_eq!(read_it().expect("whole").as_deref(), Some(&b"hello"[..]));
-        assert!(matches!(read(&disk, dir.path(), "f", *b"OTHERONE"), Err(FileError::Damaged(_))));
+        assert!(matches!(read(&disk, dir.path(), "f", *b"OTHERONE"), Err(FileError::Corrupt(_))));
         let whole = std::fs::read(dir.path().join("f")).expect("there");
         assert_eq!(whole, b"TESTFILE\x05\0\0\0\0\0\0\0\xf4\x80T\xc4hello");
         for at in 0..whole.len() {
             let mut flipped = whole.clone();
             flipped[at] ^= 1;
             std::fs::write(dir.path().join("f"), &flipped).expect("written");
-            assert!(matches!(read_it(), Err(FileError::Damaged(_))), "byte {at}");
+            assert!(matches!(read_it(), Err(FileError::Corrupt(_))), "byte {at}");
             std::fs::write(dir.path().join("f"), &whole[..at]).expect("written");
-            assert!(matches!(read_it(), Err(FileError::Damaged(_))), "cut at {at}");
+            assert!(matches!(read_it(), Err(FileError::Corrupt(_))), "cut at {at}");
         }
     }
 }

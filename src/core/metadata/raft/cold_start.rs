@@ -1,12 +1,12 @@
 //! Asks the other members before a voter stands for election after a start (decision 021).
-//! `hearing` has the rules.
+//! `vote_check` has the rules.
 
 use super::calls::VoteRequest;
 use super::clean_stop::CleanStop;
-use super::hearing::{Audience, Learner, Responses, TermSkip};
 use super::log_store::LogView;
-use super::rules::Survey;
+use super::rules::PollResponses;
 use super::types::Vote;
+use super::vote_check::{Audience, Learner, Responses, TermSkip};
 use super::voter::Voter;
 use futures::future::join_all;
 use purlin_base::env::rng;
@@ -108,11 +108,11 @@ impl ColdStart {
         if self.is_over() { Vec::new() } else { awaited.clone() }
     }
 
-    /// Whether `voter`, which has a quorum in `survey`, may stand in an election that `is_due`.
+    /// Whether `voter`, which has a quorum in `poll`, may stand in an election that `is_due`.
     pub(super) async fn permits(
         &self,
         voter: &Voter,
-        survey: &Survey,
+        poll: &PollResponses,
         is_due: impl Fn() -> bool,
     ) -> bool {
         let waited = self.since.get_or_init(RunningInstant::now).elapsed();
@@ -120,7 +120,7 @@ impl ColdStart {
         if !audience.is_heard(!self.is_over()) {
             return true;
         }
-        let awaited = hear(voter, survey, audience, waited).await;
+        let awaited = hear(voter, poll, audience, waited).await;
         // A rival that has won meanwhile ends the others' cold starts, so their stops no longer look clean.
         if !is_due() {
             return false;
@@ -135,9 +135,14 @@ impl ColdStart {
 }
 
 /// Asks only as many members as the rules need, and returns those to wait for.
-async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Duration) -> Vec<u64> {
+async fn hear(
+    voter: &Voter,
+    poll: &PollResponses,
+    audience: Audience,
+    waited: Duration,
+) -> Vec<u64> {
     let (membership, last) = (voter.membership(), voter.log().last());
-    let ask = |id: u64| voter.probe(id, request());
+    let query = |id: u64| voter.probe(id, request());
     let applied = voter.raft.last_applied();
     let mut heard = Responses {
         own: voter.id,
@@ -145,27 +150,27 @@ async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Durati
         applied,
         change: *membership.log_id(),
         voters: membership.membership().get_joint_config(),
-        survey,
+        poll,
         serving: voter.cold_start.serving.get_or_init(BTreeSet::new),
         has_running_voter: false,
         learners: Vec::new(),
         silent_learners: Vec::new(),
         stopped_cleanly: BTreeSet::new(),
     };
-    if heard.is_in_doubt() {
-        let responses = join_all(survey.keys().copied().map(&ask)).await;
+    if heard.may_miss_replacement() {
+        let responses = join_all(poll.keys().copied().map(&query)).await;
         heard.has_running_voter = responses.iter().flatten().any(|response| response.vote_granted);
     }
-    if !heard.is_in_doubt() {
+    if !heard.may_miss_replacement() {
         return heard.awaited(audience, waited);
     }
     let learners = membership.membership().non_write_voter_ids();
     let learners: Vec<u64> = learners.filter(|id| !voter.is_known_as_diverged(*id)).collect();
-    let ask_learner = async |id: u64| {
-        let change = ask(id).await?.last_log_id;
-        Some(Learner { change, last: voter.probe(id, super::survey::request()).await?.last_log_id })
+    let query_learner = async |id: u64| {
+        let change = query(id).await?.last_log_id;
+        Some(Learner { change, last: voter.probe(id, super::poll::request()).await?.last_log_id })
     };
-    let responses = join_all(learners.iter().copied().map(&ask_learner)).await;
+    let responses = join_all(learners.iter().copied().map(&query_learner)).await;
     for (id, response) in learners.into_iter().zip(responses) {
         match response {
             Some(learner) => heard.learners.push(learner),
@@ -174,7 +179,7 @@ async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Durati
     }
     if voter.cold_start.stop().is_some() {
         heard.stopped_cleanly.insert(voter.id);
-        for id in survey.keys() {
+        for id in poll.keys() {
             if voter.probe(*id, stop_request()).await.is_some_and(|response| response.vote_granted)
             {
                 heard.stopped_cleanly.insert(*id);

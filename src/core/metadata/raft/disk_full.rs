@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 /// Tells a full disk from a broken one, and waits for room. Clones share one shutdown.
 #[derive(Debug, Clone)]
-pub(super) struct Room(Arc<Shared>);
+pub(super) struct DiskFullRetry(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -42,7 +42,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Room {
+impl DiskFullRetry {
     pub(super) fn new() -> Self {
         let (stopping, waiting) = (watch::Sender::new(false), AtomicUsize::new(0));
         Self(Arc::new(Shared { stopping, waiting }))

@@ -51,7 +51,7 @@ pub(super) fn is_barred(is_recorded: bool) -> bool {
 
 /// What a member knows of itself when it meets another.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Witness {
+pub(super) struct LocalView {
     pub(super) vote: Vote,
     pub(super) last: Option<LogId>,
     pub(super) applied: Option<LogId>,
@@ -60,10 +60,10 @@ pub(super) struct Witness {
     pub(super) is_recovering: bool,
 }
 
-impl Witness {
+impl LocalView {
     /// Whether to compare histories with a voter before counting its report. Logs that end under one
     /// leader agree, so an ordinary failover needs no call.
-    pub(super) fn doubts_voter(&self, report: &Report) -> bool {
+    pub(super) fn must_verify_voter(&self, report: &Report) -> bool {
         let leader = |last: Option<LogId>| last.map(|id| id.leader_id);
         !self.is_recovering
             && leader(report.last) != leader(self.last)
@@ -72,7 +72,7 @@ impl Witness {
 
     /// Whether to compare histories with a leader before following it. It may have been cut off during
     /// a fork, and then stops when it hears the leader of this member's quorum.
-    pub(super) fn doubts_leader(&self, sender: Vote) -> bool {
+    pub(super) fn must_verify_leader(&self, sender: Vote) -> bool {
         sender.leader_id > self.vote.leader_id
             && self.has_quorum
             && !Mutant::StrangerFollowed.is_active()

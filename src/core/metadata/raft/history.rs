@@ -3,10 +3,10 @@
 //! Raft elects the log with the greatest last entry, and assumes that it holds all that was committed.
 //! A lost history can have the greater entry. Its holder would lead, and the majority would stop.
 
-use super::super::controller::{ControlAnswer, ControlCall};
+use super::super::controller::{ControlCall, ControlResponse};
 use super::super::wire;
 use super::divergence::History;
-use super::rules::Survey;
+use super::rules::PollResponses;
 use super::types::{LogId, node_id};
 use super::voter::Voter;
 use futures::future::join_all;
@@ -40,11 +40,11 @@ impl Conflicts {
     }
 
     /// Makes voters with another history abstain. One that cannot be compared counts as silent.
-    pub(super) async fn sift(&self, voter: &Voter, survey: &mut Survey) {
-        let witness = voter.witness();
+    pub(super) async fn sift(&self, voter: &Voter, poll: &mut PollResponses) {
+        let local_view = voter.local_view();
         let mut calls = Vec::new();
-        for (&id, report) in &*survey {
-            if report.is_some_and(|report| witness.doubts_voter(&report)) {
+        for (&id, report) in &*poll {
+            if report.is_some_and(|report| local_view.must_verify_voter(&report)) {
                 let call = timeout(voter.timing().overdue(), conflicts(voter, id));
                 calls.push(async move { (id, call.await.ok().flatten()) });
             }
@@ -52,9 +52,9 @@ impl Conflicts {
         let mut nodes = Vec::new();
         for (id, conflicts) in join_all(calls).await {
             if conflicts.is_none() {
-                survey.remove(&id);
+                poll.remove(&id);
             } else if conflicts == Some(true) {
-                survey.insert(id, None);
+                poll.insert(id, None);
                 nodes.push(node_id(id));
             }
         }
@@ -73,7 +73,7 @@ pub(super) async fn conflicts(voter: &Voter, id: u64) -> Option<bool> {
     let applied = voter.raft.last_applied();
     let (call, within) = (wire::pack(&ControlCall::History(applied)), voter.timing().overdue());
     let response = voter.network.peers.control(node_id(id), &address, call, within).await.ok()?;
-    let ControlAnswer::History(theirs) = wire::unpack(&response).ok()? else { return None };
+    let ControlResponse::History(theirs) = wire::unpack(&response).ok()? else { return None };
     let own = History::of(voter, theirs.applied).await;
     Some(own.conflicts_with(&theirs))
 }

@@ -57,7 +57,7 @@ impl Inspection {
         name: &str,
         read: Result<Option<T>, FileError>,
     ) -> Result<Option<T>, Error> {
-        if let Err(FileError::Damaged(what)) = &read {
+        if let Err(FileError::Corrupt(what)) = &read {
             self.faults.push(format!("the {name} is corrupt: {what}"));
             return Ok(None);
         }
@@ -70,13 +70,13 @@ impl Inspection {
         for name in names.into_iter().filter(|name| name.ends_with(snapshots::SUFFIX)) {
             match snapshots::read_named(disk, dir, &name) {
                 Ok(found) => newest = found.or(newest),
-                Err(FileError::Damaged(_)) => self.corrupt_snapshots.push(name),
+                Err(FileError::Corrupt(_)) => self.corrupt_snapshots.push(name),
                 Err(error) => return Err(Error::file(&name, error)),
             }
         }
         if let Some((meta, payload)) = newest {
             let state = snapshots::decode(owner.cluster_id, &payload).map_err(|what| {
-                Error::Damaged(format!("the newest snapshot does not fit meta.properties: {what}"))
+                Error::Corrupt(format!("the newest snapshot does not fit meta.properties: {what}"))
             })?;
             let (last, membership) = (meta.last_log_id, meta.last_membership);
             self.note(last, Some(&membership));

@@ -6,8 +6,8 @@
 
 use super::super::publisher::Publisher;
 use super::activity::Activity;
+use super::disk_full::DiskFullRetry;
 use super::progress::Progress;
-use super::room::Room;
 use super::rules::Voters;
 use super::segments::{self, Found, LOG_DIR};
 use super::snapshots::Snapshots;
@@ -52,7 +52,7 @@ struct Inner {
     clock: Arc<dyn Clock>,
     log: Arc<SharedLog>,
     snapshots: Arc<Snapshots>,
-    room: Room,
+    disk_retry: DiskFullRetry,
     ends: Mutex<Ends>,
     activity: Activity,
     progress: Mutex<Progress>,
@@ -74,8 +74,8 @@ pub(crate) struct LogView(Arc<Inner>);
 
 impl LogView {
     /// Whether this member answers nobody, because the disk is full.
-    pub(crate) fn waits_for_room(&self) -> bool {
-        self.0.room.is_waited_for()
+    pub(crate) fn waits_for_disk_space(&self) -> bool {
+        self.0.disk_retry.is_waited_for()
     }
 
     /// The age of a write that should have finished.
@@ -85,7 +85,7 @@ impl LogView {
 
     /// Whether the disk is full or hung.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.waits_for_room() || self.overdue().is_some()
+        self.waits_for_disk_space() || self.overdue().is_some()
     }
 
     /// The applied metadata, once the engine runs.
@@ -181,7 +181,7 @@ impl LogStore {
         dir: PathBuf,
         clock: Arc<dyn Clock>,
         snapshots: Arc<Snapshots>,
-        room: Room,
+        disk_retry: DiskFullRetry,
     ) -> Result<(Self, Opened, std::thread::JoinHandle<()>), Error> {
         checked_file::remove_leftovers(&*disk, &dir).map_err(Error::io(&dir))?;
         let vote = vote::read_vote(&*disk, &dir).map_err(|error| Error::file("vote", error))?;
@@ -197,7 +197,7 @@ impl LogStore {
         });
         let scan = scan.map_err(Error::io(&dir))?;
         if scan.lacks_start || Some(scan.end) < flushed {
-            return Err(Error::Damaged(format!("entry {} was durable and is corrupt", scan.end)));
+            return Err(Error::Corrupt(format!("entry {} was durable and is corrupt", scan.end)));
         }
         if let Some(torn) = scan.broken_at {
             purlin_base::warn!(entry = scan.end, "truncating the torn tail of the metadata log");
@@ -211,14 +211,14 @@ impl LogStore {
         let path = dir.join(LOG_DIR);
         super::make_dir(&*disk, &path)?;
         let opened = Log::open(Arc::clone(&disk), &path, log_config(), Arc::clone(&clock), hints);
-        let (mut log, _) = opened.map_err(|error| Error::Damaged(error.to_string()))?;
+        let (mut log, _) = opened.map_err(|error| Error::Corrupt(error.to_string()))?;
         if log.log_end_offset() < entry::offset(first) {
             // The mark is written before the cut: finish it.
-            log.reset_to(entry::offset(first)).map_err(|e| Error::Damaged(e.to_string()))?;
+            log.reset_to(entry::offset(first)).map_err(|e| Error::Corrupt(e.to_string()))?;
         }
         let opened = entry::index(log.log_start_offset())..entry::index(log.log_end_offset());
         if opened != (first..scan.end) {
-            return Err(Error::Damaged(format!(
+            return Err(Error::Corrupt(format!(
                 "{} opens with entries {opened:?}, but holds {:?}",
                 path.display(),
                 first..scan.end
@@ -234,7 +234,7 @@ impl LogStore {
             clock,
             log: SharedLog::new(log),
             snapshots,
-            room,
+            disk_retry,
             ends: Mutex::new(Ends { vote, purged, last, committed: None, unreadable: None }),
             activity: Activity::default(),
             progress: Mutex::new(progress),
@@ -275,7 +275,7 @@ impl LogStore {
             let inner = Arc::clone(&self.inner);
             self.writer.run(move || work(&inner))
         };
-        self.inner.room.wait_for(what, attempt).await
+        self.inner.disk_retry.wait_for(what, attempt).await
     }
 
     /// The entry with this index, if it is in the log.
@@ -542,7 +542,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let write = self.inner.activity.begin();
         let mut entries = entries.into_iter().peekable();
         let append = || std::future::ready(self.inner.append(&mut entries));
-        self.inner.room.wait_for("an entry of the log", append).await?;
+        self.inner.disk_retry.wait_for("an entry of the log", append).await?;
         let inner = Arc::clone(&self.inner);
         self.writer.run(move || inner.flush()).await?;
         drop(write);

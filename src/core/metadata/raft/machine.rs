@@ -5,7 +5,7 @@
 use super::super::publisher::Publisher;
 use super::super::state::{Delta, Response};
 use super::activity::Activity;
-use super::room::Room;
+use super::disk_full::DiskFullRetry;
 use super::snapshots::{self, Snapshots};
 use super::store::{Applied, Step, StoreWriter};
 use super::types::{
@@ -31,7 +31,7 @@ struct Inner {
     publisher: Arc<Publisher>,
     snapshots: Arc<Snapshots>,
     store: StoreWriter,
-    room: Room,
+    disk_retry: DiskFullRetry,
     activity: Activity,
 }
 
@@ -43,13 +43,21 @@ impl Machine {
         publisher: Arc<Publisher>,
         snapshots: Arc<Snapshots>,
         store: StoreWriter,
-        room: Room,
+        disk_retry: DiskFullRetry,
         activity: Activity,
     ) -> Self {
         let delta = Delta::everything(&applied.state);
         publisher.publish(applied.state.clone(), applied_count(applied.last), delta);
         let applied = Mutex::new(applied);
-        Self(Arc::new(Inner { cluster_id, applied, publisher, snapshots, store, room, activity }))
+        Self(Arc::new(Inner {
+            cluster_id,
+            applied,
+            publisher,
+            snapshots,
+            store,
+            disk_retry,
+            activity,
+        }))
     }
 
     pub(super) fn applied(&self) -> Applied {
@@ -139,7 +147,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let payload = Arc::new(payload);
         // The log's next write waits for this one.
         let write = self.0.activity.begin();
-        let state = self.0.room.wait_for("a snapshot of the controller's", || {
+        let state = self.0.disk_retry.wait_for("a snapshot of the controller's", || {
             let (inner, meta, payload) = (Arc::clone(&self.0), meta.clone(), Arc::clone(&payload));
             blocking(move || {
                 let state = snapshots::decode(inner.cluster_id, &payload);
@@ -172,7 +180,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let applied = self.applied();
-        let built = self.0.room.wait_for("a snapshot", || {
+        let built = self.0.disk_retry.wait_for("a snapshot", || {
             let (inner, applied) = (Arc::clone(&self.0), applied.clone());
             blocking(move || {
                 let meta = applied.snapshot_meta();

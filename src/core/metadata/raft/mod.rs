@@ -22,31 +22,31 @@ mod campaign;
 mod checked_file;
 mod clean_stop;
 mod cold_start;
+mod disk_full;
 mod divergence;
 pub(super) mod dump;
 mod engine;
 mod entry;
-mod hearing;
 mod history;
 mod inspect;
 mod log_store;
 mod machine;
 mod network;
+mod poll;
 mod progress;
 pub(super) mod repair;
-mod room;
 mod rules;
 mod salvage;
 mod segments;
 mod serve;
 mod snapshots;
 mod store;
-mod survey;
 pub(super) mod survivor;
 mod transfer;
 mod types;
 mod upkeep;
 mod vote;
+mod vote_check;
 mod vote_slots;
 mod voter;
 mod writer;
@@ -64,6 +64,7 @@ use super::publisher::Publisher;
 use super::{MetadataOptions, StartAs};
 use checked_file::FileError;
 use clean_stop::{CleanStop, StopFile};
+use disk_full::DiskFullRetry;
 use inspect::Inspection;
 use log_store::{LogStore, Opened};
 use machine::Machine;
@@ -72,7 +73,6 @@ use openraft::{EntryPayload, LogIdOptionExt as _};
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::version::MetadataVersion;
-use room::Room;
 use rules::Trust;
 use salvage::Salvage;
 use snapshots::{Loaded, Snapshots};
@@ -104,7 +104,7 @@ pub(super) enum Error {
         "{0}. The metadata of this node can't be trusted any more: restore its directory, or take \
          the node out of the cluster and join again under a new id"
     )]
-    Damaged(String),
+    Corrupt(String),
     /// Durable state is gone, and no other voter has a copy.
     #[error(
         "{faults}. No other voter has a copy, and no file was changed. To see what can be \
@@ -126,7 +126,7 @@ impl Error {
 
     fn foreign(state_dir: &Path, owner: Owner) -> impl FnOnce(Owner) -> Self {
         move |found| {
-            Self::Damaged(format!(
+            Self::Corrupt(format!(
                 "{} belongs to {found}, but meta.properties says {owner}; restore that file, or \
                  start with the directory that is meant",
                 state_dir.display()
@@ -137,7 +137,7 @@ impl Error {
     fn file(name: &str, error: FileError) -> Self {
         match error {
             FileError::Io(source) => Self::Io { path: name.into(), source },
-            FileError::Damaged(what) => Self::Damaged(format!("the {name} is corrupt: {what}")),
+            FileError::Corrupt(what) => Self::Corrupt(format!("the {name} is corrupt: {what}")),
             FileError::Version(what) => Self::Version(format!("the {name}: {what}")),
         }
     }
@@ -149,7 +149,7 @@ pub(super) struct Member {
     log: LogStore,
     machine: Machine,
     threads: Threads,
-    room: Room,
+    disk_retry: DiskFullRetry,
     trust: Trust,
     stop: Option<CleanStop>,
     publisher: Arc<Publisher>,
@@ -186,13 +186,13 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     // A killed process may have left the newest name unsynced, and purges rely on it.
     options.disk.sync_dir(&snapshot_dir).map_err(Error::io(&snapshot_dir))?;
     let snapshots = Arc::new(snapshots);
-    let room = Room::new();
+    let disk_retry = DiskFullRetry::new();
     let (log, ends, log_thread) = LogStore::open(
         Arc::clone(&options.disk),
         dir.clone(),
         Arc::clone(&options.clock),
         Arc::clone(&snapshots),
-        room.clone(),
+        disk_retry.clone(),
     )?;
     let threads = Threads::default();
     threads.add(log_thread);
@@ -217,10 +217,10 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
         Arc::clone(&publisher),
         snapshots,
         writer,
-        room.clone(),
+        disk_retry.clone(),
         log.view().activity().clone(),
     );
-    Ok(Member { log, machine, threads, room, trust, stop, publisher })
+    Ok(Member { log, machine, threads, disk_retry, trust, stop, publisher })
 }
 
 /// The entry count up to the last unapplied change of ACLs or users; 0 if there is none. An
@@ -255,7 +255,7 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
     };
     found.compare(stored.as_ref(), own);
     if options.start_as == StartAs::Member && found.is_blank() {
-        return Err(Error::Damaged(format!(
+        return Err(Error::Corrupt(format!(
             "{} holds nothing, although this node was a member of the cluster",
             dir.display()
         )));
@@ -309,7 +309,7 @@ fn choose(
         None => Applied::default(),
         Some((meta, payload)) => {
             let state = snapshots::decode(owner.cluster_id, &payload)
-                .map_err(|what| Error::Damaged(format!("the newest snapshot: {what}")))?;
+                .map_err(|what| Error::Corrupt(format!("the newest snapshot: {what}")))?;
             Applied { last: meta.last_log_id, membership: meta.last_membership, state }
         }
     };
@@ -324,7 +324,7 @@ fn choose(
         }
     }
     if from_snapshot.last < ends.purged {
-        return Err(Error::Damaged(format!(
+        return Err(Error::Corrupt(format!(
             "the log begins behind entry {:?}, but no whole snapshot reaches that far",
             ends.purged
         )));
@@ -351,7 +351,7 @@ fn fit(log: &LogStore, ends: Opened, stored: &Applied, snapshot: &Applied) -> Re
     if last.index >= end {
         return Ok(Fit::Elsewhere);
     }
-    let there = log.entry(last.index).map_err(|error| Error::Damaged(error.to_string()))?;
+    let there = log.entry(last.index).map_err(|error| Error::Corrupt(error.to_string()))?;
     Ok(if there.is_some_and(|entry| entry.log_id == last) { Fit::OnTheLog } else { Fit::Elsewhere })
 }
 
@@ -367,7 +367,7 @@ pub(super) struct Running {
     machine: Machine,
     /// The threads behind it.
     pub(super) threads: Threads,
-    room: Room,
+    disk_retry: DiskFullRetry,
     stop_file: StopFile,
 }
 
@@ -375,7 +375,7 @@ impl Member {
     /// Gives the parts to the engine, and starts it on the current runtime.
     pub(super) async fn run(self, options: &MetadataOptions) -> Result<Running, String> {
         let timing = options.timing;
-        let Self { log, machine, threads, room, trust, stop, publisher } = self;
+        let Self { log, machine, threads, disk_retry, trust, stop, publisher } = self;
         log.attach(publisher, timing.overdue());
         let contacts = Arc::new(Contacts::default());
         let network = Network {
@@ -384,14 +384,14 @@ impl Member {
             clock: Arc::clone(&options.clock),
             contacts: Arc::clone(&contacts),
             timing,
-            room: room.clone(),
+            disk_retry: disk_retry.clone(),
             switches: Arc::default(),
         };
         let node = raft_id(options.node_id);
         let raft = Raft::start(options, network.clone(), log.clone(), machine.clone()).await?;
         let voter = Voter::new(node, raft.clone(), network, trust, stop);
         let stop_file = StopFile::of(options);
-        Ok(Running { raft, voter, contacts, log, machine, threads, room, stop_file })
+        Ok(Running { raft, voter, contacts, log, machine, threads, disk_retry, stop_file })
     }
 }
 
@@ -403,7 +403,7 @@ impl Running {
 
     /// Writes down what makes the next start quick. From here on nothing waits for room any more.
     pub(super) async fn checkpoint(&self) -> io::Result<()> {
-        self.room.stop_waiting();
+        self.disk_retry.stop_waiting();
         self.machine.flush_store().await;
         self.log.checkpoint().await
     }

@@ -9,11 +9,11 @@ use super::super::controller::ControlCall;
 use super::super::peers::{Peers, RaftCall};
 use super::super::{Links, RaftTiming, wire};
 use super::calls::{
-    AppendRequest, AppendResponse, Piece, SnapshotAnswer, VoteRequest, VoteResponse,
+    AppendRequest, AppendResponse, Piece, SnapshotPieceResponse, VoteRequest, VoteResponse,
 };
+use super::disk_full::DiskFullRetry;
 use super::log_store::LogView;
 use super::progress;
-use super::room::Room;
 use super::transfer::Release;
 use super::types::{Peer, Snapshot, SnapshotMeta, TypeConfig, Vote, node_id};
 use crate::limits::{RAFT_APPEND_MS_MAX, RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX};
@@ -67,7 +67,7 @@ struct Way {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Contact {
     /// It last answered a call.
-    pub(crate) answered: TimestampMs,
+    pub(crate) last_response: TimestampMs,
     /// It last had everything that the leader had.
     pub(crate) caught_up: Option<TimestampMs>,
 }
@@ -75,8 +75,9 @@ pub(crate) struct Contact {
 impl Contacts {
     fn note(&self, member: u64, now: TimestampMs, caught_up: bool) {
         let mut contacts = self.heard.lock();
-        let contact = contacts.entry(member).or_insert(Contact { answered: now, caught_up: None });
-        contact.answered = now;
+        let contact =
+            contacts.entry(member).or_insert(Contact { last_response: now, caught_up: None });
+        contact.last_response = now;
         if caught_up {
             contact.caught_up = Some(now);
         }
@@ -149,7 +150,7 @@ pub(super) struct Network {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) contacts: Arc<Contacts>,
     pub(super) timing: RaftTiming,
-    pub(super) room: Room,
+    pub(super) disk_retry: DiskFullRetry,
     pub(super) switches: Arc<Switches>,
 }
 
@@ -188,7 +189,7 @@ impl Network {
         let address = self.contacts.address(target, known);
         let response = tokio::select! {
             response = self.peers.raft(node_id(target), &address, call, within) => response,
-            () = self.room.stopped() => {
+            () = self.disk_retry.stopped() => {
                 Err(purlin_rpc::Error::Unknown { address: address.clone(), reason: "this node is stopping".to_owned() })
             }
         };
@@ -205,8 +206,8 @@ impl Connection {
         call: RaftCall,
         within: Duration,
     ) -> Result<T, CallError> {
-        let answer = self.network.call(self.target, &self.peer.rpc, call, within).await;
-        answer.and_then(|payload| wire::unpack(&payload)).map_err(|error| CallError::new(&error))
+        let response = self.network.call(self.target, &self.peer.rpc, call, within).await;
+        response.and_then(|payload| wire::unpack(&payload)).map_err(|error| CallError::new(&error))
     }
 
     /// The member's vote, in response to a call with the vote `sent`: see [`progress::disown`].
@@ -290,19 +291,21 @@ impl Connection {
     async fn send_piece(&self, piece: &Piece) -> Result<Vote, CallError> {
         let call = RaftCall::Snapshot(wire::pack(piece));
         let within = Duration::from_millis(RAFT_SNAPSHOT_PIECE_MS_MAX);
-        let mut answer = self.call(call.clone(), within).await;
+        let mut response = self.call(call.clone(), within).await;
         for _ in 1..PIECE_ATTEMPTS_MAX {
-            if answer.is_ok() {
+            if response.is_ok() {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(RAFT_BACKOFF_MS)).await;
-            answer = self.call(call.clone(), within).await;
+            response = self.call(call.clone(), within).await;
         }
-        let answer = answer?;
+        let response = response?;
         self.network.contacts.note(self.target, self.network.clock.now(), false);
-        match answer {
-            SnapshotAnswer::Taken(vote) => Ok(vote),
-            SnapshotAnswer::Mismatch(_) => Err(CallError::from_string("it lacks earlier pieces")),
+        match response {
+            SnapshotPieceResponse::Taken(vote) => Ok(vote),
+            SnapshotPieceResponse::Mismatch(_) => {
+                Err(CallError::from_string("it lacks earlier pieces"))
+            }
         }
     }
 }

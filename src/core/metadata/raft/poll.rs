@@ -6,7 +6,7 @@
 use super::super::peers::RaftCall;
 use super::super::wire;
 use super::calls::{VoteRequest, VoteResponse};
-use super::rules::{self, Report, Survey};
+use super::rules::{self, PollResponses, Report};
 use super::types::{LogId, NO_VOTE, Vote};
 use super::voter::Voter;
 use futures::StreamExt as _;
@@ -73,47 +73,48 @@ impl Voter {
     }
 
     /// Surveys the other voters. Once the responses are `enough`, the rest get `linger` more.
-    pub(super) async fn survey(
+    pub(super) async fn poll(
         &self,
         linger: Duration,
-        enough: impl Fn(&Survey) -> bool,
-    ) -> Survey {
+        enough: impl Fn(&PollResponses) -> bool,
+    ) -> PollResponses {
         let membership = self.membership();
         let mut calls = FuturesUnordered::new();
         for id in membership.voter_ids().filter(|id| *id != self.id) {
             if let Some(peer) = membership.membership().get_node(&id) {
-                calls.push(self.ask(id, &peer.rpc));
+                calls.push(self.query(id, &peer.rpc));
             }
         }
-        let mut survey = Survey::new();
+        let mut poll = PollResponses::new();
         let mut deadline = Instant::now() + self.timing().overdue();
         while let Ok(Some(response)) = timeout_at(deadline, calls.next()).await {
-            survey.extend(response);
-            if enough(&survey) {
+            poll.extend(response);
+            if enough(&poll) {
                 deadline = deadline.min(Instant::now() + linger);
             }
         }
         drop(calls);
-        self.conflicts.sift(self, &mut survey).await;
-        survey
+        self.conflicts.sift(self, &mut poll).await;
+        poll
     }
 
     /// Shortens the reported logs of the voters that would vote for this member's anyway.
-    pub(super) async fn with_waivers(&self, mut survey: Survey) -> Survey {
+    pub(super) async fn with_waivers(&self, mut poll: PollResponses) -> PollResponses {
         let last = self.log().last();
-        let reports = survey.iter_mut().filter_map(|(id, report)| Some((*id, report.as_mut()?)));
+        let reports = poll.iter_mut().filter_map(|(id, report)| Some((*id, report.as_mut()?)));
         let longer = reports.filter(|(_, report)| report.leaderless && report.last > last);
-        let asking = longer.map(async |(id, report)| {
+        let querying = longer.map(async |(id, report)| {
             let waiver = self.probe(id, waiver_request(last)).await.filter(|it| it.vote_granted);
-            let Some(floor) = waiver.and_then(|waiver| waiver.last_log_id) else { return };
+            let Some(required_entry) = waiver.and_then(|waiver| waiver.last_log_id) else { return };
             let log = self.log().clone();
-            let found = spawn::blocking("metadata history", move || log.id_at(floor.index)).await;
-            if rules::has_floor(floor, found.flatten(), last) {
+            let found =
+                spawn::blocking("metadata history", move || log.id_at(required_entry.index)).await;
+            if rules::has_required_entry(required_entry, found.flatten(), last) {
                 report.last = last;
             }
         });
-        join_all(asking).await;
-        survey
+        join_all(querying).await;
+        poll
     }
 
     /// Sends a member a vote request for term 0.
@@ -134,7 +135,7 @@ impl Voter {
     }
 
     /// One member's report, if it responds.
-    pub(super) async fn ask(&self, id: u64, address: &str) -> Option<(u64, Option<Report>)> {
+    pub(super) async fn query(&self, id: u64, address: &str) -> Option<(u64, Option<Report>)> {
         let held = self.log().progress().held(id);
         let response = self.request_vote(id, address, request()).await?;
         let is_rolled_back = || self.log().progress().check(id, held, response.last_log_id);

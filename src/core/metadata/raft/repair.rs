@@ -57,7 +57,7 @@ pub(super) fn repair(
     let stored = stored.map_err(Error::foreign(state_dir, owner))?;
     found.compare(stored.as_ref(), own);
     if found.is_blank() {
-        return Err(Error::Damaged(format!("{} holds nothing", dir.display())));
+        return Err(Error::Corrupt(format!("{} holds nothing", dir.display())));
     }
     let mut report = StorageReport {
         faults: found.faults.clone(),
@@ -121,7 +121,7 @@ fn replay(
     let end = found.flushed.max(found.log.end).max(applied.last.next_index());
     skip(applied, end);
     if applied.membership.log_id().is_none() || applied.state.node(owner.node_id).is_none() {
-        return Err(Error::Damaged("the entries that created the cluster are lost".to_owned()));
+        return Err(Error::Corrupt("the entries that created the cluster are lost".to_owned()));
     }
     // One index further, in a new term: learners then take the snapshot in place of their state.
     salvage.vote = Vote::new(salvage.vote.leader_id.term + 1, raft_id(owner.node_id));

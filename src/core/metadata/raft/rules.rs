@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) type Voters = Vec<BTreeSet<u64>>;
 
 /// Responses of other voters. `None` is an abstention: that voter's storage is faulty.
-pub(super) type Survey = BTreeMap<u64, Option<Report>>;
+pub(super) type PollResponses = BTreeMap<u64, Option<Report>>;
 
 /// A voter's response to a survey.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,23 +32,23 @@ pub(super) fn is_quorum(voters: &Voters, counts: impl Fn(u64) -> bool) -> bool {
 }
 
 /// The highest vote in a survey, uncommitted.
-fn highest_vote(survey: &Survey) -> Vote {
-    let highest = survey.values().flatten().map(|report| report.vote.leader_id).max();
+fn highest_vote(poll: &PollResponses) -> Vote {
+    let highest = poll.values().flatten().map(|report| report.vote.leader_id).max();
     Vote { leader_id: highest.unwrap_or(NO_VOTE.leader_id), committed: false }
 }
 
 /// The vote to adopt before standing: a rolled-back leader must not lead a forgotten term again.
-pub(super) fn vote_to_adopt(own: Vote, survey: &Survey) -> Option<Vote> {
-    let term = highest_vote(survey).leader_id.term;
+pub(super) fn vote_to_adopt(own: Vote, poll: &PollResponses) -> Option<Vote> {
+    let term = highest_vote(poll).leader_id.term;
     (term > own.leader_id.term && !Mutant::SurveyedTermIgnored.is_active())
         .then(|| Vote::new(term, 0))
 }
 
 /// Whether a voter has not told its term, and so may know a term that `own` has forgotten.
-pub(super) fn misses_a_term(own: u64, voters: &Voters, survey: &Survey) -> bool {
-    let has_told =
+pub(super) fn misses_a_term(own: u64, voters: &Voters, poll: &PollResponses) -> bool {
+    let has_reported =
         |report: &Option<Report>| report.is_some() || Mutant::AbstainerHidesTerm.is_active();
-    voters.iter().flatten().any(|id| *id != own && !survey.get(id).is_some_and(has_told))
+    voters.iter().flatten().any(|id| *id != own && !poll.get(id).is_some_and(has_reported))
 }
 
 /// The vote with which a member starts: it knows no leader, and has no lease. openraft resumes no
@@ -89,10 +89,10 @@ pub(super) enum Trust {
 }
 
 impl Trust {
-    pub(super) fn at_start(is_damaged: bool, has_other_voters: bool) -> Self {
+    pub(super) fn at_start(is_corrupt: bool, has_other_voters: bool) -> Self {
         if Mutant::RolledBackVoterVotes.is_active() {
             Self::Full
-        } else if is_damaged && !Mutant::DamagedVoterVotes.is_active() {
+        } else if is_corrupt && !Mutant::DamagedVoterVotes.is_active() {
             Self::Lost
         } else if has_other_voters {
             Self::Restarted
@@ -157,12 +157,12 @@ impl Intake {
 
 /// A member's trust in itself, and what would restore it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct TrustStatus {
     pub(super) trust: Trust,
     pub(super) target: Option<Target>,
 }
 
-impl Standing {
+impl TrustStatus {
     /// Whether the member has to survey these voters.
     pub(super) fn needs_target(&self, voters: &Voters) -> bool {
         let is_outdated =
@@ -173,27 +173,29 @@ impl Standing {
     /// The target, if the respondents are a quorum without the member `own`: they then intersect every
     /// quorum that it was part of. They must include the voters that they have voted for, because
     /// such a leader may still complete a quorum with an acknowledgement that the member has lost.
-    pub(super) fn target_of(&self, own: u64, voters: &Voters, survey: &Survey) -> Option<Target> {
+    pub(super) fn target_of(
+        &self,
+        own: u64,
+        voters: &Voters,
+        poll: &PollResponses,
+    ) -> Option<Target> {
         // If another voter has the one tolerated fault, files that look intact here are intact.
         let abstentions_count =
             self.trust != Trust::Lost || Mutant::TargetCountsAbstention.is_active();
         let counts = |id: u64| {
-            survey.get(&id).is_some_and(|report| report.is_some() || abstentions_count)
+            poll.get(&id).is_some_and(|report| report.is_some() || abstentions_count)
                 || (id == own && Mutant::TargetCountsItself.is_active())
         };
         let is_silent_voter = |id: u64| {
-            id != own && !survey.contains_key(&id) && voters.iter().any(|set| set.contains(&id))
+            id != own && !poll.contains_key(&id) && voters.iter().any(|set| set.contains(&id))
         };
         let misses_leader = !Mutant::TargetWithoutLeader.is_active()
-            && survey
-                .values()
-                .flatten()
-                .any(|report| is_silent_voter(report.vote.leader_id.node_id));
+            && poll.values().flatten().any(|report| is_silent_voter(report.vote.leader_id.node_id));
         (is_quorum(voters, counts) && !misses_leader).then(|| Target {
             voters: voters.clone(),
-            vote: highest_vote(survey),
-            last: survey.values().flatten().filter_map(|report| report.last).max(),
-            is_complete: is_quorum(voters, |id| survey.get(&id).is_some_and(Option::is_some)),
+            vote: highest_vote(poll),
+            last: poll.values().flatten().filter_map(|report| report.last).max(),
+            is_complete: is_quorum(voters, |id| poll.get(&id).is_some_and(Option::is_some)),
         })
     }
 
@@ -252,7 +254,7 @@ pub(super) struct Candidate {
 
 /// The outcome of a pre-vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum PreVoteOutcome {
     Wait,
     Stand,
     /// A majority was rolled back, but every voter responded and none has more than this one.
@@ -260,9 +262,9 @@ pub(super) enum Verdict {
 }
 
 impl Candidate {
-    pub(super) fn decide(&self, voters: &Voters, survey: &Survey) -> Verdict {
-        let report = |id: u64| survey.get(&id).copied().flatten();
-        let outranked = survey.keys().any(|id| {
+    pub(super) fn decide(&self, voters: &Voters, poll: &PollResponses) -> PreVoteOutcome {
+        let report = |id: u64| poll.get(&id).copied().flatten();
+        let outranked = poll.keys().any(|id| {
             report(*id).is_some_and(|other| match other.leaderless {
                 true => self.defers && other.last > self.last,
                 false => {
@@ -275,17 +277,17 @@ impl Candidate {
         let supporter = |id| report(id).filter(|other| other.leaderless && other.last <= self.last);
         let counts = |id| id == self.id || supporter(id).is_some_and(|other| !other.rolled_back);
         if Mutant::PreVoteIgnored.is_active() {
-            Verdict::Stand
+            PreVoteOutcome::Stand
         } else if outranked {
-            Verdict::Wait
+            PreVoteOutcome::Wait
         } else if is_quorum(voters, counts) {
-            Verdict::Stand
+            PreVoteOutcome::Stand
         } else if voters.iter().flatten().all(|id| *id == self.id || supporter(*id).is_some())
             && !Mutant::MajorityLossBlocks.is_active()
         {
-            Verdict::StandAfterLoss
+            PreVoteOutcome::StandAfterLoss
         } else {
-            Verdict::Wait
+            PreVoteOutcome::Wait
         }
     }
 }
@@ -310,21 +312,27 @@ impl Seat {
     pub(super) fn waives_log_for(&self, last: Option<LogId>) -> bool {
         !self.is_voter
             && last < self.last
-            && last >= self.floor()
+            && last >= self.required_entry()
             && !Mutant::LearnerBlocksElection.is_active()
     }
 
     /// The last entry that such a candidate must have.
-    pub(super) fn floor(&self) -> Option<LogId> {
+    pub(super) fn required_entry(&self) -> Option<LogId> {
         let change = self.committed_change.filter(|_| !Mutant::LearnerWaivesChange.is_active());
         self.committed.max(change)
     }
 }
 
-/// Whether a log that ends at `last` has the entry `floor`. After a fork, a later log may lack it.
+/// Whether a log that ends at `last` has the entry `required_entry`. After a fork, a later log may lack it.
 /// `found` is the log's entry at that index, unless that is purged.
-pub(super) fn has_floor(floor: LogId, found: Option<LogId>, last: Option<LogId>) -> bool {
-    found.map_or(last.is_some_and(|last| last.index >= floor.index), |found| found == floor)
+pub(super) fn has_required_entry(
+    required_entry: LogId,
+    found: Option<LogId>,
+    last: Option<LogId>,
+) -> bool {
+    found.map_or(last.is_some_and(|last| last.index >= required_entry.index), |found| {
+        found == required_entry
+    })
 }
 
 /// Whether no single log can hold both entries.
@@ -352,20 +360,20 @@ mod tests {
 
     #[test]
     fn a_member_that_lost_state_needs_reports_from_a_quorum_without_itself() {
-        let mut lost = Standing { trust: Trust::Lost, target: None };
-        let mut survey = Survey::from([(2, Some(report(5)))]);
-        assert_eq!(lost.target_of(1, &three(), &survey), None);
-        survey.insert(3, None);
-        assert_eq!(lost.target_of(1, &three(), &survey), None);
-        survey.insert(3, Some(report(9)));
-        assert_eq!(lost.target_of(1, &vec![[1].into(), [1, 2, 3].into()], &survey), None);
-        lost.target = lost.target_of(1, &three(), &survey);
+        let mut lost = TrustStatus { trust: Trust::Lost, target: None };
+        let mut poll = PollResponses::from([(2, Some(report(5)))]);
+        assert_eq!(lost.target_of(1, &three(), &poll), None);
+        poll.insert(3, None);
+        assert_eq!(lost.target_of(1, &three(), &poll), None);
+        poll.insert(3, Some(report(9)));
+        assert_eq!(lost.target_of(1, &vec![[1].into(), [1, 2, 3].into()], &poll), None);
+        lost.target = lost.target_of(1, &three(), &poll);
         assert!(!lost.may_vote_for(Some(at(2, 9))));
         assert_eq!(lost.caught_up(Vote::new(2, 1), Some(at(2, 8))), None);
         assert_eq!(lost.caught_up(Vote::new(1, 3), Some(at(2, 9))), None);
         assert_eq!(lost.caught_up(Vote::new(2, 1), Some(at(2, 9))), Some(Trust::Full));
 
-        let restarted = Standing { trust: Trust::Restarted, ..lost };
+        let restarted = TrustStatus { trust: Trust::Restarted, ..lost };
         assert!(!restarted.may_vote_for(Some(at(2, 5))));
         assert!(restarted.may_vote_for(Some(at(2, 9))));
     }
@@ -378,16 +386,16 @@ mod tests {
         let leader = Report { vote: Vote::new_committed(2, 3), leaderless: false, ..report(5) };
         let rolled_back = Report { rolled_back: true, ..report(1) };
         for (two, three_says, expected) in [
-            (report(5), None, [Verdict::Stand; 2]),
-            (report(6), None, [Verdict::Wait; 2]),
-            (rolled_back, None, [Verdict::Wait; 2]),
-            (rolled_back, Some(report(6)), [Verdict::Wait; 2]),
-            (rolled_back, Some(rolled_back), [Verdict::StandAfterLoss; 2]),
-            (report(5), Some(leader), [Verdict::Wait, Verdict::Stand]),
-            (report(5), Some(report(6)), [Verdict::Wait, Verdict::Stand]),
+            (report(5), None, [PreVoteOutcome::Stand; 2]),
+            (report(6), None, [PreVoteOutcome::Wait; 2]),
+            (rolled_back, None, [PreVoteOutcome::Wait; 2]),
+            (rolled_back, Some(report(6)), [PreVoteOutcome::Wait; 2]),
+            (rolled_back, Some(rolled_back), [PreVoteOutcome::StandAfterLoss; 2]),
+            (report(5), Some(leader), [PreVoteOutcome::Wait, PreVoteOutcome::Stand]),
+            (report(5), Some(report(6)), [PreVoteOutcome::Wait, PreVoteOutcome::Stand]),
         ] {
-            let survey = Survey::from([(2, Some(two)), (3, three_says)]);
-            assert_eq!([first, later].map(|one| one.decide(&three(), &survey)), expected);
+            let poll = PollResponses::from([(2, Some(two)), (3, three_says)]);
+            assert_eq!([first, later].map(|one| one.decide(&three(), &poll)), expected);
         }
     }
 
@@ -398,7 +406,8 @@ mod tests {
         let stands = |last, other: Report| {
             let candidate =
                 Candidate { id: 1, vote: other.vote, last, believes_leader: false, defers: false };
-            candidate.decide(&three(), &Survey::from([(2, Some(other))])) == Verdict::Stand
+            candidate.decide(&three(), &PollResponses::from([(2, Some(other))]))
+                == PreVoteOutcome::Stand
         };
         assert!(!stands(None, report(9)));
         assert!(!stands(Some(at(2, 8)), report(9)));
@@ -421,24 +430,24 @@ mod tests {
     fn a_target_needs_the_leader_and_the_present_voters() {
         let five: Voters = vec![[1, 2, 3, 4, 5].into()];
         let follower = Some(Report { vote: Vote::new_committed(2, 5), ..report(5) });
-        let mut lost = Standing { trust: Trust::Lost, target: None };
-        let mut survey = Survey::from([(2, follower), (3, follower), (4, follower)]);
-        assert_eq!(lost.target_of(1, &five, &survey), None);
-        survey.remove(&4);
-        survey.insert(5, follower);
-        lost.target = lost.target_of(1, &five, &survey);
+        let mut lost = TrustStatus { trust: Trust::Lost, target: None };
+        let mut poll = PollResponses::from([(2, follower), (3, follower), (4, follower)]);
+        assert_eq!(lost.target_of(1, &five, &poll), None);
+        poll.remove(&4);
+        poll.insert(5, follower);
+        lost.target = lost.target_of(1, &five, &poll);
         assert!(!lost.needs_target(&five));
         assert!(lost.needs_target(&three()));
     }
 
     #[test]
     fn a_voter_that_abstains_leaves_the_terms_in_doubt() {
-        let survey = Survey::from([(2, Some(report(5))), (3, None)]);
-        assert!(misses_a_term(1, &three(), &survey));
-        let mut restarted = Standing { trust: Trust::Restarted, target: None };
-        restarted.target = restarted.target_of(1, &three(), &survey);
+        let poll = PollResponses::from([(2, Some(report(5))), (3, None)]);
+        assert!(misses_a_term(1, &three(), &poll));
+        let mut restarted = TrustStatus { trust: Trust::Restarted, target: None };
+        restarted.target = restarted.target_of(1, &three(), &poll);
         assert_eq!(restarted.caught_up(Vote::new(2, 1), Some(at(2, 5))), Some(Trust::Assumed));
-        let survey = Survey::from([(2, Some(report(5))), (3, Some(report(5)))]);
-        assert!(!misses_a_term(1, &three(), &survey));
+        let poll = PollResponses::from([(2, Some(report(5))), (3, Some(report(5)))]);
+        assert!(!misses_a_term(1, &three(), &poll));
     }
 }

@@ -7,13 +7,13 @@
 use super::super::peers::RaftCall;
 use super::super::wire;
 use super::calls::{
-    AppendRequest, AppendResponse, Mismatch, Piece, Position, SnapshotAnswer, VoteRequest,
+    AppendRequest, AppendResponse, Mismatch, Piece, Position, SnapshotPieceResponse, VoteRequest,
     VoteResponse,
 };
 use super::rules::Intake;
 use super::types::{Entry, SnapshotMeta};
 use super::voter::Voter;
-use super::{cold_start, hearing, progress, snapshots, survey};
+use super::{cold_start, poll, progress, snapshots, vote_check};
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
 use openraft::EntryPayload;
 use purlin_base::env::spawn;
@@ -85,13 +85,13 @@ impl Service {
 
     async fn append(&self, mut request: AppendRequest) -> Result<AppendResponse, Declined> {
         let (voter, sender, committed) = (&self.voter, request.vote, request.leader_commit);
-        if !voter.log().is_stalled() && voter.is_stranger(sender).await {
+        if !voter.log().is_stalled() && voter.is_foreign_leader(sender).await {
             return Err(declined("the sender holds another history"));
         }
         voter.hear(sender);
         self.require_working_disk()?;
         let voters = voter.voters();
-        let intake = voter.standing().intake(sender, &voters);
+        let intake = voter.trust_status().intake(sender, &voters);
         if let Intake::Deposed(vote) = intake {
             return Ok(AppendResponse::HigherVote(vote));
         }
@@ -116,7 +116,7 @@ impl Service {
             voter.hear(sender);
         }
         let is_success = response == AppendResponse::Success;
-        if is_success && hearing::ends_cold_start(voter.log().last(), committed) {
+        if is_success && vote_check::ends_cold_start(voter.log().last(), committed) {
             voter.cold_start.end();
         }
         match (is_partial && is_success, last) {
@@ -130,7 +130,7 @@ impl Service {
 
     async fn vote(&self, mut request: VoteRequest) -> Result<VoteResponse, Declined> {
         let voter = &self.voter;
-        if request == survey::request() {
+        if request == poll::request() {
             return Ok(voter.report());
         }
         if request == cold_start::request() {
@@ -144,13 +144,13 @@ impl Service {
             let is_clean = voter.cold_start.stop().is_some();
             return Ok(VoteResponse::new(voter.log().vote(), voter.log().last(), is_clean));
         }
-        if voter.is_faulty() || !voter.standing().may_vote_for(request.last_log_id) {
+        if voter.is_faulty() || !voter.trust_status().may_vote_for(request.last_log_id) {
             return Err(declined("this node does not vote until it has caught up"));
         }
         let seat = voter.seat().await.filter(|seat| seat.waives_log_for(request.last_log_id));
-        if request == survey::waiver_request(request.last_log_id) {
-            let floor = seat.and_then(|seat| seat.floor());
-            return Ok(VoteResponse::new(voter.log().vote(), floor, seat.is_some()));
+        if request == poll::waiver_request(request.last_log_id) {
+            let required_entry = seat.and_then(|seat| seat.required_entry());
+            return Ok(VoteResponse::new(voter.log().vote(), required_entry, seat.is_some()));
         }
         if voter.is_known_as_diverged(request.vote.leader_id.node_id) {
             return Err(declined("the candidate holds another history"));
@@ -165,7 +165,7 @@ impl Service {
         Ok(response)
     }
 
-    async fn take_piece(&self, piece: Piece) -> Result<SnapshotAnswer, Declined> {
+    async fn take_piece(&self, piece: Piece) -> Result<SnapshotPieceResponse, Declined> {
         self.voter.hear(piece.vote);
         self.require_working_disk()?;
         self.voter
@@ -173,14 +173,14 @@ impl Service {
             .map_err(Declined)?;
         let vote = self.voter.log().vote();
         if piece.vote < vote {
-            return Ok(SnapshotAnswer::Taken(vote));
+            return Ok(SnapshotPieceResponse::Taken(vote));
         }
         let (sender, done) = (piece.vote, piece.done);
         if let Some(mismatch) = self.gathered.lock().add(piece)? {
-            return Ok(SnapshotAnswer::Mismatch(mismatch));
+            return Ok(SnapshotPieceResponse::Mismatch(mismatch));
         }
         if !done {
-            return Ok(SnapshotAnswer::Taken(vote));
+            return Ok(SnapshotPieceResponse::Taken(vote));
         }
         let Some(Incoming { meta, bytes, .. }) = self.gathered.lock().0.take() else {
             return Err(declined("the snapshot was taken by another call"));
@@ -199,7 +199,7 @@ impl Service {
             None => return Err(declined("the snapshot could not be checked")),
         };
         let taken = self.voter.raft.install_full_snapshot(sender, meta.with_payload(bytes)).await;
-        Ok(SnapshotAnswer::Taken(taken.map_err(declined)?))
+        Ok(SnapshotPieceResponse::Taken(taken.map_err(declined)?))
     }
 }
 

@@ -68,10 +68,10 @@ impl Snapshots {
                     // Whole, and newer than the others: going back to an older one would be wrong.
                     return Err(io::Error::other(format!("{}: {what}", entry.name)));
                 }
-                Err(FileError::Damaged(what)) => {
+                Err(FileError::Corrupt(what)) => {
                     purlin_base::error!(file = entry.name, what, "a metadata snapshot is corrupt");
-                    let damaged = format!("{}.damaged", entry.name);
-                    this.disk.rename(&this.dir.join(&entry.name), &this.dir.join(damaged))?;
+                    let corrupted = format!("{}.damaged", entry.name);
+                    this.disk.rename(&this.dir.join(&entry.name), &this.dir.join(corrupted))?;
                     this.disk.sync_dir(&this.dir)?;
                 }
             }
@@ -147,7 +147,7 @@ pub(super) fn read_named(
 ) -> Result<Option<Loaded>, FileError> {
     match read_at(disk, dir, name)? {
         Some((meta, _)) if file_name(&meta) != name => {
-            Err(FileError::Damaged(format!("it holds snapshot {}", meta.snapshot_id)))
+            Err(FileError::Corrupt(format!("it holds snapshot {}", meta.snapshot_id)))
         }
         loaded => Ok(loaded),
     }
@@ -162,19 +162,19 @@ pub(super) fn read_at(
     let Some(mut bytes) = checked_file::read(disk, dir, name, MAGIC)? else {
         return Ok(None);
     };
-    let damaged = |what: &str| FileError::Damaged(what.to_owned());
+    let corrupted = |what: &str| FileError::Corrupt(what.to_owned());
     match bytes.first() {
         Some(&VERSION) => {}
         Some(found) => {
             return Err(CodecError::Version { found: *found, known: VERSION }.into());
         }
-        None => return Err(damaged("it is empty")),
+        None => return Err(corrupted("it is empty")),
     }
     let length = bytes.get(1..5).and_then(|field| field.try_into().ok());
-    let length = u32::from_le_bytes(length.ok_or_else(|| damaged("it is truncated"))?);
+    let length = u32::from_le_bytes(length.ok_or_else(|| corrupted("it is truncated"))?);
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if bytes.len() - 5 < length {
-        return Err(damaged("it is truncated"));
+        return Err(corrupted("it is truncated"));
     }
     let payload = bytes.split_off(5 + length);
     Ok(Some((codec::decode(VERSION, &bytes[5..])?, payload)))
@@ -211,24 +211,24 @@ pub(super) fn encode(cluster_id: ClusterId, state: &State) -> Vec<u8> {
 
 /// The state in a payload.
 pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<State, String> {
-    let cut = || "it is truncated".to_owned();
-    let (body, crc) = bytes.split_last_chunk::<4>().ok_or_else(cut)?;
+    let truncated = || "it is truncated".to_owned();
+    let (body, crc) = bytes.split_last_chunk::<4>().ok_or_else(truncated)?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
         return Err("its checksum is wrong".to_owned());
     }
-    let (version, rest) = body.split_first().ok_or_else(cut)?;
+    let (version, rest) = body.split_first().ok_or_else(truncated)?;
     if *version != VERSION {
         return Err(format!("version {version} is not known; this program reads {VERSION}"));
     }
-    let (cluster, rest) = rest.split_first_chunk::<16>().ok_or_else(cut)?;
+    let (cluster, rest) = rest.split_first_chunk::<16>().ok_or_else(truncated)?;
     if ClusterId(*cluster) != cluster_id {
         return Err(format!("it is of cluster {}, not {cluster_id}", ClusterId(*cluster)));
     }
-    let (count, mut rest) = rest.split_first_chunk::<8>().ok_or_else(cut)?;
+    let (count, mut rest) = rest.split_first_chunk::<8>().ok_or_else(truncated)?;
     let mut loader = Loader::default();
     for _ in 0..u64::from_le_bytes(*count) {
-        let key = take(&mut rest).ok_or_else(cut)?;
-        let value = take(&mut rest).ok_or_else(cut)?;
+        let key = take(&mut rest).ok_or_else(truncated)?;
+        let value = take(&mut rest).ok_or_else(truncated)?;
         loader.add(key, value).map_err(|error| error.to_string())?;
     }
     if !rest.is_empty() {

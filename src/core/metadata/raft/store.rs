@@ -96,7 +96,7 @@ pub(super) enum StoreError {
     Panicked,
     /// The content does not check.
     #[error("{0}")]
-    Damaged(String),
+    Corrupt(String),
     /// Another node, or a node of another cluster, wrote it.
     #[error("it belongs to {0}")]
     Foreign(Owner),
@@ -137,10 +137,10 @@ impl Store {
         let owner = self.owner;
         let db = &self.db;
         let loaded = guarded(|| {
-            let damaged = |what: String| StoreError::Damaged(what);
+            let corrupted = |what: String| StoreError::Corrupt(what);
             let Some(meta) = db.get(META_KEY)? else { return Ok(None) };
             let meta: Meta =
-                codec::decode(VERSION, &meta).map_err(|error| damaged(error.to_string()))?;
+                codec::decode(VERSION, &meta).map_err(|error| corrupted(error.to_string()))?;
             if meta.owner != owner {
                 return Err(StoreError::Foreign(meta.owner));
             }
@@ -150,12 +150,12 @@ impl Store {
                 let (key, value) = pair?;
                 let key = &key[1..];
                 records.add(key, &value);
-                loader.add(key, &value).map_err(|error| damaged(error.to_string()))?;
+                loader.add(key, &value).map_err(|error| corrupted(error.to_string()))?;
             }
             if records != meta.records {
-                return Err(damaged(format!("it holds {records:?}, not {:?}", meta.records)));
+                return Err(corrupted(format!("it holds {records:?}, not {:?}", meta.records)));
             }
-            let state = loader.finish().map_err(|error| damaged(error.to_string()))?;
+            let state = loader.finish().map_err(|error| corrupted(error.to_string()))?;
             let applied = Applied { last: meta.last, membership: meta.membership, state };
             Ok(Some((applied, records)))
         })?;

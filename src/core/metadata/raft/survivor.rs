@@ -8,7 +8,7 @@ use super::inspect::Inspection;
 use super::salvage::Salvage;
 use super::store::{self, Applied, Owner};
 use super::types::{LogId, Members, Membership, Peer, Vote, node_id, raft_id};
-use super::{Error, machine, rules, survey};
+use super::{Error, machine, poll, rules};
 use crate::limits::recovery::FORCED_CALL_MS_MAX;
 use openraft::LogIdOptionExt as _;
 use purlin_base::env::disk::Disk;
@@ -94,10 +94,10 @@ impl Survivor {
         node: NodeId,
         address: &str,
     ) -> Result<Compared, purlin_rpc::Error> {
-        let call = RaftCall::Vote(wire::pack(&survey::request()));
+        let call = RaftCall::Vote(wire::pack(&poll::request()));
         let within = Duration::from_millis(FORCED_CALL_MS_MAX);
         let response: VoteResponse = wire::unpack(&peers.raft(node, address, call, within).await?)?;
-        Ok(if response.vote == survey::abstention() {
+        Ok(if response.vote == poll::abstention() {
             Compared::Abstains
         } else if response.last_log_id > self.applied.last {
             Compared::Newer

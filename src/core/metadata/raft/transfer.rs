@@ -6,10 +6,10 @@
 //!
 //! Invariant: a leadership that was released ends within a few leases, whatever its successor does.
 
-use super::rules::{self, Report, Survey};
+use super::rules::{self, PollResponses, Report};
 use super::types::{Vote, node_id};
 use super::voter::Voter;
-use crate::limits::quorum::SURVEY_PAUSE_MS;
+use crate::limits::quorum::POLL_PAUSE_MS;
 use futures::future::join_all;
 use purlin_base::types::mutant::Mutant;
 use serde::{Deserialize, Serialize};
@@ -59,13 +59,13 @@ impl Voter {
     pub(crate) async fn supporters(&self, favourite: u64) -> BTreeSet<u64> {
         let leader = self.log().vote();
         let voters = self.voters();
-        let enough = |survey: &Survey| {
-            survey.contains_key(&favourite)
-                && rules::is_quorum(&voters, |id| id == self.id || survey.contains_key(&id))
+        let enough = |poll: &PollResponses| {
+            poll.contains_key(&favourite)
+                && rules::is_quorum(&voters, |id| id == self.id || poll.contains_key(&id))
         };
-        let survey = self.survey(self.timing().lease() / 2, enough).await;
+        let poll = self.poll(self.timing().lease() / 2, enough).await;
         let mut calls = Vec::new();
-        for (id, report) in survey {
+        for (id, report) in poll {
             if is_supporter(leader, report) {
                 calls.push(self.connect(id));
             }
@@ -138,7 +138,7 @@ impl Voter {
                 let successor = release.successor;
                 purlin_base::warn!(successor, "no voter has taken over; stepping down");
                 self.raft.adopt(vote).await;
-                sleep(Duration::from_millis(SURVEY_PAUSE_MS)).await;
+                sleep(Duration::from_millis(POLL_PAUSE_MS)).await;
             }
         }
     }

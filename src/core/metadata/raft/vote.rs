@@ -82,7 +82,7 @@ pub(super) fn advance_flushed(disk: &dyn Disk, dir: &Path, end: u64) {
 /// The flush mark, unless it is missing or torn.
 pub(super) fn flushed_hint(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, super::Error> {
     match read_flushed(disk, dir) {
-        Err(FileError::Damaged(_)) => Ok(None),
+        Err(FileError::Corrupt(_)) => Ok(None),
         read => read.map_err(|error| super::Error::file("flush mark", error)),
     }
 }

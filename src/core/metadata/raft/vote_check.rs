@@ -5,7 +5,7 @@
 //! A quorum of voters that stopped cleanly has forgotten nothing, and need not wait for them.
 
 use super::clean_stop::CleanStop;
-use super::rules::{self, Survey, Voters};
+use super::rules::{self, PollResponses, Voters};
 use super::types::{LogId, Vote};
 use purlin_base::types::TimestampMs;
 use purlin_base::types::mutant::Mutant;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// A candidate that does not go by the clock skips a random number of terms, up to this.
 pub(crate) const RANDOM_TERMS_MAX: u64 = 4_096;
 /// The default wait for an absent witness: longer than a server takes to boot.
-pub(crate) const WAIT_FOR_WITNESS_MS: u64 = 300_000;
+pub(crate) const WAIT_FOR_ABSENT_NODE_MS: u64 = 300_000;
 /// How long voters that stopped at different times wait for one that outlived them. It is shorter,
 /// because no operator can accept a risk until there is a controller.
 pub(crate) const WAIT_FOR_VOTER_MS: u64 = 30_000;
@@ -59,7 +59,7 @@ pub(super) struct Responses<'a> {
     /// Its own last change of members.
     pub(super) change: Option<LogId>,
     pub(super) voters: &'a Voters,
-    pub(super) survey: &'a Survey,
+    pub(super) poll: &'a PollResponses,
     /// The nodes that served when this one stopped.
     pub(super) serving: &'a BTreeSet<u64>,
     /// Whether a voter in the survey is past its cold start.
@@ -74,34 +74,34 @@ impl Responses<'_> {
     fn silent_voters(&self) -> Vec<u64> {
         let mut voters = BTreeSet::new();
         voters.extend(self.voters.iter().flatten().copied());
-        voters.into_iter().filter(|id| *id != self.own && !self.survey.contains_key(id)).collect()
+        voters.into_iter().filter(|id| *id != self.own && !self.poll.contains_key(id)).collect()
     }
 
     /// Whether a replacement could be unknown. One of all voters knows of any, and so does one that
     /// has kept running.
-    pub(super) fn is_in_doubt(&self) -> bool {
+    pub(super) fn may_miss_replacement(&self) -> bool {
         !self.has_running_voter && !self.silent_voters().is_empty()
     }
 
     /// The members to wait for, when a quorum has supported this voter for `waited`.
     pub(super) fn awaited(self, audience: Audience, waited: Duration) -> Vec<u64> {
-        self.hearing().awaited(audience, waited)
+        self.vote_check().awaited(audience, waited)
     }
 
-    fn hearing(self) -> Hearing {
-        let report = |id: u64| self.survey.get(&id).copied().flatten();
+    fn vote_check(self) -> VoteCheck {
+        let report = |id: u64| self.poll.get(&id).copied().flatten();
         let is_longer = |id: &u64| {
             report(*id).is_some_and(|report| report.last > self.last)
                 && !Mutant::LongerLogNotAwaited.is_active()
         };
-        let longer = self.survey.keys().copied().filter(is_longer).collect();
-        if !self.is_in_doubt() {
-            return Hearing { longer, ..Hearing::default() };
+        let longer = self.poll.keys().copied().filter(is_longer).collect();
+        if !self.may_miss_replacement() {
+            return VoteCheck { longer, ..VoteCheck::default() };
         }
         let silent_voters = self.silent_voters();
         let served = |id: &u64| self.serving.contains(id);
-        let one_left_early = !self.survey.keys().chain([&self.own]).all(served)
-            || self.survey.values().flatten().any(|report| report.last < self.applied);
+        let one_left_early = !self.poll.keys().chain([&self.own]).all(served)
+            || self.poll.values().flatten().any(|report| report.last < self.applied);
         let is_clean = |id: u64| {
             self.stopped_cleanly.contains(&id)
                 && (id == self.own || report(id).is_some_and(|report| !report.rolled_back))
@@ -111,7 +111,7 @@ impl Responses<'_> {
             let last = learner.last.filter(|_| !Mutant::OlderChangeIgnored.is_active());
             learner.change != self.change && learner.change.max(last) > self.last
         };
-        Hearing {
+        VoteCheck {
             longer,
             is_clean: is_clean(self.own) && rules::is_quorum(self.voters, is_clean),
             is_contradicted: self.learners.iter().any(contradicts)
@@ -127,7 +127,7 @@ impl Responses<'_> {
 
 /// The members that could know of a replacement.
 #[derive(Debug, Default)]
-struct Hearing {
+struct VoteCheck {
     /// Voters with a longer log.
     longer: Vec<u64>,
     /// Whether a learner with a later log has other members.
@@ -140,11 +140,11 @@ struct Hearing {
     silent_learners: Vec<u64>,
 }
 
-impl Hearing {
+impl VoteCheck {
     fn awaited(self, audience: Audience, waited: Duration) -> Vec<u64> {
         if self.is_contradicted || (audience == Audience::All && !self.silent_voters.is_empty()) {
             [self.silent_voters, self.silent_learners].concat()
-        } else if waited >= Duration::from_millis(WAIT_FOR_WITNESS_MS) {
+        } else if waited >= Duration::from_millis(WAIT_FOR_ABSENT_NODE_MS) {
             Vec::new()
         } else if self.is_clean
             || ((self.silent_learners.is_empty() || Mutant::SilentLearnerNotAwaited.is_active())
@@ -204,21 +204,21 @@ mod tests {
 
     #[test]
     fn clean_stops_end_only_the_waits_that_rest_on_silence() {
-        let hearing = |is_clean| Hearing {
+        let vote_check = |is_clean| VoteCheck {
             is_clean,
             is_staggered: true,
             silent_voters: vec![2],
             silent_learners: vec![4],
-            ..Hearing::default()
+            ..VoteCheck::default()
         };
-        for (hearing, audience, awaited) in [
-            (hearing(true), Audience::Known, &[][..]),
-            (hearing(false), Audience::Known, &[2_u64, 4]),
-            (hearing(true), Audience::All, &[2, 4]),
-            (Hearing { is_contradicted: true, ..hearing(true) }, Audience::Known, &[2, 4]),
-            (Hearing { longer: vec![3], ..hearing(true) }, Audience::Known, &[3]),
+        for (vote_check, audience, awaited) in [
+            (vote_check(true), Audience::Known, &[][..]),
+            (vote_check(false), Audience::Known, &[2_u64, 4]),
+            (vote_check(true), Audience::All, &[2, 4]),
+            (VoteCheck { is_contradicted: true, ..vote_check(true) }, Audience::Known, &[2, 4]),
+            (VoteCheck { longer: vec![3], ..vote_check(true) }, Audience::Known, &[3]),
         ] {
-            assert_eq!(hearing.awaited(audience, Duration::ZERO), awaited);
+            assert_eq!(vote_check.awaited(audience, Duration::ZERO), awaited);
         }
     }
 

@@ -60,7 +60,7 @@ impl Slots {
     }
 
     pub(super) fn vote(&self) -> Result<Vote, FileError> {
-        let corrupt = || FileError::Damaged("no slot is valid".to_owned());
+        let corrupt = || FileError::Corrupt("no slot is valid".to_owned());
         self.newest.map(|(vote, _)| vote).ok_or_else(corrupt)
     }
 

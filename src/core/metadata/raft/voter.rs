@@ -4,14 +4,14 @@ use super::super::state::State;
 use super::super::{Image, RaftTiming};
 use super::clean_stop::CleanStop;
 use super::cold_start::ColdStart;
-use super::divergence::{self, Starts, Witness};
+use super::divergence::{self, LocalView, Starts};
 use super::engine::Raft;
 use super::history::{self, Conflicts};
 use super::log_store::LogView;
 use super::network::Network;
-use super::rules::{self, Seat, Standing, Trust, Voters};
+use super::rules::{self, Seat, Trust, TrustStatus, Voters};
 use super::types::{LogId, Membership, Vote, node_id, raft_id};
-use crate::limits::quorum::SURVEY_PAUSE_MS;
+use crate::limits::quorum::POLL_PAUSE_MS;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::types::{BrokerEpoch, NodeId};
@@ -29,7 +29,7 @@ pub(crate) struct Voter {
     pub(super) id: u64,
     pub(super) raft: Raft,
     pub(super) network: Network,
-    standing: Mutex<Standing>,
+    trust_status: Mutex<TrustStatus>,
     heard: Mutex<Heard>,
     divergence: OnceLock<String>,
     pub(super) cold_start: ColdStart,
@@ -66,7 +66,7 @@ impl Voter {
             id,
             raft,
             network,
-            standing: Mutex::new(Standing { trust, target: None }),
+            trust_status: Mutex::new(TrustStatus { trust, target: None }),
             heard: Mutex::new(Heard { at: Instant::now(), disconnected: false }),
             divergence: OnceLock::new(),
             cold_start: ColdStart::after(stop),
@@ -131,8 +131,8 @@ impl Voter {
         reading.await.ok()
     }
 
-    pub(super) fn standing(&self) -> MutexGuard<'_, Standing> {
-        self.standing.lock()
+    pub(super) fn trust_status(&self) -> MutexGuard<'_, TrustStatus> {
+        self.trust_status.lock()
     }
 
     pub(super) fn heard(&self) -> MutexGuard<'_, Heard> {
@@ -161,7 +161,7 @@ impl Voter {
     }
 
     /// Whether another member could take over from this one.
-    pub(crate) fn has_rivals(&self) -> bool {
+    pub(crate) fn has_other_voters(&self) -> bool {
         self.membership().voter_ids().any(|id| id != self.id)
     }
 
@@ -198,7 +198,7 @@ impl Voter {
 
     /// Whether this member lost state, and has not caught up yet.
     pub(crate) fn is_recovering(&self) -> bool {
-        self.standing().trust == Trust::Lost
+        self.trust_status().trust == Trust::Lost
     }
 
     /// Other members that came back with less than they had.
@@ -220,9 +220,9 @@ impl Voter {
     }
 
     /// What this member knows of itself, for the rules that tell histories apart.
-    pub(super) fn witness(&self) -> Witness {
+    pub(super) fn local_view(&self) -> LocalView {
         let applied = self.raft.last_applied();
-        Witness {
+        LocalView {
             vote: self.log().vote(),
             last: self.log().last(),
             applied,
@@ -232,8 +232,8 @@ impl Voter {
     }
 
     /// Whether `sender` leads another history than this member's working quorum.
-    pub(super) async fn is_stranger(&self, sender: Vote) -> bool {
-        self.witness().doubts_leader(sender)
+    pub(super) async fn is_foreign_leader(&self, sender: Vote) -> bool {
+        self.local_view().must_verify_leader(sender)
             && history::conflicts(self, sender.leader_id.node_id).await == Some(true)
     }
 
@@ -253,10 +253,10 @@ impl Voter {
         sender: Vote,
         entries: impl Iterator<Item = LogId>,
     ) -> Result<(), String> {
-        let mut witness = self.witness();
+        let mut local_view = self.local_view();
         // The applied state may lag after a crash.
-        witness.applied = witness.applied.max(self.committed.get().copied().flatten());
-        if let Some((applied, other)) = witness.contradiction(sender, entries) {
+        local_view.applied = local_view.applied.max(self.committed.get().copied().flatten());
+        if let Some((applied, other)) = local_view.contradiction(sender, entries) {
             return Err(self.diverged(&format!(
                 "this node applied metadata entry {applied}, but the controller has {other}"
             )));
@@ -271,12 +271,12 @@ impl Voter {
         sender: Vote,
         committed: Option<LogId>,
     ) -> Result<(), String> {
-        let witness = self.witness();
+        let local_view = self.local_view();
         let Some(theirs) = committed else { return Ok(()) };
-        let Some(index) = witness.index_to_compare(sender, theirs) else { return Ok(()) };
+        let Some(index) = local_view.index_to_compare(sender, theirs) else { return Ok(()) };
         let log = self.log().clone();
         let found = spawn::blocking("metadata history", move || log.id_at(index)).await.flatten();
-        match witness.contradicted_entry(found, theirs) {
+        match local_view.contradicted_entry(found, theirs) {
             Some(own) => Err(self.diverged(&format!(
                 "this node applied metadata entry {own}, but the controller has committed {theirs}"
             ))),
@@ -297,11 +297,11 @@ impl Voter {
     pub(super) fn check_snapshot(&self, last: Option<LogId>, state: &State) -> Result<(), String> {
         let node = node_id(self.id);
         // In this order, the image is not older than what the witness has applied.
-        let witness = self.witness();
+        let local_view = self.local_view();
         let own = self.log().image().map(|image| Starts::of(image.state(), node));
         let own =
             Starts { served: self.served.get().copied().flatten(), ..own.unwrap_or_default() };
-        let checked = witness.check_snapshot(&own, last, &Starts::of(state, node));
+        let checked = local_view.check_snapshot(&own, last, &Starts::of(state, node));
         checked.map_err(|evidence| self.diverged(&evidence.to_string()))
     }
 
@@ -327,7 +327,7 @@ impl Voter {
         let learners = membership.nodes().filter(|(id, _)| **id != self.id);
         let mut calls = Vec::new();
         for (id, peer) in learners {
-            calls.push(timeout(self.timing().overdue(), self.ask(*id, &peer.rpc)));
+            calls.push(timeout(self.timing().overdue(), self.query(*id, &peer.rpc)));
         }
         let responses = futures::future::join_all(calls).await;
         let is_one_absent = responses.iter().any(|response| !matches!(response, Ok(Some(_))));
@@ -340,7 +340,7 @@ impl Voter {
                     "this node's metadata was rolled back: another node has later entries. \
                      Waiting for a controller; if this node is the only voter, restore a newer copy"
                 );
-                self.standing().trust = Trust::Lost;
+                self.trust_status().trust = Trust::Lost;
             }
         }
         if is_one_absent && !self.is_recovering() {
@@ -358,7 +358,7 @@ impl Voter {
 
     /// Restores trust after a start.
     async fn verify(&self) {
-        let trust = self.standing().trust;
+        let trust = self.trust_status().trust;
         if !trust.is_pending() {
             return;
         }
@@ -376,18 +376,19 @@ impl Voter {
             }
             purlin_base::info!("metadata recovered from the other nodes; voting again");
         }
-        self.standing().trust = restored;
+        self.trust_status().trust = restored;
     }
 
     async fn catch_up(&self) -> Trust {
         loop {
-            let (voters, standing) = (self.voters(), self.standing().clone());
-            if standing.needs_target(&voters) {
-                self.standing().target = None;
-                let enough = |survey: &_| standing.target_of(self.id, &voters, survey).is_some();
-                let survey = self.survey(Duration::ZERO, enough).await;
-                self.standing().target = standing.target_of(self.id, &voters, &survey);
-            } else if let Some(trust) = standing.caught_up(self.log().vote(), self.log().last()) {
+            let (voters, trust_status) = (self.voters(), self.trust_status().clone());
+            if trust_status.needs_target(&voters) {
+                self.trust_status().target = None;
+                let enough = |poll: &_| trust_status.target_of(self.id, &voters, poll).is_some();
+                let poll = self.poll(Duration::ZERO, enough).await;
+                self.trust_status().target = trust_status.target_of(self.id, &voters, &poll);
+            } else if let Some(trust) = trust_status.caught_up(self.log().vote(), self.log().last())
+            {
                 // Runs behind the append in flight, so the entries are durable by then.
                 let current = self.raft.with_raft_state(|state| {
                     state.membership_state.effective().membership().get_joint_config().clone()
@@ -396,7 +397,7 @@ impl Voter {
                     return trust;
                 }
             }
-            sleep(Duration::from_millis(SURVEY_PAUSE_MS)).await;
+            sleep(Duration::from_millis(POLL_PAUSE_MS)).await;
         }
     }
 }

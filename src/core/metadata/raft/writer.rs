@@ -86,10 +86,10 @@ impl Writer {
     ) -> io::Result<T> {
         #[cfg(test)]
         let _held = super::tests::hold_clock();
-        let (answer, result) = tokio::sync::oneshot::channel();
+        let (response, result) = tokio::sync::oneshot::channel();
         let job = Box::new(move || {
             // Whoever asked may have been shut down meanwhile.
-            let _ = answer.send(task());
+            let _ = response.send(task());
         });
         self.0.send(job).await.map_err(|_| gone())?;
         result.await.map_err(|_| gone())?

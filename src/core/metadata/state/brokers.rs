@@ -2,7 +2,7 @@
 
 use super::command::{ChangeFencing, FencingChange, RegisterBroker};
 use super::delta::Delta;
-use super::election::Standings;
+use super::election::BrokerStatuses;
 use super::migration::OldRule;
 use super::model::{Broker, Partition, State};
 use super::nodes;
@@ -55,13 +55,13 @@ pub(super) fn register(
 /// acknowledgements did not wait for the disk. Storage that had failed is trusted again as far as
 /// the new incarnation could open it; it reports anew what it could not.
 fn start_over(state: &mut State, id: NodeId, unclean: bool, delta: &mut Delta) {
-    let standings = Standings::of(state);
+    let statuses = BrokerStatuses::of(state);
     let concerned = |partition: &Partition| {
         partition.isr.contains(&id)
             || partition.elr.contains(&id)
             || partition.offline.contains(&id)
     };
-    sweep(state, delta, &standings, concerned, |election, config, partition| {
+    sweep(state, delta, &statuses, concerned, |election, config, partition| {
         let before = partition.clone();
         partition.offline.retain(|offline| *offline != id);
         let lossy = unclean && config.write_caching && !Mutant::LossyStopKeepsEligible.is_active();
@@ -100,11 +100,11 @@ pub(super) fn change_fencing(
         .map(|(change, _)| change.node_id)
         .collect();
     if !changed.is_empty() {
-        let standings = Standings::of(state);
+        let statuses = BrokerStatuses::of(state);
         let concerned = |partition: &Partition| {
             partition.leader.is_none() || changed.iter().any(|id| partition.isr.contains(id))
         };
-        sweep(state, delta, &standings, concerned, |election, _, partition| {
+        sweep(state, delta, &statuses, concerned, |election, _, partition| {
             let before = partition.clone();
             election.settle(partition, &before, &[])
         });

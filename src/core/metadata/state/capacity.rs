@@ -147,12 +147,12 @@ impl Demand {
         }
         let partitions = match new.partitions {
             -1 => command.partitions_default.max(1),
-            asked => asked,
+            requested => requested,
         };
         let factor = match (new.replication_factor, command.replication_factor_default) {
             (-1, ..=0) => state.replication_factor_derived(),
             (-1, configured) => configured,
-            (asked, _) => asked,
+            (requested, _) => requested,
         };
         let partitions = usize::try_from(partitions).ok()?;
         Self::new(state, &new.name, partitions, usize::try_from(factor).ok()?)
@@ -202,17 +202,17 @@ fn check_together(state: &State, demands: &[Demand]) -> Result<(), Refusal> {
     topics::check_cluster_bound(state, partitions)?;
     let mut load = Load::default();
     let Some(counts) = load.counts(state, "", partitions) else { return Ok(()) };
-    let room_on =
+    let capacity_of =
         |node: NodeId| NODE_PARTITIONS_MAX.saturating_sub(counts.get(&node).copied().unwrap_or(0));
-    let room: usize = state.brokers().map(|broker| room_on(broker.id)).sum();
+    let capacity: usize = state.brokers().map(|broker| capacity_of(broker.id)).sum();
     let replicas: usize = demands.iter().map(|demand| demand.partitions * demand.factor).sum();
-    if replicas <= room {
+    if replicas <= capacity {
         return Ok(());
     }
     Err(Refusal::new(
         RefusalKind::PolicyViolation,
         format!(
-            "the nodes have room for {room} replicas, and {replicas} more would exceed the limit of \
+            "the nodes have room for {capacity} replicas, and {replicas} more would exceed the limit of \
              {NODE_PARTITIONS_MAX} per node; add nodes or delete topics"
         ),
     ))

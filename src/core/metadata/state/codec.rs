@@ -66,8 +66,8 @@ mod tests {
         assert_eq!(decode(3, &bytes), Ok(("text".to_owned(), 300u32)));
         let other = decode::<(String, u32)>(4, &bytes);
         assert_eq!(other, Err(CodecError::Version { found: 3, known: 4 }));
-        for cut in 0..bytes.len() {
-            assert!(decode::<(String, u32)>(3, &bytes[..cut]).is_err());
+        for length in 0..bytes.len() {
+            assert!(decode::<(String, u32)>(3, &bytes[..length]).is_err());
         }
         let longer = [&bytes[..], b"x"].concat();
         assert!(decode::<(String, u32)>(3, &longer).is_err());

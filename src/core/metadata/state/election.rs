@@ -23,7 +23,7 @@
 
 use super::command::LeaderRecoveryState;
 use super::configs::condition::Condition;
-use super::handover::Clearance;
+use super::handover::ApprovedTransfers;
 use super::migration::OldRule;
 use super::model::{Partition, State};
 use purlin_base::ordered::CollectTree as _;
@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 /// What a broker may do now. One that is not registered may do nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Standing {
+pub(super) struct BrokerStatus {
     /// Registered and not fenced.
     pub(super) unfenced: bool,
     /// About to stop.
@@ -45,7 +45,7 @@ pub(super) struct Standing {
     pub(super) slow: bool,
 }
 
-impl Standing {
+impl BrokerStatus {
     /// Whether it may be elected and join ISRs.
     pub(super) fn is_active(self) -> bool {
         self.unfenced && !self.stopping
@@ -54,36 +54,36 @@ impl Standing {
 
 /// The standing of every broker.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Standings {
-    brokers: BTreeMap<NodeId, Standing>,
+pub(super) struct BrokerStatuses {
+    brokers: BTreeMap<NodeId, BrokerStatus>,
     /// Whether a replica outside the ISR must report its log before it may lead.
     pub(super) need_reports: bool,
     /// Whether leaders know to wait for retained replicas.
     retains_stopped: bool,
     /// With one, an active leader is replaced only by a successor that it names.
-    pub(super) clearance: Option<Arc<Clearance>>,
+    pub(super) approved_transfers: Option<Arc<ApprovedTransfers>>,
 }
 
-impl Standings {
+impl BrokerStatuses {
     pub(super) fn of(state: &State) -> Self {
-        let standing = |broker: &super::model::Broker| Standing {
+        let status = |broker: &super::model::Broker| BrokerStatus {
             unfenced: !broker.fenced || Mutant::FencedBrokerCounts.is_active(),
             stopping: broker.in_controlled_shutdown,
             draining: state.is_avoided(broker.id),
             slow: Condition::of(state, broker.id) == Some(Condition::Slow),
         };
-        let brokers = state.brokers().map(|broker| (broker.id, standing(broker))).collect_tree();
+        let brokers = state.brokers().map(|broker| (broker.id, status(broker))).collect_tree();
         Self {
             brokers,
             need_reports: !state.old_rules().has(OldRule::ElectsWithoutReports)
                 && !Mutant::RestartedIsrTrusted.is_active(),
             retains_stopped: !state.old_rules().has(OldRule::StoppedReplicasDropped)
                 && !Mutant::StoppedReplicaDropped.is_active(),
-            clearance: state.clearance.clone(),
+            approved_transfers: state.approved_transfers.clone(),
         }
     }
 
-    pub(super) fn get(&self, id: NodeId) -> Standing {
+    pub(super) fn get(&self, id: NodeId) -> BrokerStatus {
         self.brokers.get(&id).copied().unwrap_or_default()
     }
 
@@ -101,9 +101,9 @@ impl Standings {
 
 /// A new partition: every active replica is in sync (there is nothing to lack), the first of them
 /// leads. `None` when no replica is active.
-pub(super) fn new_partition(replicas: Vec<NodeId>, standings: &Standings) -> Option<Partition> {
-    let isr: Vec<NodeId> = replicas.iter().copied().filter(|id| standings.is_active(*id)).collect();
-    let leader = standings.best(isr.iter().copied())?;
+pub(super) fn new_partition(replicas: Vec<NodeId>, statuses: &BrokerStatuses) -> Option<Partition> {
+    let isr: Vec<NodeId> = replicas.iter().copied().filter(|id| statuses.is_active(*id)).collect();
+    let leader = statuses.best(isr.iter().copied())?;
     Some(Partition {
         replicas,
         isr,
@@ -123,13 +123,13 @@ pub(super) fn new_partition(replicas: Vec<NodeId>, standings: &Standings) -> Opt
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Election<'a> {
     /// Who may do what.
-    pub(super) standings: &'a Standings,
+    pub(super) statuses: &'a BrokerStatuses,
     /// `min.insync.replicas`, where it is set.
     pub(super) insync_min: Option<i32>,
     /// Whether anybody may lead before nobody does.
     pub(super) unclean: bool,
     /// The partition, for a look-up in the clearance.
-    pub(super) place: Option<(TopicId, PartitionIndex)>,
+    pub(super) partition_id: Option<(TopicId, PartitionIndex)>,
 }
 
 impl Election<'_> {
@@ -206,26 +206,26 @@ impl Election<'_> {
     fn settle_isr(&self, partition: &mut Partition, before: &Partition) {
         let offline = &partition.offline;
         let isr = in_order_of(&partition.replicas, &partition.isr);
-        let usable = |id: &NodeId| !offline.contains(id) && self.standings.get(*id).unfenced;
-        let others = isr.iter().any(|id| usable(id) && self.standings.is_active(*id));
+        let usable = |id: &NodeId| !offline.contains(id) && self.statuses.get(*id).unfenced;
+        let others = isr.iter().any(|id| usable(id) && self.statuses.is_active(*id));
         partition.isr = isr
             .into_iter()
             .filter(|id| usable(id))
-            .filter(|id| self.standings.is_active(*id) || (!others && before.leader == Some(*id)))
+            .filter(|id| self.statuses.is_active(*id) || (!others && before.leader == Some(*id)))
             .collect();
     }
 
     fn drop_slow(&self, partition: &mut Partition, required: Option<NodeId>) {
         // A reassignment waits for the replicas that it keeps.
         let may_go = |partition: &Partition, id: &NodeId| {
-            self.standings.get(*id).slow
+            self.statuses.get(*id).slow
                 && required != Some(*id)
                 && (!partition.is_reassigning() || partition.removing.contains(id))
         };
         while partition.isr.len() > self.insync_min(partition)
-            && let Some(place) = partition.isr.iter().rposition(|id| may_go(partition, id))
+            && let Some(index) = partition.isr.iter().rposition(|id| may_go(partition, id))
         {
-            partition.isr.remove(place);
+            partition.isr.remove(index);
         }
     }
 
@@ -264,7 +264,7 @@ impl Election<'_> {
         let only = matches!(partition.replicas[..], [_]);
         let eligible = |id: &NodeId| {
             (before.isr.contains(id) || before.elr.contains(id))
-                && (!enough || before.elr.contains(id) || self.standings.get(*id).stopping)
+                && (!enough || before.elr.contains(id) || self.statuses.get(*id).stopping)
                 && !partition.isr.contains(id)
                 && (only || !(excluded.contains(id) || partition.offline.contains(id)))
         };
@@ -274,7 +274,7 @@ impl Election<'_> {
     /// Whether an ISR that has its minimum keeps stopped replicas eligible. One with a majority need
     /// not, because any majority that starts again includes one of its members.
     fn retains(&self, partition: &Partition, before: &Partition) -> bool {
-        self.standings.retains_stopped
+        self.statuses.retains_stopped
             && 2 * partition.isr.len() <= partition.replicas.len()
             // The ELR of an ISR that was too small ends as usual.
             && before.isr.len() >= self.insync_min(partition)
@@ -283,17 +283,17 @@ impl Election<'_> {
     }
 
     fn settle_leader(&self, partition: &mut Partition, before: &Partition) {
-        let best = self.standings.best(partition.isr.iter().copied());
+        let best = self.statuses.best(partition.isr.iter().copied());
         let stays = partition.leader.filter(|leader| {
-            let standing = self.standings.get(*leader);
-            let better = best.is_some_and(|best| !self.standings.get(best).draining);
-            partition.isr.contains(leader) && !(standing.draining && better)
+            let status = self.statuses.get(*leader);
+            let better = best.is_some_and(|best| !self.statuses.get(best).draining);
+            partition.isr.contains(leader) && !(status.draining && better)
         });
         partition.leader = stays.or(best);
         if partition.leader.is_some() || !partition.isr.is_empty() {
             return;
         }
-        if self.standings.need_reports
+        if self.statuses.need_reports
             && partition.replicas.len() > 1
             && !Mutant::UncleanReplicaElected.is_active()
         {
@@ -301,18 +301,18 @@ impl Election<'_> {
         }
         let online = |id: &NodeId| !partition.offline.contains(id);
         // Only an empty ISR lets the ELR lead: those in sync hold more.
-        let eligible = self.standings.best(partition.elr.iter().copied().filter(online));
+        let eligible = self.statuses.best(partition.elr.iter().copied().filter(online));
         // Nobody is known to hold everything: next best is who led last. Not while the ELR has
         // members that may come back.
         let last = || {
             let last = before.leader.or(partition.leader_last_known);
             let last = last.filter(|id| partition.elr.is_empty() && online(id));
-            last.filter(|id| partition.replicas.contains(id) && self.standings.is_active(*id))
+            last.filter(|id| partition.replicas.contains(id) && self.statuses.is_active(*id))
         };
         let anybody = || {
             let online = partition.replicas.iter().copied().filter(online);
             let unclean = self.unclean || Mutant::UncleanReplicaElected.is_active();
-            self.standings.best(online).filter(|_| unclean)
+            self.statuses.best(online).filter(|_| unclean)
         };
         if let Some(leader) = eligible {
             partition.elr.retain(|id| *id != leader);
@@ -353,12 +353,12 @@ pub(super) fn insync_min(configured: Option<i32>, partition: &Partition) -> usiz
 
 /// The same for a partition with this many replicas.
 pub(super) fn insync_min_of(configured: Option<i32>, replicas: usize) -> usize {
-    let asked = match configured {
+    let requested = match configured {
         Some(configured) => usize::try_from(configured).unwrap_or(1),
         None if replicas >= 3 => 2,
         None => 1,
     };
-    asked.clamp(1, replicas.max(1))
+    requested.clamp(1, replicas.max(1))
 }
 
 #[cfg(test)]

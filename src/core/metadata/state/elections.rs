@@ -2,7 +2,7 @@
 
 use super::command::{ElectLeaders, ElectionKind};
 use super::delta::Delta;
-use super::election::{Election, Standings};
+use super::election::{BrokerStatuses, Election};
 use super::migration::OldRule;
 use super::model::{Partition, State};
 use super::recovery::{Risk, RiskyElection};
@@ -16,13 +16,13 @@ pub(super) fn elect(
     command: &ElectLeaders,
     delta: &mut Delta,
 ) -> Vec<ElectionResult> {
-    let mut standings = Standings::of(state);
+    let mut statuses = BrokerStatuses::of(state);
     // The controller has already elected wherever a replica had reported.
-    standings.need_reports &= command.kind != ElectionKind::Unclean;
+    statuses.need_reports &= command.kind != ElectionKind::Unclean;
     let mut elect = |topic: &str, partition| ElectionResult {
         topic: topic.to_owned(),
         partition,
-        outcome: elect_one(state, &standings, command.kind, topic, partition, delta),
+        outcome: elect_one(state, &statuses, command.kind, topic, partition, delta),
     };
     if let Some(partitions) = &command.partitions {
         return partitions.iter().map(|(topic, partition)| elect(topic, *partition)).collect();
@@ -39,7 +39,7 @@ pub(super) fn elect(
         })
         .collect();
     let mut elect = |(topic, partition): (String, PartitionIndex)| {
-        let outcome = elect_one(state, &standings, kind, &topic, partition, delta);
+        let outcome = elect_one(state, &statuses, kind, &topic, partition, delta);
         ElectionResult { topic, partition, outcome }
     };
     all.into_iter().map(&mut elect).collect()
@@ -47,7 +47,7 @@ pub(super) fn elect(
 
 fn elect_one(
     state: &mut State,
-    standings: &Standings,
+    statuses: &BrokerStatuses,
     kind: ElectionKind,
     topic: &str,
     index: PartitionIndex,
@@ -56,7 +56,7 @@ fn elect_one(
     let (topic, before) = sweep::by_name(state, topic, index)?;
     let mut next = before.clone();
     let config = sweep::shared_config(state, &topic.name);
-    let election = sweep::election(&config, standings).of(topic.id, index);
+    let election = sweep::election(&config, statuses).of(topic.id, index);
     match kind {
         ElectionKind::Preferred => prefer(&election, &mut next)?,
         ElectionKind::Unclean if next.leader.is_some() => {
@@ -99,11 +99,11 @@ fn elect_one(
 impl State {
     /// Keeps the partitions whose preferred election lacks nothing but a clearance.
     pub(crate) fn retain_electable(&self, partitions: &mut Vec<(String, PartitionIndex)>) {
-        let standings = Standings::of(self);
+        let statuses = BrokerStatuses::of(self);
         partitions.retain(|(topic, index)| {
             sweep::by_name(self, topic, *index).is_ok_and(|(topic, mut partition)| {
                 let config = sweep::shared_config(self, &topic.name);
-                prefer(&sweep::election(&config, &standings), &mut partition).is_ok()
+                prefer(&sweep::election(&config, &statuses), &mut partition).is_ok()
             })
         });
     }
@@ -122,8 +122,8 @@ fn prefer(election: &Election<'_>, partition: &mut Partition) -> Result<(), Refu
     if partition.leader == Some(preferred) {
         return Err(not_needed("the preferred replica leads already"));
     }
-    let standing = election.standings.get(preferred);
-    if !standing.is_active() {
+    let status = election.statuses.get(preferred);
+    if !status.is_active() {
         return refuse(format!(
             "the preferred replica is on broker {preferred}, which is not active"
         ));
@@ -131,11 +131,11 @@ fn prefer(election: &Election<'_>, partition: &mut Partition) -> Result<(), Refu
     if !partition.isr.contains(&preferred) {
         return refuse(format!("the preferred replica, on broker {preferred}, is not in sync"));
     }
-    let drained = partition.leader.is_some_and(|id| !election.standings.get(id).draining);
-    if standing.slow && drained {
+    let drained = partition.leader.is_some_and(|id| !election.statuses.get(id).draining);
+    if status.slow && drained {
         return refuse(format!("the disk of broker {preferred} is slow"));
     }
-    if standing.draining && drained {
+    if status.draining && drained {
         return refuse(format!(
             "broker {preferred} is being drained; `purlin node drain {preferred} --undo` ends that"
         ));

@@ -3,7 +3,7 @@
 use super::brokers::registered;
 use super::command::{AlterPartitions, IsrChange, LeaderRecoveryState, ReplicasFailed};
 use super::delta::Delta;
-use super::election::{self, Standings};
+use super::election::{self, BrokerStatuses};
 use super::model::{Partition, State};
 use super::response::{Refusal, RefusalKind};
 use super::sweep;
@@ -24,34 +24,33 @@ pub(super) fn alter(
     {
         return command.changes.iter().map(|_| Err(refusal.clone())).collect();
     }
-    let standings = Standings::of(state);
-    let alter = |change| alter_one(state, &standings, command.node_id, change, delta);
+    let statuses = BrokerStatuses::of(state);
+    let alter = |change| alter_one(state, &statuses, command.node_id, change, delta);
     command.changes.iter().map(alter).collect()
 }
 
 fn alter_one(
     state: &mut State,
-    standings: &Standings,
-    asker: NodeId,
+    statuses: &BrokerStatuses,
+    requester: NodeId,
     change: &IsrChange,
     delta: &mut Delta,
 ) -> Result<Partition, Refusal> {
     let (topic, before) = sweep::by_id(state, change.topic_id, change.partition)?;
-    check_epochs(&before, asker, change)?;
-    check_members(&before, asker, change)?;
+    check_epochs(&before, requester, change)?;
+    check_members(&before, requester, change)?;
     for (id, epoch) in &change.isr {
-        check_eligible(state, standings, &before, asker, (*id, *epoch))?;
+        check_eligible(state, statuses, &before, requester, (*id, *epoch))?;
     }
     let isr: Vec<NodeId> = change.isr.iter().map(|(id, _)| *id).collect();
     let mut next = before.clone();
     next.isr = election::in_order_of(&next.replicas, &isr);
     next.recovery = change.recovery;
     let config = sweep::shared_config(state, &topic.name);
-    let election = sweep::election(&config, standings).of(topic.id, change.partition);
+    let election = sweep::election(&config, statuses).of(topic.id, change.partition);
     if election.settle(&mut next, &before, &change.lost) {
         sweep::put(state, delta, &topic, vec![(change.partition, next.clone())]);
-    } else if let Some(id) =
-        isr.iter().find(|id| standings.get(**id).slow && !next.isr.contains(id))
+    } else if let Some(id) = isr.iter().find(|id| statuses.get(**id).slow && !next.isr.contains(id))
     {
         // Without a new partition epoch, only a refusal ends the leader's proposal.
         return Err(Refusal::new(
@@ -63,13 +62,18 @@ fn alter_one(
 }
 
 /// A leader that has not heard of a change may not build on what was before it.
-fn check_epochs(partition: &Partition, asker: NodeId, change: &IsrChange) -> Result<(), Refusal> {
-    let leads = change.leader_epoch == partition.leader_epoch && partition.leader == Some(asker);
+fn check_epochs(
+    partition: &Partition,
+    requester: NodeId,
+    change: &IsrChange,
+) -> Result<(), Refusal> {
+    let leads =
+        change.leader_epoch == partition.leader_epoch && partition.leader == Some(requester);
     if !leads && !Mutant::OldLeaderAltersIsr.is_active() {
         return Err(Refusal::new(
             RefusalKind::FencedLeaderEpoch,
             format!(
-                "node {asker} asked as leader of epoch {}; by now {} in epoch {}",
+                "node {requester} asked as leader of epoch {}; by now {} in epoch {}",
                 change.leader_epoch,
                 match partition.leader {
                     Some(leader) => format!("node {leader} leads"),
@@ -92,17 +96,21 @@ fn check_epochs(partition: &Partition, asker: NodeId, change: &IsrChange) -> Res
     Ok(())
 }
 
-fn check_members(partition: &Partition, asker: NodeId, change: &IsrChange) -> Result<(), Refusal> {
+fn check_members(
+    partition: &Partition,
+    requester: NodeId,
+    change: &IsrChange,
+) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(RefusalKind::InvalidRequest, message));
     let members: BTreeSet<NodeId> = change.isr.iter().map(|(id, _)| *id).collect_tree();
     if members.len() != change.isr.len() {
         return refuse("a broker stands in the new ISR more than once".to_owned());
     }
-    if !members.contains(&asker) {
-        return refuse(format!("leader {asker} left itself out of the new ISR"));
+    if !members.contains(&requester) {
+        return refuse(format!("leader {requester} left itself out of the new ISR"));
     }
-    if let Some(stranger) = members.iter().find(|id| !partition.replicas.contains(id)) {
-        return refuse(format!("broker {stranger} of the new ISR is not a replica"));
+    if let Some(non_replica) = members.iter().find(|id| !partition.replicas.contains(id)) {
+        return refuse(format!("broker {non_replica} of the new ISR is not a replica"));
     }
     if let Some(both) = change.lost.iter().find(|id| members.contains(id)) {
         return refuse(format!("broker {both} cannot be in sync and lack committed records"));
@@ -123,9 +131,9 @@ fn check_members(partition: &Partition, asker: NodeId, change: &IsrChange) -> Re
 /// stop may go on with itself.
 fn check_eligible(
     state: &State,
-    standings: &Standings,
+    statuses: &BrokerStatuses,
     partition: &Partition,
-    asker: NodeId,
+    requester: NodeId,
     (id, epoch): (NodeId, purlin_base::types::BrokerEpoch),
 ) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(RefusalKind::IneligibleReplica, message));
@@ -134,11 +142,11 @@ fn check_eligible(
     {
         return refuse(refusal.message);
     }
-    let standing = standings.get(id);
-    if !standing.unfenced {
+    let status = statuses.get(id);
+    if !status.unfenced {
         return refuse(format!("broker {id} is fenced"));
     }
-    if standing.stopping && id != asker {
+    if status.stopping && id != requester {
         return refuse(format!("broker {id} is about to stop"));
     }
     if partition.offline.contains(&id) {
@@ -157,16 +165,16 @@ pub(super) fn replicas_failed(
     if let Err(refusal) = registered(state, id, command.broker_epoch) {
         return command.partitions.iter().map(|_| Err(refusal.clone())).collect();
     }
-    let standings = Standings::of(state);
+    let statuses = BrokerStatuses::of(state);
     let fail = |at: &(TopicId, PartitionIndex)| {
-        fail_one(state, &standings, (id, command.usable), *at, delta)
+        fail_one(state, &statuses, (id, command.usable), *at, delta)
     };
     command.partitions.iter().map(fail).collect()
 }
 
 fn fail_one(
     state: &mut State,
-    standings: &Standings,
+    statuses: &BrokerStatuses,
     (id, usable): (NodeId, bool),
     (topic_id, index): (TopicId, PartitionIndex),
     delta: &mut Delta,
@@ -186,7 +194,7 @@ fn fail_one(
         next.offline = election::in_order_of(&next.replicas, &next.offline);
     }
     let config = sweep::shared_config(state, &topic.name);
-    let election = sweep::election(&config, standings);
+    let election = sweep::election(&config, statuses);
     if election.settle(&mut next, &before, &[id]) {
         sweep::put(state, delta, &topic, vec![(index, next)]);
     }

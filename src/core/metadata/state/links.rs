@@ -3,7 +3,7 @@
 
 use super::configs::tier;
 use super::delta::Delta;
-use super::election::Standings;
+use super::election::BrokerStatuses;
 use super::model::{Partition, State, Topic};
 use super::sweep;
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
@@ -122,18 +122,18 @@ fn candidates(state: &State, partition: &Partition) -> impl Iterator<Item = Node
 
 /// Applies the moves. Those whose partition has changed since are skipped.
 pub(super) fn move_leaders(state: &mut State, moves: &[LeaderMove], delta: &mut Delta) {
-    let standings = Standings::of(state);
+    let statuses = BrokerStatuses::of(state);
     for one in moves {
         let Ok((topic, before)) = sweep::by_id(state, one.topic_id, one.partition) else {
             continue;
         };
         let is_current = before.partition_epoch == one.partition_epoch;
-        if !is_current || !before.isr.contains(&one.leader) || !standings.is_active(one.leader) {
+        if !is_current || !before.isr.contains(&one.leader) || !statuses.is_active(one.leader) {
             continue;
         }
         let mut next = Partition { leader: Some(one.leader), ..before.clone() };
         let config = sweep::shared_config(state, &topic.name);
-        if sweep::election(&config, &standings).of(topic.id, one.partition).settle(
+        if sweep::election(&config, &statuses).of(topic.id, one.partition).settle(
             &mut next,
             &before,
             &[],

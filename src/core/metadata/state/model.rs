@@ -58,7 +58,7 @@ pub struct State {
     /// Partitions of all topics together. Follows from `topics`.
     pub(super) partition_count: usize,
     /// Set only while an entry with a clearance is being applied, and never stored.
-    pub(super) clearance: Option<Arc<super::handover::Clearance>>,
+    pub(super) approved_transfers: Option<Arc<super::handover::ApprovedTransfers>>,
 }
 
 impl Default for State {
@@ -86,7 +86,7 @@ impl Default for State {
             access: Arc::default(),
             mirrors: Default::default(),
             partition_count: 0,
-            clearance: None,
+            approved_transfers: None,
         }
     }
 }

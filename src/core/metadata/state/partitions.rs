@@ -3,7 +3,7 @@
 use super::capacity::Load;
 use super::command::{CreatePartitions, MorePartitions};
 use super::delta::Delta;
-use super::election::{self, Standings};
+use super::election::{self, BrokerStatuses};
 use super::model::{Partition, State, Topic};
 use super::placement::{self, Candidate};
 use super::rebalance;
@@ -174,7 +174,7 @@ fn placed_on(
     candidates: &[Candidate],
     &Wanted { id, first, count, factor, .. }: &Wanted<'_>,
 ) -> Result<Vec<Partition>, Refusal> {
-    let standings = Standings::of(state);
+    let statuses = BrokerStatuses::of(state);
     // Old entries are placed while they are applied, so earlier versions keep their placement.
     let is_racked = state.metadata_version().supports(Feature::RackSpread)
         && candidates.iter().any(|node| node.rack.is_some());
@@ -185,7 +185,7 @@ fn placed_on(
     placement::place(candidates, seed(id), first, count, factor, earlier.as_deref())?
         .into_iter()
         .map(|replicas| {
-            election::new_partition(replicas, &standings).ok_or_else(|| {
+            election::new_partition(replicas, &statuses).ok_or_else(|| {
                 Refusal::new(
                     RefusalKind::InvalidReplicationFactor,
                     "no broker is active to hold the partition",
@@ -220,12 +220,12 @@ pub(super) fn on_replicas(
     factor: Option<usize>,
 ) -> Result<Vec<Partition>, Refusal> {
     let refuse = |message: String| Refusal::new(RefusalKind::InvalidReplicaAssignment, message);
-    let standings = Standings::of(state);
+    let statuses = BrokerStatuses::of(state);
     (first..)
         .zip(assignments)
         .map(|(index, replicas)| {
             check_assignment(state, replicas, &[], factor)?;
-            election::new_partition(replicas.clone(), &standings).ok_or_else(|| {
+            election::new_partition(replicas.clone(), &statuses).ok_or_else(|| {
                 refuse(format!(
                     "no broker among the replicas given for partition {index} is active"
                 ))

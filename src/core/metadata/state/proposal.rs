@@ -5,7 +5,7 @@
 
 use super::bounds::{self, AdvanceBounds};
 use super::configs::named::{self, NamedUpdate};
-use super::handover::Clearance;
+use super::handover::ApprovedTransfers;
 use super::links::{self, LeaderMove};
 use super::recovery::{self, ElectRecovered};
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins, unpinned};
@@ -47,7 +47,7 @@ pub(crate) enum Extension {
     Mirror(super::mirror::Change),
     Diverged(NodeId),
     AddPartitionsAt(TimestampMs, WithPins<AddedPartitions>),
-    Cleared(Clearance, Box<Proposal>),
+    Cleared(ApprovedTransfers, Box<Proposal>),
     /// With the target of each topic's replication factor.
     AddTopicsThatGrow(WithPins<AddedTopic>, Vec<Option<i16>>),
     /// Raises a cluster that is too old to run. See [`super::migration`].
@@ -147,8 +147,8 @@ impl Proposal {
                 links::move_leaders(state, &moves, delta);
                 Vec::new()
             }
-            Extension::Cleared(clearance, proposal) => {
-                return clearance.apply(*proposal, state, index, delta);
+            Extension::Cleared(approved_transfers, proposal) => {
+                return approved_transfers.apply(*proposal, state, index, delta);
             }
             Extension::ElectRecovered(command) => {
                 return Response::ElectLeaders(recovery::elect(state, command, delta));

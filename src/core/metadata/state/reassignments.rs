@@ -10,7 +10,7 @@
 use super::capacity::Load;
 use super::command::{AlterReassignments, Reassignment};
 use super::delta::Delta;
-use super::election::{self, Election, Standings};
+use super::election::{self, BrokerStatuses, Election};
 use super::model::{Partition, State};
 use super::partitions::check_assignment;
 use super::response::{Refusal, RefusalKind};
@@ -24,14 +24,14 @@ pub(super) fn alter(
     command: AlterReassignments,
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
-    let standings = Standings::of(state);
+    let statuses = BrokerStatuses::of(state);
     let mut under_way = state.reassignments().count();
     let allow = command.allow_replication_factor_change;
     let mut load = Load::default();
     let mut alter = |wanted: Reassignment| {
         let (topic, before) = sweep::by_name(state, &wanted.topic, wanted.partition)?;
         let config = sweep::shared_config(state, &topic.name);
-        let election = sweep::election(&config, &standings).of(topic.id, wanted.partition);
+        let election = sweep::election(&config, &statuses).of(topic.id, wanted.partition);
         let mut next = match &wanted.replicas {
             None => cancelled(&before)?,
             Some(replicas) => {

@@ -544,7 +544,7 @@ impl Loader {
                 self.first_epochs.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
             }
             b'T' | b'k' | b'l' | b'o' | b'q' => {
-                let (id, index) = place(rest).ok_or_else(unknown)?;
+                let (id, index) = parse_partition_id(rest).ok_or_else(unknown)?;
                 let all = self.bounds.entry(id).or_default();
                 let mut bounds = all.get(&index).copied().unwrap_or_default();
                 match kind {
@@ -580,12 +580,12 @@ impl Loader {
                 self.state.nodes.insert_mut(id, Arc::new(node));
             }
             b'p' => {
-                let (id, index) = place(rest).ok_or_else(unknown)?;
+                let (id, index) = parse_partition_id(rest).ok_or_else(unknown)?;
                 let partition: Partition = codec::decode(VERSION, value).map_err(wrong)?;
                 self.partitions.entry(id).or_default().insert(index, partition);
             }
             b'r' => {
-                let (id, index) = place(rest).ok_or_else(unknown)?;
+                let (id, index) = parse_partition_id(rest).ok_or_else(unknown)?;
                 let election = codec::decode(VERSION, value).map_err(wrong)?;
                 self.risky_elections.entry(id).or_default().insert_mut(index, election);
             }
@@ -669,7 +669,7 @@ impl Loader {
     }
 }
 
-fn place(key: &[u8]) -> Option<(TopicId, PartitionIndex)> {
+fn parse_partition_id(key: &[u8]) -> Option<(TopicId, PartitionIndex)> {
     let (id, index) = key.split_first_chunk()?;
     Some((TopicId(*id), PartitionIndex(i32::from_be_bytes(index.try_into().ok()?))))
 }

@@ -7,11 +7,11 @@
 //! Only what the stop changes counts, so a node that is down costs nothing. Other nodes that are
 //! stopping or in maintenance count as gone, because somebody has been told that they may go.
 
-mod answer;
+mod response;
 
-pub use answer::{Answer, Question, Target, Verdict};
+pub use response::{Question, StopCheckResponse, StopDecision, Target};
 
-use super::election::{Election, Standings, insync_min, insync_min_of};
+use super::election::{BrokerStatuses, Election, insync_min, insync_min_of};
 use super::model::{Partition, State};
 use super::sweep::shared_config;
 use purlin_base::types::NodeId;
@@ -200,9 +200,9 @@ impl<'a> Stop<'a> {
             // A smaller ISR can end a move, which then drops the replicas that it removes.
             let mut after = partition.clone();
             after.isr.retain(stays);
-            let standings = &Standings::default();
+            let statuses = &BrokerStatuses::default();
             let election =
-                Election { standings, insync_min: configured, unclean: false, place: None };
+                Election { statuses, insync_min: configured, unclean: false, partition_id: None };
             election.complete_reassignment(&mut after);
             (after.isr.len(), insync_min(configured, &after))
         } else {

@@ -6,7 +6,7 @@
 use super::capacity::INTERNAL_TOPICS;
 use super::configs::{ConfigResource, SharedConfig};
 use super::delta::Delta;
-use super::election::{Election, Standings};
+use super::election::{BrokerStatuses, Election};
 use super::migration::OldRule;
 use super::model::{ConfigMap, Partition, State, Topic};
 use super::response::{Refusal, RefusalKind};
@@ -34,12 +34,12 @@ pub(super) fn shared_config_of(
 }
 
 /// What decides about a topic's partitions.
-pub(super) fn election<'a>(config: &SharedConfig, standings: &'a Standings) -> Election<'a> {
+pub(super) fn election<'a>(config: &SharedConfig, statuses: &'a BrokerStatuses) -> Election<'a> {
     Election {
-        standings,
+        statuses,
         insync_min: config.insync_replicas_min,
         unclean: config.unclean_leader_election,
-        place: None,
+        partition_id: None,
     }
 }
 
@@ -47,14 +47,14 @@ pub(super) fn election<'a>(config: &SharedConfig, standings: &'a Standings) -> E
 pub(super) fn sweep(
     state: &mut State,
     delta: &mut Delta,
-    standings: &Standings,
+    statuses: &BrokerStatuses,
     concerned: impl Fn(&Partition) -> bool,
     change: impl Fn(&Election<'_>, &SharedConfig, &mut Partition) -> bool,
 ) {
     let hit = |topic: &&Topic| topic.partitions().any(|(_, partition)| concerned(partition));
     let topics: Vec<Topic> = state.topics().filter(hit).cloned().collect();
     for topic in topics {
-        sweep_topic(state, delta, standings, &topic, &concerned, &change);
+        sweep_topic(state, delta, statuses, &topic, &concerned, &change);
     }
 }
 
@@ -62,13 +62,13 @@ pub(super) fn sweep(
 pub(super) fn sweep_topic(
     state: &mut State,
     delta: &mut Delta,
-    standings: &Standings,
+    statuses: &BrokerStatuses,
     topic: &Topic,
     concerned: impl Fn(&Partition) -> bool,
     change: impl Fn(&Election<'_>, &SharedConfig, &mut Partition) -> bool,
 ) {
     let config = shared_config(state, &topic.name);
-    let election = election(&config, standings);
+    let election = election(&config, statuses);
     let mut changed = Vec::new();
     for (index, partition) in topic.partitions().filter(|(_, partition)| concerned(partition)) {
         let mut next = partition.clone();
@@ -91,12 +91,12 @@ pub(super) fn put(
     }
     delta.change_partitions(topic.id, changed.iter().map(|(index, _)| *index));
     super::move_throttles::end(state, delta, topic, &changed);
-    let weighs_witnesses = !state.old_rules().has(OldRule::WitnessesIgnored);
+    let notes_returned_replicas = !state.old_rules().has(OldRule::WitnessesIgnored);
     let version = state.metadata_version();
     if let Some(topic) = state.topics.get_mut(&topic.name) {
         for (index, partition) in changed {
-            if weighs_witnesses {
-                topic.note_witnesses(index);
+            if notes_returned_replicas {
+                topic.note_returned_replicas(index);
             }
             let at = usize::try_from(index.0).unwrap_or(usize::MAX);
             topic.partitions.set_mut(at, Arc::new(partition));

@@ -4,7 +4,7 @@ use super::capacity::Load;
 use super::command::{ConfigChange, CreateTopics, DeleteTopics, NewTopic, TopicSelector};
 use super::configs::{self, ConfigResource};
 use super::delta::Delta;
-use super::election::{self, Standings};
+use super::election::{self, BrokerStatuses};
 use super::model::{ConfigMap, Partition, State, Topic};
 use super::partitions::{self, check_assignment};
 use super::response::{CreatedTopic, DeletedTopic, Refusal, RefusalKind, TopicResult};
@@ -48,14 +48,14 @@ pub(super) fn create(
             create_one(&mut copy, &mut load, new, defaults)
         };
         let outcome = outcome.map(|(topic, configs)| {
-            let answer = CreatedTopic {
+            let response = CreatedTopic {
                 id: if command.validate_only { TopicId::ZERO } else { topic.id },
                 partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
                 replication_factor: topic.replication_factor(),
                 configs: configs.clone().into_iter().collect(),
             };
             created.push((topic, !configs.is_empty()));
-            answer
+            response
         });
         results.push(TopicResult { name, outcome });
     }
@@ -201,7 +201,8 @@ fn placed_partitions(
             "the number of partitions must be at least 1, or -1 for the default",
         ));
     }
-    let or_default = |asked: i32, default: i32| if asked == -1 { default.max(1) } else { asked };
+    let or_default =
+        |requested: i32, default: i32| if requested == -1 { default.max(1) } else { requested };
     let count = or_default(new.partitions, defaults.partitions);
     let factor = or_default(new.replication_factor.into(), defaults.replication_factor.into());
     let count = usize::try_from(count).unwrap_or(usize::MAX);
@@ -223,13 +224,13 @@ fn assigned_partitions(state: &State, new: &NewTopic) -> Result<Vec<Partition>, 
         return invalid("number of partitions");
     }
     let refuse = |message: String| Refusal::new(RefusalKind::InvalidReplicaAssignment, message);
-    let standings = Standings::of(state);
+    let statuses = BrokerStatuses::of(state);
     let mut by_index: BTreeMap<PartitionIndex, Partition> = BTreeMap::new();
     let mut factor = None;
     for (index, replicas) in &new.assignments {
         check_assignment(state, replicas, &[], factor)?;
         factor = Some(replicas.len());
-        let partition = election::new_partition(replicas.clone(), &standings);
+        let partition = election::new_partition(replicas.clone(), &statuses);
         let partition = partition.ok_or_else(|| {
             refuse(format!("no broker among the replicas given for partition {index} is active"))
         })?;

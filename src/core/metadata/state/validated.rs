@@ -155,7 +155,7 @@ pub(super) fn add_topics(
     targets: &[Option<i16>],
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
-    let add = |(place, (pinned, added)): (usize, (bool, AddedTopic))| {
+    let add = |(index, (pinned, added)): (usize, (bool, AddedTopic))| {
         let AddedTopic { name, id, created_at, replicas, configs } = added;
         topics::check_name_is_free(state, &name)?;
         if state.topic_by_id(id).is_some() {
@@ -166,7 +166,7 @@ pub(super) fn add_topics(
         let partitions = partitions.into_iter().map(|new| new.starting_at(first_epoch)).collect();
         let resource = ConfigResource::Topic(name.clone());
         let (risky_elections, pins, bounds) = Default::default();
-        let replenish_to = targets.get(place).copied().flatten();
+        let replenish_to = targets.get(index).copied().flatten();
         rebalance::note_first_topic(state);
         topics::insert(
             state,

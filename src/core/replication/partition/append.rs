@@ -122,8 +122,8 @@ impl Inner {
                 }
                 if !done.duplicate {
                     self.step(Input::Appended { end });
-                    self.aftermath.flush_can_wait = self.replica.awaits_followers();
-                    self.aftermath.offer(Batch { base: done.base_offset, end, bytes: done.bytes });
+                    self.deferred.flush_can_wait = self.replica.awaits_followers();
+                    self.deferred.offer(Batch { base: done.base_offset, end, bytes: done.bytes });
                 }
                 Ok(Appended {
                     base_offset: done.base_offset,

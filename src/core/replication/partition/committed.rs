@@ -4,7 +4,7 @@
 //! committed more.
 
 use super::{
-    Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadAnswer, ReadRequest,
+    Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadRequest, ReadResult,
 };
 use crate::replica::{self, Role};
 use purlin_base::env::spawn;
@@ -29,7 +29,7 @@ impl Partition {
 
     /// As [`Self::read`] in any role, without a leader epoch check. An offset outside the committed
     /// prefix gives [`Error::NotLeader`], since another replica may hold it.
-    pub fn read_known(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    pub fn read_known(&self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.reads_for(Audience::Consumer).read_known(request)
     }
 

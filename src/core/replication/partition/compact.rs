@@ -4,7 +4,9 @@ use super::{Error, Inner, Partition};
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use purlin_storage::Log;
-use purlin_storage::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, Expiry};
+use purlin_storage::compact::{
+    self, CompactTarget, Compacted, CompactionLimits, Dirtiness, Expiry,
+};
 use std::sync::atomic::Ordering;
 
 /// The dirty ratio that is enough while the disk is nearly full.
@@ -99,12 +101,12 @@ impl Compaction<'_> {
             return Ok(None);
         }
         let stable = held_from.map_or(stable, |from| from.min(stable));
-        let allowance = Allowance { stable, keys_bytes_max };
+        let limits = CompactionLimits { stable, keys_bytes_max };
         let expiry = match expiry {
             Expiry::Below(limit) if !self.0.lock().may_expire_below(limit) => Expiry::Deferred,
             other => other,
         };
-        let result = compact::compact(&Target(self.0, expiry), &allowance, expiry, pace);
+        let result = compact::compact(&Target(self.0, expiry), &limits, expiry, pace);
         self.0.compactions.fetch_add(1, Ordering::Release);
         match result {
             Ok(done) => Ok(done),
@@ -122,7 +124,7 @@ impl Compaction<'_> {
     /// replica. All else concerns the compaction alone.
     fn failed(&self, error: purlin_storage::Error) -> Error {
         if matches!(error, purlin_storage::Error::Corrupt { .. }) {
-            self.0.found_damage(&error);
+            self.0.found_corruption(&error);
         }
         self.0.change(Inner::fail_if_log_did);
         error.into()

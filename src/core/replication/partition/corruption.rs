@@ -19,7 +19,7 @@ use purlin_base::protocol::records::{BatchHeader, BatchIter};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_rpc::replica::ReplicaError;
-use purlin_storage::{Damage, Log, ReadPlan, Reason};
+use purlin_storage::{CorruptRange, Log, ReadPlan, Reason};
 
 /// Bytes above the high watermark that a replica verifies before it reports for an election.
 const ELECTION_VERIFY_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -35,8 +35,8 @@ pub struct LogSummary {
     pub start: Offset,
     /// The log end offset.
     pub end: Offset,
-    /// See [`Log::damage`].
-    pub damage: Vec<Damage>,
+    /// See [`Log::corruption`].
+    pub corruption: Vec<CorruptRange>,
 }
 
 impl Partition {
@@ -51,14 +51,14 @@ impl Partition {
             epochs,
             start: log.log_start_offset(),
             end: log.log_end_offset(),
-            damage: log.damage(),
+            corruption: log.corruption(),
         })
     }
 
     /// The first offset from which on this replica's bytes cannot be trusted, if there is one.
     #[must_use]
-    pub fn damaged_from(&self) -> Option<Offset> {
-        self.lock().log.as_ref().and_then(Log::damaged_from)
+    pub fn corrupt_from(&self) -> Option<Offset> {
+        self.lock().log.as_ref().and_then(Log::corrupt_from)
     }
 
     /// Reads the records above the high watermark, once in a leader epoch. No other replica may have
@@ -67,7 +67,7 @@ impl Partition {
         let mut from = {
             let mut inner = self.lock();
             let epoch = inner.replica.leader_epoch();
-            if !inner.witness.begin_verifying(epoch) || Mutant::DamagedTailOutranks.is_active() {
+            if !inner.log_trust.begin_verifying(epoch) || Mutant::DamagedTailOutranks.is_active() {
                 return;
             }
             inner.replica.high_watermark()
@@ -79,7 +79,7 @@ impl Partition {
             let Some(Ok(plan)) = self.lock().log.as_ref().map(plan) else { return };
             let batches = match plan.execute() {
                 Ok(batches) => batches,
-                Err(error) => return self.found_damage(&error),
+                Err(error) => return self.found_corruption(&error),
             };
             let Some(next) = super::next_offset(&batches) else { return };
             (from, budget) = (next, budget.saturating_sub(batches.len()));
@@ -103,7 +103,7 @@ impl Partition {
             return;
         }
         inner.condition.begin_refetch();
-        inner.damaged_at(offset);
+        inner.corrupt_at(offset);
         self.release(inner);
     }
 
@@ -130,7 +130,7 @@ impl Partition {
     /// Draws the consequences of a failed read from the disk.
     pub(super) fn read_failed(&self, error: &purlin_storage::Error) {
         match error {
-            purlin_storage::Error::Corrupt { .. } => self.found_damage(error),
+            purlin_storage::Error::Corrupt { .. } => self.found_corruption(error),
             // Nothing is wrong with the disk.
             _ if error.is_shortage() => {}
             _ => self.change(|inner| inner.fail_with(error)),
@@ -138,26 +138,26 @@ impl Partition {
     }
 
     /// Remembers damage that a read has found.
-    pub(super) fn found_damage(&self, error: &purlin_storage::Error) {
+    pub(super) fn found_corruption(&self, error: &purlin_storage::Error) {
         let purlin_storage::Error::Corrupt { offset, .. } = error else { return };
         let mut inner = self.lock();
         if !inner.log.as_ref().is_some_and(|log| log.ledger().knows(*offset)) {
             purlin_base::error!(partition = %self.name, %error, "corrupt records are not served");
         }
-        inner.damaged_at(*offset);
+        inner.corrupt_at(*offset);
         self.release(inner);
     }
 }
 
 impl Inner {
     /// Remembers damage.
-    fn damaged_at(&mut self, offset: Offset) {
+    fn corrupt_at(&mut self, offset: Offset) {
         let Some(log) = self.log.as_mut() else { return };
-        if let Err(error) = log.mark_damaged(offset) {
+        if let Err(error) = log.mark_corrupt(offset) {
             let dir = log.dir().display();
             purlin_base::error!(%dir, %error, "the corruption could not be recorded");
         }
-        self.damage_changed()
+        self.corruption_changed()
     }
 
     /// Begins the fallback if the leader's `records` were refused because this log ends inside the
@@ -179,13 +179,13 @@ impl Inner {
         let dir = log.dir().display();
         purlin_base::warn!(%dir, %from, "the log does not fit the leader's batches, and will be fetched again from its damage");
         self.condition.begin_refetch();
-        self.damaged_at(from);
+        self.corrupt_at(from);
     }
 
     /// Ends the fallback once a truncation or the log start has removed the damage.
     pub(super) fn end_refetch_if_intact(&mut self) {
         if self.condition.must_refetch()
-            && let Some(log) = self.log.as_ref().filter(|log| log.damaged_from().is_none())
+            && let Some(log) = self.log.as_ref().filter(|log| log.corrupt_from().is_none())
         {
             self.condition.end_refetch();
             log.home().forget_fresh_copy();
@@ -196,18 +196,18 @@ impl Inner {
     pub(super) fn repairs_ranges(&self) -> bool {
         !self.condition.must_refetch()
             && self.log.as_ref().is_some_and(|log| {
-                log.damaged_from().is_none_or(|from| !self.history.would_mix(log, from))
+                log.corrupt_from().is_none_or(|from| !self.history.would_mix(log, from))
             })
     }
 
     /// Flushes new placeholders, and begins the fallback where it applies.
-    pub(super) fn damage_changed(&mut self) {
+    pub(super) fn corruption_changed(&mut self) {
         self.activity.wake(&mut self.replica, &*self.clock);
-        self.aftermath.flush = true;
-        let from = self.log.as_ref().and_then(Log::damaged_from);
+        self.deferred.flush = true;
+        let from = self.log.as_ref().and_then(Log::corrupt_from);
         if let Some(from) = from.filter(|_| !self.repairs_ranges()) {
             // An idle follower has no other reason to tell its leader a new position.
-            self.aftermath.report = self.replica.follower().map(|follower| FlushReport {
+            self.deferred.report = self.replica.follower().map(|follower| FlushReport {
                 leader: follower.leader(),
                 leader_epoch: follower.epoch(),
                 end: from,
@@ -219,15 +219,15 @@ impl Inner {
     }
 
     /// Stops a leader if another in-sync replica can take over. The node reopens it as a follower.
-    pub(super) fn yield_leadership(&mut self, damaged_at: Offset) {
+    pub(super) fn yield_leadership(&mut self, corrupt_at: Offset) {
         if self.replica.leader().is_some_and(|leader| leader.isr().len() != 1) {
-            self.resign(damaged_at);
+            self.resign(corrupt_at);
         }
     }
 
     /// Stops a leader, which also takes it out of the ISR and the ELR.
-    pub(super) fn resign(&mut self, damaged_at: Offset) {
-        self.step_aside(&format!("corrupt at {damaged_at}; another replica takes over"))
+    pub(super) fn resign(&mut self, corrupt_at: Offset) {
+        self.step_aside(&format!("corrupt at {corrupt_at}; another replica takes over"))
     }
 
     /// For a follower that has every committed record again.
@@ -266,7 +266,7 @@ impl Inner {
 
     /// Where the fallback fetches from, if it applies. A leader serves nothing below the log start.
     pub(super) fn refetch_from(&self, log: &Log) -> Option<Offset> {
-        let from = log.damaged_from().filter(|_| !self.repairs_ranges())?;
+        let from = log.corrupt_from().filter(|_| !self.repairs_ranges())?;
         Some(from.max(self.history.log_start()).min(log.log_end_offset()))
     }
 
@@ -277,14 +277,14 @@ impl Inner {
     fn repair(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) {
         let safe = !self.replicas.is_electable(node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
-        let from = self.log.as_ref().and_then(Log::damaged_from);
-        let asked = self.log.as_ref().and_then(|log| self.refetch_from(log));
+        let from = self.log.as_ref().and_then(Log::corrupt_from);
+        let requested = self.log.as_ref().and_then(|log| self.refetch_from(log));
         let usable = self.condition.is_usable();
         let (Some(from), Some(log)) = (from, self.log.as_mut()) else {
             return;
         };
         let end = log.log_end_offset();
-        if !(safe && follows && usable && asked == Some(spared_above)) {
+        if !(safe && follows && usable && requested == Some(spared_above)) {
             return;
         }
         let dir = log.dir().display();
@@ -292,7 +292,7 @@ impl Inner {
         match log.quarantine_from(from, Reason::Corrupt).and_then(|()| log.truncate_to(from)) {
             Ok(()) => {
                 let view = view_of(log);
-                self.was_cut(view)
+                self.on_truncated(view)
             }
             Err(error) => drop(self.stop_or_retry(&error)),
         }

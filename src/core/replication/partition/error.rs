@@ -16,10 +16,10 @@ pub enum Error {
     #[error("the leader epoch of the request is newer than the partition's")]
     UnknownEpoch,
     /// The offset is below the log start offset or above the log end offset.
-    #[error("offset {asked} is outside of the log, which spans {start} to {end}")]
+    #[error("offset {requested} is outside of the log, which spans {start} to {end}")]
     OffsetOutOfRange {
         /// What was asked for.
-        asked: Offset,
+        requested: Offset,
         /// The log start offset.
         start: Offset,
         /// The log end offset.
@@ -54,8 +54,8 @@ pub enum Error {
 impl From<purlin_storage::Error> for Error {
     fn from(error: purlin_storage::Error) -> Self {
         match error {
-            purlin_storage::Error::OutOfRange { asked, start, end } => {
-                Self::OffsetOutOfRange { asked, start, end }
+            purlin_storage::Error::OutOfRange { requested, start, end } => {
+                Self::OffsetOutOfRange { requested, start, end }
             }
             // The caller looks again and finds the log as it is now.
             purlin_storage::Error::Moved => Self::OffsetNotAvailable,

@@ -2,7 +2,7 @@
 
 use super::{Inner, Order, Partition};
 use crate::replica::short::{self, Extension};
-use crate::replica::{Answer, FlushReport, Input, LogView};
+use crate::replica::{FetchReply, FlushReport, Input, LogView};
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::BatchIter;
@@ -30,7 +30,7 @@ pub struct FetchPosition {
 
 /// All that a fetcher needs to know, from one look at the partition.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Standing {
+pub(super) struct FollowerStatus {
     pub(super) position: FetchPosition,
     /// The leader has confirmed the log, and it has no damage.
     pub(super) is_sound: bool,
@@ -38,7 +38,7 @@ pub(super) struct Standing {
     pub(super) flush_target: Option<Offset>,
 }
 
-impl Standing {
+impl FollowerStatus {
     /// Takes the end of a flush. Returns what a sound replica reports of it.
     pub(super) fn note_flushed(&mut self, upto: Offset) -> FlushReport {
         let position = &mut self.position;
@@ -51,7 +51,7 @@ impl Standing {
 
 /// What a leader answered about one partition.
 #[derive(Debug, Clone)]
-pub enum LeaderAnswer {
+pub enum LeaderResponse {
     /// The next batches, or none.
     Records {
         /// The leader's high watermark.
@@ -92,7 +92,7 @@ pub enum Took {
         behind: bool,
     },
     /// The log or its epochs were cut, or are about to be: fetch again from where it ends now.
-    Cut,
+    Truncated,
 }
 
 /// Why an answer was not taken, by what the follower does next.
@@ -113,15 +113,15 @@ impl Partition {
     /// Where this replica stands, if it follows and can append.
     #[must_use]
     pub fn fetch_position(&self) -> Option<FetchPosition> {
-        self.lock().standing(self.node).map(|it| it.position)
+        self.lock().follower_status(self.node).map(|it| it.position)
     }
 
     /// Needs no lock while the replica is sound.
-    pub(super) fn standing(&self) -> Option<Standing> {
-        self.inbox.standing().or_else(|| self.lock().standing(self.node))
+    pub(super) fn follower_status(&self) -> Option<FollowerStatus> {
+        self.inbox.follower_status().or_else(|| self.lock().follower_status(self.node))
     }
 
-    /// Takes a leader's answer to a fetch that was made in `leader_epoch` from the log end `asked`.
+    /// Takes a leader's answer to a fetch that was made in `leader_epoch` from the log end `fetch_offset`.
     /// May wait for the disk.
     ///
     /// # Errors
@@ -129,37 +129,37 @@ impl Partition {
     pub fn append_from_leader(
         &self,
         leader_epoch: LeaderEpoch,
-        asked: Offset,
-        answer: LeaderAnswer,
+        fetch_offset: Offset,
+        reply: LeaderResponse,
     ) -> Result<Took, FollowError> {
-        self.follow_leader(leader_epoch, asked, answer, Bytes::new())
+        self.follow_leader(leader_epoch, fetch_offset, reply, Bytes::new())
     }
 
     /// As [`Self::append_from_leader`]. A log that has to restart gets the producers of `seed`.
     pub(super) fn follow_leader(
         &self,
         leader_epoch: LeaderEpoch,
-        asked: Offset,
-        answer: LeaderAnswer,
+        fetch_offset: Offset,
+        reply: LeaderResponse,
         seed: Bytes,
     ) -> Result<Took, FollowError> {
         let mut inner = self.lock_for_mail();
         let before = inner.replica.log().start;
-        let result = match answer {
-            LeaderAnswer::Records { high_watermark, log_start, records }
-                if inner.is_continued(leader_epoch, asked, log_start) =>
+        let result = match reply {
+            LeaderResponse::Records { high_watermark, log_start, records }
+                if inner.is_continued(leader_epoch, fetch_offset, log_start) =>
             {
                 let flushed = self.inbox.take_flushed(&mut inner);
-                let took = inner.append_answered(leader_epoch, &records, |inner, end| {
+                let took = inner.append_fetched(leader_epoch, &records, |inner, end| {
                     let extension = Extension { end, flushed, high_watermark };
                     inner.note_markers();
                     inner.step_by(|state, effects| short::extend(state, extension, effects));
                 });
                 took.map(|took| inner.with_lag(took))
             }
-            answer => {
+            reply => {
                 self.inbox.deliver(&mut inner, None);
-                inner.take_answer(leader_epoch, asked, answer, seed)
+                inner.take_response(leader_epoch, fetch_offset, reply, seed)
             }
         };
         let start_moved = inner.replica.log().start != before;
@@ -173,7 +173,7 @@ impl Partition {
 }
 
 impl Inner {
-    pub(super) fn standing(&self, node: NodeId) -> Option<Standing> {
+    pub(super) fn follower_status(&self, node: NodeId) -> Option<FollowerStatus> {
         let follower = self.replica.follower()?;
         if !self.condition.is_usable() {
             return None;
@@ -199,7 +199,7 @@ impl Inner {
             high_watermark,
         };
         let view = self.replica.log();
-        Some(Standing {
+        Some(FollowerStatus {
             position,
             is_sound: follower.is_matched() && log.is_whole(),
             flush_target: self.replica.needs_flush().then_some(view.end),
@@ -207,17 +207,22 @@ impl Inner {
     }
 
     /// Whether a response with records, or with none, can take the short path.
-    fn is_continued(&mut self, epoch: LeaderEpoch, asked: Offset, log_start: Offset) -> bool {
+    fn is_continued(
+        &mut self,
+        epoch: LeaderEpoch,
+        fetch_offset: Offset,
+        log_start: Offset,
+    ) -> bool {
         self.condition.is_usable()
-            && short::continues(&self.replica, epoch, asked, log_start)
+            && short::continues(&self.replica, epoch, fetch_offset, log_start)
             && self.log.as_ref().is_some_and(|log| !self.history.is_overtaken(log, epoch))
     }
 
-    fn take_answer(
+    fn take_response(
         &mut self,
         leader_epoch: LeaderEpoch,
-        asked: Offset,
-        answer: LeaderAnswer,
+        fetch_offset: Offset,
+        reply: LeaderResponse,
         seed: Bytes,
     ) -> Result<Took, FollowError> {
         let log = match (self.condition.failure(), &self.log) {
@@ -225,29 +230,31 @@ impl Inner {
             (None, Some(log)) if !self.condition.is_ending() => log,
             _ => return stopped("the partition is closed"),
         };
-        let (answer, records) = match answer {
-            LeaderAnswer::Records { high_watermark, log_start, records } => {
-                (Answer::Records { high_watermark, log_start }, records)
+        let (reply, records) = match reply {
+            LeaderResponse::Records { high_watermark, log_start, records } => {
+                (FetchReply::Records { high_watermark, log_start }, records)
             }
-            LeaderAnswer::Diverging { epoch, end, log_start } => {
+            LeaderResponse::Diverging { epoch, end, log_start } => {
                 let local = log.epoch_end_offset(epoch);
-                (Answer::Diverging { epoch, end, log_start, local }, seed)
+                (FetchReply::Diverging { epoch, end, log_start, local }, seed)
             }
-            LeaderAnswer::OutOfRange { start, end } => (Answer::OutOfRange { start, end }, seed),
+            LeaderResponse::OutOfRange { start, end } => {
+                (FetchReply::OutOfRange { start, end }, seed)
+            }
         };
         // If the leader rejects the log up to its damage, it rejects the whole log too.
-        let is_rejected =
-            !matches!(answer, Answer::Records { .. }) && self.refetch_from(log) == Some(asked);
-        let asked = if is_rejected { log.log_end_offset() } else { asked };
-        self.step(Input::Answered { leader_epoch, asked, answer });
-        let mut orders = std::mem::take(&mut self.aftermath.orders);
-        if let (Answer::Records { log_start, .. }, Some(log)) = (answer, &self.log)
+        let is_rejected = !matches!(reply, FetchReply::Records { .. })
+            && self.refetch_from(log) == Some(fetch_offset);
+        let fetch_offset = if is_rejected { log.log_end_offset() } else { fetch_offset };
+        self.step(Input::FetchResponded { leader_epoch, fetch_offset, reply });
+        let mut orders = std::mem::take(&mut self.deferred.orders);
+        if let (FetchReply::Records { log_start, .. }, Some(log)) = (reply, &self.log)
             && orders.contains(&Order::Append)
             && self.history.is_overtaken(log, leader_epoch)
         {
             orders = [Order::CopyAfresh { at: log_start.max(log.log_start_offset()) }].into();
         }
-        if let (Answer::Diverging { epoch, end, .. }, Some(log)) = (answer, &self.log)
+        if let (FetchReply::Diverging { epoch, end, .. }, Some(log)) = (reply, &self.log)
             && epoch < leader_epoch
         {
             // If the leader's epoch spans all that was committed, the records above that are no loss.
@@ -256,7 +263,7 @@ impl Inner {
             for order in &mut orders {
                 if let Order::Truncate { to, unclean } | Order::Restart { at: to, unclean } = order
                 {
-                    *unclean = *unclean && !self.witness.has_only_holes(log, *to..upto);
+                    *unclean = *unclean && !self.log_trust.has_only_holes(log, *to..upto);
                 }
             }
         }
@@ -277,7 +284,10 @@ impl Inner {
     /// Adds whether this replica is behind.
     fn with_lag(&mut self, mut took: Took) -> Took {
         if let Took::Records { bytes, behind } = &mut took {
-            *behind = self.replica.follower().is_some_and(|f| f.told() > self.replica.log().end);
+            *behind = self
+                .replica
+                .follower()
+                .is_some_and(|f| f.leader_watermark() > self.replica.log().end);
             if !*behind && *bytes == 0 {
                 self.forget_missing_tail();
             }
@@ -299,7 +309,7 @@ impl Inner {
                 Some((to, Reason::Committed))
             }
             Order::Truncate { to, .. } | Order::Restart { at: to, .. }
-                if self.witness.missed_election() =>
+                if self.log_trust.missed_election() =>
             {
                 Some((to, Reason::Unconfirmed))
             }
@@ -310,7 +320,7 @@ impl Inner {
                 Some((to, Reason::Unconfirmed))
             }
             Order::Truncate { to, .. } | Order::Restart { at: to, .. }
-                if self.witness.was_recovered(to) =>
+                if self.log_trust.was_recovered(to) =>
             {
                 Some((to, Reason::Divergent))
             }
@@ -318,7 +328,7 @@ impl Inner {
         };
         let (to, unclean, is_reset) = match order {
             Order::Append => {
-                return self.append_answered(leader_epoch, records, |inner, end| {
+                return self.append_fetched(leader_epoch, records, |inner, end| {
                     if end > inner.replica.log().end {
                         inner.step(Input::Appended { end });
                     }
@@ -343,8 +353,8 @@ impl Inner {
         if self.promise.forbids(to) {
             // The leader will say the same again.
             self.promise.announce_truncation(to);
-            self.aftermath.recovery_point_lowered = true;
-            return Ok(Took::Cut);
+            self.deferred.recovery_point_lowered = true;
+            return Ok(Took::Truncated);
         }
         if let Order::CopyAfresh { .. } = order {
             purlin_base::warn!(
@@ -353,7 +363,7 @@ impl Inner {
                 "the log ends below the compaction horizon, and is copied afresh"
             );
         } else {
-            tell_cut(log, to, unclean);
+            report_truncation(log, to, unclean);
         }
         let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
         let diverges = !matches!(order, Order::CopyAfresh { .. }) && to < log.log_end_offset();
@@ -361,24 +371,24 @@ impl Inner {
         let own =
             if is_reset && !is_restart { log.producer_state().snapshot_below(to) } else { None };
         let seed: &[u8] = if is_restart { records } else { own.as_deref().unwrap_or_default() };
-        let cut = saved
+        let truncated = saved
             .and_then(|()| if is_reset { log.restart_at(to, seed) } else { log.truncate_to(to) })
             // A tail that was lost after divergent records was divergent too.
             .and_then(|()| if diverges { log.forget_missing_tail() } else { Ok(()) });
-        let view = cut.map(|()| view_of(log)).map_err(|error| self.stop_or_retry(&error))?;
-        self.was_cut(view);
-        Ok(Took::Cut)
+        let view = truncated.map(|()| view_of(log)).map_err(|error| self.stop_or_retry(&error))?;
+        self.on_truncated(view);
+        Ok(Took::Truncated)
     }
 
     /// The log was cut, and this is what is left.
-    pub(super) fn was_cut(&mut self, view: LogView) {
+    pub(super) fn on_truncated(&mut self, view: LogView) {
         self.promise.end_truncation();
-        self.witness.truncate(view.end);
-        self.history.was_cut();
+        self.log_trust.truncate(view.end);
+        self.history.on_truncated();
         self.end_refetch_if_intact();
-        self.aftermath.recovery_point_lowered |= self.promise.exceeds(self.recovery_point());
-        self.step(Input::Cut(view));
-        self.aftermath.wake = true;
+        self.deferred.recovery_point_lowered |= self.promise.exceeds(self.recovery_point());
+        self.step(Input::Truncated(view));
+        self.deferred.wake = true;
     }
 
     /// What a checkpoint may promise now.
@@ -387,7 +397,7 @@ impl Inner {
     }
 
     /// Calls `step` with the log end, also if nothing was appended, or only a part.
-    fn append_answered(
+    fn append_fetched(
         &mut self,
         leader_epoch: LeaderEpoch,
         records: &Bytes,
@@ -403,8 +413,8 @@ impl Inner {
         self.promise.end_truncation();
         let appended = append(log, records);
         let end = log.log_end_offset();
-        self.aftermath.recovery_point_lowered |= self.promise.exceeds(log.recovery_point());
-        self.aftermath.appended_bytes += records.len() as u64;
+        self.deferred.recovery_point_lowered |= self.promise.exceeds(log.recovery_point());
+        self.deferred.appended_bytes += records.len() as u64;
         step(self, end);
         match appended {
             Ok(_) => Ok(Took::Records { bytes: records.len(), behind: false }),
@@ -488,7 +498,7 @@ fn check_epochs(log: &Log, leader_epoch: LeaderEpoch, records: &Bytes) -> Result
     Ok(())
 }
 
-fn tell_cut(log: &Log, to: Offset, unclean: bool) {
+fn report_truncation(log: &Log, to: Offset, unclean: bool) {
     let (dir, end) = (log.dir().display(), log.log_end_offset());
     if unclean {
         purlin_base::error!(

@@ -129,12 +129,12 @@ pub(super) fn warn_of_loss(log: &Log, from: Offset) {
 }
 
 impl Inner {
-    /// The acknowledgement that a client's write gets in place of `asked`; `None` to refuse it.
-    pub(super) fn acks_granted(&self, asked: Acks) -> Option<Acks> {
+    /// The acknowledgement that a client's write gets in place of `requested`; `None` to refuse it.
+    pub(super) fn acks_granted(&self, requested: Acks) -> Option<Acks> {
         match self.handover.intake(&self.replica, || self.clock.monotonic_ms()) {
-            Intake::Open => Some(asked),
+            Intake::Open => Some(requested),
             // Nobody would retry it, and the successor may still fetch it.
-            _ if asked == Acks::None => Some(asked),
+            _ if requested == Acks::None => Some(requested),
             Intake::Paused => None,
             Intake::CommitFirst => Some(Acks::All),
         }

@@ -8,7 +8,7 @@
 //! - No range below the horizon, or below what the replica has compacted, comes from a peer.
 
 use super::follow::view_of;
-use super::{Aftermath, Error, Inner, Partition};
+use super::{DeferredActions, Error, Inner, Partition};
 use crate::replica::Input;
 use purlin_base::types::bounds::{Horizon, LogBounds, Tombstones, Writers};
 use purlin_base::types::mutant::Mutant;
@@ -84,7 +84,7 @@ impl History {
             && !Mutant::HorizonIgnored.is_active()
     }
 
-    pub(super) fn was_cut(&mut self) {
+    pub(super) fn on_truncated(&mut self) {
         self.copied_in = None;
     }
 
@@ -110,7 +110,7 @@ impl Partition {
             let before = std::mem::replace(known, known.merged(bounds));
             before.tier.is_some() && before.start() != known.start()
         };
-        self.finish(Aftermath { wake, ..Aftermath::default() });
+        self.finish(DeferredActions { wake, ..DeferredActions::default() });
     }
 
     /// Applies the decisions of mirrors, before the replica is assigned. May wait for the disk.
@@ -128,7 +128,7 @@ impl Partition {
         // The checkpoint first, or a power loss would look like a loss of records.
         inner.promise.announce_truncation(end);
         inner.step(Input::Stand { epoch });
-        inner.aftermath.recovery_point_lowered = true;
+        inner.deferred.recovery_point_lowered = true;
         self.release(inner);
         purlin_base::info!(partition = %self.name, %end, "truncating the log for its mirror");
         self.change(|inner| inner.rewind(end));
@@ -216,7 +216,7 @@ impl Partition {
             purlin_base::error!(partition = %self.name, %error, "that could not be recorded");
         }
         inner.condition.begin_refetch();
-        inner.damage_changed();
+        inner.corruption_changed();
         self.release(inner);
     }
 }
@@ -227,7 +227,7 @@ impl Inner {
         let truncated =
             if end == log.log_start_offset() { log.reset_to(end) } else { log.truncate_to(end) };
         match truncated.and_then(|()| log.forget_missing_tail()).map(|()| view_of(log)) {
-            Ok(view) => self.was_cut(view),
+            Ok(view) => self.on_truncated(view),
             Err(error) => self.fail_with(&error),
         }
     }
@@ -256,7 +256,7 @@ impl Inner {
             return;
         };
         let adopted = if start > log.log_end_offset() {
-            log.reset_to(start).map(|()| view_of(log)).map(|view| self.was_cut(view))
+            log.reset_to(start).map(|()| view_of(log)).map(|view| self.on_truncated(view))
         } else {
             log.raise_log_start(start).map(|_| self.start_raised(start))
         };

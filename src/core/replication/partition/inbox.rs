@@ -11,7 +11,7 @@
 //! Its own lock is taken after the partition's, and is never held during I/O.
 
 use super::Inner;
-use super::follow::Standing;
+use super::follow::FollowerStatus;
 use crate::replica::FlushReport;
 use crate::replica::short::{self, News, Tallied, Tally};
 use purlin_base::env::sync::Mutex;
@@ -39,7 +39,7 @@ struct Contents {
 #[derive(Debug)]
 enum Role {
     Leader(Tally),
-    Follower(Standing),
+    Follower(FollowerStatus),
 }
 
 #[derive(Debug)]
@@ -91,7 +91,9 @@ impl Inbox {
                     Tallied::Held => Posted::Held,
                     Tallied::Due | Tallied::Irregular => return Posted::Refused,
                 },
-                Some(Role::Follower(standing)) => Posted::Reported(standing.note_flushed(upto)),
+                Some(Role::Follower(follower_status)) => {
+                    Posted::Reported(follower_status.note_flushed(upto))
+                }
                 None => return Posted::Refused,
             };
             contents.flush = Some(Flush::Ended(flush));
@@ -104,9 +106,9 @@ impl Inbox {
     }
 
     /// Where a follower stands, if it is in sync and intact.
-    pub(super) fn standing(&self) -> Option<Standing> {
+    pub(super) fn follower_status(&self) -> Option<FollowerStatus> {
         match self.contents.lock().role {
-            Some(Role::Follower(standing)) => Some(standing),
+            Some(Role::Follower(follower_status)) => Some(follower_status),
             _ => None,
         }
     }
@@ -135,8 +137,8 @@ impl Inbox {
     pub(super) fn renew(&self, inner: &mut Inner, node: NodeId) -> bool {
         self.with(|contents| {
             contents.deliver(inner, None);
-            let (epoch, aftermath) = (inner.replica.leader_epoch(), &inner.aftermath);
-            let is_lone = aftermath.flush && aftermath.appended_bytes == aftermath.flush_bytes;
+            let (epoch, deferred) = (inner.replica.leader_epoch(), &inner.deferred);
+            let is_lone = deferred.flush && deferred.appended_bytes == deferred.flush_bytes;
             let Some(log) = inner.log.as_mut().filter(|_| inner.condition.is_usable()) else {
                 *contents = Contents::default();
                 return false;
@@ -148,7 +150,7 @@ impl Inbox {
             contents.role = match inner.replica.leader() {
                 Some(_) if log.latest_epoch() > Some(epoch) => None,
                 Some(_) => Tally::of(&inner.replica).map(Role::Leader),
-                None => inner.standing(node).filter(|it| it.is_sound).map(Role::Follower),
+                None => inner.follower_status(node).filter(|it| it.is_sound).map(Role::Follower),
             };
             contents.tally().is_some()
         })

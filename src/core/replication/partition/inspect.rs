@@ -94,9 +94,9 @@ impl Audited<'_> {
     }
 
     fn obstacle(&self, error: purlin_storage::Error) -> Obstacle {
-        self.partition.found_damage(&error);
+        self.partition.found_corruption(&error);
         match error {
-            purlin_storage::Error::OutOfRange { asked, start, .. } if asked < start => {
+            purlin_storage::Error::OutOfRange { requested, start, .. } if requested < start => {
                 Obstacle::Overtaken(start)
             }
             purlin_storage::Error::Moved => Obstacle::Busy("is changing its segments".to_owned()),
@@ -111,7 +111,7 @@ impl Inner {
         let log = self.log.as_ref().filter(|_| self.condition.is_usable());
         match log {
             None => unavailable("is stopped"),
-            Some(log) if log.damaged_from().is_some() => unavailable("awaits a repair"),
+            Some(log) if log.corrupt_from().is_some() => unavailable("awaits a repair"),
             Some(_) if self.replica.leader_epoch() > epoch => unavailable("has another leader"),
             Some(_) if self.replica.leader_epoch() < epoch => {
                 Err(Obstacle::Busy("lags in metadata".to_owned()))

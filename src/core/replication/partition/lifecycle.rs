@@ -2,11 +2,11 @@
 
 use super::ahead::Ahead;
 use super::follow::view_of;
+use super::log_trust::LogTrust;
 use super::promise::Promise;
 use super::replicas::Replicas;
 use super::waiters::{Outcome, Sessions, Waiters, Watchers};
-use super::witness::Witness;
-use super::{Aftermath, Error, Inner, Notices, Partition};
+use super::{DeferredActions, Error, Inner, Notices, Partition};
 use crate::replica::{self, Input, Settings};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
@@ -80,7 +80,7 @@ pub struct Checkpoint {
 }
 
 /// How long the end of a partition waits for a flush that is under way.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(10);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Partition {
     /// Opens the partition's log, recovering what a crash left. The replica is idle until
@@ -97,7 +97,7 @@ impl Partition {
         let replica = replica::State::new(options.node, options.settings, view, high_watermark);
         let must_refetch = log.owes_fresh_copy();
         let inner = Inner {
-            witness: Witness::of(&log),
+            log_trust: LogTrust::of(&log),
             writers: Default::default(),
             log: Some(log),
             replica,
@@ -111,7 +111,7 @@ impl Partition {
             follower_starts: Default::default(),
             promise: Promise::new(view.flushed),
             effects: Vec::new(),
-            aftermath: Aftermath::default(),
+            deferred: DeferredActions::default(),
             progress: Default::default(),
             rerouted_ms: None,
             clock: Arc::clone(&options.clock),
@@ -165,7 +165,7 @@ impl Partition {
         }
         let is_current = epoch >= inner.replica.leader_epoch();
         if let Some(log) = inner.log.as_ref().filter(|_| leads && is_current) {
-            let barrier = inner.witness.barrier(log, epoch, inner.history.bounds().commit);
+            let barrier = inner.log_trust.barrier(log, epoch, inner.history.bounds().commit);
             inner.replica.set_barrier(barrier);
         }
         inner.step(if leads {
@@ -183,7 +183,7 @@ impl Partition {
         }
         inner.skip_missing_tail();
         // What sessions know of followers may have been reset.
-        inner.aftermath.followers = true;
+        inner.deferred.followers = true;
         self.release(inner);
     }
 
@@ -221,7 +221,12 @@ impl Partition {
             || inner.log.as_ref().is_some_and(Log::has_failed_in_background);
         let failed = inner.condition.take_report();
         drop(inner);
-        self.finish(Aftermath { flush, wake: failed.is_some(), failed, ..Aftermath::default() });
+        self.finish(DeferredActions {
+            flush,
+            wake: failed.is_some(),
+            failed,
+            ..DeferredActions::default()
+        });
     }
 
     /// Whether the replica is stopped although its disk works, so that reopening brings it back.
@@ -238,7 +243,7 @@ impl Partition {
     /// Asks for a flush of everything appended so far. Topics with `write.caching` flush through
     /// this alone.
     pub fn request_flush(&self) {
-        self.finish(Aftermath { flush: true, ..Aftermath::default() });
+        self.finish(DeferredActions { flush: true, ..DeferredActions::default() });
     }
 
     /// Removes the segments below the log start, and forgets expired producers. May wait for the
@@ -354,14 +359,14 @@ impl Partition {
             inner.condition.end();
             inner.waiters.fail_all(Outcome::NotLeader);
             let flushing = inner.log.as_ref().is_some_and(Log::is_flushing);
-            let log = (!flushing || begun.elapsed() > FLUSH_PATIENCE).then(|| inner.log.take());
+            let log = (!flushing || begun.elapsed() > FLUSH_TIMEOUT).then(|| inner.log.take());
             self.release(inner);
             if let Some(log) = log {
                 break log;
             }
             std::thread::sleep(Duration::from_millis(1));
         };
-        self.finish(Aftermath { wake: true, followers: true, ..Aftermath::default() });
+        self.finish(DeferredActions { wake: true, followers: true, ..DeferredActions::default() });
         log
     }
 }

@@ -11,23 +11,23 @@ use std::ops::Range;
 
 /// A replica's standing as a witness of the partition's history.
 #[derive(Debug)]
-pub(super) struct Witness {
+pub(super) struct LogTrust {
     records_commits: bool,
     missed_election: bool,
     /// Recovery derived the epochs from batches, of which some were corrupt.
-    was_damaged: bool,
+    was_corrupt: bool,
     /// Records below this are from before the log was opened, and may be committed unknowingly.
     recovered_end: Offset,
     /// The leader epoch in which the records above the high watermark were last verified.
     tail_verified_in: Option<LeaderEpoch>,
 }
 
-impl Witness {
+impl LogTrust {
     pub(super) fn of(log: &Log) -> Self {
         Self {
             records_commits: false,
             missed_election: false,
-            was_damaged: log.damaged_from().is_some(),
+            was_corrupt: log.corrupt_from().is_some(),
             recovered_end: log.log_end_offset(),
             tail_verified_in: None,
         }
@@ -69,7 +69,7 @@ impl Witness {
     /// Whether recovery has left nothing but corrupt ranges at `offsets`, and no file proves their
     /// epochs. They hide the epochs that began there, so a leader that has those records rejects them too.
     pub(super) fn has_only_holes(&self, log: &Log, offsets: Range<Offset>) -> bool {
-        self.was_damaged
+        self.was_corrupt
             && self.was_recovered(offsets.start)
             && log.ledger().epochs_proven_upto() < offsets.end
             && spawn::in_place(|| log.is_corrupt_throughout(offsets))
@@ -103,9 +103,9 @@ impl Partition {
     /// Precedes [`Self::assign`]. `records_commits` says that the node proposes
     /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at a risk while
     /// this replica was absent.
-    pub fn set_witness(&self, records_commits: bool, missed_election: bool) {
-        let witness = &mut self.lock().witness;
-        (witness.records_commits, witness.missed_election) = (records_commits, missed_election);
+    pub fn set_log_trust(&self, records_commits: bool, missed_election: bool) {
+        let log_trust = &mut self.lock().log_trust;
+        (log_trust.records_commits, log_trust.missed_election) = (records_commits, missed_election);
     }
 
     /// What the metadata has to record before this leader's high watermark advances.
@@ -120,7 +120,7 @@ impl Partition {
         let inner = self.lock();
         let empties =
             inner.replica.knows_high_watermark() && start == inner.replica.high_watermark();
-        commit_upto(&inner, start).filter(|_| empties && inner.witness.records_commits)
+        commit_upto(&inner, start).filter(|_| empties && inner.log_trust.records_commits)
     }
 }
 

@@ -23,7 +23,7 @@ mod compact;
 mod condition;
 mod contact;
 mod coordinate;
-mod damage;
+mod corruption;
 mod error;
 pub mod fetcher;
 mod flush;
@@ -36,6 +36,7 @@ mod inbox;
 pub mod inspect;
 pub mod late;
 mod lifecycle;
+mod log_trust;
 mod mirrored;
 mod offsets;
 mod pipeline;
@@ -55,23 +56,22 @@ mod tiers;
 mod transactions;
 mod upload;
 mod waiters;
-mod witness;
 
 pub use append::{Acks, Appended};
 pub use changes::ChangeCount;
 pub use changes::ChangeGuard;
 pub use changes::Watcher;
 pub use committed::Watermark;
-pub use damage::LogSummary;
+pub use corruption::LogSummary;
 pub use error::Error;
-pub use follow::{FetchPosition, FollowError, LeaderAnswer, Took};
+pub use follow::{FetchPosition, FollowError, LeaderResponse, Took};
 pub use group::{Group, Written};
 pub use lifecycle::{Assignment, Checkpoint, OpenOptions};
 pub use offsets::{ListedOffset, OffsetSpec, Offsets};
 pub use point::Hold;
 pub use read::next_offset;
-pub use read::{Isolation, ReadAnswer, ReadRequest, Reads, Records};
-pub use supply::{ReplicaAnswer, ReplicaFetch, ReplicaRecords};
+pub use read::{Isolation, ReadRequest, ReadResult, Reads, Records};
+pub use supply::{ReplicaFetch, ReplicaFetchResult, ReplicaRecords};
 pub use table::{Sweep, Table};
 pub use transactions::Marker;
 pub use transactions::TxnGuard;
@@ -151,10 +151,10 @@ struct Inner {
     /// Those of the current step. The steps reuse its memory.
     effects: Vec<Effect>,
     /// Empty while the lock is free: [`Partition::release`] takes it.
-    aftermath: Aftermath,
+    deferred: DeferredActions,
     waiters: Waiters,
     changes: Arc<changes::Changes>,
-    witness: witness::Witness,
+    log_trust: log_trust::LogTrust,
     writers: late::Writers,
     history: history::History,
     condition: condition::Condition,
@@ -171,7 +171,7 @@ struct Inner {
 /// What is left to do once the lock is released. Of two proposals or reports the later counts.
 #[derive(Debug, Default, PartialEq)]
 #[must_use]
-struct Aftermath {
+struct DeferredActions {
     flush: bool,
     /// The size of that flush, if it is known.
     flush_bytes: u64,
@@ -197,7 +197,7 @@ struct Aftermath {
     orders: smallvec::SmallVec<Order, 1>,
 }
 
-impl Aftermath {
+impl DeferredActions {
     /// Passes a leader's new batch on to its followers.
     fn offer(&mut self, batch: Batch) {
         self.appended_bytes += batch.bytes.len() as u64;
@@ -270,14 +270,14 @@ impl Partition {
     }
 
     /// Looks at the log under the lock; the default once it is closed.
-    pub fn ask_log<T: Default>(&self, ask: impl FnOnce(&Log) -> T) -> T {
-        self.lock().log.as_ref().map(ask).unwrap_or_default()
+    pub fn inspect_log<T: Default>(&self, inspect: impl FnOnce(&Log) -> T) -> T {
+        self.lock().log.as_ref().map(inspect).unwrap_or_default()
     }
 
     /// Bytes of the log's segment files.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        self.ask_log(Log::size_bytes)
+        self.inspect_log(Log::size_bytes)
     }
 
     /// The producers that the log remembers; leader only, as Kafka has it.
@@ -298,7 +298,7 @@ impl Partition {
             }
             self.inbox.deliver(&mut inner, None);
             // Mail has effects only if the log has failed meanwhile. The caller may only read.
-            if inner.aftermath == Aftermath::default() {
+            if inner.deferred == DeferredActions::default() {
                 return inner;
             }
             self.release(inner);
@@ -321,7 +321,10 @@ impl Partition {
         tests::touches::note_lock();
         match locked {
             Ok(inner) => {
-                purlin_base::dev_assert!(inner.aftermath == Aftermath::default(), "not released");
+                purlin_base::dev_assert!(
+                    inner.deferred == DeferredActions::default(),
+                    "not released"
+                );
                 inner
             }
             Err(poisoned) => {
@@ -329,7 +332,7 @@ impl Partition {
                 let mut inner = poisoned.into_inner();
                 inner.halt("a panic left the partition's state unknown; restart the node");
                 self.inbox.renew(&mut inner, self.node);
-                inner.aftermath = Aftermath::default();
+                inner.deferred = DeferredActions::default();
                 inner.condition.defer_report();
                 inner
             }
@@ -339,13 +342,13 @@ impl Partition {
     /// Gives up the lock after a change, and does what the change has left to do.
     fn release(&self, mut inner: MutexGuard<'_, Inner>) {
         let is_short = self.inbox.renew(&mut inner, self.node);
-        let mut aftermath = std::mem::take(&mut inner.aftermath);
-        let batch = aftermath.batch.take();
+        let mut deferred = std::mem::take(&mut inner.deferred);
+        let batch = deferred.batch.take();
         let has_batch = batch.is_some();
-        let update = (is_short && !aftermath.followers).then(|| Update::of(&inner.replica, batch));
+        let update = (is_short && !deferred.followers).then(|| Update::of(&inner.replica, batch));
         drop(inner);
-        aftermath.followers |= has_batch;
-        self.finish_with(aftermath, update.as_ref());
+        deferred.followers |= has_batch;
+        self.finish_with(deferred, update.as_ref());
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
@@ -361,39 +364,39 @@ impl Partition {
     }
 
     /// Does what must be done without the lock.
-    fn finish(&self, aftermath: Aftermath) {
-        self.finish_with(aftermath, None);
+    fn finish(&self, deferred: DeferredActions) {
+        self.finish_with(deferred, None);
     }
 
     /// `update` is all that followers need to know of it, if that is so simple.
-    fn finish_with(&self, aftermath: Aftermath, update: Option<&Update>) {
-        if aftermath.recovery_point_lowered {
+    fn finish_with(&self, deferred: DeferredActions, update: Option<&Update>) {
+        if deferred.recovery_point_lowered {
             spawn::in_place(|| self.notices.recovery_point_lowered(&self.name));
         }
-        if aftermath.flush
+        if deferred.flush
             && let Some(myself) = self.myself.upgrade()
         {
-            self.flusher.ask(myself, aftermath.flush_bytes, aftermath.flush_can_wait);
+            self.flusher.schedule(myself, deferred.flush_bytes, deferred.flush_can_wait);
         }
-        if aftermath.wake {
-            if !aftermath.is_announced {
+        if deferred.wake {
+            if !deferred.is_announced {
                 self.changes.announce();
             }
             self.watchers.wake_all();
         }
-        if aftermath.wake || aftermath.followers {
-            self.sessions.tell(aftermath.followers, update, &*self.clock);
+        if deferred.wake || deferred.followers {
+            self.sessions.notify(deferred.followers, update, &*self.clock);
         }
-        if let Some(report) = aftermath.report {
+        if let Some(report) = deferred.report {
             self.notices.flushed_as_follower(&self.name, self.topic_id, report);
         }
-        if aftermath.commit_withheld {
+        if deferred.commit_withheld {
             self.notices.commit_withheld(&self.name, self.topic_id);
         }
-        if let Some(proposal) = aftermath.isr {
+        if let Some(proposal) = deferred.isr {
             self.notices.isr_wanted(&self.name, self.topic_id, *proposal);
         }
-        if let Some(reason) = aftermath.failed {
+        if let Some(reason) = deferred.failed {
             purlin_base::error!(partition = %self.name, reason, "storage failed; the replica is stopped");
             self.notices.storage_failed(&self.name, self.topic_id, &reason);
         }
@@ -441,8 +444,8 @@ impl Inner {
     }
 
     fn apply(&mut self) {
-        let aftermath = &mut self.aftermath;
-        aftermath.commit_withheld |= self.replica.withheld().is_some();
+        let deferred = &mut self.deferred;
+        deferred.commit_withheld |= self.replica.withheld().is_some();
         for effect in self.effects.drain(..) {
             match effect {
                 Effect::RecordEpoch { epoch, start } => {
@@ -450,40 +453,40 @@ impl Inner {
                         log.assign_epoch(epoch, start);
                     }
                     self.writers = late::Writers::since(late::Moment::now());
-                    aftermath.wake = true;
-                    aftermath.followers = true;
+                    deferred.wake = true;
+                    deferred.followers = true;
                 }
                 Effect::RequestFlush => {
-                    aftermath.flush = true;
-                    aftermath.flush_bytes = self.log.as_ref().map_or(0, Log::unflushed_bytes);
+                    deferred.flush = true;
+                    deferred.flush_bytes = self.log.as_ref().map_or(0, Log::unflushed_bytes);
                 }
                 Effect::AdvanceHighWatermark(high_watermark) => {
                     // First, so that a fetch that follows the acknowledgement finds the records.
                     self.changes.announce();
                     self.waiters.reached(high_watermark, Outcome::of_commit(&self.replica));
-                    (aftermath.wake, aftermath.is_announced) = (true, true);
+                    (deferred.wake, deferred.is_announced) = (true, true);
                 }
-                Effect::ProposeIsr(proposal) => aftermath.isr = Some(Box::new(proposal)),
+                Effect::ProposeIsr(proposal) => deferred.isr = Some(Box::new(proposal)),
                 Effect::LeadershipLost => {
                     self.writers = late::Writers::default();
                     self.waiters.fail_all(Outcome::NotLeader);
-                    aftermath.wake = true;
-                    aftermath.followers = true;
+                    deferred.wake = true;
+                    deferred.followers = true;
                 }
-                Effect::LowerHighWatermark(_) => aftermath.wake = true,
+                Effect::LowerHighWatermark(_) => deferred.wake = true,
                 Effect::ReportFlushed(report) | Effect::FetchAgain(report) => {
-                    aftermath.report = Some(report);
+                    deferred.report = Some(report);
                 }
-                Effect::AppendAnswered => aftermath.orders.push(Order::Append),
+                Effect::AppendFetched => deferred.orders.push(Order::Append),
                 Effect::Truncate { to, unclean } => {
-                    aftermath.orders.push(Order::Truncate { to, unclean });
+                    deferred.orders.push(Order::Truncate { to, unclean });
                 }
                 Effect::Restart { at, unclean } => {
-                    aftermath.orders.push(Order::Restart { at, unclean });
+                    deferred.orders.push(Order::Restart { at, unclean });
                 }
-                Effect::RaiseStart(start) => aftermath.orders.push(Order::RaiseStart(start)),
+                Effect::RaiseStart(start) => deferred.orders.push(Order::RaiseStart(start)),
                 Effect::GiveUpLeadership => {
-                    aftermath.failed =
+                    deferred.failed =
                         Some(self.condition.failure().map(str::to_owned).unwrap_or_default());
                 }
             }
@@ -493,7 +496,7 @@ impl Inner {
     fn start_raised(&mut self, start: Offset) {
         self.end_refetch_if_intact();
         self.step(Input::StartRaised { start });
-        self.aftermath.wake = true;
+        self.deferred.wake = true;
     }
 
     /// Stops the replica. The node reopens it if `error` says nothing against the disk.
@@ -525,8 +528,8 @@ impl Inner {
         }
         self.waiters.fail_all(Outcome::Failed);
         self.step(Input::StorageFailed);
-        self.aftermath.wake = true;
-        self.aftermath.failed = Some(reason.to_owned());
+        self.deferred.wake = true;
+        self.deferred.failed = Some(reason.to_owned());
     }
 
     /// The log, if this node leads and agrees with the caller about the epoch. An epoch of -1

@@ -126,7 +126,7 @@ impl Partition {
         }
     }
 
-    /// Where `asked_epoch` ends in this log: the largest epoch not above it, and the offset at
+    /// Where `requested_epoch` ends in this log: the largest epoch not above it, and the offset at
     /// which the next one begins (KIP-101, KIP-279). "None" for both when undefined.
     ///
     /// # Errors
@@ -134,15 +134,15 @@ impl Partition {
     pub fn epoch_end_offset(
         &self,
         current_leader_epoch: LeaderEpoch,
-        asked_epoch: LeaderEpoch,
+        requested_epoch: LeaderEpoch,
     ) -> Result<(LeaderEpoch, Offset), Error> {
         let inner = self.lock();
         let log = inner.led_log(current_leader_epoch)?;
         let ours = inner.replica.leader_epoch();
-        if asked_epoch == ours {
+        if requested_epoch == ours {
             return Ok((ours, log.log_end_offset()));
         }
-        Ok(log.epoch_end_offset(asked_epoch))
+        Ok(log.epoch_end_offset(requested_epoch))
     }
 
     /// Checks a deletion of the records below `upto`; [`Offset::NONE`] (-1) means the high watermark.
@@ -181,7 +181,7 @@ impl Inner {
         let (start, high_watermark) = (log.log_start_offset(), self.replica.high_watermark());
         let wanted = if upto == Offset::NONE { high_watermark } else { upto };
         if wanted > high_watermark || wanted < Offset::ZERO {
-            return Err(Error::OffsetOutOfRange { asked: upto, start, end: high_watermark });
+            return Err(Error::OffsetOutOfRange { requested: upto, start, end: high_watermark });
         }
         Ok(wanted)
     }

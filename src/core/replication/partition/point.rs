@@ -2,7 +2,7 @@
 
 use super::{Error, Partition};
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::point::{Cut, Snapshot};
+use purlin_base::types::point::{OffsetSnapshot, Snapshot};
 use purlin_base::types::{ClusterId, LeaderEpoch};
 use std::sync::{Arc, Weak};
 
@@ -25,14 +25,18 @@ struct PointState {
 
 impl Partition {
     /// The leader's offsets now.
-    pub fn cut(&self, epoch: LeaderEpoch, holds: bool) -> Result<(Cut, Option<Hold>), Error> {
+    pub fn cut(
+        &self,
+        epoch: LeaderEpoch,
+        holds: bool,
+    ) -> Result<(OffsetSnapshot, Option<Hold>), Error> {
         let inner = self.lock();
         let log = inner.led_log(epoch)?;
         if !inner.replica.knows_high_watermark() {
             return Err(Error::OffsetNotAvailable);
         }
         let (start, end) = (inner.log_start(log), inner.replica.high_watermark());
-        let cut = Cut { start, stable: log.last_stable_offset(end), end };
+        let cut = OffsetSnapshot { start, stable: log.last_stable_offset(end), end };
         // Under the log's lock, so a round that misses it has read an earlier stable offset.
         let hold = holds.then(|| {
             let alive = Arc::new(());

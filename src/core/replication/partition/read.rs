@@ -71,7 +71,7 @@ impl Records {
 
 /// What a read found.
 #[derive(Debug)]
-pub struct ReadAnswer {
+pub struct ReadResult {
     /// The batches; empty when nothing is readable at the offset yet.
     pub records: Records,
     /// The high watermark.
@@ -87,7 +87,7 @@ pub struct ReadAnswer {
     pub leader_epoch: LeaderEpoch,
 }
 
-impl ReadAnswer {
+impl ReadResult {
     /// Copies cached batches into one buffer, which is not done under the partition's lock.
     pub(super) fn joined(mut self) -> Self {
         if let Records::Cold(plan) = &self.records
@@ -106,7 +106,7 @@ impl Partition {
     /// # Errors
     /// As [`Self::read`]; on a follower, [`Error::OffsetNotAvailable`] above its high watermark:
     /// the leader may well have that offset, so it is not out of range.
-    pub fn read_from_any(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    pub fn read_from_any(&self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.reads_for(Audience::Consumer).read_from_any(request)
     }
 
@@ -121,14 +121,14 @@ impl Partition {
     pub fn epoch_end_offset_from_any(
         &self,
         current_leader_epoch: LeaderEpoch,
-        asked_epoch: LeaderEpoch,
+        requested_epoch: LeaderEpoch,
     ) -> Result<(LeaderEpoch, Offset), Error> {
         let inner = self.lock();
         if inner.replica.follower().is_none() {
             drop(inner);
-            return self.epoch_end_offset(current_leader_epoch, asked_epoch);
+            return self.epoch_end_offset(current_leader_epoch, requested_epoch);
         }
-        Ok(inner.copied_log(current_leader_epoch)?.epoch_end_offset(asked_epoch))
+        Ok(inner.copied_log(current_leader_epoch)?.epoch_end_offset(requested_epoch))
     }
 
     /// The replica that a consumer in `rack` should read from `offset` on (KIP-392): in its rack, in
@@ -165,7 +165,7 @@ impl Partition {
     /// [`Error::NotLeader`], [`Error::FencedEpoch`], [`Error::UnknownEpoch`], [`Error::Storage`],
     /// and [`Error::OffsetOutOfRange`] only below the log start or above the log end. Between high
     /// watermark and log end the answer is empty.
-    pub fn read(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    pub fn read(&self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.reads_for(Audience::Consumer).read(request)
     }
 
@@ -217,23 +217,23 @@ impl<'a> Reads<'a> {
     }
 
     /// As [`Partition::read`].
-    pub fn read(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    pub fn read(self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.read_tiers(Inner::admit_led, request)
     }
 
     /// As [`Partition::read_from_any`].
-    pub fn read_from_any(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    pub fn read_from_any(self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.read_tiers(Inner::admit_any, request)
     }
 
     /// As [`Partition::read_known`].
-    pub fn read_known(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    pub fn read_known(self, request: ReadRequest) -> Result<ReadResult, Error> {
         self.read_tiers(Inner::admit_known, request)
     }
 
-    fn read_tiers(self, admit: Admit, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        let (answer, _) = self.partition.tiered().read_tiers(admit, request, self.audience)?;
-        Ok(if self.cursors.is_some() { answer } else { answer.joined() })
+    fn read_tiers(self, admit: Admit, request: ReadRequest) -> Result<ReadResult, Error> {
+        let (response, _) = self.partition.tiered().read_tiers(admit, request, self.audience)?;
+        Ok(if self.cursors.is_some() { response } else { response.joined() })
     }
 
     /// As [`Self::load`], but shares what the tail cache holds, and streams what the page cache does.
@@ -296,7 +296,7 @@ impl Inner {
         let log = self.led_log(request.current_leader_epoch)?;
         let (start, end) = (self.log_start(log), log.log_end_offset());
         if request.offset < start || request.offset > end {
-            return Err(Error::OffsetOutOfRange { asked: request.offset, start, end });
+            return Err(Error::OffsetOutOfRange { requested: request.offset, start, end });
         }
         Ok(log)
     }
@@ -310,7 +310,7 @@ impl Inner {
         // A follower can hear of an eviction before it hears that the tier has those records.
         let is_decided = request.offset < self.history.bounds().start();
         if request.offset < start && is_decided {
-            return Err(Error::OffsetOutOfRange { asked: request.offset, start, end });
+            return Err(Error::OffsetOutOfRange { requested: request.offset, start, end });
         }
         // Nor may it have heard yet that remote records are deleted.
         if request.offset < log.log_start_offset() {
@@ -328,7 +328,7 @@ impl Inner {
         log: &Log,
         request: ReadRequest,
         audience: Audience,
-    ) -> Result<ReadAnswer, Error> {
+    ) -> Result<ReadResult, Error> {
         let high_watermark = self.replica.high_watermark();
         let last_stable_offset = log.last_stable_offset(high_watermark);
         let mut upto = match request.isolation {
@@ -377,7 +377,7 @@ impl Inner {
                     .collect(),
             ),
         };
-        Ok(ReadAnswer {
+        Ok(ReadResult {
             records,
             high_watermark,
             last_stable_offset,

@@ -3,7 +3,7 @@
 //! Two replicas exchange a range only while both are known to be prefixes of the same leader's log,
 //! so a repair never mixes two histories. Everything here is synchronous and may wait for the disk.
 
-use super::damage::splits_records;
+use super::corruption::splits_records;
 use super::{Error, Inner, Partition};
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use crate::replica::Follower;
@@ -44,7 +44,7 @@ impl Partition {
     ) -> Result<usize, Error> {
         let suspects =
             |log: &Log| (log.ledger().reported(), log.segments().take_suspect_segments());
-        let (reported, others) = self.ask_log(suspects);
+        let (reported, others) = self.inspect_log(suspects);
         for offset in reported.into_iter().chain(others) {
             Repair(self).scrub_segment(offset, &mut |_| true)?;
         }
@@ -76,7 +76,7 @@ impl Partition {
         drop(inner);
         let read = memory.read(plan, Queueing::Wait).map_err(|_| ReplicaError::Busy)?;
         let mut batches = read.map_err(|error| {
-            self.found_damage(&error);
+            self.found_corruption(&error);
             ReplicaError::Storage
         })?;
         let mut bytes = 0;
@@ -104,7 +104,7 @@ struct Repair<'a>(&'a Partition);
 impl Repair<'_> {
     /// Rebuilds the transaction indexes that failed their check.
     fn rebuild_txn_indexes(&self) -> Result<(), Error> {
-        let segments = self.0.ask_log(Log::segment_count);
+        let segments = self.0.inspect_log(Log::segment_count);
         for _ in 0..segments {
             let rebuilt = self.change_log(|log| log.start_txn_rebuild()).and_then(|job| {
                 let Some(mut job) = job else { return Ok(false) };
@@ -118,7 +118,7 @@ impl Repair<'_> {
                     return Ok(());
                 }
                 Err(error @ purlin_storage::Error::Corrupt { .. }) => {
-                    self.0.found_damage(&error);
+                    self.0.found_corruption(&error);
                     return Ok(());
                 }
                 Err(error) => return Err(self.cannot_serve(Offset::ZERO, error)),
@@ -167,11 +167,11 @@ impl Repair<'_> {
         let is_usable = inner.condition.is_usable() && !inner.condition.must_refetch();
         let log =
             inner.log.as_mut().filter(|_| is_usable).ok_or(purlin_storage::Error::CalledOff)?;
-        let before = log.damage();
+        let before = log.corruption();
         let result = step(log);
         match log.failure().map(str::to_owned) {
             Some(reason) => inner.fail(&reason),
-            None if log.damage() != before => inner.damage_changed(),
+            None if log.corruption() != before => inner.corruption_changed(),
             None => return result,
         }
         self.0.release(inner);
@@ -186,7 +186,7 @@ impl Repair<'_> {
             let mut inner = self.0.lock();
             if !inner.repairs_ranges() {
                 // The damage may be older than this role, or than the compaction horizon.
-                inner.damage_changed();
+                inner.corruption_changed();
                 self.0.release(inner);
                 return Ok(0);
             }
@@ -232,7 +232,7 @@ impl Repair<'_> {
             return batches;
         }
         let (upto, log_end) =
-            self.0.ask_log(|log| (log.end_of_holes(request.upto), log.log_end_offset()));
+            self.0.inspect_log(|log| (log.end_of_holes(request.upto), log.log_end_offset()));
         let RangeRequest { topic_id, partition, leader_epoch, from, .. } = *request;
         let wider = if upto > request.upto {
             fetch(&RangeRequest::new(topic_id, partition, leader_epoch, from..upto))?
@@ -279,7 +279,7 @@ impl Repair<'_> {
     }
 
     /// Followers cannot copy past a hole that none of them has, so nothing more would be committed.
-    fn yield_if_uncommitted(&self, hole: purlin_storage::Damage) {
+    fn yield_if_uncommitted(&self, hole: purlin_storage::CorruptRange) {
         let mut inner = self.0.lock();
         let Some(leader) = inner.replica.leader() else { return };
         // An electable replica has every committed record, so one that ends before the hole

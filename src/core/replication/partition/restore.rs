@@ -51,7 +51,7 @@ impl Inner {
         }
         if end > before {
             self.step(Input::Appended { end });
-            self.aftermath.followers = true;
+            self.deferred.followers = true;
         }
         result?;
         Ok(Appended {

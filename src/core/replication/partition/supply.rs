@@ -2,7 +2,7 @@
 
 use super::{Error, Inner, Partition};
 use crate::replica::short::{News, Tallied};
-use crate::replica::{FetchClaim, Input, Verdict};
+use crate::replica::{FetchClaim, FetchValidation, Input};
 use bytes::Bytes;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_rpc::replica::{ReplicaError, ReportPartition};
@@ -30,7 +30,7 @@ pub struct ReplicaFetch {
 
 /// What a leader has for a follower.
 #[derive(Debug)]
-pub enum ReplicaAnswer {
+pub enum ReplicaFetchResult {
     /// The next batches, up to the log end; none when the follower has everything.
     Records {
         /// The high watermark.
@@ -66,7 +66,7 @@ pub enum ReplicaRecords {
     Cold(ReadPlan),
 }
 
-/// A [`ReplicaAnswer`] that is small enough to move cheaply, and holds one batch without an allocation.
+/// A [`ReplicaFetchResult`] that is small enough to move cheaply, and holds one batch without an allocation.
 #[derive(Debug)]
 pub(super) enum Supply {
     Records {
@@ -92,17 +92,23 @@ pub(super) enum Supplied {
 }
 
 impl Supply {
-    fn into_answer(self) -> ReplicaAnswer {
+    fn into_result(self) -> ReplicaFetchResult {
         match self {
             Self::Records { high_watermark, log_start, log_end, spared_above, records } => {
                 let records = match records {
                     Supplied::Ready(batches) => ReplicaRecords::Ready(batches.into_vec()),
                     Supplied::Cold(plan) => ReplicaRecords::Cold(*plan),
                 };
-                ReplicaAnswer::Records { high_watermark, log_start, log_end, spared_above, records }
+                ReplicaFetchResult::Records {
+                    high_watermark,
+                    log_start,
+                    log_end,
+                    spared_above,
+                    records,
+                }
             }
             Self::Diverging { high_watermark, log_start, epoch, end } => {
-                ReplicaAnswer::Diverging { high_watermark, log_start, epoch, end }
+                ReplicaFetchResult::Diverging { high_watermark, log_start, epoch, end }
             }
         }
     }
@@ -115,12 +121,15 @@ pub(super) struct FollowerStarts(BTreeMap<NodeId, (LeaderEpoch, Offset)>);
 impl FollowerStarts {
     /// Returns whether this is news.
     fn note(&mut self, fetch: &ReplicaFetch) -> bool {
-        let told = (fetch.claim.leader_epoch, fetch.log_start);
-        self.0.insert(fetch.claim.follower, told) != Some(told)
+        let reported = (fetch.claim.leader_epoch, fetch.log_start);
+        self.0.insert(fetch.claim.follower, reported) != Some(reported)
     }
 
     fn of(&self, follower: NodeId, epoch: LeaderEpoch) -> Offset {
-        self.0.get(&follower).filter(|told| told.0 == epoch).map_or(Offset::ZERO, |told| told.1)
+        self.0
+            .get(&follower)
+            .filter(|reported| reported.0 == epoch)
+            .map_or(Offset::ZERO, |reported| reported.1)
     }
 }
 
@@ -136,8 +145,11 @@ impl Partition {
     ///
     /// # Errors
     /// What the follower is told; nothing was counted then.
-    pub fn fetch_as_replica(&self, fetch: &ReplicaFetch) -> Result<ReplicaAnswer, ReplicaError> {
-        self.fetch_from(fetch, Some(fetch.claim.end), self.monotonic_ms()).map(Supply::into_answer)
+    pub fn fetch_as_replica(
+        &self,
+        fetch: &ReplicaFetch,
+    ) -> Result<ReplicaFetchResult, ReplicaError> {
+        self.fetch_from(fetch, Some(fetch.claim.end), self.monotonic_ms()).map(Supply::into_result)
     }
 
     /// As [`Self::fetch_as_replica`], with the records from `from` on, or with none.
@@ -149,7 +161,7 @@ impl Partition {
     ) -> Result<Supply, ReplicaError> {
         let mut inner = self.lock();
         let supply = inner.fetch_as_replica(fetch, from, now_ms);
-        inner.aftermath.wake |= fetch.fresh && supply.is_ok() && inner.follower_starts.note(fetch);
+        inner.deferred.wake |= fetch.fresh && supply.is_ok() && inner.follower_starts.note(fetch);
         self.release(inner);
         supply
     }
@@ -234,13 +246,15 @@ impl Inner {
         let end = self.replica.log().end;
         let claim =
             FetchClaim { follower, broker_epoch, leader_epoch, end, last_epoch: LeaderEpoch::NONE };
-        match self.judge(&claim)? {
-            Verdict::Serve | Verdict::Diverging { .. } | Verdict::OutOfRange => Ok(()),
+        match self.validate_fetch(&claim)? {
+            FetchValidation::Serve
+            | FetchValidation::Diverging { .. }
+            | FetchValidation::OutOfRange => Ok(()),
             refused => Err(refusal(refused)),
         }
     }
 
-    fn judge(&self, claim: &FetchClaim) -> Result<Verdict, ReplicaError> {
+    fn validate_fetch(&self, claim: &FetchClaim) -> Result<FetchValidation, ReplicaError> {
         if self.condition.failure().is_some() {
             return Err(ReplicaError::Storage);
         }
@@ -249,7 +263,7 @@ impl Inner {
             .as_ref()
             .filter(|_| !self.condition.is_ending())
             .ok_or(ReplicaError::NotLeader)?;
-        Ok(self.replica.judge(claim, log.epoch_end_offset(claim.last_epoch)))
+        Ok(self.replica.validate_fetch(claim, log.epoch_end_offset(claim.last_epoch)))
     }
 
     fn fetch_as_replica(
@@ -259,10 +273,10 @@ impl Inner {
         now_ms: i64,
     ) -> Result<Supply, ReplicaError> {
         let claim = &fetch.claim;
-        let verdict = self.judge(claim)?;
-        if matches!(verdict, Verdict::Serve | Verdict::Diverging { .. })
+        let validation = self.validate_fetch(claim)?;
+        if matches!(validation, FetchValidation::Serve | FetchValidation::Diverging { .. })
             && let Some(log) = &self.log
-            && let Some(from) = self.witness.hidden_epoch(log, claim)
+            && let Some(from) = self.log_trust.hidden_epoch(log, claim)
         {
             // An electable replica has every committed record, so the newer epoch has none.
             let is_electable = self.replicas.is_electable(claim.follower);
@@ -272,18 +286,22 @@ impl Inner {
             return Err(ReplicaError::Storage);
         }
         let log = self.replica.log();
-        let verdict = match &self.log {
-            Some(stored) if verdict == Verdict::Serve && fetch.fresh && claim.end == log.start => {
+        let validation = match &self.log {
+            Some(stored)
+                if validation == FetchValidation::Serve
+                    && fetch.fresh
+                    && claim.end == log.start =>
+            {
                 let (epoch, end) = stored.epoch_end_offset(claim.last_epoch);
                 match self.replica.cannot_compare(claim, fetch.log_start, end) {
-                    true => Verdict::Diverging { epoch, end },
-                    false => verdict,
+                    true => FetchValidation::Diverging { epoch, end },
+                    false => validation,
                 }
             }
-            _ => verdict,
+            _ => validation,
         };
-        match verdict {
-            Verdict::Serve if !fetch.fresh => {
+        match validation {
+            FetchValidation::Serve if !fetch.fresh => {
                 let leader = self.replica.leader();
                 let progress = leader.and_then(|leader| leader.progress(claim.follower));
                 if progress.is_none_or(|progress| progress.end.is_none()) {
@@ -291,7 +309,7 @@ impl Inner {
                     return Err(ReplicaError::NameAgain);
                 }
             }
-            Verdict::Serve => self.step(Input::Fetched {
+            FetchValidation::Serve => self.step(Input::Fetched {
                 follower: claim.follower,
                 leader_epoch: claim.leader_epoch,
                 broker_epoch: claim.broker_epoch,
@@ -299,12 +317,13 @@ impl Inner {
                 flushed: fetch.flushed,
                 now_ms,
             }),
-            Verdict::Diverging { epoch, end } => {
+            FetchValidation::Diverging { epoch, end } => {
                 let high_watermark = self.replica.high_watermark();
-                let answer = Supply::Diverging { high_watermark, log_start: log.start, epoch, end };
-                return Ok(answer);
+                let response =
+                    Supply::Diverging { high_watermark, log_start: log.start, epoch, end };
+                return Ok(response);
             }
-            Verdict::OutOfRange => {
+            FetchValidation::OutOfRange => {
                 return Err(ReplicaError::OffsetOutOfRange { start: log.start, end: log.end });
             }
             refused => return Err(refusal(refused)),
@@ -330,12 +349,12 @@ impl Inner {
     }
 }
 
-fn refusal(verdict: Verdict) -> ReplicaError {
-    match verdict {
-        Verdict::FencedEpoch => ReplicaError::FencedLeaderEpoch,
-        Verdict::UnknownEpoch => ReplicaError::UnknownLeaderEpoch,
-        Verdict::StaleBroker => ReplicaError::StaleBrokerEpoch,
-        Verdict::NotReplica => ReplicaError::NotReplica,
+fn refusal(validation: FetchValidation) -> ReplicaError {
+    match validation {
+        FetchValidation::FencedEpoch => ReplicaError::FencedLeaderEpoch,
+        FetchValidation::UnknownEpoch => ReplicaError::UnknownLeaderEpoch,
+        FetchValidation::StaleBroker => ReplicaError::StaleBrokerEpoch,
+        FetchValidation::NotReplica => ReplicaError::NotReplica,
         _ => ReplicaError::NotLeader,
     }
 }

@@ -160,7 +160,7 @@ impl Fixture {
         self.partition.append(batch(None, values), acks)
     }
 
-    fn read(&self, offset: i64) -> Result<ReadAnswer, Error> {
+    fn read(&self, offset: i64) -> Result<ReadResult, Error> {
         self.partition.read(request(offset))
     }
 
@@ -213,9 +213,9 @@ async fn an_append_is_committed_by_its_flush_and_then_readable() {
         fixture.flusher.flush_waiting();
         committed.await.expect("committed");
     }
-    let answer = fixture.read(0).expect("reads");
-    assert_eq!(answer.high_watermark, Offset(2));
-    let bytes = fixture.partition.load(answer.records).await.expect("loads");
+    let response = fixture.read(0).expect("reads");
+    assert_eq!(response.high_watermark, Offset(2));
+    let bytes = fixture.partition.load(response.records).await.expect("loads");
     let headers: Vec<_> = BatchIter::new(&bytes).map(|b| b.expect("whole").0).collect();
     assert_eq!(headers.len(), 1);
     assert_eq!(headers[0].leader_epoch, LeaderEpoch(3));
@@ -323,8 +323,8 @@ async fn trap_05_range_out_of_range_only_outside_of_the_log() {
         (Offset(3), Offset(5))
     );
     for between in 3..=5 {
-        let answer = fixture.read(between).expect("an empty success");
-        assert!(answer.records.is_empty(), "nothing above the high watermark is shown");
+        let response = fixture.read(between).expect("an empty success");
+        assert!(response.records.is_empty(), "nothing above the high watermark is shown");
     }
     for outside in [-1, 6, i64::MAX] {
         let error = fixture.read(outside).expect_err("outside");
@@ -341,8 +341,8 @@ async fn trap_05_position_an_offset_inside_a_batch_returns_the_whole_batch() {
     fixture.append(Acks::Leader, &["a", "b", "c"]).expect("appended");
     fixture.flusher.flush_waiting();
     for offset in 0..3 {
-        let answer = fixture.read(offset).expect("reads");
-        let bytes = fixture.partition.load(answer.records).await.expect("loads");
+        let response = fixture.read(offset).expect("reads");
+        let bytes = fixture.partition.load(response.records).await.expect("loads");
         let (header, _) = BatchIter::new(&bytes).next().expect("one").expect("whole");
         assert_eq!((header.base_offset, header.last_offset()), (Offset(0), Offset(2)));
     }
@@ -355,26 +355,26 @@ async fn trap_05_size_the_first_batch_comes_whole_and_later_ones_only_if_they_fi
     fixture.append(Acks::Leader, &["b"]).expect("appended");
     fixture.flusher.flush_waiting();
     let small = ReadRequest { bytes_max: 1, ..request(0) };
-    let answer = fixture.partition.read(small).expect("reads");
-    let bytes = fixture.partition.load(answer.records).await.expect("loads");
+    let response = fixture.partition.read(small).expect("reads");
+    let bytes = fixture.partition.load(response.records).await.expect("loads");
     assert_eq!(BatchIter::new(&bytes).count(), 1);
     let stingy = ReadRequest { at_least_one: false, ..small };
-    let answer = fixture.partition.read(stingy).expect("reads");
-    assert!(fixture.partition.load(answer.records).await.expect("loads").is_empty());
+    let response = fixture.partition.read(stingy).expect("reads");
+    assert!(fixture.partition.load(response.records).await.expect("loads").is_empty());
 }
 
 #[tokio::test]
 async fn trap_05_epochs_older_is_fenced_and_newer_is_unknown() {
     let fixture = Fixture::led();
-    let asked = |epoch| {
+    let requested = |epoch| {
         let current_leader_epoch = LeaderEpoch(epoch);
         fixture.partition.read(ReadRequest { current_leader_epoch, ..request(0) })
     };
-    assert!(matches!(asked(2), Err(Error::FencedEpoch)));
-    assert!(matches!(asked(4), Err(Error::UnknownEpoch)));
-    asked(3).expect("the current epoch");
-    asked(-1).expect("no check");
-    let end = |asked| fixture.partition.epoch_end_offset(NO_CHECK, LeaderEpoch(asked));
+    assert!(matches!(requested(2), Err(Error::FencedEpoch)));
+    assert!(matches!(requested(4), Err(Error::UnknownEpoch)));
+    requested(3).expect("the current epoch");
+    requested(-1).expect("no check");
+    let end = |requested| fixture.partition.epoch_end_offset(NO_CHECK, LeaderEpoch(requested));
     fixture.append(Acks::Leader, &["a", "b"]).expect("appended");
     assert_eq!(end(3).expect("known"), (LeaderEpoch(3), Offset(2)));
     assert_eq!(end(9).expect("answered"), (LeaderEpoch::NONE, Offset::NONE));
@@ -436,17 +436,17 @@ async fn trap_05_read_committed_stops_at_the_last_stable_offset_and_lists_what_w
         let listed = fixture.partition.list_offset(OffsetSpec::Latest, isolation, NO_CHECK).await;
         listed.expect("listed").offset
     };
-    let answer = committed(0);
-    assert_eq!((answer.high_watermark, answer.last_stable_offset), (Offset(3), Offset(1)));
+    let response = committed(0);
+    assert_eq!((response.high_watermark, response.last_stable_offset), (Offset(3), Offset(1)));
     assert!(committed(1).records.is_empty(), "in doubt until the transaction ends");
     assert_eq!(latest(Isolation::ReadCommitted).await, Offset(1));
     assert_eq!(latest(Isolation::ReadUncommitted).await, Offset(3));
 
     as_coordinator(marker(ControlKind::Abort)).expect("appended");
     fixture.flusher.flush_waiting();
-    let answer = committed(0);
-    assert_eq!(answer.last_stable_offset, Offset(4));
-    assert_eq!(answer.aborted, Some(vec![(ProducerId(9), Offset(1))]));
+    let response = committed(0);
+    assert_eq!(response.last_stable_offset, Offset(4));
+    assert_eq!(response.aborted, Some(vec![(ProducerId(9), Offset(1))]));
     let uncommitted = fixture.read(0).expect("reads");
     assert_eq!(uncommitted.aborted, None, "null for those who read everything");
 }
@@ -464,8 +464,8 @@ async fn whoever_reads_old_records_in_order_finds_the_next_piece_read() {
     let partition = &after.partition;
     let bytes_max = batch(None, &["a"]).len();
     let plan = |offset: i64, bytes_max: usize| {
-        let answer = partition.read(ReadRequest { bytes_max, ..request(offset) });
-        match answer.expect("planned").records {
+        let response = partition.read(ReadRequest { bytes_max, ..request(offset) });
+        match response.expect("planned").records {
             Records::Cold(plan) => plan,
             ready => panic!("{offset} is not on the disk alone: {ready:?}"),
         }
@@ -501,8 +501,8 @@ async fn scenario_28_a_flipped_bit_is_found_on_read_and_never_served() {
     if let Ok(bytes) = &loaded {
         assert_eq!(BatchIter::new(bytes).count(), 1, "nothing from the damage on");
     }
-    let damaged = after.read(1).expect("planned");
-    let loaded = after.partition.load(damaged.records).await;
+    let corrupted = after.read(1).expect("planned");
+    let loaded = after.partition.load(corrupted.records).await;
     assert!(matches!(loaded, Err(Error::Corrupt(_))), "{loaded:?}");
     // The damage is one batch's: others are served, and writes go on.
     let third = after.read(2).expect("planned");
@@ -710,19 +710,19 @@ fn before_a_log_is_cut_the_checkpoint_promises_less() {
     assert_eq!(promised(), Offset(3));
     fixture.follow(2, 5);
     let position = fixture.partition.fetch_position().expect("follows");
-    let answer = || {
-        let answer = LeaderAnswer::Diverging {
+    let response = || {
+        let response = LeaderResponse::Diverging {
             epoch: LeaderEpoch(3),
             end: Offset(1),
             log_start: Offset::ZERO,
         };
-        let took = fixture.partition.append_from_leader(LeaderEpoch(5), position.end, answer);
-        assert!(matches!(took, Ok(Took::Cut)), "{took:?}");
+        let took = fixture.partition.append_from_leader(LeaderEpoch(5), position.end, response);
+        assert!(matches!(took, Ok(Took::Truncated)), "{took:?}");
         fixture.partition.fetch_position().expect("follows").end
     };
-    assert_eq!(answer(), Offset(3), "not yet");
+    assert_eq!(response(), Offset(3), "not yet");
     assert_eq!(promised(), Offset(1));
-    assert_eq!(answer(), Offset(1));
+    assert_eq!(response(), Offset(1));
     assert_eq!(promised(), Offset(1));
 }
 
@@ -760,9 +760,9 @@ fn corruption_above_the_high_watermark_is_known_before_an_election() {
         fixture.partition.close().expect("closed");
         fixture.disk.flip_bit(Path::new("/d/t-0/00000000000000000000.log"), 100, 0);
         let partition = Fixture::on(fixture.disk.clone(), Some(Offset(3))).partition;
-        assert_eq!(partition.damaged_from(), None, "a clean start reads only the end");
+        assert_eq!(partition.corrupt_from(), None, "a clean start reads only the end");
         partition.verify_tail();
-        partition.damaged_from() == Some(Offset::ZERO)
+        partition.corrupt_from() == Some(Offset::ZERO)
     };
     assert!(is_found());
     assert!(!purlin_base::types::mutant::Mutant::DamagedTailOutranks.with(is_found));

@@ -9,8 +9,8 @@
 
 use super::history::History;
 use super::{
-    Aftermath, Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadAnswer,
-    ReadRequest, Records,
+    DeferredActions, Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadRequest,
+    ReadResult, Records,
 };
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use bytes::Bytes;
@@ -64,7 +64,7 @@ impl From<purlin_remote::Error> for Error {
 
 impl purlin_remote::Wake for Partition {
     fn wake(&self) {
-        self.finish(Aftermath { wake: true, ..Aftermath::default() });
+        self.finish(DeferredActions { wake: true, ..DeferredActions::default() });
     }
 }
 
@@ -114,10 +114,10 @@ impl TieredLog<'_> {
     }
 
     /// As [`Partition::read`], but waits for the download of remote records.
-    pub async fn read_loaded(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    pub async fn read_loaded(self, request: ReadRequest) -> Result<ReadResult, Error> {
         settled(|| match self.read_tiers(Inner::admit_led, request, Audience::Consumer) {
             Ok((_, Some(loading))) => Err(loading),
-            done => Ok(done.map(|(answer, _)| answer.joined())),
+            done => Ok(done.map(|(response, _)| response.joined())),
         })
         .await?
     }
@@ -160,7 +160,7 @@ impl TieredLog<'_> {
         admit: Admit,
         mut request: ReadRequest,
         audience: Audience,
-    ) -> Result<(ReadAnswer, Option<Miss>), Error> {
+    ) -> Result<(ReadResult, Option<Miss>), Error> {
         let (mut without_records, mut skips) = (None, 0);
         loop {
             let inner = self.0.lock();
@@ -168,42 +168,42 @@ impl TieredLog<'_> {
             let Some(evicted) =
                 inner.history.evicted(log).filter(|it| request.offset < it.offsets.end)
             else {
-                let mut answer = inner.read(log, request, audience)?;
-                if let Some(batch) = without_records.filter(|_| answer.records.is_empty()) {
-                    answer.records = Records::Ready(batch);
+                let mut response = inner.read(log, request, audience)?;
+                if let Some(batch) = without_records.filter(|_| response.records.is_empty()) {
+                    response.records = Records::Ready(batch);
                 }
-                return Ok((answer, None));
+                return Ok((response, None));
             };
-            let mut answer = inner.read(
+            let mut response = inner.read(
                 log,
                 ReadRequest { offset: log.log_end_offset(), ..request },
                 audience,
             )?;
             drop(inner);
             if request.bytes_max == 0 && !request.at_least_one {
-                return Ok((answer, None));
+                return Ok((response, None));
             }
             let (source, offsets) =
                 (self.source(evicted.pointer), request.offset..evicted.offsets.end);
             let batches = match source.read(offsets, request.bytes_max, request.at_least_one) {
                 Ok(batches) => batches,
                 Err(Miss::Failed(error)) => return Err(self.note_fault(request.offset, error)),
-                Err(loading) => return Ok((answer, Some(loading))),
+                Err(loading) => return Ok((response, Some(loading))),
             };
             self.0.tiers.clear_fault(request.offset..batches.next);
             match occupied(&batches.bytes, audience) {
                 Occupied::Some { batches: records, .. } => {
-                    answer.records = Records::Ready(records);
+                    response.records = Records::Ready(records);
                     let is_committed = request.isolation == Isolation::ReadCommitted;
-                    answer.aborted = is_committed.then_some(batches.aborted);
-                    return Ok((answer, None));
+                    response.aborted = is_committed.then_some(batches.aborted);
+                    return Ok((response, None));
                 }
                 Occupied::None { last, .. } => without_records = Some(last),
                 Occupied::Nothing => {}
             }
             if batches.next == request.offset || skips == EMPTY_BLOCKS_MAX {
-                answer.records = Records::Ready(without_records.unwrap_or_default());
-                return Ok((answer, None));
+                response.records = Records::Ready(without_records.unwrap_or_default());
+                return Ok((response, None));
             }
             (request.offset, skips) = (batches.next, skips + 1);
         }
@@ -215,18 +215,18 @@ impl TieredLog<'_> {
         spec: OffsetSpec,
         (local, evicted): (ListedOffset, Option<Evicted>),
     ) -> Result<ListedOffset, Error> {
-        let floor = match spec {
+        let min_timestamp = match spec {
             OffsetSpec::Timestamp(target) => target,
             OffsetSpec::MaxTimestamp => local.timestamp.max(TimestampMs(0)),
             _ => return Ok(local),
         };
-        let Some(evicted) = evicted.filter(|it| it.max_timestamp >= floor) else {
+        let Some(evicted) = evicted.filter(|it| it.max_timestamp >= min_timestamp) else {
             return Ok(local);
         };
         let source = self.source(evicted.pointer);
         let found = match spec {
-            OffsetSpec::MaxTimestamp => source.newest(floor, &evicted.offsets).await,
-            _ => source.first_since(floor, &evicted.offsets).await,
+            OffsetSpec::MaxTimestamp => source.newest(min_timestamp, &evicted.offsets).await,
+            _ => source.first_since(min_timestamp, &evicted.offsets).await,
         };
         let listed =
             |(timestamp, offset, leader_epoch)| ListedOffset { offset, timestamp, leader_epoch };
@@ -244,17 +244,17 @@ impl TieredLog<'_> {
     /// local start stands in for it, which makes no reader of committed records rewind.
     pub async fn epoch_end_in_tiers(
         self,
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
         local: (LeaderEpoch, Offset),
         deadline: Instant,
     ) -> (LeaderEpoch, Offset) {
         let evicted = self.evicted().filter(|it| local.0.is_known() && local.1 <= it.offsets.end);
-        let Some(evicted) = evicted.filter(|it| asked < it.pointer.last_epoch) else {
+        let Some(evicted) = evicted.filter(|it| requested < it.pointer.last_epoch) else {
             return local;
         };
         let source = self.source(evicted.pointer);
         match timeout_at(deadline, settled(|| source.manifest())).await {
-            Ok(Ok(manifest)) => manifest.epoch_end(asked).unwrap_or(local),
+            Ok(Ok(manifest)) => manifest.epoch_end(requested).unwrap_or(local),
             _ => local,
         }
     }

@@ -138,8 +138,8 @@ impl Partition {
         };
         let write = Write { sender: connection.sender(), sequence: guard.sequence };
         guard.sender = Some(write.sender);
-        let verdict = inner.writers.check((id, epoch), write, past, differs, self.monotonic_ms());
-        verdict.inspect_err(|why| connection.reject(*why))
+        let result = inner.writers.check((id, epoch), write, past, differs, self.monotonic_ms());
+        result.inspect_err(|why| connection.reject(*why))
     }
 
     /// Whether the guarded write may still be appended.

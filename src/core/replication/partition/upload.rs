@@ -82,7 +82,7 @@ impl Uploads<'_> {
         };
         let (plan, memory) = self.partition.lock().led_log(self.epoch).map(plan)?;
         let read = memory.read(plan?, queueing).ok().transpose();
-        Ok(read.inspect_err(|error| self.partition.found_damage(error))?)
+        Ok(read.inspect_err(|error| self.partition.found_corruption(error))?)
     }
 
     /// The aborted transactions that overlap stable offsets.
@@ -108,7 +108,7 @@ impl Partition {
     pub fn max_timestamp_below(&self, offset: Offset) -> Option<TimestampMs> {
         let inner = self.lock();
         let is_whole = |log: &&Log| {
-            log.damaged_from().is_none() && log.log_start_offset() <= inner.history.log_start()
+            log.corrupt_from().is_none() && log.log_start_offset() <= inner.history.log_start()
         };
         inner.log.as_ref().filter(is_whole)?.segments().max_timestamp_below(offset).ok()
     }

@@ -100,7 +100,7 @@ impl Waiter {
 }
 
 /// An empty queue with fewer places is not worth freeing.
-const WAITER_PLACES_KEPT: usize = 8;
+const WAITER_SLOTS_KEPT: usize = 8;
 
 /// The writes that wait for one partition, in the order of the high watermarks that they need.
 #[derive(Debug, Default)]
@@ -146,7 +146,7 @@ impl Waiters {
             first.waiter.finish(first.row, outcome);
         }
         if self.0.is_empty() {
-            self.0.shrink_to(WAITER_PLACES_KEPT);
+            self.0.shrink_to(WAITER_SLOTS_KEPT);
         }
     }
 
@@ -168,7 +168,7 @@ impl Drop for Waiters {
 }
 
 /// Fewer places for listeners are not worth freeing.
-const LISTENER_PLACES_KEPT: usize = 64;
+const LISTENER_SLOTS_KEPT: usize = 64;
 
 /// Under a lock of its own, so that a guard can be dropped anywhere.
 #[derive(Debug)]
@@ -195,7 +195,7 @@ impl<T> Listeners<T> {
         let mut listeners = self.0.lock();
         listeners.remove(id);
         // A walk also visits the places that a burst has left vacant.
-        if listeners.capacity() > LISTENER_PLACES_KEPT.max(4 * listeners.len()) {
+        if listeners.capacity() > LISTENER_SLOTS_KEPT.max(4 * listeners.len()) {
             listeners.shrink_to_fit();
         }
     }
@@ -229,7 +229,7 @@ impl Drop for WatchGuard {
 impl Sessions {
     /// Tells all of them that there is something new: at once, or when something else is. Without an
     /// `update`, they have to ask the partition what it is.
-    pub(super) fn tell(&self, at_once: bool, update: Option<&Update>, clock: &dyn Clock) {
+    pub(super) fn notify(&self, at_once: bool, update: Option<&Update>, clock: &dyn Clock) {
         for (_, (ready, index)) in &*self.0.lock() {
             ready.push(*index, at_once, update, || clock.monotonic_ms());
         }

@@ -15,14 +15,14 @@ const TICKS_BETWEEN_WAITS_MAX: u32 = 64;
 
 /// How a follower outside the ISR keeps up with the high watermark.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(super) struct Chase {
+pub(super) struct CatchUp {
     /// The high watermark at the last tick, if the follower was below it.
     before: Option<Offset>,
     ticks_kept_up: u32,
     is_awaited: bool,
 }
 
-impl Chase {
+impl CatchUp {
     pub(super) fn is_awaited(self) -> bool {
         self.is_awaited
     }

@@ -27,21 +27,21 @@ pub enum Effect {
     GiveUpLeadership,
     /// Append the records that came with the answer to the local log, then say
     /// [`super::Input::Appended`].
-    AppendAnswered,
+    AppendFetched,
     /// Tell the leader at once how much is on disk here.
     ReportFlushed(FlushReport),
     /// As [`Effect::ReportFlushed`], but by a fetch, which the leader checks: it has not said yet
     /// that the logs agree.
     FetchAgain(FlushReport),
     /// Cut the local log and its epochs at `to` (at the log's end, only the epochs), then say
-    /// [`super::Input::Cut`].
+    /// [`super::Input::Truncated`].
     Truncate {
         /// Where the log is to end.
         to: Offset,
         /// Whether records that were known as committed go: only an unclean election does that.
         unclean: bool,
     },
-    /// Drop the local log and begin anew at `at`, then say [`super::Input::Cut`].
+    /// Drop the local log and begin anew at `at`, then say [`super::Input::Truncated`].
     Restart {
         /// Where the log is to start.
         at: Offset,

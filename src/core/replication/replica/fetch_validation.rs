@@ -21,7 +21,7 @@ pub struct FetchClaim {
 
 /// What a leader makes of a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Verdict {
+pub enum FetchValidation {
     /// The follower's log is a prefix of this one: count it, and serve what comes next.
     Serve,
     /// The logs part: nothing is counted, and the follower is told where (KIP-595).
@@ -49,19 +49,25 @@ impl State {
     /// Judges a fetch. `epoch_end` is what the local log's epochs say to the follower's
     /// `last_epoch`: the largest epoch not above it, and where it ends; both "none" when unknown.
     #[must_use]
-    pub fn judge(&self, claim: &FetchClaim, epoch_end: (LeaderEpoch, Offset)) -> Verdict {
+    pub fn validate_fetch(
+        &self,
+        claim: &FetchClaim,
+        epoch_end: (LeaderEpoch, Offset),
+    ) -> FetchValidation {
         let ours = self.leader_epoch();
         if claim.leader_epoch < ours && !Mutant::OldEpochFetchCounted.is_active() {
-            return Verdict::FencedEpoch;
+            return FetchValidation::FencedEpoch;
         }
         if claim.leader_epoch > ours {
-            return Verdict::UnknownEpoch;
+            return FetchValidation::UnknownEpoch;
         }
-        let Some(leader) = self.leader() else { return Verdict::NotLeader };
-        let Some(progress) = leader.progress(claim.follower) else { return Verdict::NotReplica };
+        let Some(leader) = self.leader() else { return FetchValidation::NotLeader };
+        let Some(progress) = leader.progress(claim.follower) else {
+            return FetchValidation::NotReplica;
+        };
         let current = progress.broker_epoch == Some(claim.broker_epoch);
         if !current && !Mutant::BrokerEpochNotCheckedOnFetch.is_active() {
-            return Verdict::StaleBroker;
+            return FetchValidation::StaleBroker;
         }
         let log = self.log();
         let (epoch, end) = epoch_end;
@@ -70,15 +76,15 @@ impl State {
             && (epoch != claim.last_epoch || end < claim.end)
             && !Mutant::DivergenceNotTold.is_active()
         {
-            return Verdict::Diverging { epoch, end };
+            return FetchValidation::Diverging { epoch, end };
         }
         if claim.end < log.start || claim.end > log.end {
-            return Verdict::OutOfRange;
+            return FetchValidation::OutOfRange;
         }
-        Verdict::Serve
+        FetchValidation::Serve
     }
 
-    /// Whether a fetch that [`Self::judge`] would serve comes from a log that cannot be compared.
+    /// Whether a fetch that [`Self::validate_fetch`] would serve comes from a log that cannot be compared.
     ///
     /// Its records end at this log's start, in an epoch that this log has forgotten. They may be
     /// divergent, and an open transaction among them would outlive their deletion.

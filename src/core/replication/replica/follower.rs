@@ -1,6 +1,6 @@
 //! Copying from a leader: what its answers mean for the local log.
 
-use super::{Answer, Effect, FlushReport, LogView, Role, State, lose_leadership, watermark};
+use super::{Effect, FetchReply, FlushReport, LogView, Role, State, lose_leadership, watermark};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 
@@ -13,7 +13,7 @@ pub struct Follower {
     /// then a report of what is flushed could vouch for records that are about to be cut.
     pub(super) matched: bool,
     /// The newest high watermark that the leader told in this epoch.
-    pub(super) told: Option<Offset>,
+    pub(super) leader_watermark: Option<Offset>,
 }
 
 impl Follower {
@@ -37,8 +37,8 @@ impl Follower {
 
     /// The newest high watermark that the leader told in this epoch; zero before it told one.
     #[must_use]
-    pub fn told(&self) -> Offset {
-        self.told.unwrap_or(Offset::ZERO)
+    pub fn leader_watermark(&self) -> Offset {
+        self.leader_watermark.unwrap_or(Offset::ZERO)
     }
 }
 
@@ -55,7 +55,7 @@ pub(super) fn follow(
     if state.follower().is_some_and(|now| now.epoch == epoch && now.leader == leader) {
         return;
     }
-    let role = Role::Follower(Follower { leader, epoch, matched: false, told: None });
+    let role = Role::Follower(Follower { leader, epoch, matched: false, leader_watermark: None });
     lose_leadership(state, role, effects);
     if Mutant::TruncateToHighWatermark.is_active() {
         effects.push(Effect::Truncate { to: state.high_watermark, unclean: false });
@@ -68,44 +68,44 @@ pub(super) fn follow(
 }
 
 /// The leader answered a fetch.
-pub(super) fn answered(
+pub(super) fn on_response(
     state: &mut State,
     leader_epoch: LeaderEpoch,
-    asked: Offset,
-    answer: Answer,
+    fetch_offset: Offset,
+    reply: FetchReply,
     effects: &mut Vec<Effect>,
 ) {
     let log = state.log;
     let Role::Follower(follower) = &mut state.role else { return };
     let old = follower.epoch != leader_epoch && !Mutant::AnswerOfOldEpochTaken.is_active();
-    let elsewhere = asked != log.end && !Mutant::AnswerFromElsewhereTaken.is_active();
+    let elsewhere = fetch_offset != log.end && !Mutant::AnswerFromElsewhereTaken.is_active();
     if old || elsewhere {
         return;
     }
     // Once the leader has said that the logs agree they do, up to their ends, as long as its epoch
     // lasts: what says otherwise is about another position, and must cut nothing.
-    let parts = match answer {
-        Answer::Records { .. } => false,
+    let parts = match reply {
+        FetchReply::Records { .. } => false,
         // A restart at the end of a log that the leader has deleted whole cuts nothing.
-        Answer::Diverging { log_start, .. } => log.start == log.end || log.end != log_start,
-        Answer::OutOfRange { end, .. } => log.end > end,
+        FetchReply::Diverging { log_start, .. } => log.start == log.end || log.end != log_start,
+        FetchReply::OutOfRange { end, .. } => log.end > end,
     };
     if parts && follower.matched && !Mutant::MatchedLogTruncated.is_active() {
         return;
     }
-    match answer {
-        Answer::Records { high_watermark, log_start } => {
+    match reply {
+        FetchReply::Records { high_watermark, log_start } => {
             follower.matched = true;
-            follower.told = follower.told.max(Some(high_watermark));
+            follower.leader_watermark = follower.leader_watermark.max(Some(high_watermark));
             // First of all: what the leader has deleted is not to be seen any more, whatever
             // becomes of the records.
             if log_start > log.start && log_start <= log.end {
                 effects.push(Effect::RaiseStart(log_start));
             }
-            effects.push(Effect::AppendAnswered);
+            effects.push(Effect::AppendFetched);
             watermark::follow(state, effects);
         }
-        Answer::Diverging { end, log_start, local, .. } => {
+        FetchReply::Diverging { end, log_start, local, .. } => {
             follower.matched = false;
             // The end of the largest epoch that both know, by whoever of the two has less of it
             // (KIP-279); without epochs of its own, what the leader says.
@@ -120,7 +120,7 @@ pub(super) fn answered(
                 Effect::Restart { at: log_start, unclean: log_start < state.high_watermark }
             });
         }
-        Answer::OutOfRange { start, end } => {
+        FetchReply::OutOfRange { start, end } => {
             follower.matched = false;
             if log.end < start {
                 // What lies between was deleted everywhere: nothing is lost by leaving it out.
@@ -139,7 +139,7 @@ pub(super) fn answered(
 }
 
 /// The shell has cut the log.
-pub(super) fn cut(state: &mut State, log: LogView, effects: &mut Vec<Effect>) {
+pub(super) fn truncated(state: &mut State, log: LogView, effects: &mut Vec<Effect>) {
     state.log = log;
     state.markers.from = state.markers.from.min(log.end);
     state.markers.end = state.markers.end.min(log.end);
@@ -152,7 +152,7 @@ pub(super) fn cut(state: &mut State, log: LogView, effects: &mut Vec<Effect>) {
     }
     if let Role::Follower(follower) = &mut state.role {
         follower.matched = false;
-        follower.told = None;
+        follower.leader_watermark = None;
     }
 }
 

@@ -51,7 +51,7 @@ pub enum Input {
         /// The new log start offset.
         start: Offset,
     },
-    /// A follower asked for more, and `State::judge` found that its log agrees with this one.
+    /// A follower asked for more, and `State::validate_fetch` found that its log agrees with this one.
     Fetched {
         /// Who.
         follower: NodeId,
@@ -97,17 +97,17 @@ pub enum Input {
     },
     /// The leader answered a fetch of this follower. Changes nothing unless it is of the current
     /// leader epoch and the log still ends where the fetch asked from.
-    Answered {
+    FetchResponded {
         /// The epoch that the fetch was made in.
         leader_epoch: LeaderEpoch,
         /// The log end offset that the fetch asked from.
-        asked: Offset,
+        fetch_offset: Offset,
         /// What the leader said.
-        answer: Answer,
+        reply: FetchReply,
     },
     /// The shell has cut the local log, as an `Effect::Truncate` or `Effect::Restart` told it
     /// to, and this is what is left.
-    Cut(LogView),
+    Truncated(LogView),
     /// The topic's settings changed.
     Configured(Settings),
     /// The local log cannot be trusted any more.
@@ -116,7 +116,7 @@ pub enum Input {
 
 /// A leader's answer to a follower's fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub enum FetchReply {
     /// The follower's log is a prefix of the leader's, and these are the next records, or none.
     Records {
         /// The leader's high watermark.

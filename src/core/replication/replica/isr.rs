@@ -1,6 +1,6 @@
 //! Who counts: the ISR, proposals to change it, and when a follower joins or leaves.
 
-use super::chase::Chase;
+use super::catch_up::CatchUp;
 use super::{Counting, Effect, Leader, Role, State, retained, watermark};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::mutant::Mutant;
@@ -138,7 +138,7 @@ pub(super) fn consider_loss(state: &mut State, follower: NodeId, effects: &mut V
 /// Time passes: proposes an ISR without the followers that have not caught up for too long, and
 /// with those that have.
 pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
-    tick_chases(state, effects);
+    tick_catch_ups(state, effects);
     let lag_ms_max = state.settings.lag_ms_max;
     let keeps_followers = state.keeps_followers;
     let (log_end, high_watermark) = (state.log.end, state.high_watermark);
@@ -171,17 +171,17 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     propose_changes(leader, wanted, high_watermark, effects);
 }
 
-fn tick_chases(state: &mut State, effects: &mut Vec<Effect>) {
+fn tick_catch_ups(state: &mut State, effects: &mut Vec<Effect>) {
     let counting = state.counting();
     let Role::Leader(leader) = &mut state.role else { return };
     let mut has_waited = false;
     for (node, progress) in &mut leader.followers {
-        has_waited |= progress.chase.is_awaited();
+        has_waited |= progress.catch_up.is_awaited();
         let reached = counting.reached(progress.end, progress.flushed);
         if leader.isr.decided.contains(node) || progress.broker_epoch.is_none() {
-            progress.chase = Chase::default();
+            progress.catch_up = CatchUp::default();
         } else {
-            progress.chase.tick(reached, state.high_watermark);
+            progress.catch_up.tick(reached, state.high_watermark);
         }
     }
     if has_waited {
@@ -293,7 +293,7 @@ fn send(
         lost,
     }));
     for (_, progress) in leader.followers.iter_mut().filter(|(node, _)| wanted.contains(node)) {
-        progress.chase.end_wait();
+        progress.catch_up.end_wait();
     }
     leader.isr.proposed = Some(wanted);
 }

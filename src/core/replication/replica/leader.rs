@@ -1,6 +1,6 @@
 //! Taking up leadership, and what followers report.
 
-use super::chase::Chase;
+use super::catch_up::CatchUp;
 use super::isr::Isr;
 use super::{Counting, Effect, LogView, Role, State, isr, watermark};
 use purlin_base::ordered::CollectTree as _;
@@ -41,7 +41,7 @@ pub struct Progress {
     unflushed_since_ms: Option<i64>,
     /// Whether that is longer ago than the lag limit.
     pub(super) flush_overdue: bool,
-    pub(super) chase: Chase,
+    pub(super) catch_up: CatchUp,
 }
 
 /// One follower's report.
@@ -131,7 +131,7 @@ impl Progress {
             fell_back: false,
             unflushed_since_ms: None,
             flush_overdue: false,
-            chase: Chase::default(),
+            catch_up: CatchUp::default(),
         }
     }
 
@@ -168,9 +168,9 @@ impl Progress {
             // A pipelined follower reaches it only several fetches later.
             let unreached = self.last_fetch.filter(|(end_then, _)| report.end < *end_then);
             self.last_fetch = unreached.or(Some((log.end, report.now_ms)));
-            let cut = self.end > Some(report.end);
-            self.fell_back = cut || (self.fell_back && self.end == Some(report.end));
-            self.flushed = if cut { flushed } else { self.flushed.max(flushed) };
+            let is_truncated = self.end > Some(report.end);
+            self.fell_back = is_truncated || (self.fell_back && self.end == Some(report.end));
+            self.flushed = if is_truncated { flushed } else { self.flushed.max(flushed) };
             self.end = Some(report.end);
         } else {
             self.flushed = self.flushed.max(flushed);

@@ -17,12 +17,12 @@
 //!
 //! Must never: read a clock, draw a random number, touch a file, start a task, or walk a hash map.
 
-mod chase;
+mod catch_up;
 mod effect;
+mod fetch_validation;
 mod follower;
 mod input;
 mod isr;
-mod judge;
 mod leader;
 mod markers;
 mod retained;
@@ -31,10 +31,10 @@ pub mod short;
 mod watermark;
 
 pub use effect::{Effect, FlushReport};
+pub use fetch_validation::{FetchClaim, FetchValidation};
 pub use follower::Follower;
-pub use input::{Answer, Input};
+pub use input::{FetchReply, Input};
 pub use isr::IsrProposal;
-pub use judge::{FetchClaim, Verdict};
 pub use leader::{Leader, Progress};
 pub(crate) use seal::{Drain, Handover, Intake};
 pub use watermark::unrecorded;
@@ -256,14 +256,16 @@ pub fn step(state: &mut State, input: Input) -> Vec<Effect> {
 /// As [`step`], into a buffer that the caller reuses.
 pub(crate) fn step_into(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
     let before = state.high_watermark;
-    let cuts = matches!(input, Input::Cut(_));
+    let is_truncation = matches!(input, Input::Truncated(_));
     if !matches!(state.role, Role::Failed { .. }) {
         dispatch(state, input, effects);
     }
     // After an unclean election a follower loses what it knew as committed: loudly, by a cut.
-    ensure(Invariant::MonotonicHighWatermark, cuts || state.high_watermark >= before, || {
-        format!("high watermark went from {before} to {}", state.high_watermark)
-    });
+    ensure(
+        Invariant::MonotonicHighWatermark,
+        is_truncation || state.high_watermark >= before,
+        || format!("high watermark went from {before} to {}", state.high_watermark),
+    );
 }
 
 fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
@@ -305,10 +307,10 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
             let report = leader::Report { broker_epoch, end, flushed, now_ms, fetch: false };
             leader::heard(state, follower, leader_epoch, report, effects);
         }
-        Input::Answered { leader_epoch, asked, answer } => {
-            follower::answered(state, leader_epoch, asked, answer, effects);
+        Input::FetchResponded { leader_epoch, fetch_offset, reply } => {
+            follower::on_response(state, leader_epoch, fetch_offset, reply, effects);
         }
-        Input::Cut(log) => follower::cut(state, log, effects),
+        Input::Truncated(log) => follower::truncated(state, log, effects),
         Input::IsrRefused { partition_epoch } => isr::refused(state, partition_epoch, effects),
         Input::Tick { now_ms } => {
             retained::review(state, Some(now_ms), effects);

@@ -121,7 +121,7 @@ impl Handover {
         successor: NodeId,
         now_ms: i64,
     ) -> Drain {
-        ask_leader(state, epoch, |leader| {
+        with_leader(state, epoch, |leader| {
             let lacks = |end| missing(state, leader, successor, end) > 0;
             if !lacks(state.log.end) {
                 return Drain::Done;
@@ -148,7 +148,7 @@ impl Handover {
         successor: NodeId,
         now_ms: i64,
     ) -> Drain {
-        ask_leader(state, epoch, |leader| {
+        with_leader(state, epoch, |leader| {
             let end = self.seal(state, now_ms);
             reaches(state, leader, successor, end)
         })
@@ -163,7 +163,7 @@ impl Handover {
         now_ms: i64,
     ) -> Drain {
         let (node, registration) = collector;
-        ask_leader(state, epoch, |leader| {
+        with_leader(state, epoch, |leader| {
             let known = self.collection.take().filter(|known| known.seal.epoch == epoch);
             let is_retry = |known: &&Collection| {
                 known.collectors.get(&node) >= Some(&registration)
@@ -281,10 +281,10 @@ impl Handover {
     }
 }
 
-fn ask_leader(state: &State, epoch: LeaderEpoch, ask: impl FnOnce(&Leader) -> Drain) -> Drain {
+fn with_leader(state: &State, epoch: LeaderEpoch, inspect: impl FnOnce(&Leader) -> Drain) -> Drain {
     match state.leader() {
         _ if state.leader_epoch() < epoch => Drain::Pending,
-        Some(leader) if leader.epoch == epoch => ask(leader),
+        Some(leader) if leader.epoch == epoch => inspect(leader),
         _ => Drain::Done,
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - A tally only delays news. It holds none that could move the high watermark or change the ISR.
-//! - It takes only a fetch that [`State::judge`] would serve. Any other goes the general way.
+//! - It takes only a fetch that [`State::validate_fetch`] would serve. Any other goes the general way.
 
 use super::leader::{self, Report};
 use super::markers::Counting;
@@ -86,9 +86,9 @@ impl Tally {
 
     /// Holds `news` if it can wait for the next step.
     pub fn hold(&mut self, news: News) -> Tallied {
-        let Some((place, position)) = self.admit(news) else { return Tallied::Irregular };
+        let Some((member_index, position)) = self.admit(news) else { return Tallied::Irregular };
         let is_ahead = |at: Option<usize>, known: Position| {
-            let Position { end, flushed } = if at == place { position } else { known };
+            let Position { end, flushed } = if at == member_index { position } else { known };
             self.counting.counted(Some(end), Some(flushed)) > Some(self.high_watermark)
         };
         let mut members = self.members.iter().enumerate();
@@ -97,13 +97,15 @@ impl Tally {
         if commits && !Mutant::TallyHoldsCommit.is_active() {
             return Tallied::Due;
         }
-        self.note(news, place, position);
+        self.note(news, member_index, position);
         Tallied::Held
     }
 
     /// Takes `news` whether it can wait or not. Returns false if it is irregular.
     pub fn add(&mut self, news: News) -> bool {
-        self.admit(news).map(|(place, position)| self.note(news, place, position)).is_some()
+        self.admit(news)
+            .map(|(member_index, position)| self.note(news, member_index, position))
+            .is_some()
     }
 
     /// Whether it holds a follower's fetch.
@@ -127,8 +129,8 @@ impl Tally {
             }
             News::Fetched { claim, flushed, .. } => (claim, flushed),
         };
-        let place = self.members.iter().position(|member| member.node == claim.follower)?;
-        let known = self.members[place];
+        let member_index = self.members.iter().position(|member| member.node == claim.follower)?;
+        let known = self.members[member_index];
         // Only this leader makes records of its epoch, so a log that ends with one is a prefix of its own.
         let is_prefix = claim.leader_epoch == self.epoch && claim.last_epoch == self.epoch;
         let is_regular = (is_prefix || Mutant::TallyTakesOldEpoch.is_active())
@@ -136,11 +138,11 @@ impl Tally {
             && (known.position.end..=self.own.end).contains(&claim.end);
         let flushed = if Mutant::TallyCountsAppended.is_active() { claim.end } else { flushed };
         let flushed = known.position.flushed.max(flushed.min(claim.end));
-        is_regular.then_some((Some(place), Position { end: claim.end, flushed }))
+        is_regular.then_some((Some(member_index), Position { end: claim.end, flushed }))
     }
 
-    fn note(&mut self, news: News, place: Option<usize>, position: Position) {
-        match (news, place.and_then(|place| self.members.get_mut(place))) {
+    fn note(&mut self, news: News, member_index: Option<usize>, position: Position) {
+        match (news, member_index.and_then(|member_index| self.members.get_mut(member_index))) {
             (News::Fetched { now_ms, .. }, Some(member)) => {
                 (member.position, member.fetched_ms) = (position, Some(now_ms));
             }
@@ -172,11 +174,16 @@ pub fn settle(
 }
 
 /// Whether a follower can take a response with records, or with none, by [`extend`]: its leader has
-/// confirmed the log in this epoch, the log ends at `asked`, and nothing is to be deleted.
+/// confirmed the log in this epoch, the log ends at `fetch_offset`, and nothing is to be deleted.
 #[must_use]
-pub fn continues(state: &State, epoch: LeaderEpoch, asked: Offset, log_start: Offset) -> bool {
+pub fn continues(
+    state: &State,
+    epoch: LeaderEpoch,
+    fetch_offset: Offset,
+    log_start: Offset,
+) -> bool {
     state.follower().is_some_and(|follower| follower.matched && follower.epoch == epoch)
-        && asked == state.log.end
+        && fetch_offset == state.log.end
         && log_start <= state.log.start
 }
 
@@ -193,7 +200,7 @@ pub struct Extension {
 /// Takes an [`Extension`] in one step.
 pub fn extend(state: &mut State, extension: Extension, effects: &mut Vec<Effect>) {
     let Role::Follower(follower) = &mut state.role else { return };
-    follower.told = follower.told.max(Some(extension.high_watermark));
+    follower.leader_watermark = follower.leader_watermark.max(Some(extension.high_watermark));
     if let Some(upto) = extension.flushed {
         state.note_flushed(upto);
     }
@@ -209,7 +216,7 @@ pub fn extend(state: &mut State, extension: Extension, effects: &mut Vec<Effect>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::{Answer, Input, LogView, Settings, Verdict, step};
+    use crate::replica::{FetchReply, FetchValidation, Input, LogView, Settings, step};
     use purlin_base::types::PartitionEpoch;
 
     #[test]
@@ -243,8 +250,8 @@ mod tests {
             };
             let mut tally = Tally::of(&state).expect("in sync");
             if tally.add(News::Fetched { claim, flushed: claim.end, now_ms }) {
-                let verdict = state.judge(&claim, epoch_end(claim.last_epoch));
-                assert_eq!(verdict, Verdict::Serve, "{claim:?}");
+                let validation = state.validate_fetch(&claim, epoch_end(claim.last_epoch));
+                assert_eq!(validation, FetchValidation::Serve, "{claim:?}");
                 taken.push((claim.follower, claim.end.0));
             }
         }
@@ -258,8 +265,8 @@ mod tests {
         let mut state = State::new(NodeId(2), Settings::default(), log, start);
         step(&mut state, Input::Follow { leader: NodeId(1), epoch });
         assert!(!continues(&state, epoch, end, start), "not matched");
-        let answer = Answer::Records { high_watermark: start, log_start: start };
-        step(&mut state, Input::Answered { leader_epoch: epoch, asked: end, answer });
+        let reply = FetchReply::Records { high_watermark: start, log_start: start };
+        step(&mut state, Input::FetchResponded { leader_epoch: epoch, fetch_offset: end, reply });
         assert!(continues(&state, epoch, end, start));
         assert!(!continues(&state, LeaderEpoch(2), end, start), "another epoch");
         assert!(!continues(&state, epoch, Offset(8), start), "a gap");

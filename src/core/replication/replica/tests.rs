@@ -387,12 +387,16 @@ fn a_report_from_before_a_loss_does_not_bring_a_follower_back() {
 fn a_log_that_has_matched_is_not_truncated_in_that_epoch() {
     let mut script = Script::new(3);
     script.step(Input::Follow { leader: TWO, epoch: LeaderEpoch(5) });
-    let mut respond = |answer| {
-        script.step(Input::Answered { leader_epoch: LeaderEpoch(5), asked: Offset(3), answer })
+    let mut respond = |reply| {
+        script.step(Input::FetchResponded {
+            leader_epoch: LeaderEpoch(5),
+            fetch_offset: Offset(3),
+            reply,
+        })
     };
-    let shorter = Answer::OutOfRange { start: Offset(0), end: Offset(1) };
+    let shorter = FetchReply::OutOfRange { start: Offset(0), end: Offset(1) };
     assert_eq!(respond(shorter), [Effect::Truncate { to: Offset(1), unclean: false }]);
-    respond(Answer::Records { high_watermark: Offset(0), log_start: Offset(0) });
+    respond(FetchReply::Records { high_watermark: Offset(0), log_start: Offset(0) });
     assert_eq!(respond(shorter), []);
 }
 
@@ -401,7 +405,7 @@ fn a_fetch_outside_the_leaders_range_is_not_served_and_the_follower_moves_into_i
     let mut leader = Script::new(9);
     leader.lead(1, 0, &[ME, TWO], &[ME]);
     leader.step(Input::StartRaised { start: Offset(5) });
-    let verdicts = [4, 5, 9, 10].map(|end| {
+    let validations = [4, 5, 9, 10].map(|end| {
         let claim = FetchClaim {
             follower: TWO,
             broker_epoch: BrokerEpoch(20),
@@ -409,17 +413,21 @@ fn a_fetch_outside_the_leaders_range_is_not_served_and_the_follower_moves_into_i
             end: Offset(end),
             last_epoch: LeaderEpoch::NONE,
         };
-        leader.state.judge(&claim, (LeaderEpoch::NONE, Offset::NONE))
+        leader.state.validate_fetch(&claim, (LeaderEpoch::NONE, Offset::NONE))
     });
-    let (out, served) = (Verdict::OutOfRange, Verdict::Serve);
-    assert_eq!(verdicts, [out, served, served, out]);
+    let (out, served) = (FetchValidation::OutOfRange, FetchValidation::Serve);
+    assert_eq!(validations, [out, served, served, out]);
 
     let restart = Effect::Restart { at: Offset(5), unclean: false };
     for (end, effect) in [(4, restart), (10, Effect::Truncate { to: Offset(9), unclean: false })] {
         let mut follower = Script::new(end);
         follower.step(Input::Follow { leader: TWO, epoch: LeaderEpoch(1) });
-        let answer = Answer::OutOfRange { start: Offset(5), end: Offset(9) };
-        let response = Input::Answered { leader_epoch: LeaderEpoch(1), asked: Offset(end), answer };
+        let reply = FetchReply::OutOfRange { start: Offset(5), end: Offset(9) };
+        let response = Input::FetchResponded {
+            leader_epoch: LeaderEpoch(1),
+            fetch_offset: Offset(end),
+            reply,
+        };
         assert_eq!(follower.step(response), [effect]);
     }
 }
@@ -447,10 +455,11 @@ fn a_log_that_ends_at_the_leaders_start_in_a_forgotten_epoch_begins_anew() {
     let (epoch, end) = (LeaderEpoch(1), Offset(5));
     let mut follower = Script::new(5);
     follower.step(Input::Follow { leader: TWO, epoch: LeaderEpoch(3) });
-    let answered = |answer| Input::Answered { leader_epoch: LeaderEpoch(3), asked: end, answer };
-    follower.step(answered(Answer::Records { high_watermark: end, log_start: Offset(0) }));
-    let answer = Answer::Diverging { epoch, end, log_start: end, local: (epoch, end) };
-    assert_eq!(follower.step(answered(answer)), [Effect::Restart { at: end, unclean: false }]);
+    let input_of =
+        |reply| Input::FetchResponded { leader_epoch: LeaderEpoch(3), fetch_offset: end, reply };
+    follower.step(input_of(FetchReply::Records { high_watermark: end, log_start: Offset(0) }));
+    let reply = FetchReply::Diverging { epoch, end, log_start: end, local: (epoch, end) };
+    assert_eq!(follower.step(input_of(reply)), [Effect::Restart { at: end, unclean: false }]);
 }
 
 #[test]
@@ -464,12 +473,12 @@ fn losing_the_leadership_is_told_once_and_old_news_is_ignored() {
     assert_eq!(script.lead(4, 9, &[ME], &[ME]), [], "epoch 4 is over");
     script.append(3);
     assert_eq!(
-        script.step(Input::Answered {
+        script.step(Input::FetchResponded {
             leader_epoch: LeaderEpoch(5),
-            asked: Offset(3),
-            answer: Answer::Records { high_watermark: Offset(7), log_start: Offset(0) },
+            fetch_offset: Offset(3),
+            reply: FetchReply::Records { high_watermark: Offset(7), log_start: Offset(0) },
         }),
-        [Effect::AppendAnswered, Effect::AdvanceHighWatermark(Offset(3))],
+        [Effect::AppendFetched, Effect::AdvanceHighWatermark(Offset(3))],
         "never past the own end"
     );
 }
@@ -492,14 +501,14 @@ fn scenario_31_a_failed_storage_gives_up_and_never_comes_back() {
 fn a_follower_reports_its_flush_also_when_all_was_deleted_meanwhile() {
     let mut script = Script::new(0);
     script.step(Input::Follow { leader: TWO, epoch: LeaderEpoch(5) });
-    let answer = |asked, log_start| Input::Answered {
+    let reply = |fetch_offset, log_start| Input::FetchResponded {
         leader_epoch: LeaderEpoch(5),
-        asked: Offset(asked),
-        answer: Answer::Records { high_watermark: Offset(2), log_start: Offset(log_start) },
+        fetch_offset: Offset(fetch_offset),
+        reply: FetchReply::Records { high_watermark: Offset(2), log_start: Offset(log_start) },
     };
-    script.step(answer(0, 0));
+    script.step(reply(0, 0));
     script.append(2);
-    let effects = script.step(answer(2, 2));
+    let effects = script.step(reply(2, 2));
     assert!(effects.contains(&Effect::RaiseStart(Offset(2))), "{effects:?}");
     script.step(Input::StartRaised { start: Offset(2) });
     let effects = script.flush(2);
@@ -627,7 +636,7 @@ fn a_handover_that_does_not_finish_stalls_no_writes() {
 
 /// A hundred records a tick, which `THREE` fetches `behind` records late. Returns the ticks after which a
 /// commit waited, and whether the follower was proposed.
-fn chase(behind: i64, last_fetch: i64) -> (Vec<i64>, bool) {
+fn catch_up(behind: i64, last_fetch: i64) -> (Vec<i64>, bool) {
     let mut script = Script::new(100);
     script.lead(0, 0, &[ME, TWO, THREE], &[ME, TWO]);
     let (mut waits, mut joins) = (Vec::new(), false);
@@ -655,11 +664,11 @@ fn chase(behind: i64, last_fetch: i64) -> (Vec<i64>, bool) {
 
 #[test]
 fn commits_wait_for_a_distant_follower_to_join_and_back_off_if_it_is_refused() {
-    assert_eq!(chase(3, i64::MAX), (vec![2, 3, 5], true));
+    assert_eq!(catch_up(3, i64::MAX), (vec![2, 3, 5], true));
 }
 
 #[test]
 fn commits_do_not_wait_for_a_follower_that_is_far_behind_or_has_stopped() {
-    assert_eq!(chase(15, i64::MAX), (vec![], false));
-    assert_eq!(chase(3, 300), (vec![2], false));
+    assert_eq!(catch_up(15, i64::MAX), (vec![], false));
+    assert_eq!(catch_up(3, 300), (vec![2], false));
 }

@@ -71,7 +71,7 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     let counts_appended = Mutant::FollowerCountedBeforeFlush.is_active();
     let joining = leader
         .followers()
-        .filter(|(_, progress)| progress.chase.is_awaited() && progress.broker_epoch.is_some());
+        .filter(|(_, progress)| progress.catch_up.is_awaited() && progress.broker_epoch.is_some());
     let lower = |least: Offset, node: NodeId| {
         if node == state.node {
             return Some(least);
@@ -96,8 +96,8 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
 /// A follower goes as far as its leader said, and as its own log reaches.
 pub(super) fn follow(state: &mut State, effects: &mut Vec<Effect>) {
     let Role::Follower(follower) = &state.role else { return };
-    if let Some(told) = follower.told {
-        set(state, told.min(state.log.end), effects);
+    if let Some(leader_watermark) = follower.leader_watermark {
+        set(state, leader_watermark.min(state.log.end), effects);
     }
 }
 

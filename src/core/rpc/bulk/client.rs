@@ -53,7 +53,7 @@ struct State<Req, Resp> {
 /// Dropping it ends the connection.
 pub(crate) struct Client<Req, Resp> {
     state: Weak<Mutex<State<Req, Resp>>>,
-    places: Semaphore,
+    permits: Semaphore,
     end: End,
 }
 
@@ -85,7 +85,8 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
             alarm,
             end: end.clone(),
         }));
-        let client = Self { state: Arc::downgrade(&state), places: Semaphore::new(CALLS_MAX), end };
+        let client =
+            Self { state: Arc::downgrade(&state), permits: Semaphore::new(CALLS_MAX), end };
         (client, poll_fn(move |cx| state.lock().poll(cx)))
     }
 
@@ -94,9 +95,9 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
         context: context::Context,
         message: Req,
     ) -> Result<Resp, RpcError> {
-        let _place = match self.places.try_acquire() {
-            Ok(place) => Ok(place),
-            Err(_) => timeout_at(context.deadline.into(), self.places.acquire())
+        let _permit = match self.permits.try_acquire() {
+            Ok(permit) => Ok(permit),
+            Err(_) => timeout_at(context.deadline.into(), self.permits.acquire())
                 .await
                 .map_err(|_| RpcError::DeadlineExceeded)?,
         };
@@ -144,8 +145,8 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
     }
 
     fn finish(&mut self, id: u64, outcome: Result<Resp, RpcError>) {
-        if let Some(place) = self.calls.iter().position(|it| it.id == id) {
-            let _ = self.calls.swap_remove(place).caller.send(outcome);
+        if let Some(index) = self.calls.iter().position(|it| it.id == id) {
+            let _ = self.calls.swap_remove(index).caller.send(outcome);
         }
     }
 

@@ -75,8 +75,8 @@ impl Connection {
     }
 
     /// Returns whether the call is still open.
-    fn poll_call(&mut self, place: usize) -> bool {
-        let Some(Call { id, future, .. }) = self.calls.get_mut(place) else { return false };
+    fn poll_call(&mut self, index: usize) -> bool {
+        let Some(Call { id, future, .. }) = self.calls.get_mut(index) else { return false };
         let (id, waker) = (*id, self.signal.waker());
         match catch_unwind(AssertUnwindSafe(|| {
             future.as_mut().poll(&mut Context::from_waker(&waker))
@@ -86,16 +86,16 @@ impl Connection {
             // No response: a refusal would say that nothing was done.
             Err(panic) => spawn::count_panic("rpc call", &*panic),
         }
-        self.calls.remove(place);
+        self.calls.remove(index);
         false
     }
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         for _ in 0..ROUNDS_MAX {
             if self.signal.begin() {
-                let mut place = 0;
-                while place < self.calls.len() {
-                    place += usize::from(self.poll_call(place));
+                let mut index = 0;
+                while index < self.calls.len() {
+                    index += usize::from(self.poll_call(index));
                 }
             }
             let _ = self.transport.poll_flush_unpin(cx);

@@ -31,8 +31,8 @@ async fn closes(mut socket: impl AsyncRead + Unpin) -> Vec<u8> {
 
 async fn goes_on(server: &TestNode) {
     let raft = caller(2, 2).raft(NodeId(1), &server.address);
-    let answer = raft.append_entries(Payload::encode(&1u64), LONG).await.expect("others go on");
-    assert_eq!(number(&answer), 2);
+    let reply = raft.append_entries(Payload::encode(&1u64), LONG).await.expect("others go on");
+    assert_eq!(number(&reply), 2);
 }
 
 fn frame(kind: u8, call: u8, deadline_ms: u32, head_length: u32, rest: &[u8]) -> Vec<u8> {
@@ -88,8 +88,8 @@ async fn an_unknown_call_is_declined_and_the_connection_stays_open() {
         let mut socket = let_in(&server, class).await;
         for call in [99, 98] {
             socket.write_all(&frame(1, call, 1_000, 1, b"\x01")).await.expect("written");
-            let answer = response(&mut socket, class).await;
-            assert_eq!((answer.kind, answer.call, answer.id), (Kind::Declined, call, 1));
+            let reply = response(&mut socket, class).await;
+            assert_eq!((reply.kind, reply.call, reply.id), (Kind::Declined, call, 1));
         }
     }
     goes_on(&server).await;
@@ -107,8 +107,8 @@ async fn payloads_and_deadlines_that_make_no_sense_are_declined() {
             // The longest deadline there is must not overflow anything.
             let request = frame(1, call, u32::MAX, head.len() as u32, head);
             socket.write_all(&request).await.expect("written");
-            let answer = response(&mut socket, class).await;
-            assert_eq!((answer.kind, answer.id), (Kind::Declined, 1), "{head:?} on {class:?}");
+            let reply = response(&mut socket, class).await;
+            assert_eq!((reply.kind, reply.id), (Kind::Declined, 1), "{head:?} on {class:?}");
         }
     }
     goes_on(&server).await;
@@ -130,7 +130,7 @@ async fn a_repeated_id_and_cancels_of_nothing_hurt_nobody() {
     socket.write_all(&frame(1, 1, 60_000, 9, &head)).await.expect("written");
     goes_on(&server).await;
     drop(socket);
-    let dropped = Arc::clone(&server.answering.dropped);
+    let dropped = Arc::clone(&server.service.dropped);
     until("all handlers ended", || dropped.load(Ordering::SeqCst) >= 1).await;
     assert_eq!(spawn::panics_caught(), before);
 }
@@ -145,14 +145,14 @@ async fn answers_that_nobody_asked_for_do_not_hurt_the_caller() {
             let _ = handshake::read_hello(&mut socket).await.expect("a hello");
             let identity = Pool::new(own(1, 1, 1, "x")).identity();
             let welcome = handshake::Welcome { identity, version: 1 };
-            handshake::write_answer(&mut socket, &Ok(welcome)).await.expect("written");
+            handshake::write_response(&mut socket, &Ok(welcome)).await.expect("written");
             let mut some = [0; 4096];
             let _ = socket.read(&mut some).await;
             let mut id = some[6..14].to_vec();
-            let mut answer = vec![0, 0, 0, 19, 3, 2];
-            answer.append(&mut id);
-            answer.extend([0, 0, 0, 0, 0, 0, 0, 1, 1]);
-            let _ = socket.write_all(&answer).await;
+            let mut reply = vec![0, 0, 0, 19, 3, 2];
+            reply.append(&mut id);
+            reply.extend([0, 0, 0, 0, 0, 0, 0, 1, 1]);
+            let _ = socket.write_all(&reply).await;
             let _ = socket.write_all(b"and now garbage").await;
             let _ = socket.read(&mut some).await;
         }
@@ -160,8 +160,8 @@ async fn answers_that_nobody_asked_for_do_not_hurt_the_caller() {
     let before = spawn::panics_caught();
     let raft = caller(2, 2).raft(NodeId(1), &address);
     for _ in 0..3 {
-        let answer = raft.append_entries(Payload::encode(&1u64), LONG).await;
-        let error = answer.expect_err("a vote is no answer to entries");
+        let reply = raft.append_entries(Payload::encode(&1u64), LONG).await;
+        let error = reply.expect_err("a vote is no answer to entries");
         assert!(!error.is_certainly_not_done(), "{error}");
     }
     assert_eq!(spawn::panics_caught(), before);
@@ -210,7 +210,7 @@ async fn one_address_cannot_take_all_connections() {
     let mut socket = socket.connect(server.address.parse().expect("one")).await.expect("connects");
     let hello = dial::hello_of(&own(1, 9, 9, "127.0.0.1:1"), None);
     socket.write_all(&handshake::hello_bytes(Class::Raft, &hello)).await.expect("written");
-    handshake::read_answer(&mut socket).await.expect("answered").expect("let in");
+    handshake::read_response(&mut socket).await.expect("answered").expect("let in");
     drop(sockets);
     let raft = caller(2, 2).raft(NodeId(1), &server.address);
     let until = tokio::time::Instant::now() + LONG;
@@ -302,7 +302,7 @@ fn frames_come_out_as_they_went_in_however_they_are_cut() {
         let raw = Bytes::from(vec![id as u8; size]);
         let head = Bytes::from(vec![7; seeded.below(6_000) as usize]);
         let raw = if size == 0 { vec![] } else { vec![raw] };
-        let frame = Frame { kind: Kind::Answer, call: 1, id, deadline_ms: 0, head, raw };
+        let frame = Frame { kind: Kind::CallResponse, call: 1, id, deadline_ms: 0, head, raw };
         let mut writer = FrameWriter::default();
         writer.push(frame.clone());
         let waker = futures::task::noop_waker();
@@ -328,8 +328,8 @@ fn frames_come_out_as_they_went_in_however_they_are_cut() {
 #[tokio::test]
 async fn a_follower_that_asks_and_never_reads_is_closed() {
     let records = vec![Bytes::from(vec![1; 4 << 20])];
-    let answering = Answering { records, ..Answering::default() };
-    let server = node_with(1, 1, 1, "127.0.0.1:0", answering).await;
+    let service = TestService { records, ..TestService::default() };
+    let server = node_with(1, 1, 1, "127.0.0.1:0", service).await;
     let mut news = server.pool.disconnections();
     let mut socket = let_in(&server, Class::Bulk).await;
     let (head, _) = fetch_request(1).encode().into_parts();

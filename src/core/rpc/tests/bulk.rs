@@ -10,10 +10,10 @@ fn fetch(session_id: i32) -> FetchRequest {
 #[tokio::test]
 async fn a_fetch_that_waits_delays_no_other_and_ends_with_its_deadline_or_its_caller() {
     let server = node(1, 1).await;
-    let (bulk, never) = (caller(2, 2).bulk(NodeId(1), &server.address), fetch(NEVER_ANSWERED));
-    let Answering { calls, dropped, .. } = &*server.answering;
+    let (bulk, never) = (caller(2, 2).bulk(NodeId(1), &server.address), fetch(NO_RESPONSE));
+    let TestService { calls, dropped, .. } = &*server.service;
     tokio::select! {
-        answer = bulk.fetch(&never, 100 * LONG) => panic!("{answer:?}"),
+        response = bulk.fetch(&never, 100 * LONG) => panic!("{response:?}"),
         () = async {
             until("it has arrived", || calls.load(Ordering::SeqCst) == 1).await;
             assert_eq!(bulk.fetch(&fetch(1), LONG).await.expect("answered").session_id, 2);
@@ -33,6 +33,6 @@ async fn more_fetches_than_a_connection_holds_wait_for_their_turn() {
     let server = node(1, 1).await;
     let bulk = caller(2, 2).bulk(NodeId(1), &server.address);
     let call = async |id| bulk.fetch(&fetch(id), LONG).await.expect("answered").session_id;
-    let answers = futures::future::join_all((100..600).map(call)).await;
-    assert_eq!(answers, Vec::from_iter(101..601));
+    let responses = futures::future::join_all((100..600).map(call)).await;
+    assert_eq!(responses, Vec::from_iter(101..601));
 }

@@ -10,20 +10,20 @@ async fn every_service_answers_on_its_own_connection() {
     let server = node(1, 1).await;
     let pool = caller(2, 2);
     let raft = pool.raft(NodeId(1), &server.address);
-    let answer = raft.append_entries(Payload::encode(&7u64), LONG).await.expect("answered");
-    assert_eq!(number(&answer), 8);
-    let answer = raft.vote(Payload::encode(&()), LONG).await.expect("answered");
-    let (node, rpc): (Option<NodeId>, String) = answer.decode().expect("decodes");
+    let response = raft.append_entries(Payload::encode(&7u64), LONG).await.expect("answered");
+    assert_eq!(number(&response), 8);
+    let response = raft.vote(Payload::encode(&()), LONG).await.expect("answered");
+    let (node, rpc): (Option<NodeId>, String) = response.decode().expect("decodes");
     assert_eq!((node, rpc.as_str()), (Some(NodeId(2)), "127.0.0.1:1"));
 
     let control = pool.control(NodeId(1), &server.address);
-    let answer = control.control(Payload::encode(&8u64), LONG).await.expect("answered");
-    assert_eq!(number(&answer), 9);
+    let response = control.control(Payload::encode(&8u64), LONG).await.expect("answered");
+    assert_eq!(number(&response), 9);
     assert_eq!(control.identify(LONG).await.expect("answered"), server.pool.identity());
 
     let bulk = pool.bulk(NodeId(1), &server.address);
-    let answer = bulk.fetch(&fetch_request(0), LONG).await.expect("answered");
-    assert_eq!(answer.session_id, 5);
+    let response = bulk.fetch(&fetch_request(0), LONG).await.expect("answered");
+    assert_eq!(response.session_id, 5);
 }
 
 #[tokio::test]
@@ -35,9 +35,9 @@ async fn raw_bytes_arrive_unchanged_in_both_directions_whatever_their_size() {
         let bytes = Bytes::from(bytes);
         let pieces: Vec<Bytes> = bytes.chunks(70_000).map(|piece| bytes.slice_ref(piece)).collect();
         let request = Payload::encode(&()).with_raw(pieces);
-        let answer = raft.install_snapshot(request, LONG).await.expect("answered");
-        assert_eq!(answer.raw().concat(), bytes, "{size} bytes");
-        assert!(answer.raw().len() <= 1, "received in one piece");
+        let response = raft.install_snapshot(request, LONG).await.expect("answered");
+        assert_eq!(response.raw().concat(), bytes, "{size} bytes");
+        assert!(response.raw().len() <= 1, "received in one piece");
     }
 }
 
@@ -45,12 +45,12 @@ async fn raw_bytes_arrive_unchanged_in_both_directions_whatever_their_size() {
 async fn fetched_records_are_slices_of_the_one_frame_they_came_in() {
     let records: Vec<Bytes> =
         [300_000, 200_000, 100].map(|size| Bytes::from(vec![size as u8; size])).to_vec();
-    let answering = Answering { records: records.clone(), ..Answering::default() };
-    let server = node_with(1, 1, 1, "127.0.0.1:0", answering).await;
+    let service = TestService { records: records.clone(), ..TestService::default() };
+    let server = node_with(1, 1, 1, "127.0.0.1:0", service).await;
     let bulk = caller(2, 2).bulk(NodeId(1), &server.address);
-    let answer = bulk.fetch(&fetch_request(3), LONG).await.expect("answered");
-    let frame = answer.records[0].as_ptr_range();
-    let partitions = answer.into_partitions().expect("complete");
+    let response = bulk.fetch(&fetch_request(3), LONG).await.expect("answered");
+    let frame = response.records[0].as_ptr_range();
+    let partitions = response.into_partitions().expect("complete");
     assert_eq!(partitions.len(), 3);
     for ((_, found), sent) in partitions.iter().zip(&records) {
         assert_eq!(found, sent);
@@ -77,9 +77,9 @@ async fn reports_are_answered_with_what_was_not_accepted() {
         broker_epoch: BrokerEpoch(17),
         partitions: vec![partition(0, 10), partition(1, 11)],
     };
-    let answer = bulk.report(&report, LONG).await.expect("answered");
+    let response = bulk.report(&report, LONG).await.expect("answered");
     let failed = (TopicId([7; 16]), PartitionIndex(1), ReplicaError::Storage);
-    assert_eq!(answer, ReportResponse { error: None, failed: vec![failed] });
+    assert_eq!(response, ReportResponse { error: None, failed: vec![failed] });
 }
 
 #[tokio::test]
@@ -90,10 +90,10 @@ async fn a_deadline_that_passes_is_unknown_and_ends_the_handler() {
     let error = control.control(never, Duration::from_millis(50)).await.expect_err("no answer");
     assert!(matches!(&error, Error::Unknown { .. }), "{error}");
     assert!(!error.is_certainly_not_done());
-    let dropped = &server.answering.dropped;
+    let dropped = &server.service.dropped;
     until("the handler was ended", || dropped.load(Ordering::SeqCst) == 1).await;
-    let answer = control.control(Payload::encode(&1u64), LONG).await.expect("others go on");
-    assert_eq!(number(&answer), 2);
+    let response = control.control(Payload::encode(&1u64), LONG).await.expect("others go on");
+    assert_eq!(number(&response), 2);
 }
 
 #[tokio::test]
@@ -140,7 +140,7 @@ async fn a_lost_connection_is_made_again_by_the_next_call() {
             async move { raft.append_entries(Payload::encode(&99u64), LONG).await },
         )
     };
-    until("the call arrived", || server.answering.calls.load(Ordering::SeqCst) == 2).await;
+    until("the call arrived", || server.service.calls.load(Ordering::SeqCst) == 2).await;
     server.shutdown.begin();
     let lost = waiting.await.expect("joined").expect("no panic").expect_err("lost");
     assert!(matches!(&lost, Error::Unknown { .. }), "{lost}");
@@ -159,14 +159,14 @@ async fn a_lost_connection_is_made_again_by_the_next_call() {
     };
     let listener = tokio::time::timeout(LONG, again).await.expect("the port is free again");
     drop(listener);
-    let _server = node_with(1, 1, 3, &server.address, Answering::default()).await;
-    let answer = loop {
+    let _server = node_with(1, 1, 3, &server.address, TestService::default()).await;
+    let response = loop {
         match raft.append_entries(Payload::encode(&5u64), LONG).await {
-            Ok(answer) => break answer,
+            Ok(response) => break response,
             Err(error) => assert!(error.is_certainly_not_done(), "{error}"),
         }
     };
-    assert_eq!(number(&answer), 6);
+    assert_eq!(number(&response), 6);
 }
 
 #[tokio::test]
@@ -180,7 +180,7 @@ async fn a_call_that_was_never_sent_is_told_from_one_that_may_have_been() {
             let (_, _) = crate::handshake::read_hello(&mut socket).await.expect("a hello");
             let identity = Pool::new(own(1, 1, 1, "x")).identity();
             let welcome = crate::handshake::Welcome { identity, version: 1 };
-            crate::handshake::write_answer(&mut socket, &Ok(welcome)).await.expect("sent");
+            crate::handshake::write_response(&mut socket, &Ok(welcome)).await.expect("sent");
             held.push(socket);
         }
     });
@@ -216,9 +216,9 @@ async fn many_calls_at_once_are_all_answered() {
         let control = control.clone();
         async move { control.control(Payload::encode(&(n + 1_000)), LONG).await }
     });
-    let answers = futures::future::join_all(calls).await;
-    for (n, answer) in answers.into_iter().enumerate() {
-        assert_eq!(number(&answer.expect("answered")), n as u64 + 1_001);
+    let responses = futures::future::join_all(calls).await;
+    for (n, response) in responses.into_iter().enumerate() {
+        assert_eq!(number(&response.expect("answered")), n as u64 + 1_001);
     }
 }
 
@@ -227,11 +227,12 @@ async fn a_process_without_a_number_may_ask_for_one_and_nothing_else() {
     let server = node(1, 1).await;
     let request = Payload::encode(&"n3".to_owned());
     let incarnation = IncarnationId([3; 16]);
-    let (seed, answer) = admit(&server.address, incarnation, "10.0.0.3:9192", request, LONG, None)
-        .await
-        .expect("let in");
+    let (seed, response) =
+        admit(&server.address, incarnation, "10.0.0.3:9192", request, LONG, None)
+            .await
+            .expect("let in");
     assert_eq!(seed, server.pool.identity());
-    let text: String = answer.decode().expect("decodes");
+    let text: String = response.decode().expect("decodes");
     assert_eq!(text, "n3 at 10.0.0.3:9192, node None");
 }
 
@@ -241,16 +242,16 @@ async fn a_caller_that_listens_everywhere_is_reached_where_it_called_from() {
     for (listens, expected) in [("0.0.0.0:4", "127.0.0.1:4"), ("[::]:5", "127.0.0.1:5")] {
         let pool = Pool::new(own(1, 2, 2, listens));
         let raft = pool.raft(NodeId(1), &server.address);
-        let answer = raft.vote(Payload::encode(&()), LONG).await.expect("answered");
-        let (_, rpc): (Option<NodeId>, String) = answer.decode().expect("decodes");
+        let response = raft.vote(Payload::encode(&()), LONG).await.expect("answered");
+        let (_, rpc): (Option<NodeId>, String) = response.decode().expect("decodes");
         assert_eq!(rpc, expected);
     }
 }
 
 #[tokio::test]
 async fn host_names_and_ipv6_addresses_work() {
-    let answering = Answering::default;
-    let six = node_with(1, 1, 1, "[::1]:0", answering()).await;
+    let service = TestService::default;
+    let six = node_with(1, 1, 1, "[::1]:0", service()).await;
     assert!(six.address.starts_with("[::1]:"));
     let pool = caller(2, 2);
     let raft = pool.raft(NodeId(1), &six.address);

@@ -20,7 +20,7 @@ async fn another_cluster_is_refused_by_name() {
     let error = call(&pool, 1, &server.address).await;
     let (theirs, ours) = (ClusterId([1; 16]), ClusterId([2; 16]));
     assert_eq!(error, Error::OtherCluster { address: server.address.clone(), theirs, ours });
-    assert_eq!(server.answering.calls.load(Ordering::SeqCst), 0);
+    assert_eq!(server.service.calls.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
@@ -33,8 +33,8 @@ async fn another_node_than_expected_is_refused_by_name() {
 
 #[tokio::test]
 async fn a_removed_node_is_refused_with_the_reason() {
-    let answering = Answering { removed: Some(NodeId(2)), ..Answering::default() };
-    let server = node_with(1, 1, 1, "127.0.0.1:0", answering).await;
+    let service = TestService { removed: Some(NodeId(2)), ..TestService::default() };
+    let server = node_with(1, 1, 1, "127.0.0.1:0", service).await;
     let error = call(&caller(2, 2), 1, &server.address).await;
     let reason = "node 2 was removed".to_owned();
     assert_eq!(error, Error::Removed { address: server.address.clone(), reason });
@@ -44,7 +44,7 @@ async fn a_removed_node_is_refused_with_the_reason() {
 async fn say(address: &str, class: Class, hello: &Hello) -> Result<Welcome, Refusal> {
     let mut socket = TcpStream::connect(address).await.expect("connects");
     socket.write_all(&handshake::hello_bytes(class, hello)).await.expect("written");
-    handshake::read_answer(&mut socket).await.expect("answered")
+    handshake::read_response(&mut socket).await.expect("answered")
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn a_newer_layout_class_or_hello_gets_a_refusal_that_names_our_versions() 
         bytes[at] = what;
         let mut socket = TcpStream::connect(&server.address).await.expect("connects");
         socket.write_all(&bytes).await.expect("written");
-        let refusal = handshake::read_answer(&mut socket).await.expect("answered");
+        let refusal = handshake::read_response(&mut socket).await.expect("answered");
         let refusal = refusal.expect_err("refused");
         assert_eq!(refusal.reason(), Some(Reason::Version), "byte {at}");
         assert_eq!(refusal.versions, handshake::VERSIONS);
@@ -119,7 +119,7 @@ async fn outsiders_may_ask_who_is_there_and_for_admission_but_not_for_records_or
         dial::dial(&server.address, Class::Control, &nobody, None).await.expect("let in");
     let channel = crate::peer::start(socket, Class::Control, Default::default(), None);
     let request = Payload::encode(&1u64);
-    let answer = crate::peer::call_over(
+    let response = crate::peer::call_over(
         &channel,
         &server.address,
         &request,
@@ -127,13 +127,13 @@ async fn outsiders_may_ask_who_is_there_and_for_admission_but_not_for_records_or
         |call| crate::service::ClusterRequest::Control { call },
         |_: crate::service::ClusterResponse| None,
     );
-    let error = answer.await.expect_err("declined");
+    let error = response.await.expect_err("declined");
     assert!(matches!(&error, Error::Declined { .. }), "{error}");
-    assert_eq!(server.answering.calls.load(Ordering::SeqCst), 0);
+    assert_eq!(server.service.calls.load(Ordering::SeqCst), 0);
 }
 
 /// Accepts connections and answers every one with `bytes`, after it read a little.
-async fn answers_with(bytes: &'static [u8]) -> String {
+async fn responds_with(bytes: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let address = listener.local_addr().expect("bound").to_string();
     spawn::spawn("test", async move {
@@ -156,7 +156,7 @@ async fn what_speaks_another_protocol_is_recognised() {
         (b"PRLN\x01", "ends too early"),
     ];
     for (bytes, expected) in cases {
-        let address = answers_with(bytes).await;
+        let address = responds_with(bytes).await;
         match call(&caller(2, 2), 1, &address).await {
             Error::NotANode { reason, .. } => {
                 assert!(reason.contains(expected), "{reason} for {expected}");
@@ -174,10 +174,10 @@ async fn kafka_port() -> String {
         while let Ok((mut socket, _)) = listener.accept().await {
             let mut frame = [0; 14];
             if socket.read_exact(&mut frame).await.is_ok() && frame[..4] == [0, 0, 0, 10] {
-                let mut answer = vec![0, 0, 0, 10];
-                answer.extend_from_slice(&frame[8..12]);
-                answer.extend_from_slice(&[0, 0, 0, 0, 0, 0]);
-                let _ = socket.write_all(&answer).await;
+                let mut response = vec![0, 0, 0, 10];
+                response.extend_from_slice(&frame[8..12]);
+                response.extend_from_slice(&[0, 0, 0, 0, 0, 0]);
+                let _ = socket.write_all(&response).await;
             }
         }
     });
@@ -210,7 +210,7 @@ async fn a_peer_that_lies_about_its_version_or_identity_is_not_believed() {
         spawn::spawn("test", async move {
             let (mut socket, _) = listener.accept().await.expect("accepted");
             let _ = handshake::read_hello(&mut socket).await.expect("a hello");
-            handshake::write_answer(&mut socket, &Ok(welcome)).await.expect("written");
+            handshake::write_response(&mut socket, &Ok(welcome)).await.expect("written");
         });
         match call(&caller(2, 2), 1, &address).await {
             Error::ProtocolVersion { .. } if version == 99 => {}
@@ -224,7 +224,7 @@ async fn a_peer_that_lies_about_its_version_or_identity_is_not_believed() {
 async fn a_probe_tells_a_living_process_from_a_closed_port_and_from_silence() {
     let server = node(1, 1).await;
     let pool = caller(2, 2);
-    assert_eq!(pool.probe(&server.address).await, Alive::Answers(server.pool.identity()));
+    assert_eq!(pool.probe(&server.address).await, Alive::Responds(server.pool.identity()));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let address = listener.local_addr().expect("bound").to_string();
     // The kernel takes the connection; nobody answers, as with a stopped process.
@@ -232,7 +232,7 @@ async fn a_probe_tells_a_living_process_from_a_closed_port_and_from_silence() {
     drop(listener);
     assert_eq!(pool.probe(&address).await, Alive::Refused);
     assert_eq!(pool.probe("no-such-host.invalid:9192").await, Alive::Unknown);
-    let http = answers_with(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+    let http = responds_with(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     assert_eq!(pool.probe(&http).await, Alive::Unknown);
 }
 

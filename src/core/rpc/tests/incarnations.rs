@@ -70,7 +70,7 @@ async fn a_node_that_moved_is_called_at_its_new_address() {
     calls(&client, &old).await.expect("answered");
     let new = node(1, 4).await;
     calls(&client, &new).await.expect("answered at the new address");
-    assert_eq!(new.answering.calls.load(Ordering::SeqCst), 1);
+    assert_eq!(new.service.calls.load(Ordering::SeqCst), 1);
     until("one process is left", || {
         client.live_incarnations() == [(NodeId(1), IncarnationId([4; 16]))]
     })

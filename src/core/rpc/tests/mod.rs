@@ -31,11 +31,11 @@ use tokio::net::TcpListener;
 const LONG: Duration = Duration::from_secs(30);
 
 /// The session id of a fetch that waits for ever.
-const NEVER_ANSWERED: i32 = 99;
+const NO_RESPONSE: i32 = 99;
 
 /// Answers a number with the next one; says what it saw.
 #[derive(Debug, Default)]
-struct Answering {
+struct TestService {
     calls: AtomicU64,
     dropped: Arc<AtomicU64>,
     removed: Option<NodeId>,
@@ -50,7 +50,7 @@ impl Drop for CountDrop {
     }
 }
 
-impl Answering {
+impl TestService {
     /// Answers n with n + 1; declines 13; never answers 99.
     async fn next(&self, request: Payload) -> Result<Payload, Declined> {
         self.calls.fetch_add(1, Ordering::SeqCst);
@@ -65,7 +65,7 @@ impl Answering {
     }
 }
 
-impl RaftHandler for Answering {
+impl RaftHandler for TestService {
     async fn append_entries(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         self.next(request).await
     }
@@ -81,7 +81,7 @@ impl RaftHandler for Answering {
     }
 }
 
-impl ControlHandler for Answering {
+impl ControlHandler for TestService {
     async fn control(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         self.next(request).await
     }
@@ -96,14 +96,14 @@ impl ControlHandler for Answering {
     }
 }
 
-impl ReplicaHandler for Answering {
+impl ReplicaHandler for TestService {
     async fn fetch(&self, _: Caller, request: FetchRequest) -> FetchResponse {
         self.calls.fetch_add(1, Ordering::SeqCst);
-        if request.session_id == NEVER_ANSWERED {
+        if request.session_id == NO_RESPONSE {
             let _seen = CountDrop(Arc::clone(&self.dropped));
             std::future::pending::<()>().await;
         }
-        let answer = |partition: &FetchPartition, records: &Bytes| FetchedPartition {
+        let response = |partition: &FetchPartition, records: &Bytes| FetchedPartition {
             topic_id: partition.topic_id,
             partition: partition.partition,
             outcome: Ok(Fetched {
@@ -122,7 +122,7 @@ impl ReplicaHandler for Answering {
                 .partitions
                 .iter()
                 .zip(&self.records)
-                .map(|(partition, records)| answer(partition, records))
+                .map(|(partition, records)| response(partition, records))
                 .collect(),
             records: self.records.clone(),
         }
@@ -152,13 +152,13 @@ fn own(cluster: u8, node: i32, incarnation: u8, rpc: &str) -> Own {
 struct TestNode {
     address: String,
     pool: Pool,
-    answering: Arc<Answering>,
+    service: Arc<TestService>,
     shutdown: shutdown::Trigger,
 }
 
 /// Starts node `node` of cluster 1, in its incarnation `incarnation`.
 async fn node(node: i32, incarnation: u8) -> TestNode {
-    node_with(1, node, incarnation, "127.0.0.1:0", Answering::default()).await
+    node_with(1, node, incarnation, "127.0.0.1:0", TestService::default()).await
 }
 
 async fn node_with(
@@ -166,21 +166,21 @@ async fn node_with(
     node: i32,
     incarnation: u8,
     listen: &str,
-    answering: Answering,
+    service: TestService,
 ) -> TestNode {
     let listener = TcpListener::bind(listen).await.expect("binds");
     let address = listener.local_addr().expect("bound").to_string();
     let pool = Pool::new(own(cluster, node, incarnation, &address));
-    let answering = Arc::new(answering);
+    let service = Arc::new(service);
     let handlers = Handlers {
-        raft: Arc::clone(&answering),
-        control: Arc::clone(&answering),
-        replica: Arc::clone(&answering),
+        raft: Arc::clone(&service),
+        control: Arc::clone(&service),
+        replica: Arc::clone(&service),
     };
     let (shutdown, stop) = shutdown::channel();
     let server = Server::new(pool.clone(), handlers);
     spawn::spawn("test node", server.serve(listener, stop));
-    TestNode { address, pool, answering, shutdown }
+    TestNode { address, pool, service, shutdown }
 }
 
 /// A pool of a node that does not serve.

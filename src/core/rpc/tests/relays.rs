@@ -21,13 +21,13 @@ async fn calls_pass_through_two_nodes_and_keep_their_caller() {
     let (one, two, three, four) =
         (caller(1, 1), node(2, 2).await, node(3, 3).await, node(4, 4).await);
     let peer = one.raft(NodeId(4), NOWHERE);
-    let ask = || peer.vote(Payload::encode(&()), LONG);
-    assert!(matches!(ask().await, Err(Error::Unreachable { .. })));
+    let query = || peer.vote(Payload::encode(&()), LONG);
+    assert!(matches!(query().await, Err(Error::Unreachable { .. })));
 
     route(&one, 4, &two);
     route(&two.pool, 4, &three);
     route(&three.pool, 4, &four);
-    let seen: (Option<NodeId>, String) = ask().await.unwrap().decode().unwrap();
+    let seen: (Option<NodeId>, String) = query().await.unwrap().decode().unwrap();
     assert_eq!(seen.0, Some(NodeId(1)));
     let large = Payload::encode(&()).with_raw(vec![vec![7; 3 << 20].into()]);
     let echoed = peer.install_snapshot(large, LONG).await.unwrap();
@@ -35,7 +35,7 @@ async fn calls_pass_through_two_nodes_and_keep_their_caller() {
 
     // Back on its own link, which is still broken.
     one.set_routes(BTreeMap::from([(NodeId(4), Hop { node: NodeId(4), address: NOWHERE.into() })]));
-    assert!(matches!(ask().await, Err(Error::Unreachable { .. })));
+    assert!(matches!(query().await, Err(Error::Unreachable { .. })));
 }
 
 #[tokio::test]

@@ -29,15 +29,12 @@ async fn serve(trust: Trust) -> TestNode {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let pool = Pool::with_trust(own(1, 1, 1, &address), Some(Arc::new(trust)));
-    let answering = Arc::new(Answering { removed: Some(NodeId(9)), ..Answering::default() });
-    let handlers = Handlers {
-        raft: answering.clone(),
-        control: answering.clone(),
-        replica: answering.clone(),
-    };
+    let service = Arc::new(TestService { removed: Some(NodeId(9)), ..TestService::default() });
+    let handlers =
+        Handlers { raft: service.clone(), control: service.clone(), replica: service.clone() };
     let (shutdown, stop) = shutdown::channel();
     spawn::spawn("test node", Server::new(pool.clone(), handlers).serve(listener, stop));
-    TestNode { address, pool, answering, shutdown }
+    TestNode { address, pool, service, shutdown }
 }
 
 fn claiming(node: i32, trust: Trust) -> Pool {
@@ -45,8 +42,8 @@ fn claiming(node: i32, trust: Trust) -> Pool {
 }
 
 async fn call(pool: &Pool, to: &TestNode) -> Result<u64, String> {
-    let answer = pool.control(NodeId(1), &to.address).control(Payload::encode(&1u64), LONG).await;
-    answer.map(|payload| number(&payload)).map_err(|error| error.to_string())
+    let response = pool.control(NodeId(1), &to.address).control(Payload::encode(&1u64), LONG).await;
+    response.map(|payload| number(&payload)).map_err(|error| error.to_string())
 }
 
 #[tokio::test]
@@ -55,8 +52,8 @@ async fn calls_larger_than_the_tls_buffer_pass_in_both_directions() {
     let (server, pool) = (serve(cluster.trust(Some(1))).await, claiming(2, cluster.trust(Some(2))));
     let raw = vec![Bytes::from(vec![7; 6 << 20])];
     let request = Payload::encode(&()).with_raw(raw.clone());
-    let answer = pool.raft(NodeId(1), &server.address).install_snapshot(request, LONG).await;
-    assert!(answer.unwrap().raw().concat() == raw.concat());
+    let response = pool.raft(NodeId(1), &server.address).install_snapshot(request, LONG).await;
+    assert!(response.unwrap().raw().concat() == raw.concat());
     assert_ne!(pool.probe(&server.address).await, Alive::Refused);
     assert_eq!(pool.identify(&server.address).await.unwrap().node_id, NodeId(1));
 }
@@ -80,11 +77,11 @@ async fn only_a_valid_certificate_of_the_claimed_node_may_call() {
     }
     // Nor does a removed node get in by leaving its id out.
     let (removed, name) = (cluster.trust(Some(9)), Payload::encode(&"it"));
-    let asked = admit(&server.address, IncarnationId([9; 16]), "", name, LONG, Some(&removed));
-    assert!(matches!(asked.await, Err(Error::Removed { .. })));
+    let requested = admit(&server.address, IncarnationId([9; 16]), "", name, LONG, Some(&removed));
+    assert!(matches!(requested.await, Err(Error::Removed { .. })));
     let next = cluster.keyring.advance(now_s()).unwrap();
     assert!(offer(&removed, &next, NodeId(1), &server.address).await.is_err());
-    assert_eq!(server.answering.calls.load(Ordering::SeqCst), 0);
+    assert_eq!(server.service.calls.load(Ordering::SeqCst), 0);
 
     let member = cluster.trust(Some(2));
     assert_eq!(offer(&member, &next, NodeId(1), &server.address).await, Ok(next.revision()));

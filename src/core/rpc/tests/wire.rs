@@ -3,8 +3,8 @@
 use super::*;
 use crate::frame::{Frame, FrameReader, FrameWriter, Kind};
 use crate::handshake::{
-    Class, Hello, Reason, Refusal, VERSIONS, Welcome, hello_bytes, read_answer, read_hello,
-    write_answer,
+    Class, Hello, Reason, Refusal, VERSIONS, Welcome, hello_bytes, read_hello, read_response,
+    write_response,
 };
 use crate::replica::ReplicaError;
 
@@ -69,16 +69,16 @@ async fn golden_welcome_and_refusal() {
     let who = [&"aa".repeat(16), "02000000", &"bb".repeat(16), "0100000000000000", "30"].concat();
     let welcome = Ok(Welcome { identity: identity.clone(), version: 1 });
     let mut bytes = Vec::new();
-    write_answer(&mut bytes, &welcome).await.expect("written");
+    write_response(&mut bytes, &welcome).await.expect("written");
     assert_eq!(hex(&bytes), format!("50524c4e010000{:02x}01{who}0100", 1 + 45 + 2));
-    assert_eq!(read_answer(&mut bytes.as_slice()).await.expect("reads"), welcome);
+    assert_eq!(read_response(&mut bytes.as_slice()).await.expect("reads"), welcome);
 
     let refusal = Err(Refusal::new(identity, Reason::Duplicate, "no"));
     let mut bytes = Vec::new();
-    write_answer(&mut bytes, &refusal).await.expect("written");
+    write_response(&mut bytes, &refusal).await.expect("written");
     let tail = "040002000000000000006e6f01000300";
     assert_eq!(hex(&bytes), format!("50524c4e010100{:02x}01{who}{tail}", 1 + 45 + 16));
-    assert_eq!(read_answer(&mut bytes.as_slice()).await.expect("reads"), refusal);
+    assert_eq!(read_response(&mut bytes.as_slice()).await.expect("reads"), refusal);
     assert_eq!(VERSIONS, (1, 3));
 }
 
@@ -189,7 +189,7 @@ fn golden_replica_payloads() {
 
 #[test]
 fn record_bytes_must_be_as_many_as_were_named() {
-    let answer = |record_bytes: &[u32], records: Vec<Bytes>| FetchResponse {
+    let response = |record_bytes: &[u32], records: Vec<Bytes>| FetchResponse {
         error: None,
         session_id: 0,
         session_epoch: 0,
@@ -210,13 +210,13 @@ fn record_bytes_must_be_as_many_as_were_named() {
         records,
     };
     let piece = Bytes::from_static(b"abcdef");
-    let wrong = answer(&[5, 2], vec![piece.clone()]).encode();
+    let wrong = response(&[5, 2], vec![piece.clone()]).encode();
     assert!(FetchResponse::decode(wrong).is_err());
-    let overflow = answer(&[u32::MAX, u32::MAX], vec![piece.clone()]);
+    let overflow = response(&[u32::MAX, u32::MAX], vec![piece.clone()]);
     assert!(overflow.into_partitions().is_err());
     // Pieces may be cut anywhere.
     let pieces = vec![piece.slice(..1), piece.slice(1..4), Bytes::new(), piece.slice(4..)];
-    let parts = answer(&[0, 5, 0, 1], pieces).into_partitions().expect("complete");
+    let parts = response(&[0, 5, 0, 1], pieces).into_partitions().expect("complete");
     let bytes: Vec<&[u8]> = parts.iter().map(|(_, bytes)| &bytes[..]).collect();
     assert_eq!(bytes, [&b""[..], b"abcde", b"", b"f"]);
 }

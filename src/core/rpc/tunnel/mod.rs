@@ -144,12 +144,12 @@ async fn dial(pool: &Pool, node: NodeId, address: &str, end: &End) -> Result<Arc
     let dialled = dial_by(address, Class::Probe, &hello, trust, detour).await;
     let (socket, welcome) = dialled.map_err(|error| error.to_string())?;
     let incarnation = welcome.identity.incarnation;
-    let place = claim(&pool.live, node, incarnation, address, Class::Bulk, end).await?;
+    let slot = claim(&pool.live, node, incarnation, address, Class::Bulk, end).await?;
     let (tunnel, outbox) = Tunnel::new(end.clone());
     let own = Arc::clone(&tunnel);
     spawn::spawn("tunnel", async move {
         own.run(socket, outbox, None).await;
-        drop(place);
+        drop(slot);
     });
     Ok(tunnel)
 }

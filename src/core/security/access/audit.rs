@@ -17,23 +17,23 @@ const AUDIT_TEXT_CHARS_MAX: usize = 4096;
 
 const TARGET: &str = "purlin::audit";
 
-static LOGINS: Mutex<Allowance> = Mutex::new(Allowance::NEW);
-static DENIALS: Mutex<Allowance> = Mutex::new(Allowance::NEW);
+static LOGINS: Mutex<LineLimiter> = Mutex::new(LineLimiter::NEW);
+static DENIALS: Mutex<LineLimiter> = Mutex::new(LineLimiter::NEW);
 
 /// The lines of one kind in the current second.
-struct Allowance {
+struct LineLimiter {
     since: Option<Instant>,
     written: u32,
     suppressed: u64,
 }
 
-impl Allowance {
+impl LineLimiter {
     const NEW: Self = Self { since: None, written: 0, suppressed: 0 };
 
     /// Whether a line may be written now.
-    fn take(allowance: &Mutex<Self>, kind: &str) -> bool {
+    fn take(limiter: &Mutex<Self>, kind: &str) -> bool {
         let now = Instant::now();
-        let mut this = allowance.lock();
+        let mut this = limiter.lock();
         if this.since.is_none_or(|since| now >= since + Duration::from_secs(1)) {
             if this.suppressed > 0 {
                 tracing::warn!(target: TARGET, kind, lines = this.suppressed, "audit lines suppressed");
@@ -59,7 +59,7 @@ pub fn login_failed(
     user: Option<&str>,
     reason: &str,
 ) {
-    if Allowance::take(&LOGINS, "login failed") {
+    if LineLimiter::take(&LOGINS, "login failed") {
         let (mechanism, user, reason) = (excerpt(mechanism), user.map(excerpt), excerpt(reason));
         tracing::warn!(target: TARGET, %address, listener, mechanism, user, reason, "login failed");
     }
@@ -75,7 +75,7 @@ pub(super) fn denied(
 ) {
     const OMITTED: &str = "; the token omits some of its groups, so each group's Deny applies";
     metrics::denied(resource.kind.name(), operation.name());
-    if Allowance::take(&DENIALS, "access denied") {
+    if LineLimiter::take(&DENIALS, "access denied") {
         tracing::info!(
             target: TARGET,
             principal = excerpt(session.principal.as_str()),

@@ -63,7 +63,7 @@ impl Meters {
         .map(Duration::from_millis);
         let mut key = self.hasher.hash_one((limit.kind, &limit.owner));
         let mut buckets = self.buckets.lock();
-        if !buckets.has_room_for(key, now) {
+        if !buckets.has_capacity_for(key, now) {
             // Beyond the bound, new owners share a bucket rather than go unmetered.
             key = self.hasher.hash_one(limit.kind);
         }
@@ -81,7 +81,7 @@ impl Meters {
 }
 
 impl Buckets {
-    fn has_room_for(&mut self, key: u64, now: Instant) -> bool {
+    fn has_capacity_for(&mut self, key: u64, now: Instant) -> bool {
         if self.by_owner.len() < METERS_MAX || self.by_owner.contains_key(&key) {
             return true;
         }

@@ -98,8 +98,8 @@ fn only_a_newer_keyring_of_the_same_cluster_is_adopted_and_stored() {
     for private in [&path, &dir.path().join("tls/node.pem")] {
         assert_eq!(private.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
-    let damaged = std::fs::read_to_string(&path).unwrap().replace(":\"cluster\"", ":\"clusteR\"");
-    std::fs::write(&path, damaged).unwrap();
+    let corrupted = std::fs::read_to_string(&path).unwrap().replace(":\"cluster\"", ":\"clusteR\"");
+    std::fs::write(&path, corrupted).unwrap();
     assert!(store::load(dir.path()).unwrap_err().0.contains("checksum"));
 }
 

@@ -33,7 +33,7 @@ pub(super) enum Fate {
 
 /// A batch's fate, and the largest timestamp of the records that stay.
 #[derive(Debug)]
-pub(super) struct Judged {
+pub(super) struct FilteredBatch {
     pub(super) fate: Fate,
     pub(super) timestamp: TimestampMs,
 }
@@ -142,30 +142,30 @@ impl Filter {
 
     /// Judges the next batch, whose checksum was checked. One that has to grow by more than
     /// `growth_max` bytes stays as it is.
-    pub(super) fn judge(
+    pub(super) fn filter_batch(
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
         growth_max: usize,
-    ) -> Judged {
+    ) -> FilteredBatch {
         let begins_epoch = self.last_epoch != Some(header.leader_epoch);
         self.last_epoch = Some(header.leader_epoch);
         let fits = |bytes: &Vec<u8>| bytes.len() <= batch.len().saturating_add(growth_max);
-        let judged = if header.is_control() {
-            self.judge_control(header, batch)
+        let filtered = if header.is_control() {
+            self.filter_control(header, batch)
         } else {
-            self.judge_data(header, batch)
+            self.filter_data(header, batch)
         };
-        let judged = match judged.fate {
-            Fate::Drop if begins_epoch => empty(header, Keeping::Place),
-            _ => judged,
+        let filtered = match filtered.fate {
+            Fate::Drop if begins_epoch => empty(header, Keeping::Placeholder),
+            _ => filtered,
         };
-        let judged = match judged.fate {
-            Fate::Change(bytes) if bytes == batch => Judged { fate: Fate::Keep, ..judged },
+        let filtered = match filtered.fate {
+            Fate::Change(bytes) if bytes == batch => FilteredBatch { fate: Fate::Keep, ..filtered },
             Fate::Change(bytes) if !fits(&bytes) => keep(header),
-            fate => Judged { fate, ..judged },
+            fate => FilteredBatch { fate, ..filtered },
         };
-        let kept = match &judged.fate {
+        let kept = match &filtered.fate {
             Fate::Keep => Some(header.clone()),
             Fate::Change(bytes) => BatchHeader::parse(bytes).ok(),
             Fate::Drop => None,
@@ -176,10 +176,10 @@ impl Filter {
         {
             self.expiring.note(kept.base_timestamp, kept.next_offset());
         }
-        judged
+        filtered
     }
 
-    fn judge_data(&mut self, header: &BatchHeader, batch: &[u8]) -> Judged {
+    fn filter_data(&mut self, header: &BatchHeader, batch: &[u8]) -> FilteredBatch {
         if header.is_transactional() {
             self.in_transaction.insert(header.producer_id);
         }
@@ -195,7 +195,7 @@ impl Filter {
             None
         } else {
             match self.select(header, batch) {
-                Ok(judged) => judged,
+                Ok(filtered) => filtered,
                 Err(error) => {
                     // It was taken like this, so it is not ours to throw away.
                     purlin_base::warn!(
@@ -207,7 +207,7 @@ impl Filter {
             }
         };
         match left {
-            Some(judged) => judged,
+            Some(filtered) => filtered,
             None if remembered => empty(header, Keeping::Producer),
             None => dropped(),
         }
@@ -220,7 +220,11 @@ impl Filter {
     }
 
     /// Picks the records that stay; `None` when there are none.
-    fn select(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<Option<Judged>, BatchError> {
+    fn select(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<Option<FilteredBatch>, BatchError> {
         let (records, count) = unpack_records(batch, COMPACT_BATCH_BYTES_MAX)?;
         // Most large batches stay as they are, so the records are copied only after a gap.
         let (mut kept, mut read_bytes) = (Cow::Borrowed(&records[..0]), 0);
@@ -262,7 +266,7 @@ impl Filter {
         }
         let needs_horizon = has_tombstone && !header.has_delete_horizon() && !self.is_partial;
         if kept_count == count && !needs_horizon {
-            return Ok(Some(Judged { fate: Fate::Keep, timestamp: max }));
+            return Ok(Some(FilteredBatch { fate: Fate::Keep, timestamp: max }));
         }
         let mut changed = BatchHeader {
             record_count: i32::try_from(kept_count).unwrap_or(header.record_count),
@@ -276,7 +280,7 @@ impl Filter {
         } else {
             pack_records(&changed, &kept)?
         };
-        Ok(Some(Judged { fate: Fate::Change(bytes), timestamp: max }))
+        Ok(Some(FilteredBatch { fate: Fate::Change(bytes), timestamp: max }))
     }
 
     fn has_expired(&self, header: &BatchHeader) -> bool {
@@ -312,7 +316,7 @@ impl Filter {
 
     /// A marker stays as long as records of its transaction do, and then for as long as a tombstone:
     /// a reader that has seen some of them must see the end, too.
-    fn judge_control(&mut self, header: &BatchHeader, batch: &[u8]) -> Judged {
+    fn filter_control(&mut self, header: &BatchHeader, batch: &[u8]) -> FilteredBatch {
         let marker = records::marker(header, batch).ok().flatten().map(|(marker, _)| marker.kind);
         let ends = matches!(marker, Some(ControlKind::Abort | ControlKind::Commit));
         let has_records = ends && self.in_transaction.remove(&header.producer_id);
@@ -339,23 +343,23 @@ impl Filter {
         }
     }
 
-    fn marker_with_horizon(&self, header: &BatchHeader, batch: &[u8]) -> Judged {
+    fn marker_with_horizon(&self, header: &BatchHeader, batch: &[u8]) -> FilteredBatch {
         let changed = unpack_records(batch, COMPACT_BATCH_BYTES_MAX)
             .and_then(|(records, count)| self.with_horizon(header, &records, count));
         let kept = keep(header);
         match changed {
-            Ok(bytes) => Judged { fate: Fate::Change(bytes), ..kept },
+            Ok(bytes) => FilteredBatch { fate: Fate::Change(bytes), ..kept },
             Err(_) => kept,
         }
     }
 }
 
-fn keep(header: &BatchHeader) -> Judged {
-    Judged { fate: Fate::Keep, timestamp: header.max_timestamp }
+fn keep(header: &BatchHeader) -> FilteredBatch {
+    FilteredBatch { fate: Fate::Keep, timestamp: header.max_timestamp }
 }
 
-fn dropped() -> Judged {
-    Judged { fate: Fate::Drop, timestamp: TimestampMs::NONE }
+fn dropped() -> FilteredBatch {
+    FilteredBatch { fate: Fate::Drop, timestamp: TimestampMs::NONE }
 }
 
 /// Why a batch stays without records.
@@ -364,11 +368,11 @@ enum Keeping {
     /// For what it says of its producer.
     Producer,
     /// For its offsets and its epoch.
-    Place,
+    Placeholder,
 }
 
 /// The batch without its records. Its offsets, its epoch and its largest timestamp stay.
-fn empty(header: &BatchHeader, keeping: Keeping) -> Judged {
+fn empty(header: &BatchHeader, keeping: Keeping) -> FilteredBatch {
     let about_producer = BatchHeader::TRANSACTIONAL_BIT | BatchHeader::CONTROL_BIT;
     let mut left = BatchHeader {
         attributes: header.attributes & (BatchHeader::LOG_APPEND_TIME_BIT | about_producer),
@@ -376,7 +380,7 @@ fn empty(header: &BatchHeader, keeping: Keeping) -> Judged {
         record_count: 0,
         ..header.clone()
     };
-    if keeping == Keeping::Place {
+    if keeping == Keeping::Placeholder {
         left.attributes &= !about_producer;
         left.producer_id = ProducerId::NONE;
         left.producer_epoch = ProducerEpoch::NONE;
@@ -389,13 +393,13 @@ fn empty(header: &BatchHeader, keeping: Keeping) -> Judged {
         TimestampKind::LogAppendTime => header.max_timestamp,
     };
     match pack_records(&left, &[]) {
-        Ok(bytes) => Judged { fate: Fate::Change(bytes), timestamp },
+        Ok(bytes) => FilteredBatch { fate: Fate::Change(bytes), timestamp },
         // No codec is named, and nothing is long.
-        Err(_) => Judged { fate: Fate::Keep, timestamp },
+        Err(_) => FilteredBatch { fate: Fate::Keep, timestamp },
     }
 }
 
 /// The batch's place without anything else: offsets and epoch.
-pub(super) fn placeholder(header: &BatchHeader) -> Judged {
-    empty(header, Keeping::Place)
+pub(super) fn placeholder(header: &BatchHeader) -> FilteredBatch {
+    empty(header, Keeping::Placeholder)
 }

@@ -40,7 +40,7 @@ impl Hasher for Taken {
 
 /// Bytes of one place in the table (digest, offset, mark), and of half a one more, because the old
 /// table is still there while a larger one is filled.
-const PLACE_BYTES: usize = 38;
+const SLOT_BYTES: usize = 38;
 
 /// The newest offset of every key that was noted.
 #[derive(Debug)]
@@ -53,10 +53,10 @@ pub(super) struct KeyMap {
 impl KeyMap {
     /// A map that never takes more than about `bytes_max`, and no more than it needs.
     pub(super) fn new(bytes_max: usize) -> Self {
-        let places = (bytes_max / PLACE_BYTES).max(1);
+        let slots = (bytes_max / SLOT_BYTES).max(1);
         // Tables have sizes of powers of two, of which seven eighths are used.
-        let places = 1 << places.ilog2();
-        let keys_max = (places / 8 * 7).max(1);
+        let slots = 1 << slots.ilog2();
+        let keys_max = (slots / 8 * 7).max(1);
         Self { hasher: RandomState::new(), newest: HashMap::default(), keys_max }
     }
 
@@ -74,8 +74,8 @@ impl KeyMap {
                 known.insert(offset);
             }
             Entry::Vacant(_) if is_full => return false,
-            Entry::Vacant(place) => {
-                place.insert(offset);
+            Entry::Vacant(vacant) => {
+                vacant.insert(offset);
             }
         }
         true
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn the_newest_offset_counts_and_a_full_map_still_takes_what_it_knows() {
-        let mut keys = KeyMap::new(16 * PLACE_BYTES);
+        let mut keys = KeyMap::new(16 * SLOT_BYTES);
         for number in 0..14u8 {
             assert!(keys.note(&[number], Offset(i64::from(number))));
         }

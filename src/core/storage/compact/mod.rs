@@ -43,7 +43,7 @@ pub trait CompactTarget {
 
 /// What one round may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Allowance {
+pub struct CompactionLimits {
     /// Records at this offset and later are left alone: the last stable offset.
     pub stable: Offset,
     /// Bytes of memory for the newest offset of each key (`log.cleaner.dedupe.buffer.size`). When

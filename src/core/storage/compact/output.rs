@@ -1,6 +1,6 @@
 //! A segment that is being written, under temporary names, to take the place of one or more.
 
-use super::filter::{Fate, Judged, placeholder};
+use super::filter::{Fate, FilteredBatch, placeholder};
 use super::plan::{Plan, Source};
 use crate::config::AbortedTransaction;
 use crate::error::Error;
@@ -93,7 +93,7 @@ impl<'a> Output<'a> {
     }
 
     /// Whether another segment still fits behind what is here.
-    pub(super) fn has_room_for(&self, source: &Source) -> bool {
+    pub(super) fn has_capacity_for(&self, source: &Source) -> bool {
         let span = source.end.since(self.base);
         self.sources.len() < COMPACT_SEGMENTS_MERGED_MAX
             && self.size() + source.size <= self.plan.segment_bytes.min(SPAN_MAX)
@@ -112,15 +112,15 @@ impl<'a> Output<'a> {
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
-        judged: Judged,
+        filtered: FilteredBatch,
     ) -> Result<(), Error> {
-        match judged.fate {
-            Fate::Keep => self.push(header, batch, judged.timestamp),
+        match filtered.fate {
+            Fate::Keep => self.push(header, batch, filtered.timestamp),
             Fate::Change(bytes) => {
                 self.changes += 1;
                 // It was packed just now.
                 let changed = BatchHeader::parse(&bytes).unwrap_or_else(|_| header.clone());
-                self.push(&changed, &bytes, judged.timestamp)
+                self.push(&changed, &bytes, filtered.timestamp)
             }
             Fate::Drop => {
                 self.changes += 1;
@@ -175,7 +175,7 @@ impl<'a> Output<'a> {
     ) -> Result<Option<Finished>, Error> {
         if let Some((header, before)) = self.dropped.take() {
             // The segment has to end where it ended.
-            let Judged { fate, timestamp } = placeholder(&header);
+            let FilteredBatch { fate, timestamp } = placeholder(&header);
             if let Fate::Change(bytes) = fate {
                 self.changes -= u64::from(bytes == before);
                 self.push(&header, &bytes, timestamp)?;

@@ -1,7 +1,7 @@
 //! What there is to compact: asked under the log's lock.
 
 use super::filter::Aborted;
-use super::{Allowance, Dirtiness};
+use super::{CompactionLimits, Dirtiness};
 use crate::core::Log;
 use crate::epochs::Epochs;
 use crate::error::Error;
@@ -110,7 +110,7 @@ impl Log {
     /// # Errors
     /// Those of the disk, and [`Error::Corrupt`].
     pub fn dirtiness(&self, stable: Offset) -> Result<Option<Dirtiness>, Error> {
-        if !self.config.compact || self.failure().is_some() || self.damaged_from().is_some() {
+        if !self.config.compact || self.failure().is_some() || self.corrupt_from().is_some() {
             return Ok(None);
         }
         let count = self.compactable(stable)?;
@@ -118,8 +118,8 @@ impl Log {
         let mut found = Dirtiness { clean_bytes: 0, dirty_bytes: 0, is_overdue: false };
         let now = self.dir.clock.now();
         let overdue = now.0.saturating_sub(self.config.compaction_lag_ms_max);
-        for (place, segment) in self.segments.iter().enumerate().take(count) {
-            if self.segments.end_of(place) <= first_dirty {
+        for (segment_index, segment) in self.segments.iter().enumerate().take(count) {
+            if self.segments.end_of(segment_index) <= first_dirty {
                 found.clean_bytes += segment.size;
                 continue;
             }
@@ -163,12 +163,12 @@ impl Log {
         let lag_ms = self.config.compaction_lag_ms_min;
         let too_young = now.0.saturating_sub(lag_ms);
         let mut count = 0;
-        for (place, segment) in self.segments.iter().enumerate() {
-            let is_active = place + 1 == self.segments.len();
-            if is_active || segment.dirty || self.segments.end_of(place) > limit {
+        for (segment_index, segment) in self.segments.iter().enumerate() {
+            let is_active = segment_index + 1 == self.segments.len();
+            if is_active || segment.dirty || self.segments.end_of(segment_index) > limit {
                 break;
             }
-            let was_compacted = self.segments.end_of(place) <= self.compacted.upto();
+            let was_compacted = self.segments.end_of(segment_index) <= self.compacted.upto();
             if lag_ms > 0 && !was_compacted && segment.max()?.timestamp.0 > too_young {
                 break;
             }
@@ -178,13 +178,13 @@ impl Log {
     }
 
     /// Plans a round; `None` when nothing is dirty.
-    pub(super) fn plan_compaction(&self, allowance: &Allowance) -> Result<Option<Plan>, Error> {
+    pub(super) fn plan_compaction(&self, limits: &CompactionLimits) -> Result<Option<Plan>, Error> {
         self.dir.check_failure()?;
-        let count = self.compactable(allowance.stable)?;
-        let source = |(place, segment): (usize, &Segment)| Source {
+        let count = self.compactable(limits.stable)?;
+        let source = |(segment_index, segment): (usize, &Segment)| Source {
             files: Arc::clone(&segment.files),
             size: segment.size,
-            end: self.segments.end_of(place),
+            end: self.segments.end_of(segment_index),
             created: segment.created,
         };
         let sources: Vec<Source> =
@@ -217,7 +217,7 @@ impl Log {
                 .saturating_add(latest.since(now).0),
             now,
             producers: self.producers.clone(),
-            settled: allowance.stable.min(self.segments.flushed()),
+            settled: limits.stable.min(self.segments.flushed()),
             aborted: Aborted::new(aborted),
             moves: self.moves.watch(),
         }))

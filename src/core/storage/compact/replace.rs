@@ -49,14 +49,15 @@ impl Editor<'_> {
         self.settle_replaced()?;
         let sources = &finished.sources;
         let first = sources.first().ok_or(Error::Moved)?;
-        let place = self.segments.iter().position(|one| Arc::ptr_eq(&one.files, &first.files));
-        let place = place.ok_or(Error::Moved)?;
+        let segment_index =
+            self.segments.iter().position(|one| Arc::ptr_eq(&one.files, &first.files));
+        let segment_index = segment_index.ok_or(Error::Moved)?;
         let same = sources.iter().enumerate().all(|(index, source)| {
-            self.segments.get(place + index).is_some_and(|segment| {
+            self.segments.get(segment_index + index).is_some_and(|segment| {
                 Arc::ptr_eq(&segment.files, &source.files) && segment.size == source.size
             })
         });
-        let sealed = place + sources.len() < self.segments.len();
+        let sealed = segment_index + sources.len() < self.segments.len();
         if moves.has_moved() || !same || !sealed {
             return Err(Error::Moved);
         }
@@ -88,8 +89,9 @@ impl Editor<'_> {
         if let Err(error) = indexes {
             segment.files.distrust(&error.to_string());
         }
-        self.segments.range(place..place + count).for_each(|old| old.files.close());
-        self.dir.require_order(self.segments.replace(place..place + count, segment))?;
+        self.segments.range(segment_index..segment_index + count).for_each(|old| old.files.close());
+        self.dir
+            .require_order(self.segments.replace(segment_index..segment_index + count, segment))?;
         // What is cached may be of transactions whose abort is forgotten with their records.
         self.tail.drop_before(end);
         *self.replaced = Some(Replaced { by: base, covered });

@@ -5,7 +5,7 @@ use super::keys::KeyMap;
 use super::output::{Finished, Output, discard};
 use super::plan::{Plan, Source};
 use super::replace::mark_path;
-use super::{Allowance, CompactTarget, Compacted, Expiry};
+use super::{CompactTarget, Compacted, CompactionLimits, Expiry};
 use crate::append::is_full;
 use crate::error::Error;
 use crate::files::FileKind;
@@ -57,18 +57,18 @@ impl Meter<'_> {
 /// `pace` said no, [`Error::Corrupt`] for a damaged batch, and those of the disk.
 pub fn compact(
     target: &impl CompactTarget,
-    allowance: &Allowance,
+    limits: &CompactionLimits,
     expiry: Expiry,
     pace: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Option<Compacted>, Error> {
     let lacks_space = |result: &Result<_, Error>| matches!(result, Err(Error::Io { source, .. }) if is_full(source));
-    let whole = round(target, allowance, expiry, 0, pace);
+    let whole = round(target, limits, expiry, 0, pace);
     if !lacks_space(&whole) {
         return whole;
     }
     // The live records of the first segments may not fit, although later ones are mostly garbage.
     let mut skips =
-        (0..usize::BITS).map(|power| round(target, allowance, Expiry::Deferred, 1 << power, pace));
+        (0..usize::BITS).map(|power| round(target, limits, Expiry::Deferred, 1 << power, pace));
     match skips.find(|result| !lacks_space(result)) {
         Some(Ok(Some(done))) if done.bytes_after < done.bytes_before => Ok(Some(done)),
         Some(Err(error)) => Err(error),
@@ -78,15 +78,15 @@ pub fn compact(
 
 fn round(
     target: &impl CompactTarget,
-    allowance: &Allowance,
+    limits: &CompactionLimits,
     expiry: Expiry,
     skipped: usize,
     pace: Pace<'_>,
 ) -> Result<Option<Compacted>, Error> {
-    let planned = target.with_log(|log| log.plan_compaction(allowance)).ok_or(Error::Moved)?;
+    let planned = target.with_log(|log| log.plan_compaction(limits)).ok_or(Error::Moved)?;
     let Some(mut plan) = planned?.and_then(|plan| plan.skipping(skipped)) else { return Ok(None) };
     let mut meter = Meter { pace, bytes: 0 };
-    let done = run(target, &mut plan, allowance, expiry, &mut meter);
+    let done = run(target, &mut plan, limits, expiry, &mut meter);
     meter.end();
     match done {
         // What was read of a log that changed meanwhile says nothing about the disk.
@@ -102,11 +102,11 @@ fn round(
 fn run(
     target: &impl CompactTarget,
     plan: &mut Plan,
-    allowance: &Allowance,
+    limits: &CompactionLimits,
     expiry: Expiry,
     meter: &mut Meter<'_>,
 ) -> Result<Compacted, Error> {
-    let (keys, upto) = read_keys(plan, allowance.keys_bytes_max, meter)?;
+    let (keys, upto) = read_keys(plan, limits.keys_bytes_max, meter)?;
     let mut done = Compacted { upto, keys: keys.len(), ..Compacted::default() };
     let aborted: Aborted = std::mem::take(&mut plan.aborted);
     let times = (plan.now, plan.delete_retention_ms, expiry);
@@ -245,12 +245,13 @@ fn write_next(
     filter.still_aborted.clear();
     let mut taken = 0;
     for source in sources {
-        if taken > 0 && !output.has_room_for(source) {
+        if taken > 0 && !output.has_capacity_for(source) {
             break;
         }
         each_batch(plan, source, |header, batch, position| {
-            let judged = filter.judge(header, batch, output.growth_max(source.size - position));
-            output.add(header, batch, judged)?;
+            let filtered =
+                filter.filter_batch(header, batch, output.growth_max(source.size - position));
+            output.add(header, batch, filtered)?;
             // Read, and for the most part written.
             meter.count(2 * batch.len())?;
             Ok(true)
@@ -291,8 +292,8 @@ fn each_batch(
             _ => return Ok(()),
         };
         // The next round tries again.
-        let paid = plan.shared.job_memory.pay(header.total_bytes(), Queueing::Wait);
-        let lease = paid.map_err(|_| Error::CalledOff)?;
+        let reserved = plan.shared.job_memory.reserve(header.total_bytes(), Queueing::Wait);
+        let lease = reserved.map_err(|_| Error::CalledOff)?;
         let batch = walker.bytes(position, header.total_bytes()).map_err(io)?;
         // A corrupt field must not decide which batch stays as the first of its epoch.
         header.leader_epoch =

@@ -3,7 +3,7 @@
 use super::{BatchEntry, Entry, RecordEntry, problem};
 use crate::error::Error;
 use crate::limits;
-use crate::room::is_room;
+use crate::preallocation::is_zero_filled;
 use bytes::Bytes;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::protocol::records::{
@@ -57,7 +57,10 @@ impl Batches {
         let head = self.read(position, BatchHeader::SIZE)?;
         let header = match BatchHeader::parse(&head) {
             Ok(header) => header,
-            Err(_) if is_room(&*self.file, position, length).map_err(Error::io(&self.path))? => {
+            Err(_)
+                if is_zero_filled(&*self.file, position, length)
+                    .map_err(Error::io(&self.path))? =>
+            {
                 self.ended = true;
                 return Ok(Some(Entry::Room { position, bytes: length - position }));
             }

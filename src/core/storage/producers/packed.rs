@@ -18,8 +18,8 @@ pub(super) fn put_near(out: &mut Vec<u8>, value: i64, near: i64) {
 /// Reads what [`put_near`] wrote.
 pub(super) fn take_near(bytes: &mut std::slice::Iter<'_, u8>, near: i64) -> i64 {
     let mut value = 0;
-    for (place, byte) in bytes.enumerate() {
-        value |= u64::from(byte & 0x7f) << (7 * place);
+    for (index, byte) in bytes.enumerate() {
+        value |= u64::from(byte & 0x7f) << (7 * index);
         if *byte < 0x80 {
             break;
         }

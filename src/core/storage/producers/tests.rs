@@ -207,9 +207,9 @@ fn trap_12_snapshot_layout() {
     expected.extend(100i64.to_be_bytes());
     assert_eq!(bytes[6..], expected);
     for byte in 0..bytes.len() {
-        let mut damaged = bytes.clone();
-        damaged[byte] ^= 4;
-        assert!(decode(&damaged).is_none(), "byte {byte}");
+        let mut corrupted = bytes.clone();
+        corrupted[byte] ^= 4;
+        assert!(decode(&corrupted).is_none(), "byte {byte}");
         assert!(decode(&bytes[..byte]).is_none(), "cut at {byte}");
     }
 }

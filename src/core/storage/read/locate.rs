@@ -54,8 +54,8 @@ struct CursorKey {
 impl Cursors {
     fn take(&self, key: CursorKey) -> Option<Cursor> {
         let mut cursors = self.0.lock();
-        let place = cursors.iter().position(|cursor| cursor.key == key)?;
-        cursors.remove(place)
+        let index = cursors.iter().position(|cursor| cursor.key == key)?;
+        cursors.remove(index)
     }
 
     pub(super) fn keep(&self, cursor: Cursor) {

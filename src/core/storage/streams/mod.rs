@@ -9,12 +9,12 @@
 
 mod barrier;
 mod gathering;
-mod lane;
 mod policy;
 #[cfg(test)]
 mod policy_tests;
+mod queue;
 mod waiters;
 
 pub(super) use barrier::Seat;
-pub(super) use lane::{Lane, Next, Turn};
 pub(super) use policy::Logged;
+pub(super) use queue::{Next, StreamQueue, Turn};

@@ -30,7 +30,7 @@ pub(crate) enum Next<T> {
 }
 
 /// Times count from the flusher's start.
-pub(crate) struct Lane<T> {
+pub(crate) struct StreamQueue<T> {
     policy: StreamPolicy,
     gathering: Gathering<T>,
     turns: VecDeque<Turn<T>>,
@@ -44,14 +44,14 @@ pub(crate) struct Lane<T> {
     unannounced: usize,
 }
 
-impl<T> Default for Lane<T> {
+impl<T> Default for StreamQueue<T> {
     fn default() -> Self {
         let (policy, gathering, turns, waiters) = Default::default();
         Self { policy, gathering, turns, waiters, logs: 0, threads: 0, alarm: None, unannounced: 0 }
     }
 }
 
-impl<T> Lane<T> {
+impl<T> StreamQueue<T> {
     /// See [`StreamPolicy::alternating`].
     pub(crate) fn alternate(&mut self) {
         self.policy = StreamPolicy::alternating();

@@ -21,8 +21,8 @@ fn changed(batch: &Bytes, change: impl FnOnce(&mut Vec<u8>)) -> Bytes {
 
 #[test]
 fn batches_get_consecutive_offsets_and_survive_a_reopen() {
-    let room = Room::new();
-    let mut log = room.open();
+    let fixture = LogFixture::new();
+    let mut log = fixture.open();
     for number in 0..40 {
         let appended = append_in(&mut log, plain(3), 5);
         assert_eq!(appended.base_offset, Offset(number * 3));
@@ -34,19 +34,19 @@ fn batches_get_consecutive_offsets_and_survive_a_reopen() {
     assert_eq!(before.len(), 40);
     assert!(before.iter().all(|header| header.leader_epoch == LeaderEpoch(5)));
     log.close().expect("close");
-    let log = room.open();
+    let log = fixture.open();
     assert_eq!(read_all(&log, Offset::ZERO), before);
     assert_eq!(log.flushed_offset(), Offset(120));
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(5)));
     log.close().expect("close");
     let clean = OpenHints { clean_shutdown: true, ..OpenHints::default() };
-    let log = Room { hints: clean, ..room }.open();
+    let log = LogFixture { hints: clean, ..fixture }.open();
     assert_eq!(read_all(&log, Offset::ZERO), before);
 }
 
 #[test]
 fn bytes_that_nobody_shares_are_stamped_in_place() {
-    let mut log = Room::new().open();
+    let mut log = LogFixture::new().open();
     let batch = Bytes::from(plain(1).to_vec());
     let address = batch.as_ptr();
     assert_eq!(append(&mut log, batch).bytes.as_ptr(), address);
@@ -58,7 +58,7 @@ fn bytes_that_nobody_shares_are_stamped_in_place() {
 
 #[test]
 fn trap_3_shape_batch_checks() {
-    let mut log = Room::new().open();
+    let mut log = LogFixture::new().open();
     append(&mut log, plain(1));
     let good = plain(3);
     let invalid =
@@ -92,7 +92,7 @@ fn trap_3_shape_batch_checks() {
 
 #[test]
 fn trap_15_compression_unknown_codec_bits() {
-    let mut log = Room::new().open();
+    let mut log = LogFixture::new().open();
     for codec in 5..8 {
         let batch = changed(&plain(1), |bytes| bytes[22] |= codec);
         assert!(matches!(refusal(&mut log, batch), AppendError::UnsupportedCodec(_)));
@@ -101,7 +101,7 @@ fn trap_15_compression_unknown_codec_bits() {
 
 #[test]
 fn compressed_batches_are_unpacked_to_be_checked_and_stored_as_sent() {
-    let mut log = Room::new().open();
+    let mut log = LogFixture::new().open();
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         let batch = build(codec, 20, "a value that repeats", NOW).build();
         let appended = append(&mut log, batch.clone());
@@ -115,10 +115,10 @@ fn compressed_batches_are_unpacked_to_be_checked_and_stored_as_sent() {
 
 #[test]
 fn trap_3_size_limits() {
-    let mut room = Room::new();
-    room.config.message_bytes_max = 300;
-    room.config.segment_bytes = 250;
-    let mut log = room.open();
+    let mut fixture = LogFixture::new();
+    fixture.config.message_bytes_max = 300;
+    fixture.config.segment_bytes = 250;
+    let mut log = fixture.open();
     let large = builder(1, &"x".repeat(300)).build();
     assert!(matches!(refusal(&mut log, large), AppendError::TooLarge { bytes_max: 300, .. }));
     let middle = builder(1, &"x".repeat(200)).build();
@@ -128,7 +128,7 @@ fn trap_3_size_limits() {
 
 #[test]
 fn trap_3_epoch_of_client_is_overwritten() {
-    let mut log = Room::new().open();
+    let mut log = LogFixture::new().open();
     for lie in [0, -1, 99] {
         let mut batch = plain(1).to_vec();
         batch[12..16].copy_from_slice(&i32::to_be_bytes(lie));
@@ -139,9 +139,9 @@ fn trap_3_epoch_of_client_is_overwritten() {
 
 #[test]
 fn trap_3_compaction_keyless_record() {
-    let mut room = Room::new();
-    room.config.compact = true;
-    let mut log = room.open();
+    let mut fixture = LogFixture::new();
+    fixture.config.compact = true;
+    let mut log = fixture.open();
     let mut batch = BatchBuilder::new(Compression::None);
     batch.append(TimestampMs(NOW), Some(b"key"), Some(b"a"), &[]);
     batch.append(TimestampMs(NOW), None, Some(b"b"), &[]);
@@ -155,10 +155,10 @@ fn trap_3_compaction_keyless_record() {
 
 #[test]
 fn trap_3_timestamps_create_time_range() {
-    let mut room = Room::new();
-    room.config.timestamp_before_ms_max = 1000;
-    room.config.timestamp_after_ms_max = 500;
-    let mut log = room.open();
+    let mut fixture = LogFixture::new();
+    fixture.config.timestamp_before_ms_max = 1000;
+    fixture.config.timestamp_after_ms_max = 500;
+    let mut log = fixture.open();
     let at = |time| build(Compression::None, 1, "v", time).build();
     append(&mut log, at(NOW - 1000));
     append(&mut log, at(NOW + 500));
@@ -173,16 +173,16 @@ fn trap_3_timestamps_create_time_range() {
 
 #[test]
 fn trap_3_timestamps_log_append_time() {
-    let room = Room::new();
+    let fixture = LogFixture::new();
     let claims = changed(&plain(1), |bytes| bytes[22] |= 1 << 3);
-    let refused = refusal(&mut room.open(), claims.clone());
+    let refused = refusal(&mut fixture.open(), claims.clone());
     assert!(matches!(refused, AppendError::InvalidTimestamp { .. }));
 
-    let room = Room { config: room.config.clone(), ..Room::new() };
-    let mut config = room.config.clone();
+    let fixture = LogFixture { config: fixture.config.clone(), ..LogFixture::new() };
+    let mut config = fixture.config.clone();
     config.timestamp_kind = TimestampKind::LogAppendTime;
-    let room = Room { config, ..room };
-    let mut log = room.open();
+    let fixture = LogFixture { config, ..fixture };
+    let mut log = fixture.open();
     assert!(matches!(refusal(&mut log, claims), AppendError::InvalidTimestamp { .. }));
     let appended = append(&mut log, build(Compression::Lz4, 3, "v", 5).build());
     assert_eq!(appended.append_time, Some(TimestampMs(NOW)));
@@ -196,7 +196,7 @@ fn trap_3_timestamps_log_append_time() {
 
     let batch = idempotent(1, 0, 2);
     append(&mut log, batch.clone());
-    room.clock.advance(50);
+    fixture.clock.advance(50);
     let again = append(&mut log, batch);
     assert_eq!((again.duplicate, again.append_time), (true, Some(TimestampMs(NOW))));
 }
@@ -205,8 +205,8 @@ fn trap_3_timestamps_log_append_time() {
 #[test]
 fn trap_3_timestamps_header_max_is_not_trusted() {
     for lie in [-1, NOW + 1_000_000] {
-        let room = Room::new();
-        let mut log = room.open();
+        let fixture = LogFixture::new();
+        let mut log = fixture.open();
         let batch = changed(&plain(3), |bytes| {
             bytes[35..43].copy_from_slice(&i64::to_be_bytes(lie));
         });
@@ -219,7 +219,7 @@ fn trap_3_timestamps_header_max_is_not_trusted() {
         let late = |log: &Log| log.offset_for_timestamp(TimestampMs(NOW + 3), ALL).expect("read");
         assert_eq!(late(&log), None);
         drop(log);
-        let log = room.open();
+        let log = fixture.open();
         assert_eq!(max(&log), TimestampMs(NOW + 2), "after a recovery too");
         assert_eq!(late(&log), None);
     }
@@ -227,8 +227,8 @@ fn trap_3_timestamps_header_max_is_not_trusted() {
 
 #[test]
 fn trap_4_dedupe_answers_with_the_original() {
-    let room = Room::new();
-    let mut log = room.open();
+    let fixture = LogFixture::new();
+    let mut log = fixture.open();
     append(&mut log, plain(5));
     let first = append(&mut log, idempotent(1, 0, 2));
     append(&mut log, plain(5));
@@ -237,7 +237,7 @@ fn trap_4_dedupe_answers_with_the_original() {
     assert_eq!((again.base_offset, again.last_offset), (first.base_offset, first.last_offset));
     assert_eq!(log.log_end_offset(), Offset(12));
     drop(log);
-    let mut log = room.open();
+    let mut log = fixture.open();
     assert_eq!(append(&mut log, idempotent(1, 0, 2)).base_offset, first.base_offset);
     let gap = refusal(&mut log, idempotent(1, 3, 1));
     assert!(matches!(gap, AppendError::OutOfOrderSequence(_)));
@@ -246,14 +246,14 @@ fn trap_4_dedupe_answers_with_the_original() {
 /// The window of five survives a clean stop, though a snapshot holds one batch only.
 #[test]
 fn trap_4_state_survives_a_restart() {
-    let mut room = Room::new();
-    let mut log = room.open();
+    let mut fixture = LogFixture::new();
+    let mut log = fixture.open();
     for number in 0..8 {
         append(&mut log, idempotent(1, number, 1));
     }
     log.close().expect("close");
-    room.hints.clean_shutdown = true;
-    let mut log = room.open();
+    fixture.hints.clean_shutdown = true;
+    let mut log = fixture.open();
     for number in 3..8 {
         let again = append(&mut log, idempotent(1, number, 1));
         assert_eq!((again.duplicate, again.base_offset.0), (true, i64::from(number)));
@@ -263,7 +263,7 @@ fn trap_4_state_survives_a_restart() {
 
 #[test]
 fn followers_take_what_a_leader_stamped() {
-    let (leader, follower) = (Room::new(), Room::new());
+    let (leader, follower) = (LogFixture::new(), LogFixture::new());
     let (mut leader, mut copy) = (leader.open(), follower.open());
     let mut bytes = Vec::new();
     for number in 0..30 {
@@ -293,8 +293,8 @@ fn followers_take_what_a_leader_stamped() {
 #[test]
 fn transactions_reach_the_index_and_the_last_stable_offset() {
     use purlin_base::protocol::records::{ControlKind, ControlRecord};
-    let room = Room::new();
-    let mut log = room.open();
+    let fixture = LogFixture::new();
+    let mut log = fixture.open();
     let data = |id, sequence| {
         let mut batch = builder(2, "value");
         batch.set_producer(ProducerId(id), ProducerEpoch(0), Sequence(sequence));
@@ -333,14 +333,15 @@ fn transactions_reach_the_index_and_the_last_stable_offset() {
     };
     check(&log);
     drop(log);
-    check(&room.open());
-    room.disk
+    check(&fixture.open());
+    fixture
+        .disk
         .open(&dir().join("00000000000000000000.txnindex"), purlin_base::env::disk::OpenMode::Write)
         .expect("open")
         .write_all_at(b"damage", 0)
         .expect("write");
-    let mut clean = Room { hints: OpenHints::default(), ..Room::new() };
-    clean.disk = room.disk.clone();
+    let mut clean = LogFixture { hints: OpenHints::default(), ..LogFixture::new() };
+    clean.disk = fixture.disk.clone();
     clean.hints.clean_shutdown = true;
     let mut log = clean.open();
     check(&log);

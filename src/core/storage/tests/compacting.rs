@@ -1,7 +1,7 @@
 //! Compaction, rule by rule; `tests/property/log_compaction` has everything at once.
 
 use super::*;
-use crate::compact::{Allowance, CompactTarget, Compacted, Expiry, compact};
+use crate::compact::{CompactTarget, Compacted, CompactionLimits, Expiry, compact};
 use purlin_base::protocol::records::{ControlKind, ControlRecord, decode_records};
 use std::cell::RefCell;
 
@@ -13,16 +13,16 @@ impl CompactTarget for Held {
     }
 }
 
-fn compacted_room() -> Room {
-    let mut room = Room::new();
-    room.config.compact = true;
-    room.config.delete = false;
-    room.config.delete_retention_ms = 1_000;
+fn compacted_fixture() -> LogFixture {
+    let mut fixture = LogFixture::new();
+    fixture.config.compact = true;
+    fixture.config.delete = false;
+    fixture.config.delete_retention_ms = 1_000;
     // Reads come from the files.
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
-    let disk: Arc<dyn Disk> = Arc::new(room.disk.clone());
-    room.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
-    room
+    let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
+    fixture.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
+    fixture
 }
 
 /// A batch of records, each a key with a value or without one.
@@ -46,7 +46,7 @@ fn try_round(log: Log) -> (Log, Result<Option<Compacted>, Error>) {
     let held = Held(RefCell::new(log));
     let done = compact(
         &held,
-        &Allowance { stable, keys_bytes_max: 1 << 16 },
+        &CompactionLimits { stable, keys_bytes_max: 1 << 16 },
         Expiry::Below(ALL),
         &mut |_| true,
     );
@@ -91,8 +91,8 @@ fn offsets(log: &Log) -> Vec<i64> {
 #[test]
 fn trap_5_compaction_base_and_last_offset_stay() {
     for codec in [Compression::None, Compression::Gzip, Compression::Zstd] {
-        let room = compacted_room();
-        let mut log = room.open();
+        let fixture = compacted_fixture();
+        let mut log = fixture.open();
         let mut first = BatchBuilder::new(codec);
         for key in ["a", "b", "c", "d", "e"] {
             first.append(TimestampMs(NOW), Some(key.as_bytes()), Some(b"old"), &[]);
@@ -111,8 +111,8 @@ fn trap_5_compaction_base_and_last_offset_stay() {
 
 #[test]
 fn a_batch_that_keeps_all_its_records_keeps_its_bytes() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     let kept = append(&mut log, keyed(&[("a", Some("1")), ("b", Some("2"))]).build()).bytes;
     append(&mut log, keyed(&[("c", Some("old"))]).build());
     append(&mut log, keyed(&[("c", Some("new"))]).build());
@@ -125,8 +125,8 @@ fn a_batch_that_keeps_all_its_records_keeps_its_bytes() {
 /// Section 4: a producer that wrote long ago still has its retries recognised.
 #[test]
 fn trap_4_state_compaction_keeps_the_last_batch() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     let send = |sequence| {
         let mut batch = keyed(&[("a", Some("old"))]);
         batch.set_producer(ProducerId(5), ProducerEpoch(0), Sequence(sequence));
@@ -139,7 +139,7 @@ fn trap_4_state_compaction_keeps_the_last_batch() {
     // The epoch's first batch, and the producer's last, as in Kafka.
     assert_eq!(bases(&log), [0, 7, 8]);
     drop(log);
-    let mut log = room.open();
+    let mut log = fixture.open();
     for sequence in 3..8 {
         match log.append_as_leader(send(sequence), LeaderEpoch(0), Origin::Client) {
             Ok(again) => assert!(again.duplicate && again.base_offset.0 == i64::from(sequence)),
@@ -193,9 +193,9 @@ fn markers(log: &Log) -> (Vec<i64>, Vec<i64>) {
 /// transaction does, and then for as long as a tombstone; never is a transaction left without end.
 #[test]
 fn trap_10_compact_markers_outlive_their_records() {
-    let mut room = compacted_room();
-    room.config.producer_expiration_ms = 10_000;
-    let mut log = room.open();
+    let mut fixture = compacted_fixture();
+    fixture.config.producer_expiration_ms = 10_000;
+    let mut log = fixture.open();
     append(&mut log, keyed(&[("first", Some("value"))]).build());
     append(&mut log, in_transaction(1, 0, "a"));
     end_transaction(&mut log, 1, ControlKind::Commit);
@@ -211,10 +211,10 @@ fn trap_10_compact_markers_outlive_their_records() {
     assert_eq!(aborted.len(), 1, "its batch is there, without records");
 
     // Once the producers are forgotten, nothing but b holds a marker.
-    room.clock.advance(20_000);
-    log.remove_deleted(room.clock.now(), log.log_end_offset()).expect("expires producers");
+    fixture.clock.advance(20_000);
+    log.remove_deleted(fixture.clock.now(), log.log_end_offset()).expect("expires producers");
     for (number, expected) in [vec![2, 4, 6], vec![2, 4, 6], vec![4]].into_iter().enumerate() {
-        room.clock.advance(2_000);
+        fixture.clock.advance(2_000);
         append(&mut log, keyed(&[("d", Some("value"))]).build());
         log = round(log);
         assert_eq!(markers(&log), (expected, vec![]), "round {number}");
@@ -226,8 +226,8 @@ fn trap_10_compact_markers_outlive_their_records() {
 /// Section 12: with attribute bit 6 the base timestamp is a horizon, not the time of a record.
 #[test]
 fn trap_12_log_delete_horizon_is_no_records_time() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     append(&mut log, keyed(&[("a", Some("1")), ("b", Some("2"))]).build());
     append(&mut log, keyed(&[("a", None), ("c", Some("3"))]).build());
     let mut log = round(log);
@@ -244,14 +244,14 @@ fn trap_12_log_delete_horizon_is_no_records_time() {
     assert_eq!(found(&log, NOW + 2), None, "nothing is as late as the horizon");
     assert_eq!(log.max_timestamp(ALL).expect("read").expect("found").offset, Offset(1));
     drop(log);
-    log = room.open();
+    log = fixture.open();
     assert_eq!(found(&log, NOW + 2), None, "nor after a restart");
 
-    room.clock.advance(999);
+    fixture.clock.advance(999);
     append(&mut log, keyed(&[("d", Some("4"))]).build());
     log = round(log);
     assert_eq!(offsets(&log), [1, 2, 3, 4], "not yet");
-    room.clock.advance(1);
+    fixture.clock.advance(1);
     append(&mut log, keyed(&[("d", Some("5"))]).build());
     log = round(log);
     assert_eq!(offsets(&log), [1, 3, 5], "a key without a value is gone for good");
@@ -259,8 +259,8 @@ fn trap_12_log_delete_horizon_is_no_records_time() {
 
 #[test]
 fn small_segments_become_one_and_nothing_is_done_twice() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     for value in ["1", "2", "3", "4"] {
         append(&mut log, keyed(&[("a", Some(value)), (value, Some("x"))]).build());
         seal(&mut log);
@@ -277,7 +277,7 @@ fn small_segments_become_one_and_nothing_is_done_twice() {
     assert_eq!(done.expect("looks"), None, "nothing is dirty");
     log = same;
     log.close().expect("closes");
-    let names = room.disk.list(&dir()).expect("list");
+    let names = fixture.disk.list(&dir()).expect("list");
     let stray = names.iter().find(|entry| {
         [".cleaned", ".swap", ".deleted"].iter().any(|end| entry.name.ends_with(end))
     });
@@ -286,36 +286,36 @@ fn small_segments_become_one_and_nothing_is_done_twice() {
 
 #[test]
 fn what_is_open_young_or_not_flushed_is_left_alone() {
-    let mut room = compacted_room();
-    room.config.compaction_lag_ms_min = 5_000;
-    let mut log = room.open();
+    let mut fixture = compacted_fixture();
+    fixture.config.compaction_lag_ms_min = 5_000;
+    let mut log = fixture.open();
     append(&mut log, keyed(&[("a", Some("1"))]).build());
     append(&mut log, keyed(&[("a", Some("2"))]).build());
     seal(&mut log);
     let dirty = |log: &Log, stable| log.dirtiness(stable).expect("read").expect("some").dirty_bytes;
     assert_eq!(dirty(&log, ALL), 0, "too young");
-    room.clock.advance(6_000);
+    fixture.clock.advance(6_000);
     assert!(dirty(&log, ALL) > 0);
     assert_eq!(dirty(&log, Offset(1)), 0, "not committed");
     append(&mut log, keyed(&[("a", Some("3"))]).build());
     log.roll(log.log_end_offset()).expect("rolls");
     let all = dirty(&log, ALL);
     flush(&mut log);
-    room.clock.advance(6_000);
+    fixture.clock.advance(6_000);
     assert!(dirty(&log, ALL) > all, "what was not flushed did not count");
 }
 
 /// A record does not wait for longer than `max.compaction.lag.ms`, whether others follow or not.
 #[test]
 fn a_quiet_log_is_compacted_in_time() {
-    let mut room = compacted_room();
-    room.config.compaction_lag_ms_max = 3_000;
-    let mut log = room.open();
+    let mut fixture = compacted_fixture();
+    fixture.config.compaction_lag_ms_max = 3_000;
+    let mut log = fixture.open();
     append(&mut log, keyed(&[("a", Some("1"))]).build());
     flush(&mut log);
     log.seal_for_compaction(u64::MAX).expect("looks");
     assert_eq!(log.segment_count(), 1, "not yet");
-    room.clock.advance(3_001);
+    fixture.clock.advance(3_001);
     log.seal_for_compaction(u64::MAX).expect("rolls");
     log.seal_for_compaction(u64::MAX).expect("nothing to do");
     assert_eq!(log.segment_count(), 2);
@@ -326,36 +326,36 @@ fn a_quiet_log_is_compacted_in_time() {
 /// Damage is never copied into a new segment, where its checksum would be right.
 #[test]
 fn a_damaged_batch_ends_the_round_and_stays_where_it_is() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     append(&mut log, keyed(&[("a", Some("1")), ("b", Some("1"))]).build());
     append(&mut log, keyed(&[("a", Some("2"))]).build());
     seal(&mut log);
     let path = dir().join("00000000000000000000.log");
-    room.disk.flip_bit(&path, 70, 3);
+    fixture.disk.flip_bit(&path, 70, 3);
     let size = log.size_bytes();
     let (mut log, done) = try_round(log);
     let error = done.expect_err("damaged");
     assert!(matches!(&error, Error::Corrupt { offset: Offset(0), .. }), "{error}");
     assert_eq!((log.size_bytes(), log.compacted_offset()), (size, Offset(0)));
-    log.mark_damaged(Offset(0)).expect("written");
+    log.mark_corrupt(Offset(0)).expect("written");
     assert_eq!(log.dirtiness(ALL).expect("looks"), None, "it waits until it is repaired");
-    room.disk.flip_bit(&path, 70, 3);
+    fixture.disk.flip_bit(&path, 70, 3);
     assert_eq!(offsets(&log), [0, 1, 2], "the rest is as it was");
 }
 
 #[test]
 fn on_a_full_disk_the_log_stays_as_it_is() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     let long = "x".repeat(200);
     for _ in 0..3 {
         append(&mut log, keyed(&[("a", Some(&long)), ("b", Some(&long))]).build());
     }
     seal(&mut log);
     let used = 1_u64 << 40;
-    let free = room.disk.space(Path::new("/data")).expect("known").available_bytes;
-    room.disk.set_capacity(used - free + 30);
+    let free = fixture.disk.space(Path::new("/data")).expect("known").available_bytes;
+    fixture.disk.set_capacity(used - free + 30);
     let (log, done) = try_round(log);
     let error = done.expect_err("no room");
     assert!(
@@ -364,7 +364,7 @@ fn on_a_full_disk_the_log_stays_as_it_is() {
     );
     assert_eq!((log.failure(), offsets(&log).len()), (None, 6));
     // Less than the result needs: the first segment is freed before the second is written.
-    room.disk.set_capacity(used - free + 300);
+    fixture.disk.set_capacity(used - free + 300);
     let (log, done) = try_round(log);
     done.expect("there is room again").expect("something to do");
     assert_eq!(offsets(&log), [4, 5]);
@@ -372,8 +372,8 @@ fn on_a_full_disk_the_log_stays_as_it_is() {
 
 #[test]
 fn a_round_that_skips_segments_frees_space_but_does_not_age_tombstones() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     let long = "x".repeat(800);
     for records in [
         [("gone", Some("old")), ("live", Some(&*long))],
@@ -383,20 +383,20 @@ fn a_round_that_skips_segments_frees_space_but_does_not_age_tombstones() {
         append(&mut log, keyed(&records).build());
         seal(&mut log);
     }
-    let free = room.disk.space(Path::new("/data")).expect("known").available_bytes;
-    room.disk.set_capacity((1 << 40) - free + 400);
+    let free = fixture.disk.space(Path::new("/data")).expect("known").available_bytes;
+    fixture.disk.set_capacity((1 << 40) - free + 400);
     let (log, done) = try_round(log);
     done.expect("compacts");
     assert_eq!(offsets(&log), [0, 1, 2, 4, 5]);
-    room.clock.advance(5_000);
+    fixture.clock.advance(5_000);
     assert_eq!(offsets(&try_round(log).0), [1, 2, 4, 5]);
 }
 
 /// What cannot be looked into stays, and so does what it overtakes.
 #[test]
 fn records_that_do_not_unpack_are_left_alone() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     append(&mut log, keyed(&[("a", Some("1"))]).build());
     let good = keyed(&[("a", Some("2"))]).build();
     let mut header = BatchHeader::parse(&good).expect("a batch");
@@ -417,8 +417,8 @@ fn records_that_do_not_unpack_are_left_alone() {
 /// A truncation may remove a producer's newest batch, so its last committed one stays too.
 #[test]
 fn an_uncommitted_batch_does_not_replace_the_last_committed_one() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     let send = |sequence| {
         let mut batch = keyed(&[("a", Some("old"))]);
         batch.set_producer(ProducerId(5), ProducerEpoch(0), Sequence(sequence));
@@ -434,8 +434,8 @@ fn an_uncommitted_batch_does_not_replace_the_last_committed_one() {
 /// Transactions that are open, span segments, or end beyond what one round covers.
 #[test]
 fn scenario_22_compaction_keeps_transactions_whole() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     append(&mut log, keyed(&[("a", Some("committed"))]).build());
     append(&mut log, in_transaction(1, 0, "a"));
     seal(&mut log);
@@ -454,11 +454,10 @@ fn scenario_22_compaction_keeps_transactions_whole() {
     let held = Held(RefCell::new(log));
     let mut rounds = 0;
     // So few keys fit that rounds end in the middle of a segment.
-    let allowance = Allowance { stable, keys_bytes_max: 1 };
-    while compact(&held, &allowance, Expiry::Below(ALL), &mut |_| true).expect("compacts").is_some()
-    {
+    let limits = CompactionLimits { stable, keys_bytes_max: 1 };
+    while compact(&held, &limits, Expiry::Below(ALL), &mut |_| true).expect("compacts").is_some() {
         rounds += 1;
-        room.clock.advance(2_000);
+        fixture.clock.advance(2_000);
         let log = held.0.borrow();
         assert_eq!(markers(&log), (vec![10], vec![]));
         let aborted = log.aborted_transactions(Offset(0), ALL).expect("read");
@@ -472,8 +471,8 @@ fn scenario_22_compaction_keeps_transactions_whole() {
 
 #[test]
 fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
-    let room = compacted_room();
-    let mut log = room.open();
+    let fixture = compacted_fixture();
+    let mut log = fixture.open();
     append(&mut log, keyed(&[("first", Some("value"))]).build());
     append(&mut log, in_transaction(1, 0, "a"));
     end_transaction(&mut log, 1, ControlKind::Abort);
@@ -483,13 +482,13 @@ fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
     let held = Held(RefCell::new(log));
     for (expiry, stay) in [(Expiry::Deferred, true), (Expiry::Below(ALL), false)] {
         for _ in 0..4 {
-            room.clock.advance(2_000);
+            fixture.clock.advance(2_000);
             let mut log = held.0.borrow_mut();
             append(&mut log, keyed(&[("fill", Some("value"))]).build());
             seal(&mut log);
-            let allowance = Allowance { stable: log.flushed_offset(), keys_bytes_max: 1 << 16 };
+            let limits = CompactionLimits { stable: log.flushed_offset(), keys_bytes_max: 1 << 16 };
             drop(log);
-            compact(&held, &allowance, expiry, &mut |_| true).expect("compacts");
+            compact(&held, &limits, expiry, &mut |_| true).expect("compacts");
         }
         let log = held.0.borrow();
         assert_eq!((markers(&log).0.contains(&2), offsets(&log).contains(&5)), (stay, stay));
@@ -503,7 +502,7 @@ fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
 
 #[test]
 fn the_scrub_keeps_the_index_of_a_segment_with_an_emptied_batch() {
-    let mut log = compacted_room().open();
+    let mut log = compacted_fixture().open();
     append(&mut log, keyed(&[("a", Some("1")), ("a", Some("2"))]).build());
     append(&mut log, keyed(&[("a", Some("3"))]).build());
     let mut log = round(log);

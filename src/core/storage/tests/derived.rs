@@ -7,27 +7,29 @@ use purlin_base::types::TopicPartition;
 
 const DIR: &str = "/data/logs/t-0";
 
-pub(super) fn room(segment_bytes: u32) -> Room {
-    let mut room = Room::new();
-    room.disk.create_dir_all(Path::new("/data/logs")).expect("make");
-    room.disk.sync_dir(Path::new("/data")).expect("sync");
-    room.config.segment_bytes = segment_bytes;
-    room.hints.topic_id = Some(TopicId([7; 16]));
-    room
+pub(super) fn fixture(segment_bytes: u32) -> LogFixture {
+    let mut fixture = LogFixture::new();
+    fixture.disk.create_dir_all(Path::new("/data/logs")).expect("make");
+    fixture.disk.sync_dir(Path::new("/data")).expect("sync");
+    fixture.config.segment_bytes = segment_bytes;
+    fixture.hints.topic_id = Some(TopicId([7; 16]));
+    fixture
 }
 
-pub(super) fn try_open(room: &Room, redundancy: Redundancy) -> Result<Log, Error> {
-    let disk: Arc<dyn Disk> = Arc::new(room.disk.clone());
+pub(super) fn try_open(fixture: &LogFixture, redundancy: Redundancy) -> Result<Log, Error> {
+    let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
     let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
     let shared = Some(shared.gated(VersionGate::new(MetadataVersion::LATEST)));
-    let (hints, clock) =
-        (OpenHints { shared, redundancy, ..room.hints.clone() }, Arc::new(room.clock.clone()));
-    Ok(Log::open(disk, Path::new(DIR), room.config.clone(), clock, hints)?.0)
+    let (hints, clock) = (
+        OpenHints { shared, redundancy, ..fixture.hints.clone() },
+        Arc::new(fixture.clock.clone()),
+    );
+    Ok(Log::open(disk, Path::new(DIR), fixture.config.clone(), clock, hints)?.0)
 }
 
-pub(super) fn open(room: &Room) -> Log {
-    try_open(room, Redundancy::Sole).expect("open")
+pub(super) fn open(fixture: &LogFixture) -> Log {
+    try_open(fixture, Redundancy::Sole).expect("open")
 }
 
 pub(super) fn file(base: i64, suffix: &str) -> PathBuf {
@@ -35,22 +37,22 @@ pub(super) fn file(base: i64, suffix: &str) -> PathBuf {
 }
 
 /// Makes everything durable, so that a start after a crash reads only the last segment.
-pub(super) fn checkpoint(room: &mut Room, log: &mut Log) {
+pub(super) fn checkpoint(fixture: &mut LogFixture, log: &mut Log) {
     log.checkpoint().expect("checkpoint");
     flush(log);
     log.record_flushed();
     log.dir.shared.sync_durable_offsets(|_, _| true).expect("sync");
-    room.hints.flushed_checkpoint = Some(log.recovery_point());
+    fixture.hints.flushed_checkpoint = Some(log.recovery_point());
 }
 
 /// Twenty aborted transactions in several segments.
-fn with_aborts(room: &mut Room) -> (Log, Vec<AbortedTransaction>) {
-    let mut log = open(room);
+fn with_aborts(fixture: &mut LogFixture) -> (Log, Vec<AbortedTransaction>) {
+    let mut log = open(fixture);
     for id in 0..20 {
         append(&mut log, in_transaction(id, 0, "aborted"));
         end_transaction(&mut log, id, ControlKind::Abort);
     }
-    checkpoint(room, &mut log);
+    checkpoint(fixture, &mut log);
     let aborted = aborted(&log).expect("intact");
     assert_eq!(aborted.len(), 20);
     (log, aborted)
@@ -69,11 +71,11 @@ fn rebuild(log: &mut Log) {
 
 #[test]
 fn every_flipped_bit_of_a_transaction_index_is_caught_and_rebuilt() {
-    let mut room = room(1000);
-    let (mut log, expected) = with_aborts(&mut room);
+    let mut fixture = fixture(1000);
+    let (mut log, expected) = with_aborts(&mut fixture);
     for base in [log.segments[1].base(), log.segments.active().base()] {
         for bit in 0..34 * 8 {
-            room.disk.flip_bit(&file(base.0, "txnindex"), bit / 8, (bit % 8) as u8);
+            fixture.disk.flip_bit(&file(base.0, "txnindex"), bit / 8, (bit % 8) as u8);
             assert!(matches!(aborted(&log), Err(Error::Corrupt { .. })), "bit {bit}");
             assert!(log.needs_repair());
             rebuild(&mut log);
@@ -93,9 +95,9 @@ fn a_corrupt_transaction_index_is_rebuilt_whatever_happens_to_the_log_next() {
     ];
     for (number, fault) in faults.into_iter().enumerate() {
         for next in ["scrub", "roll and crash", "close", "truncate and close"] {
-            let mut room = room(1000);
-            let (mut log, mut expected) = with_aborts(&mut room);
-            fault(&room.disk, &file(log.segments.active().base().0, "txnindex"));
+            let mut fixture = fixture(1000);
+            let (mut log, mut expected) = with_aborts(&mut fixture);
+            fault(&fixture.disk, &file(log.segments.active().base().0, "txnindex"));
             match next {
                 "scrub" => {
                     log.scrub_all().expect("scrub");
@@ -105,7 +107,7 @@ fn a_corrupt_transaction_index_is_rebuilt_whatever_happens_to_the_log_next() {
                 }
                 "roll and crash" => {
                     log.roll(log.log_end_offset()).expect("roll");
-                    checkpoint(&mut room, &mut log);
+                    checkpoint(&mut fixture, &mut log);
                 }
                 "truncate and close" => {
                     log.truncate_to(Offset(38)).expect("truncate");
@@ -113,13 +115,13 @@ fn a_corrupt_transaction_index_is_rebuilt_whatever_happens_to_the_log_next() {
                 }
                 _ => {}
             }
-            room.hints.clean_shutdown = next.ends_with("close");
-            match room.hints.clean_shutdown {
+            fixture.hints.clean_shutdown = next.ends_with("close");
+            match fixture.hints.clean_shutdown {
                 true => drop(log.close().expect("close")),
                 false => drop(log),
             }
-            room.disk.crash(1);
-            assert_eq!(aborted(&open(&room)).expect("read"), expected, "fault {number}, {next}");
+            fixture.disk.crash(1);
+            assert_eq!(aborted(&open(&fixture)).expect("read"), expected, "fault {number}, {next}");
         }
     }
 }
@@ -132,37 +134,37 @@ fn transaction_indexes_that_are_deleted_with_their_checksums_are_rebuilt() {
 }
 
 fn delete_transaction_indexes(producer_expiration_ms: i64) {
-    let mut room = room(1000);
-    let (mut log, expected) = with_aborts(&mut room);
+    let mut fixture = fixture(1000);
+    let (mut log, expected) = with_aborts(&mut fixture);
     log.producers.expire(TimestampMs(NOW), producer_expiration_ms, ALL);
     log.close().expect("close");
-    room.hints.clean_shutdown = true;
-    let log = open(&room);
+    fixture.hints.clean_shutdown = true;
+    let log = open(&fixture);
     assert_eq!(log.producers().is_empty(), producer_expiration_ms == 0);
     log.close().expect("close");
-    for entry in room.disk.list(Path::new(DIR)).expect("list") {
+    for entry in fixture.disk.list(Path::new(DIR)).expect("list") {
         if entry.name.contains("txnindex") {
-            room.disk.remove_file(&Path::new(DIR).join(entry.name)).expect("remove");
+            fixture.disk.remove_file(&Path::new(DIR).join(entry.name)).expect("remove");
         }
     }
-    assert_eq!(aborted(&open(&room)).expect("read"), expected);
+    assert_eq!(aborted(&open(&fixture)).expect("read"), expected);
 }
 
 /// The repaired batch is the whole of an aborted transaction, which the index was built without.
 #[test]
 fn a_repair_that_stops_anywhere_still_owes_its_rebuild() {
     for cut in 0.. {
-        let mut room = room(1000);
-        let (log, expected) = with_aborts(&mut room);
+        let mut fixture = fixture(1000);
+        let (log, expected) = with_aborts(&mut fixture);
         let read = log.read(Offset(2), Offset(3), 1000, true).and_then(|plan| plan.execute());
         let (good, before) = (read.expect("read"), read_all(&log, Offset::ZERO));
         drop(log);
         let position = before[..2].iter().map(BatchHeader::total_bytes).sum::<usize>();
-        room.disk.flip_bit(&file(0, "log"), position as u64 + 65, 0);
-        room.disk.flip_bit(&file(0, "txnindex"), 9, 0);
-        let mut log = open(&room);
+        fixture.disk.flip_bit(&file(0, "log"), position as u64 + 65, 0);
+        fixture.disk.flip_bit(&file(0, "txnindex"), 9, 0);
+        let mut log = open(&fixture);
         log.roll(log.log_end_offset()).expect("roll");
-        checkpoint(&mut room, &mut log);
+        checkpoint(&mut fixture, &mut log);
         assert_eq!(aborted(&log).expect("read").len(), 19);
         drop(log);
 
@@ -173,12 +175,12 @@ fn a_repair_that_stops_anywhere_still_owes_its_rebuild() {
             log.finish_repair(job)?;
             log.flush_now()
         };
-        let mut log = open(&room);
-        room.disk.cut_power_at(room.disk.changes() + cut);
+        let mut log = open(&fixture);
+        fixture.disk.cut_power_at(fixture.disk.changes() + cut);
         let is_done = repair(&mut log).is_ok();
         drop(log);
-        room.disk.crash(cut);
-        let mut log = open(&room);
+        fixture.disk.crash(cut);
+        let mut log = open(&fixture);
         if log.read(Offset(2), ALL, 1000, true).and_then(|plan| plan.execute()).is_err() {
             repair(&mut log).expect("repair");
         }
@@ -191,17 +193,18 @@ fn a_repair_that_stops_anywhere_still_owes_its_rebuild() {
 
 #[test]
 fn the_scrub_rebuilds_an_offset_or_time_index_with_any_flipped_bit() {
-    let mut room = room(2000);
-    let mut log = open(&room);
+    let mut fixture = fixture(2000);
+    let mut log = open(&fixture);
     for number in 0..40 {
         append(&mut log, build(Compression::None, 1, "value", NOW + number / 8).build());
     }
-    checkpoint(&mut room, &mut log);
+    checkpoint(&mut fixture, &mut log);
     for suffix in ["index", "timeindex"] {
-        let content = || read_small(&room.disk, &file(0, suffix)).expect("read").expect("exists");
+        let content =
+            || read_small(&fixture.disk, &file(0, suffix)).expect("read").expect("exists");
         let intact = content();
         for bit in 0..intact.len() as u64 * 8 {
-            room.disk.flip_bit(&file(0, suffix), bit / 8, (bit % 8) as u8);
+            fixture.disk.flip_bit(&file(0, suffix), bit / 8, (bit % 8) as u8);
             let found = log.offset_for_timestamp(TimestampMs(NOW + 1), ALL).expect("look up");
             assert_eq!(found.map(|found| found.offset), Some(Offset(8)), "{suffix}, bit {bit}");
             log.segments[0].files.suspect.store(false, std::sync::atomic::Ordering::Relaxed);
@@ -212,50 +215,50 @@ fn the_scrub_rebuilds_an_offset_or_time_index_with_any_flipped_bit() {
 }
 
 /// 100 batches of about 270 bytes in one segment, after a kill.
-fn killed() -> Room {
-    let mut room = room(1 << 20);
-    let mut log = open(&room);
+fn killed() -> LogFixture {
+    let mut fixture = fixture(1 << 20);
+    let mut log = open(&fixture);
     for _ in 0..100 {
         append(&mut log, builder(1, &"x".repeat(200)).build());
     }
-    checkpoint(&mut room, &mut log);
-    room
+    checkpoint(&mut fixture, &mut log);
+    fixture
 }
 
 #[test]
 fn a_temporary_read_error_destroys_nothing_on_a_single_replica() {
-    let room = killed();
-    let mut log = open(&room);
-    room.disk.make_unreadable(&file(0, "log"), 5000);
+    let fixture = killed();
+    let mut log = open(&fixture);
+    fixture.disk.make_unreadable(&file(0, "log"), 5000);
     log.scrub_all().expect("scrub");
-    let [hole] = log.damage()[..] else { panic!("{:?}", log.damage()) };
+    let [hole] = log.corruption()[..] else { panic!("{:?}", log.corruption()) };
     assert!(hole.upto.since(hole.from) <= 17, "one block: {hole:?}");
     assert_eq!(log.dir.shared.logs_with_read_errors(), ["t-0"]);
     drop(log);
-    let mut log = open(&room);
-    assert_eq!((log.damage(), log.log_end_offset()), (vec![hole], Offset(100)));
-    room.disk.make_readable();
+    let mut log = open(&fixture);
+    assert_eq!((log.corruption(), log.log_end_offset()), (vec![hole], Offset(100)));
+    fixture.disk.make_readable();
     log.scrub_all().expect("scrub");
-    assert_eq!((log.damage(), bases(&log).len()), (vec![], 100));
+    assert_eq!((log.corruption(), bases(&log).len()), (vec![], 100));
 }
 
 #[test]
 fn an_unreadable_end_is_given_up_only_with_peers_or_by_an_operator() {
     for has_peers in [true, false] {
-        let room = killed();
-        room.disk.make_unreadable(&file(0, "log"), 26_000);
-        assert!(try_open(&room, Redundancy::Sole).is_err());
+        let fixture = killed();
+        fixture.disk.make_unreadable(&file(0, "log"), 26_000);
+        assert!(try_open(&fixture, Redundancy::Sole).is_err());
         if has_peers {
-            let log = try_open(&room, Redundancy::Replicated).expect("open");
+            let log = try_open(&fixture, Redundancy::Replicated).expect("open");
             assert_eq!(log.missing_tail().map(|tail| tail.upto), Some(Offset(100)));
             continue;
         }
-        let offline = OfflineLogs::new(Arc::new(room.disk.clone()), Path::new("/data"));
+        let offline = OfflineLogs::new(Arc::new(fixture.disk.clone()), Path::new("/data"));
         let (offline, name) =
             (offline.expect("list"), TopicPartition::parse("t-0").expect("valid"));
         assert!(!offline.inspect(&name).expect("inspect").is_intact());
-        offline.repair(&name, Arc::new(room.clock.clone())).expect("repair");
-        let log = open(&room);
+        offline.repair(&name, Arc::new(fixture.clock.clone())).expect("repair");
+        let log = open(&fixture);
         assert!(bases(&log).len() > 85 && log.log_end_offset() == Offset(100));
     }
 }
@@ -263,12 +266,13 @@ fn an_unreadable_end_is_given_up_only_with_peers_or_by_an_operator() {
 #[test]
 fn no_unreadable_derived_file_keeps_a_log_from_opening() {
     for number in 0.. {
-        let mut room = room(1000);
-        let (log, expected) = with_aborts(&mut room);
+        let mut fixture = fixture(1000);
+        let (log, expected) = with_aborts(&mut fixture);
         let (producers, epochs) = (log.producers(), log.epochs_with_records());
         log.close().expect("close");
-        room.hints.clean_shutdown = true;
-        let names = room.disk.list(Path::new(DIR)).expect("list").into_iter().map(|one| one.name);
+        fixture.hints.clean_shutdown = true;
+        let names =
+            fixture.disk.list(Path::new(DIR)).expect("list").into_iter().map(|one| one.name);
         let derived = names.filter(|name| !name.ends_with(".log") && name != "partition.metadata");
         let mut paths = derived
             .map(|name| Path::new(DIR).join(name))
@@ -278,8 +282,8 @@ fn no_unreadable_derived_file_keeps_a_log_from_opening() {
             break;
         };
         println!("{}", path.display());
-        room.disk.make_unreadable(&path, 0);
-        let log = open(&room);
+        fixture.disk.make_unreadable(&path, 0);
+        let log = open(&fixture);
         assert_eq!(aborted(&log).expect("read"), expected);
         assert_eq!((log.producers(), log.epochs_with_records()), (producers, epochs));
         assert_eq!(bases(&log).len(), 40);
@@ -288,7 +292,7 @@ fn no_unreadable_derived_file_keeps_a_log_from_opening() {
 
 #[test]
 fn a_violated_assertion_fails_the_log_before_it_writes() {
-    let mut log = open(&room(1000));
+    let mut log = open(&fixture(1000));
     append(&mut log, plain(2));
     let size = log.size_bytes();
     log.flush_now().expect("flush");
@@ -308,26 +312,26 @@ fn a_change_against_the_order_of_segments_fails_the_log_and_spares_its_records()
         |log| log.dir.require_order(log.segments.raise_flushed(Offset(3))).is_err(),
     ];
     for (case, is_refused) in changes.into_iter().enumerate() {
-        let room = room(1000);
-        let mut log = open(&room);
+        let fixture = fixture(1000);
+        let mut log = open(&fixture);
         append(&mut log, plain(2));
         log.flush_now().expect("flush");
         assert!(is_refused(&mut log), "{case}");
         assert!(log.failure().is_some_and(|why| why.starts_with("assertion failed")), "{case}");
         drop(log);
-        let log = open(&room);
+        let log = open(&fixture);
         assert_eq!((log.segment_count(), log.log_end_offset()), (1, Offset(2)), "{case}");
     }
 }
 
 #[test]
 fn a_producer_continues_after_its_corrupt_batch_was_deleted() {
-    let room = room(1000);
-    let mut log = open(&room);
+    let fixture = fixture(1000);
+    let mut log = open(&fixture);
     for batch in [idempotent(1, 0, 1), idempotent(1, 1, 1), plain(1), plain(1)] {
         append(&mut log, batch);
     }
-    room.disk.flip_bit(&file(0, "log"), 2 * plain(1).len() as u64 - 3, 0);
+    fixture.disk.flip_bit(&file(0, "log"), 2 * plain(1).len() as u64 - 3, 0);
     log.truncate_to(Offset(3)).expect("truncate");
     assert!(log.needs_repair());
     log.raise_log_start(Offset(2)).expect("delete");
@@ -336,8 +340,8 @@ fn a_producer_continues_after_its_corrupt_batch_was_deleted() {
 
 #[test]
 fn a_reset_to_the_base_of_an_empty_last_segment_keeps_later_records() {
-    let room = room(1000);
-    let mut log = open(&room);
+    let fixture = fixture(1000);
+    let mut log = open(&fixture);
     append(&mut log, plain(2));
     log.roll(Offset(2)).expect("roll");
     log.flush_now().expect("flush");
@@ -345,26 +349,26 @@ fn a_reset_to_the_base_of_an_empty_last_segment_keeps_later_records() {
     append(&mut log, plain(2));
     log.flush_now().expect("flush");
     drop(log);
-    assert_eq!(open(&room).log_end_offset(), Offset(4));
+    assert_eq!(open(&fixture).log_end_offset(), Offset(4));
 }
 
 #[test]
 fn a_scrub_that_meets_a_forgotten_hole_doubts_the_epochs_from_there() {
     let proven_after_scrub = |loses_ledger: bool| {
-        let mut room = room(2000);
-        let mut log = open(&room);
+        let mut fixture = fixture(2000);
+        let mut log = open(&fixture);
         for _ in 0..40 {
             append(&mut log, plain(1));
         }
-        checkpoint(&mut room, &mut log);
-        room.disk.flip_bit(&file(0, "log"), 2 * plain(1).len() as u64 - 3, 0);
+        checkpoint(&mut fixture, &mut log);
+        fixture.disk.flip_bit(&file(0, "log"), 2 * plain(1).len() as u64 - 3, 0);
         log.scrub_all().expect("scrub");
-        checkpoint(&mut room, &mut log);
+        checkpoint(&mut fixture, &mut log);
         drop(log);
         if loses_ledger {
-            room.disk.remove_file(&Path::new(DIR).join("damaged-from")).expect("removed");
+            fixture.disk.remove_file(&Path::new(DIR).join("damaged-from")).expect("removed");
         }
-        let mut log = open(&room);
+        let mut log = open(&fixture);
         let at_start = log.ledger().epochs_proven_upto();
         log.scrub_all().expect("scrub");
         [at_start, log.ledger().epochs_proven_upto()]

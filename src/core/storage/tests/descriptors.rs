@@ -6,7 +6,7 @@ use purlin_base::env::file_cache::FileCache;
 use std::io;
 
 struct Node {
-    room: Room,
+    fixture: LogFixture,
     cache: Arc<FileCache>,
     cached: Arc<dyn Disk>,
     shared: Arc<Shared>,
@@ -14,16 +14,16 @@ struct Node {
 
 impl Node {
     /// With two descriptors for all logs, and a write-ahead log.
-    fn start(room: Room, tail_bytes_max: usize) -> Self {
-        let disk: Arc<dyn Disk> = Arc::new(room.disk.clone());
+    fn start(fixture: LogFixture, tail_bytes_max: usize) -> Self {
+        let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
         let data = Path::new("/data");
         let bounds = SharedBounds { tail_bytes_max, ..SharedBounds::default() };
-        let env = (Arc::clone(&disk), Arc::new(room.clock.clone()) as Arc<dyn Clock>);
+        let env = (Arc::clone(&disk), Arc::new(fixture.clock.clone()) as Arc<dyn Clock>);
         let shared = Shared::with_bounds(Arc::clone(&disk), data, bounds)
             .gated(VersionGate::new(MetadataVersion::LATEST))
             .with_wal(env, (data, data), WalBounds::SIMULATED);
         let cache = FileCache::new(Some(2));
-        Self { room, cached: cache.wrap(disk), cache, shared }
+        Self { fixture, cached: cache.wrap(disk), cache, shared }
     }
 
     fn open(&self, index: usize) -> Log {
@@ -32,8 +32,8 @@ impl Node {
             shared: Some(Arc::clone(&self.shared)),
             ..OpenHints::default()
         };
-        let (dir, clock) = (format!("/data/t-{index}"), Arc::new(self.room.clock.clone()));
-        let (disk, config) = (Arc::clone(&self.cached), self.room.config.clone());
+        let (dir, clock) = (format!("/data/t-{index}"), Arc::new(self.fixture.clock.clone()));
+        let (disk, config) = (Arc::clone(&self.cached), self.fixture.config.clone());
         Log::open(disk, Path::new(&dir), config, clock, hints).expect("open").0
     }
 
@@ -52,7 +52,7 @@ impl Node {
 #[test]
 fn flushed_records_survive_a_power_loss_after_rolls_truncations_and_retention() {
     for seed in 0..10 {
-        let node = Node::start(Room::new(), 1 << 20);
+        let node = Node::start(LogFixture::new(), 1 << 20);
         let mut logs: Vec<_> = (0..6).map(|index| node.open(index)).collect();
         for round in 0..20 + seed {
             logs.iter_mut().for_each(|log| drop(append(log, plain(3))));
@@ -66,49 +66,54 @@ fn flushed_records_survive_a_power_loss_after_rolls_truncations_and_retention() 
             }
         }
         let expected: Vec<_> = (11..18 + seed as i64).map(|batch| 3 * batch).collect();
-        node.room.disk.crash(seed);
+        node.fixture.disk.crash(seed);
         drop(logs);
-        let node = Node::start(node.room, 0);
+        let node = Node::start(node.fixture, 0);
         for index in 0..6 {
             let log = node.open(index);
-            assert_eq!((bases(&log), log.damage()), (expected.clone(), vec![]), "seed {seed}");
+            assert_eq!((bases(&log), log.corruption()), (expected.clone(), vec![]), "seed {seed}");
         }
     }
 }
 
 #[test]
 fn a_write_back_error_of_a_closed_segment_keeps_the_write_ahead_log_and_fails_the_log() {
-    let node = Node::start(Room::new(), 1 << 20);
+    let node = Node::start(LogFixture::new(), 1 << 20);
     let mut log = node.open(0);
     append(&mut log, plain(3));
     assert_eq!(flush(&mut log), Offset(3));
-    node.room.disk.fail(OpKind::SyncData, "t-0/00000000000000000000.log", 0, io::ErrorKind::Other);
+    node.fixture.disk.fail(
+        OpKind::SyncData,
+        "t-0/00000000000000000000.log",
+        0,
+        io::ErrorKind::Other,
+    );
     node.take_descriptors();
     assert!(node.shared.checkpoint_wal().is_err());
     assert!(log.start_flush().is_none() && log.failure().is_some());
 
-    node.room.disk.crash(1);
+    node.fixture.disk.crash(1);
     drop(log);
-    assert_eq!(bases(&Node::start(node.room, 0).open(0)), [0]);
+    assert_eq!(bases(&Node::start(node.fixture, 0).open(0)), [0]);
 }
 
 #[test]
 fn a_segment_that_cannot_be_reopened_postpones_appends_and_syncs() {
     for tail_bytes_max in [0, 1 << 20] {
-        let node = Node::start(Room::new(), tail_bytes_max);
+        let node = Node::start(LogFixture::new(), tail_bytes_max);
         let mut log = node.open(0);
         append(&mut log, plain(3));
         flush(&mut log);
         append(&mut log, plain(3));
         node.take_descriptors();
-        node.room.disk.limit_opens(Some(0));
+        node.fixture.disk.limit_opens(Some(0));
         let unflushed = Incoming::from(plain(1)).written_at_once();
         let refused = log.append_incoming(unflushed, LeaderEpoch(0), Origin::Client);
         assert!(matches!(refused, Err(AppendError::DiskFull(_))), "{refused:?}");
         assert!(log.flush_now().is_err_and(|error| error.is_descriptor_shortage()));
         assert_eq!((log.flushed_offset(), log.failure()), (Offset(3), None));
 
-        node.room.disk.limit_opens(None);
+        node.fixture.disk.limit_opens(None);
         append(&mut log, plain(3));
         assert_eq!(flush(&mut log), Offset(9));
         node.shared.checkpoint_wal().expect("checkpoint");
@@ -117,16 +122,16 @@ fn a_segment_that_cannot_be_reopened_postpones_appends_and_syncs() {
 
 #[test]
 fn a_closed_segment_that_another_program_removes_is_reported_as_corrupt() {
-    let node = Node::start(Room::new(), 0);
+    let node = Node::start(LogFixture::new(), 0);
     let mut log = node.open(0);
     append(&mut log, plain(3));
     flush(&mut log);
     node.take_descriptors();
-    node.room.disk.remove_file(&log_file(0)).expect("remove");
+    node.fixture.disk.remove_file(&log_file(0)).expect("remove");
     let read = log.read(Offset(0), ALL, 400, true).expect("plan").execute();
     assert!(matches!(read, Err(Error::Corrupt { .. })), "{read:?}");
     log.scrub_all().expect("scrub");
-    assert_eq!(log.damaged_from(), Some(Offset(0)));
+    assert_eq!(log.corrupt_from(), Some(Offset(0)));
     assert_eq!(node.shared.logs_with_read_errors(), Vec::<String>::new());
 }
 
@@ -136,7 +141,7 @@ fn a_log_that_appends_to_a_removed_segment_can_be_reopened_if_it_has_peers() {
     for (has_handle, records) in [(false, 1), (false, 40), (true, 1)] {
         for has_peers in [true, false] {
             println!("handle: {has_handle}, {records} records, peers: {has_peers}");
-            let node = Node::start(Room::new(), 1 << 20);
+            let node = Node::start(LogFixture::new(), 1 << 20);
             let mut log = node.open(0);
             log.dir.has_peers = has_peers;
             append(&mut log, plain(40));
@@ -146,7 +151,7 @@ fn a_log_that_appends_to_a_removed_segment_can_be_reopened_if_it_has_peers() {
                 log.segments.active().files.unpin();
             }
             node.take_descriptors();
-            node.room.disk.remove_file(&log_file(0)).expect("remove");
+            node.fixture.disk.remove_file(&log_file(0)).expect("remove");
             let batch = Incoming::from(plain(records)).written_at_once();
             let refused = log.append_incoming(batch, LeaderEpoch(0), Origin::Client);
             assert!(matches!(refused, Err(AppendError::Failed(_))), "{refused:?}");
@@ -159,14 +164,14 @@ fn a_log_that_appends_to_a_removed_segment_can_be_reopened_if_it_has_peers() {
 fn a_log_that_syncs_a_removed_segment_can_be_reopened_if_only_peers_have_its_records() {
     for (has_peers, is_logged) in [(true, false), (false, false), (true, true)] {
         println!("peers: {has_peers}, in the write-ahead log: {is_logged}");
-        let node = Node::start(Room::new(), 1 << 20);
+        let node = Node::start(LogFixture::new(), 1 << 20);
         let mut log = node.open(0);
         log.dir.has_peers = has_peers;
         append(&mut log, plain(1));
         flush(&mut log);
         node.shared.checkpoint_wal().expect("checkpoint");
         node.take_descriptors();
-        node.room.disk.remove_file(&log_file(0)).expect("remove");
+        node.fixture.disk.remove_file(&log_file(0)).expect("remove");
         // A small append is queued without opening the file, so the sync is the first to miss it.
         append(&mut log, plain(1));
         if is_logged {
@@ -188,7 +193,7 @@ fn a_log_that_syncs_a_removed_segment_can_be_reopened_if_only_peers_have_its_rec
 #[test]
 fn a_small_append_opens_no_segment_and_survives_a_power_loss() {
     for is_checkpointed in [false, true] {
-        let node = Node::start(Room::new(), 1 << 20);
+        let node = Node::start(LogFixture::new(), 1 << 20);
         let mut log = node.open(0);
         append(&mut log, plain(1));
         flush(&mut log);
@@ -202,8 +207,8 @@ fn a_small_append_opens_no_segment_and_survives_a_power_loss() {
         if is_checkpointed {
             node.shared.checkpoint_wal().expect("checkpoint");
         }
-        node.room.disk.crash(1);
+        node.fixture.disk.crash(1);
         drop(log);
-        assert_eq!(bases(&Node::start(node.room, 0).open(0)), [0, 1]);
+        assert_eq!(bases(&Node::start(node.fixture, 0).open(0)), [0, 1]);
     }
 }

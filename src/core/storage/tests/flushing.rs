@@ -24,12 +24,12 @@ impl FlushTarget for Target {
 }
 
 impl Target {
-    fn open(room: &Room, number: usize) -> Arc<Self> {
-        let disk: Arc<dyn Disk> = Arc::new(room.disk.clone());
-        let clock: Arc<dyn Clock> = Arc::new(room.clock.clone());
+    fn open(fixture: &LogFixture, number: usize) -> Arc<Self> {
+        let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
+        let clock: Arc<dyn Clock> = Arc::new(fixture.clock.clone());
         let dir = PathBuf::from(format!("/data/t-{number}"));
         let hints = OpenHints::default();
-        let log = Log::open(disk, &dir, room.config.clone(), clock, hints).expect("open").0;
+        let log = Log::open(disk, &dir, fixture.config.clone(), clock, hints).expect("open").0;
         Arc::new(Self { log: Mutex::new(log), flushed: Condvar::new() })
     }
 
@@ -48,8 +48,8 @@ impl Target {
 
 #[test]
 fn one_flush_serves_all_that_was_appended_before_it_began() {
-    let room = Room::new();
-    let mut log = room.open();
+    let fixture = LogFixture::new();
+    let mut log = fixture.open();
     for _ in 0..3 {
         append(&mut log, plain(1));
     }
@@ -65,8 +65,8 @@ fn one_flush_serves_all_that_was_appended_before_it_began() {
 
 #[test]
 fn a_truncation_lowers_what_a_flush_under_way_may_claim() {
-    let room = Room::new();
-    let mut log = room.open();
+    let fixture = LogFixture::new();
+    let mut log = fixture.open();
     for _ in 0..5 {
         append(&mut log, plain(1));
     }
@@ -79,11 +79,11 @@ fn a_truncation_lowers_what_a_flush_under_way_may_claim() {
 
 #[test]
 fn many_threads_and_many_logs_all_get_flushed() {
-    let room = Room::new();
+    let fixture = LogFixture::new();
     let flusher = Flusher::start(3).expect("threads");
-    let targets: Vec<Arc<Target>> = (0..20).map(|number| Target::open(&room, number)).collect();
+    let targets: Vec<Arc<Target>> = (0..20).map(|number| Target::open(&fixture, number)).collect();
     for _ in 0..20 {
-        let asked: Vec<Offset> = targets
+        let requested: Vec<Offset> = targets
             .iter()
             .map(|target| {
                 let upto = target.append();
@@ -91,13 +91,13 @@ fn many_threads_and_many_logs_all_get_flushed() {
                 upto
             })
             .collect();
-        for (target, upto) in targets.iter().zip(asked) {
+        for (target, upto) in targets.iter().zip(requested) {
             assert!(target.wait(upto));
         }
     }
-    room.disk.crash(7);
+    fixture.disk.crash(7);
     for number in 0..20 {
-        let target = Target::open(&room, number);
+        let target = Target::open(&fixture, number);
         assert_eq!(target.log.lock().expect("lock").log_end_offset(), Offset(20));
     }
 }
@@ -111,10 +111,10 @@ fn a_panicking_target_does_not_stop_the_flusher() {
         }
         fn finish_flush(&self, _: FlushJob, _: io::Result<()>) {}
     }
-    let room = Room::new();
+    let fixture = LogFixture::new();
     let flusher = Flusher::start(1).expect("threads");
     flusher.request(Arc::new(Bomb));
-    let target = Target::open(&room, 0);
+    let target = Target::open(&fixture, 0);
     let upto = target.append();
     flusher.request(Arc::clone(&target) as Arc<dyn FlushTarget>);
     assert!(target.wait(upto));
@@ -123,46 +123,46 @@ fn a_panicking_target_does_not_stop_the_flusher() {
 /// Batches that are synced one by one: the file is longer than they are, and nobody notices.
 #[test]
 fn room_for_batches_to_come_is_no_loss() {
-    let mut room = Room::new();
-    let length = |room: &Room| {
-        room.disk.open(&log_file(0), OpenMode::Read).and_then(|file| file.len()).expect("there")
+    let mut fixture = LogFixture::new();
+    let length = |fixture: &LogFixture| {
+        fixture.disk.open(&log_file(0), OpenMode::Read).and_then(|file| file.len()).expect("there")
     };
-    let mut log = room.open();
+    let mut log = fixture.open();
     for _ in 0..5 {
         append(&mut log, plain(1));
         flush(&mut log);
     }
     let size = log.size_bytes();
-    let long = length(&room);
+    let long = length(&fixture);
     assert!(long > size, "{long}, {size}");
     append(&mut log, plain(1));
-    assert_eq!(length(&room), long, "the next one fits in");
+    assert_eq!(length(&fixture), long, "the next one fits in");
     flush(&mut log);
     drop(log);
-    room.disk.crash(1);
-    let (mut log, report) = room.open_reporting();
+    fixture.disk.crash(1);
+    let (mut log, report) = fixture.open_reporting();
     assert_eq!(bases(&log).len(), 6);
-    assert_eq!((report.cut_bytes, report.lost_flushed), (0, false));
-    assert_eq!(length(&room), log.size_bytes());
+    assert_eq!((report.truncated_bytes, report.lost_flushed), (0, false));
+    assert_eq!(length(&fixture), log.size_bytes());
 
     // A log that was closed has none, nor has a segment that is not written to any more.
     for _ in 0..20 {
         append(&mut log, plain(1));
         flush(&mut log);
     }
-    let (end, first) = (log.log_end_offset(), length(&room));
+    let (end, first) = (log.log_end_offset(), length(&fixture));
     let second = log.segments[1].base();
     assert_eq!(first, log.segments[0].size);
     log.close().expect("closes");
     let total = |log: &Log| log.segments.iter().map(|segment| segment.size).sum::<u64>();
-    let closed = total(&room.open());
+    let closed = total(&fixture.open());
 
     // A power cut takes back what was not synced, such as that a segment was cut to its batches.
-    let file = room.disk.open(&log_file(0), OpenMode::Write).expect("open");
+    let file = fixture.disk.open(&log_file(0), OpenMode::Write).expect("open");
     file.set_len(first + 700).expect("longer");
-    room.hints.flushed_checkpoint = Some(second);
-    uncached(&mut room);
-    let (log, report) = room.open_reporting();
-    assert_eq!((log.log_end_offset(), report.cut_bytes, total(&log)), (end, 0, closed));
+    fixture.hints.flushed_checkpoint = Some(second);
+    uncached(&mut fixture);
+    let (log, report) = fixture.open_reporting();
+    assert_eq!((log.log_end_offset(), report.truncated_bytes, total(&log)), (end, 0, closed));
     assert_eq!(bases(&log).len() as i64, end.0, "one after the other, across the segments");
 }

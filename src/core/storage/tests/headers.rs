@@ -1,7 +1,7 @@
 //! The fields of a batch header that its checksum omits: the base offset and the leader epoch.
 
 use super::compacting::{contents, keyed, round};
-use super::derived::{checkpoint, file, open, room, try_open};
+use super::derived::{checkpoint, file, fixture, open, try_open};
 use super::*;
 use purlin_base::env::disk_memory::OpKind;
 use std::io::ErrorKind;
@@ -12,8 +12,8 @@ fn read(log: &Log, from: Offset, upto: Offset) -> Result<Bytes, Error> {
     log.read(from, upto, usize::MAX, true)?.execute()
 }
 
-fn with_epochs(room: &Room, epochs: &[i32]) -> Log {
-    let mut log = open(room);
+fn with_epochs(fixture: &LogFixture, epochs: &[i32]) -> Log {
+    let mut log = open(fixture);
     for epoch in epochs {
         append_in(&mut log, keyed(&[("key", Some("value"))]).build(), *epoch);
         flush(&mut log);
@@ -21,27 +21,27 @@ fn with_epochs(room: &Room, epochs: &[i32]) -> Log {
     log
 }
 
-fn flip_epoch(room: &Room, batch: usize, bit: u8) {
+fn flip_epoch(fixture: &LogFixture, batch: usize, bit: u8) {
     let position = batch * keyed(&[("key", Some("value"))]).build().len();
-    room.disk.flip_bit(&file(0, "log"), position as u64 + 15 - u64::from(bit / 8), bit % 8);
+    fixture.disk.flip_bit(&file(0, "log"), position as u64 + 15 - u64::from(bit / 8), bit % 8);
 }
 
 #[test]
 fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
     for epochs in [&EPOCHS[..], &EPOCHS[..8]] {
-        let peer = with_epochs(&room(10_000), epochs);
+        let peer = with_epochs(&fixture(10_000), epochs);
         let flips = (0..epochs.len()).flat_map(|at| [0, 1, 2, 16, 31].map(|bit| (at, bit)));
         for ((batch, bit), is_killed) in flips.flat_map(|it| [(it, true), (it, false)]) {
-            let room = room(10_000);
-            let log = with_epochs(&room, epochs);
+            let fixture = fixture(10_000);
+            let log = with_epochs(&fixture, epochs);
             if is_killed {
                 log.record_flushed();
             } else {
-                room.disk.crash(1);
+                fixture.disk.crash(1);
             }
             drop(log);
-            flip_epoch(&room, batch, bit);
-            let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+            flip_epoch(&fixture, batch, bit);
+            let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
             let case = format!("batch {batch}, bit {bit}, killed: {is_killed}");
             for hole in Vec::from_iter(log.holes()) {
                 assert_eq!((hole.from.0, hole.upto.since(hole.from)), (batch as i64, 1), "{case}");
@@ -64,25 +64,29 @@ fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
 #[test]
 fn a_sole_replica_keeps_a_batch_with_a_flipped_leader_epoch() {
     for batch in 0..EPOCHS.len() {
-        let room = room(10_000);
-        let expected = with_epochs(&room, &EPOCHS).epochs_with_records();
-        flip_epoch(&room, batch, 0);
-        let log = open(&room);
-        assert_eq!((log.epochs_with_records(), log.damage()), (expected, vec![]), "batch {batch}");
+        let fixture = fixture(10_000);
+        let expected = with_epochs(&fixture, &EPOCHS).epochs_with_records();
+        flip_epoch(&fixture, batch, 0);
+        let log = open(&fixture);
+        assert_eq!(
+            (log.epochs_with_records(), log.corruption()),
+            (expected, vec![]),
+            "batch {batch}"
+        );
     }
 }
 
 #[test]
 fn an_epoch_that_was_truncated_casts_no_doubt_on_its_replacement() {
     for seed in 0..20 {
-        let room = room(10_000);
-        let mut log = with_epochs(&room, &[1, 2]);
+        let fixture = fixture(10_000);
+        let mut log = with_epochs(&fixture, &[1, 2]);
         log.truncate_to(Offset(1)).expect("truncate");
         append_in(&mut log, plain(1), 1);
         flush(&mut log);
         drop(log);
-        room.disk.crash(seed);
-        let log = try_open(&room, Redundancy::Replicated).expect("open");
+        fixture.disk.crash(seed);
+        let log = try_open(&fixture, Redundancy::Replicated).expect("open");
         assert_eq!((log.latest_epoch(), log.log_end_offset()), (Some(LeaderEpoch(1)), Offset(2)));
     }
 }
@@ -90,15 +94,15 @@ fn an_epoch_that_was_truncated_casts_no_doubt_on_its_replacement() {
 #[test]
 fn an_older_copy_of_a_segment_inherits_neither_the_epoch_nor_the_high_watermark() {
     for newer in 2..6 {
-        let room = room(10_000);
-        let mut log = with_epochs(&room, &[1, 1, 1, 1]);
+        let fixture = fixture(10_000);
+        let mut log = with_epochs(&fixture, &[1, 1, 1, 1]);
         let copy = read(&log, Offset::ZERO, ALL).expect("read");
         log.truncate_to(Offset(1)).expect("truncate");
         (1..newer).for_each(|_| drop(append_in(&mut log, plain(1), 2)));
         log.close().expect("close");
-        let reopen = || try_open(&room, Redundancy::Replicated).expect("open");
+        let reopen = || try_open(&fixture, Redundancy::Replicated).expect("open");
         assert_eq!(reopen().confirmed_high_watermark(Offset(newer)), Offset(newer));
-        replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
+        replace_small(&fixture.disk, &file(0, "log"), &copy).expect("restore");
         let log = reopen();
         assert_eq!(log.epochs_with_records(), [(LeaderEpoch(1), Offset::ZERO)], "{newer}");
         assert_eq!(
@@ -118,17 +122,17 @@ fn an_older_copy_of_a_segment_inherits_neither_the_epoch_nor_the_high_watermark(
 
 #[test]
 fn truncated_records_in_an_older_copy_of_a_sealed_segment_are_not_served() {
-    let mut room = room(10_000);
-    let mut log = with_epochs(&room, &[1, 1, 1]);
+    let mut fixture = fixture(10_000);
+    let mut log = with_epochs(&fixture, &[1, 1, 1]);
     let copy = read(&log, Offset::ZERO, ALL).expect("read");
     log.truncate_to(Offset(1)).expect("truncate");
     append_in(&mut log, plain(2), 2);
     log.roll(log.log_end_offset()).expect("roll");
     append_in(&mut log, plain(1), 2);
     log.close().expect("close");
-    room.hints.clean_shutdown = true;
-    replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
-    let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+    fixture.hints.clean_shutdown = true;
+    replace_small(&fixture.disk, &file(0, "log"), &copy).expect("restore");
+    let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
     assert_eq!(read(&log, Offset::ZERO, ALL).expect("read"), copy[..copy.len() / 3]);
     assert!(matches!(read(&log, Offset(2), ALL), Err(Error::Corrupt { .. })));
     log.scrub_all().expect("scrub");
@@ -143,8 +147,8 @@ fn truncated_records_before_a_newer_segment_are_replaced_without_the_epoch_check
         cases.as_flattened().iter().flat_map(|case| [(case, true), (case, false)])
     {
         let case = format!("next segment at {next}, checkpoint {fate}, older copy: {is_copy}");
-        let mut room = room(10_000);
-        let mut log = with_epochs(&room, &[1, 1, 1]);
+        let mut fixture = fixture(10_000);
+        let mut log = with_epochs(&fixture, &[1, 1, 1]);
         let copy = read(&log, Offset::ZERO, ALL).expect("read");
         log.truncate_to(Offset(1)).expect("truncate");
         for offset in 1..=next {
@@ -159,22 +163,22 @@ fn truncated_records_before_a_newer_segment_are_replaced_without_the_epoch_check
         );
         let epochs = log.epochs_with_records();
         if fate != "unsaved" {
-            checkpoint(&mut room, &mut log);
+            checkpoint(&mut fixture, &mut log);
         }
         log.record_flushed();
         drop(log);
         let path = file(0, "log").with_file_name("leader-epoch-checkpoint");
         match fate {
-            "older" => replace_small(&room.disk, &path, b"0\n1\n1 0\n").expect("restore"),
-            "deleted" => room.disk.remove_file(&path).expect("remove"),
+            "older" => replace_small(&fixture.disk, &path, b"0\n1\n1 0\n").expect("restore"),
+            "deleted" => fixture.disk.remove_file(&path).expect("remove"),
             _ => {}
         }
         if is_copy {
-            replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
+            replace_small(&fixture.disk, &file(0, "log"), &copy).expect("restore");
         }
-        let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+        let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
         log.scrub_all().expect("scrub");
-        assert_eq!(log.damaged_from(), is_copy.then_some(Offset(1)), "{case}");
+        assert_eq!(log.corrupt_from(), is_copy.then_some(Offset(1)), "{case}");
         repair_from(&mut log, &batches, &case);
         assert_eq!(log.epochs_with_records(), epochs, "{case}");
     }
@@ -202,15 +206,15 @@ fn truncated_records_that_end_at_the_recovery_point_are_replaced_whatever_their_
         cases.as_flattened().iter().flat_map(|case| [(case, true), (case, false)])
     {
         let case = format!("{replacing} replaced {stale}, then {later:?}, older copy: {is_copy}");
-        let mut room = room(10_000);
-        let mut log = with_epochs(&room, &[1, stale, stale]);
+        let mut fixture = fixture(10_000);
+        let mut log = with_epochs(&fixture, &[1, stale, stale]);
         let copy = read(&log, Offset::ZERO, ALL).expect("read");
         log.truncate_to(Offset(1)).expect("truncate");
         for _ in 0..2 {
             append_in(&mut log, plain(1), replacing);
             flush(&mut log);
         }
-        checkpoint(&mut room, &mut log);
+        checkpoint(&mut fixture, &mut log);
         log.roll(Offset(3)).expect("roll");
         for epoch in later {
             append_in(&mut log, plain(1), epoch);
@@ -223,11 +227,11 @@ fn truncated_records_that_end_at_the_recovery_point_are_replaced_whatever_their_
         log.record_flushed();
         drop(log);
         if is_copy {
-            replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
+            replace_small(&fixture.disk, &file(0, "log"), &copy).expect("restore");
         }
-        let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+        let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
         log.scrub_all().expect("scrub");
-        assert_eq!(log.damaged_from(), is_copy.then_some(Offset(1)), "{case}");
+        assert_eq!(log.corrupt_from(), is_copy.then_some(Offset(1)), "{case}");
         repair_from(&mut log, &batches, &case);
         assert_eq!(log.epochs_with_records(), epochs, "{case}");
     }
@@ -237,15 +241,15 @@ fn truncated_records_that_end_at_the_recovery_point_are_replaced_whatever_their_
 fn a_truncation_to_the_end_of_a_short_segment_does_not_turn_its_loss_into_a_gap() {
     let batch = keyed(&[("key", Some("value"))]).build().len() as u64;
     for length in [0, batch, batch + 30, 3 * batch] {
-        let mut room = room(10_000);
-        let mut log = with_epochs(&room, &[1, 1, 1]);
+        let mut fixture = fixture(10_000);
+        let mut log = with_epochs(&fixture, &[1, 1, 1]);
         log.roll(Offset(3)).expect("roll");
         append_in(&mut log, plain(1), 1);
         log.close().expect("close");
-        room.hints.clean_shutdown = true;
-        let segment = room.disk.open(&file(0, "log"), OpenMode::Write).expect("open");
+        fixture.hints.clean_shutdown = true;
+        let segment = fixture.disk.open(&file(0, "log"), OpenMode::Write).expect("open");
         segment.set_len(length).expect("shorten");
-        let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+        let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
         log.truncate_to(Offset(3)).expect("truncate");
         assert_eq!(append_in(&mut log, plain(1), 2).base_offset, Offset(3), "{length} bytes");
         flush(&mut log);
@@ -260,10 +264,10 @@ fn a_truncation_to_the_end_of_a_short_segment_does_not_turn_its_loss_into_a_gap(
 
 #[test]
 fn a_lost_tail_leaves_the_rest_committed() {
-    let room = room(10_000);
-    with_epochs(&room, &[1, 1, 2]).close().expect("close");
-    room.disk.flip_bit(&file(0, "log"), 220, 0);
-    let log = try_open(&room, Redundancy::Replicated).expect("open");
+    let fixture = fixture(10_000);
+    with_epochs(&fixture, &[1, 1, 2]).close().expect("close");
+    fixture.disk.flip_bit(&file(0, "log"), 220, 0);
+    let log = try_open(&fixture, Redundancy::Replicated).expect("open");
     assert_eq!(
         (log.log_end_offset(), log.confirmed_high_watermark(Offset(3))),
         (Offset(2), Offset(3))
@@ -272,30 +276,30 @@ fn a_lost_tail_leaves_the_rest_committed() {
 
 #[test]
 fn a_log_that_restarted_inherits_no_epoch_from_its_old_checkpoint() {
-    let mut room = room(10_000);
-    let mut log = with_epochs(&room, &[1, 9]);
-    checkpoint(&mut room, &mut log);
+    let mut fixture = fixture(10_000);
+    let mut log = with_epochs(&fixture, &[1, 9]);
+    checkpoint(&mut fixture, &mut log);
     log.reset_to(Offset(17)).expect("reset");
     append_in(&mut log, plain(1), 7);
     flush(&mut log);
     log.record_flushed();
     drop(log);
-    let log = try_open(&room, Redundancy::Replicated).expect("open");
+    let log = try_open(&fixture, Redundancy::Replicated).expect("open");
     assert_eq!(log.epochs_with_records(), [(LeaderEpoch(7), Offset(17))]);
 }
 
 #[test]
 fn compaction_keeps_the_start_of_an_epoch_whose_field_is_flipped() {
-    let mut room = room(10_000);
-    room.config.compact = true;
-    let log = with_epochs(&room, &EPOCHS);
-    flip_epoch(&room, 4, 0);
+    let mut fixture = fixture(10_000);
+    fixture.config.compact = true;
+    let log = with_epochs(&fixture, &EPOCHS);
+    flip_epoch(&fixture, 4, 0);
     assert_eq!(bases(&round(log)), [0, 1, 4, 6, 8]);
 }
 
 /// Only the records at 0, 1, 2, 11, 20, 21 and 29 remain.
-fn with_gaps(room: &mut Room) -> Log {
-    let mut log = open(room);
+fn with_gaps(fixture: &mut LogFixture) -> Log {
+    let mut log = open(fixture);
     for offset in 0..30 {
         let key = if [0, 1, 2, 11, 20, 21].contains(&offset) { offset } else { 99 };
         append(&mut log, keyed(&[(&format!("{key:02}"), Some("value"))]).build());
@@ -306,9 +310,9 @@ fn with_gaps(room: &mut Room) -> Log {
 #[test]
 fn a_base_offset_that_moves_within_a_gap_is_never_served() {
     let compacted = || {
-        let mut room = room(10_000);
-        room.config.compact = true;
-        room
+        let mut fixture = fixture(10_000);
+        fixture.config.compact = true;
+        fixture
     };
     let leader = with_gaps(&mut compacted());
     let batches = read(&leader, Offset::ZERO, ALL).expect("read");
@@ -316,21 +320,21 @@ fn a_base_offset_that_moves_within_a_gap_is_never_served() {
     for ((batch, bit), origin) in
         flips.flat_map(|it| ["cleaner", "leader", "scrub"].map(|o| (it, o)))
     {
-        let mut room = compacted();
-        let mut log = if origin == "leader" { open(&room) } else { with_gaps(&mut room) };
+        let mut fixture = compacted();
+        let mut log = if origin == "leader" { open(&fixture) } else { with_gaps(&mut fixture) };
         if origin == "leader" {
             log.append_as_follower(batches.clone(), Origin::Replica).expect("append");
         } else if origin == "scrub" {
             // As an earlier release left it.
             log.close().expect("close");
-            room.disk.remove_file(&file(0, "gapindex")).ok();
-            log = open(&room);
+            fixture.disk.remove_file(&file(0, "gapindex")).ok();
+            log = open(&fixture);
             log.scrub_all().expect("scrub");
         }
         assert_eq!(contents(&log), contents(&leader));
-        checkpoint(&mut room, &mut log);
+        checkpoint(&mut fixture, &mut log);
         let position = batch * batches.len() / 7;
-        room.disk.flip_bit(&file(0, "log"), position as u64 + 7, bit);
+        fixture.disk.flip_bit(&file(0, "log"), position as u64 + 7, bit);
         let case = format!("batch {batch}, bit {bit}, written by the {origin}");
         for from in (0..30).map(Offset) {
             if let Ok(served) = read(&log, from, ALL) {
@@ -339,26 +343,29 @@ fn a_base_offset_that_moves_within_a_gap_is_never_served() {
             }
         }
         drop(log);
-        room.disk.crash(1);
-        let mut log = open(&room);
+        fixture.disk.crash(1);
+        let mut log = open(&fixture);
         log.scrub_all().expect("scrub");
         let offset = Offset(contents(&leader)[batch].0);
-        assert!(matches!(log.damage()[..], [it] if (it.from..it.upto).contains(&offset)), "{case}");
+        assert!(
+            matches!(log.corruption()[..], [it] if (it.from..it.upto).contains(&offset)),
+            "{case}"
+        );
     }
 }
 
 #[test]
 fn a_corrupt_gap_index_costs_no_record_and_is_rebuilt() {
-    let mut room = room(10_000);
-    room.config.compact = true;
-    let mut log = with_gaps(&mut room);
-    let stored = || read_small(&room.disk, &file(0, "gapindex")).expect("read").expect("exists");
+    let mut fixture = fixture(10_000);
+    fixture.config.compact = true;
+    let mut log = with_gaps(&mut fixture);
+    let stored = || read_small(&fixture.disk, &file(0, "gapindex")).expect("read").expect("exists");
     let (records, index) = (contents(&log), stored());
     for bit in 0..index.len() as u64 * 8 {
-        room.disk.flip_bit(&file(0, "gapindex"), bit / 8, (bit % 8) as u8);
+        fixture.disk.flip_bit(&file(0, "gapindex"), bit / 8, (bit % 8) as u8);
         assert_eq!(contents(&log), records);
         log.scrub_all().expect("scrub");
-        assert_eq!((stored(), log.damage()), (index.clone(), vec![]), "bit {bit}");
+        assert_eq!((stored(), log.corruption()), (index.clone(), vec![]), "bit {bit}");
     }
 }
 
@@ -368,10 +375,10 @@ fn a_moved_last_batch_is_truncated_although_its_flush_was_not_recorded() {
     for (is_compacted, is_followed) in [(true, false), (true, true), (false, false), (false, true)]
     {
         let case = format!("compacted: {is_compacted}, before a torn batch: {is_followed}");
-        let mut room = room(10_000);
-        room.config.compact = is_compacted;
-        let mut log = with_epochs(&room, &[0, 0]);
-        checkpoint(&mut room, &mut log);
+        let mut fixture = fixture(10_000);
+        fixture.config.compact = is_compacted;
+        let mut log = with_epochs(&fixture, &[0, 0]);
+        checkpoint(&mut fixture, &mut log);
         append(&mut log, batch.clone());
         if is_followed {
             append(&mut log, batch.clone());
@@ -379,39 +386,42 @@ fn a_moved_last_batch_is_truncated_although_its_flush_was_not_recorded() {
         flush(&mut log);
         drop(log);
         let length = batch.len() as u64;
-        room.disk.flip_bit(&file(0, "log"), 2 * length + 4, 6);
+        fixture.disk.flip_bit(&file(0, "log"), 2 * length + 4, 6);
         if is_followed {
             // A lost sector has zeroed the base offset.
-            let segment = room.disk.open(&file(0, "log"), OpenMode::Write).expect("open");
+            let segment = fixture.disk.open(&file(0, "log"), OpenMode::Write).expect("open");
             segment.write_all_at(&[0; 8], 3 * length).expect("write");
         }
-        let log = try_open(&room, Redundancy::Replicated).expect("open");
+        let log = try_open(&fixture, Redundancy::Replicated).expect("open");
         assert_eq!(log.log_end_offset(), Offset(2), "{case}");
-        assert!(log.dir.shared.discards().is_some_and(|cut| cut.includes("t-0")), "{case}");
+        assert!(
+            log.dir.shared.discards().is_some_and(|discards| discards.includes("t-0")),
+            "{case}"
+        );
     }
 }
 
 #[test]
 fn a_crash_while_a_follower_copies_gaps_is_no_corruption() {
     let compacted = || {
-        let mut room = room(10_000);
-        room.config.compact = true;
-        room
+        let mut fixture = fixture(10_000);
+        fixture.config.compact = true;
+        fixture
     };
     let leader = with_gaps(&mut compacted());
     for has_rows in [true, false] {
-        let room = compacted();
-        let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+        let fixture = compacted();
+        let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
         let batches = read(&leader, Offset::ZERO, ALL).expect("read");
         log.append_as_follower(batches, Origin::Replica).expect("append");
         flush(&mut log);
         drop(log);
         if !has_rows {
             // A power loss before the flush can keep the batches alone.
-            room.disk.remove_file(&file(0, "gapindex")).expect("remove");
+            fixture.disk.remove_file(&file(0, "gapindex")).expect("remove");
         }
-        let log = try_open(&room, Redundancy::Replicated).expect("open");
-        assert!(log.damage().is_empty(), "has rows: {has_rows}");
+        let log = try_open(&fixture, Redundancy::Replicated).expect("open");
+        assert!(log.corruption().is_empty(), "has rows: {has_rows}");
         let kept = if has_rows { 7 } else { 6 };
         assert!(contents(&log).starts_with(&contents(&leader)[..kept]), "has rows: {has_rows}");
     }
@@ -420,9 +430,9 @@ fn a_crash_while_a_follower_copies_gaps_is_no_corruption() {
 #[test]
 fn a_gap_whose_row_cannot_be_written_is_not_flushed() {
     let compacted = || {
-        let mut room = room(10_000);
-        room.config.compact = true;
-        room
+        let mut fixture = fixture(10_000);
+        fixture.config.compact = true;
+        fixture
     };
     let leader = with_gaps(&mut compacted());
     let copy = |log: &mut Log| {
@@ -432,10 +442,10 @@ fn a_gap_whose_row_cannot_be_written_is_not_flushed() {
     for operation in [OpKind::Open, OpKind::Write] {
         for error in [ErrorKind::StorageFull, ErrorKind::Other] {
             println!("{operation:?} fails with {error:?}");
-            let room = compacted();
-            let reopen = || try_open(&room, Redundancy::Replicated).expect("open");
+            let fixture = compacted();
+            let reopen = || try_open(&fixture, Redundancy::Replicated).expect("open");
             let mut log = reopen();
-            room.disk.fail(operation, ".gapindex", 0, error);
+            fixture.disk.fail(operation, ".gapindex", 0, error);
             let refused = copy(&mut log);
             assert_eq!(flush(&mut log), Offset::ZERO);
             if operation == OpKind::Open && error == ErrorKind::StorageFull {
@@ -454,9 +464,9 @@ fn a_gap_whose_row_cannot_be_written_is_not_flushed() {
             }
             assert_eq!(flush(&mut log), leader.log_end_offset());
             drop(log);
-            room.disk.crash(1);
+            fixture.disk.crash(1);
             let log = reopen();
-            assert_eq!((contents(&log), log.damage()), (contents(&leader), vec![]));
+            assert_eq!((contents(&log), log.corruption()), (contents(&leader), vec![]));
         }
     }
 }

@@ -5,7 +5,7 @@ use purlin_base::types::idempotency::KEY_PRODUCER_MIN;
 
 #[test]
 fn a_probe_for_an_unknown_key_appends_nothing() {
-    let mut log = Room::new().open();
+    let mut log = LogFixture::new().open();
     let mut probe = BatchBuilder::new(Compression::None);
     probe.set_producer(KEY_PRODUCER_MIN, ProducerEpoch(0), Sequence(i32::MAX));
     let probe = probe.build();

@@ -3,21 +3,21 @@
 use super::*;
 
 /// A log whose timestamps go up and down.
-fn wavy() -> (Room, Log, Vec<i64>) {
-    let mut room = Room::new();
-    room.config.timestamp_after_ms_max = i64::MAX;
-    let mut log = room.open();
+fn wavy() -> (LogFixture, Log, Vec<i64>) {
+    let mut fixture = LogFixture::new();
+    fixture.config.timestamp_after_ms_max = i64::MAX;
+    let mut log = fixture.open();
     let times: Vec<i64> =
         (0..80).map(|number| NOW + number * 50 + (number * 37 % 11) * 40).collect();
     for time in &times {
         append(&mut log, build(Compression::None, 1, "value", *time).build());
     }
-    (room, log, times)
+    (fixture, log, times)
 }
 
 #[test]
 fn the_first_record_at_or_after_a_time_is_found() {
-    let (_room, log, times) = wavy();
+    let (_fixture, log, times) = wavy();
     for target in (NOW - 100..NOW + 5_000).step_by(23) {
         let found = log.offset_for_timestamp(TimestampMs(target), ALL).expect("read");
         let expected = times.iter().position(|time| *time >= target);
@@ -30,7 +30,7 @@ fn the_first_record_at_or_after_a_time_is_found() {
 
 #[test]
 fn the_largest_timestamp_is_found_below_a_bound() {
-    let (_room, mut log, times) = wavy();
+    let (_fixture, mut log, times) = wavy();
     for upto in 1..80 {
         let found = log.max_timestamp(Offset(upto as i64)).expect("read").expect("some");
         let largest = times[..upto].iter().max().expect("some");
@@ -45,8 +45,8 @@ fn the_largest_timestamp_is_found_below_a_bound() {
 
 #[test]
 fn trap_5_position_inside_a_batch_gets_the_whole_batch() {
-    let room = Room::new();
-    let mut log = room.open();
+    let fixture = LogFixture::new();
+    let mut log = fixture.open();
     append(&mut log, plain(10));
     append(&mut log, plain(10));
     for cached in [true, false] {
@@ -61,18 +61,18 @@ fn trap_5_position_inside_a_batch_gets_the_whole_batch() {
 
 #[test]
 fn trap_5_range_only_outside_of_the_log() {
-    let room = Room::new();
-    let mut log = room.open();
+    let fixture = LogFixture::new();
+    let mut log = fixture.open();
     append(&mut log, plain(10));
     log.raise_log_start(Offset(4)).expect("raise");
     let read = |from, upto| log.read(Offset(from), Offset(upto), 100, true);
     for outside in [3, 11] {
-        let asked = Offset(outside);
-        let expected = (asked, Offset(4), Offset(10));
-        let Err(Error::OutOfRange { asked, start, end }) = read(outside, 10) else {
+        let requested = Offset(outside);
+        let expected = (requested, Offset(4), Offset(10));
+        let Err(Error::OutOfRange { requested, start, end }) = read(outside, 10) else {
             panic!("{outside} is inside");
         };
-        assert_eq!((asked, start, end), expected);
+        assert_eq!((requested, start, end), expected);
     }
     let empty = |from, upto| read(from, upto).expect("in range").execute().expect("read");
     assert!(empty(10, 10).is_empty(), "at the end");
@@ -81,8 +81,8 @@ fn trap_5_range_only_outside_of_the_log() {
 
 #[test]
 fn trap_5_size_first_batch_larger_than_bytes_max() {
-    let room = Room::new();
-    let mut log = room.open();
+    let fixture = LogFixture::new();
+    let mut log = fixture.open();
     let large = builder(1, &"x".repeat(700)).build();
     append(&mut log, large.clone());
     append(&mut log, plain(1));
@@ -99,16 +99,16 @@ fn trap_5_size_first_batch_larger_than_bytes_max() {
 /// Sealed segments end where the next begins, though no file says so.
 #[test]
 fn trap_11_restart_sealed_segments_keep_their_end() {
-    let room = Room::new();
-    let mut log = room.open();
+    let fixture = LogFixture::new();
+    let mut log = fixture.open();
     for _ in 0..40 {
         append(&mut log, plain(3));
     }
     let expected = bases(&log);
     log.close().expect("close");
-    let mut room = room;
-    room.hints.clean_shutdown = true;
-    let (log, report) = room.open_reporting();
+    let mut fixture = fixture;
+    fixture.hints.clean_shutdown = true;
+    let (log, report) = fixture.open_reporting();
     assert_eq!(report.scanned_bytes, 0);
     assert_eq!(bases(&log), expected);
 }

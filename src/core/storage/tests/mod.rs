@@ -32,14 +32,14 @@ mod wal;
 const NOW: i64 = 1_700_000_000_000;
 const ALL: Offset = Offset(i64::MAX);
 
-struct Room {
+struct LogFixture {
     disk: MemoryDisk,
     clock: ManualClock,
     config: LogConfig,
     hints: OpenHints,
 }
 
-impl Room {
+impl LogFixture {
     fn new() -> Self {
         let disk = MemoryDisk::new();
         disk.create_dir_all(Path::new("/data")).expect("make");
@@ -86,10 +86,10 @@ fn retain(log: &mut Log, now: TimestampMs, high_watermark: Offset) -> Result<Vec
 }
 
 /// Reads then go to the disk.
-fn uncached(room: &mut Room) {
+fn uncached(fixture: &mut LogFixture) {
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
-    let disk: Arc<dyn Disk> = Arc::new(room.disk.clone());
-    room.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
+    let disk: Arc<dyn Disk> = Arc::new(fixture.disk.clone());
+    fixture.hints.shared = Some(Shared::with_bounds(disk, Path::new("/data"), bounds));
 }
 
 fn builder(count: i64, value: &str) -> BatchBuilder {

@@ -12,29 +12,30 @@ const VERSIONS: [MetadataVersion; 2] = [MetadataVersion::INITIAL, MetadataVersio
 
 /// A node with one log, and the batches that it has acknowledged.
 struct Node {
-    room: Room,
+    fixture: LogFixture,
     version: MetadataVersion,
     acked: BTreeMap<Offset, Bytes>,
 }
 
 impl Node {
     fn new(version: MetadataVersion) -> Self {
-        let mut room = Room::new();
-        room.disk.create_dir_all(Path::new("/data/logs")).expect("make");
-        room.disk.sync_dir(Path::new("/data")).expect("sync");
-        room.config.segment_bytes = 2000;
-        room.hints.topic_id = Some(TopicId([7; 16]));
-        Self { room, version, acked: BTreeMap::new() }
+        let mut fixture = LogFixture::new();
+        fixture.disk.create_dir_all(Path::new("/data/logs")).expect("make");
+        fixture.disk.sync_dir(Path::new("/data")).expect("sync");
+        fixture.config.segment_bytes = 2000;
+        fixture.hints.topic_id = Some(TopicId([7; 16]));
+        Self { fixture, version, acked: BTreeMap::new() }
     }
 
     fn try_open(&self) -> Result<Log, Error> {
-        let disk: Arc<dyn Disk> = Arc::new(self.room.disk.clone());
+        let disk: Arc<dyn Disk> = Arc::new(self.fixture.disk.clone());
         let bounds =
             SharedBounds { tail_bytes_max: 0, open_files_max: 2, ..SharedBounds::default() };
         let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
         let shared = Some(in_layout_of(self.version, shared));
-        let hints = OpenHints { shared, redundancy: Redundancy::Sole, ..self.room.hints.clone() };
-        let (config, clock) = (self.room.config.clone(), Arc::new(self.room.clock.clone()));
+        let hints =
+            OpenHints { shared, redundancy: Redundancy::Sole, ..self.fixture.hints.clone() };
+        let (config, clock) = (self.fixture.config.clone(), Arc::new(self.fixture.clock.clone()));
         Ok(Log::open(disk, Path::new(DIR), config, clock, hints)?.0)
     }
 
@@ -53,19 +54,19 @@ impl Node {
     }
 
     fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
-        let names = self.room.disk.list(Path::new(DIR)).expect("list").into_iter();
+        let names = self.fixture.disk.list(Path::new(DIR)).expect("list").into_iter();
         let paths = names.map(|entry| Path::new(DIR).join(entry.name));
         let read = |path: PathBuf| {
-            Some((path.clone(), read_small(&self.room.disk, &path).expect("read")?))
+            Some((path.clone(), read_small(&self.fixture.disk, &path).expect("read")?))
         };
         paths.chain([PathBuf::from("/data/durable-offsets")]).filter_map(read).collect()
     }
 
     /// Changes a file in place, as a bad disk does.
     fn alter(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
-        let mut bytes = read_small(&self.room.disk, path).expect("read").expect("exists");
+        let mut bytes = read_small(&self.fixture.disk, path).expect("read").expect("exists");
         change(&mut bytes);
-        let file = self.room.disk.open(path, OpenMode::Write).expect("open");
+        let file = self.fixture.disk.open(path, OpenMode::Write).expect("open");
         file.write_all_at(&bytes, 0).expect("write");
         file.set_len(bytes.len() as u64).expect("resize");
         file.sync_data().expect("sync");
@@ -115,7 +116,7 @@ impl Node {
         log.scrub_all().expect("scrub");
         assert_eq!(self.unreadable(log), unreadable);
         let mut reported: Vec<_> =
-            log.damage().iter().map(|damage| damage.from..damage.upto).collect();
+            log.corruption().iter().map(|corruption| corruption.from..corruption.upto).collect();
         reported.extend(quarantined(log).iter().map(|file| file.from..file.upto));
         for base in self.acked.keys() {
             let is_reported = reported.iter().any(|range| range.contains(base));
@@ -126,7 +127,7 @@ impl Node {
             );
         }
         log.accept_losses().expect("repair");
-        assert_eq!((log.damage(), self.unreadable(log)), (vec![], unreadable.clone()));
+        assert_eq!((log.corruption(), self.unreadable(log)), (vec![], unreadable.clone()));
         let served =
             read_all(log, Offset::ZERO).iter().filter(|batch| batch.record_count > 0).count();
         assert_eq!(served + unreadable.len(), self.acked.len(), "a reader gets past every loss");
@@ -182,13 +183,13 @@ fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
     let older = node.files();
     node.produce(&mut log, 20);
     log.checkpoint().expect("checkpoint");
-    node.room.hints.flushed_checkpoint = Some(log.recovery_point());
+    node.fixture.hints.flushed_checkpoint = Some(log.recovery_point());
     node.produce(&mut log, 28);
     let (shared, epochs, producers) =
         (Arc::clone(&log.dir.shared), log.epochs_with_records(), log.producers());
     let running = if moment == Moment::CleanStop {
-        node.room.hints.flushed_checkpoint = Some(log.close().expect("close"));
-        node.room.hints.clean_shutdown = true;
+        node.fixture.hints.flushed_checkpoint = Some(log.close().expect("close"));
+        node.fixture.hints.clean_shutdown = true;
         None
     } else {
         (moment == Moment::Running).then_some(log)
@@ -210,8 +211,8 @@ fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
             node.alter(&path, |bytes| *bytes = older.get(&path).cloned().unwrap_or_default())
         }
         Fault::Deletion => {
-            node.room.disk.remove_file(&path).expect("remove");
-            node.room.disk.sync_dir(path.parent().expect("a directory")).expect("sync");
+            node.fixture.disk.remove_file(&path).expect("remove");
+            node.fixture.disk.sync_dir(path.parent().expect("a directory")).expect("sync");
         }
     }
     let intact = node.intact();
@@ -220,16 +221,16 @@ fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
         node.check(&mut log, &intact);
     }
     if moment == Moment::KillDuringBoot {
-        node.room.disk.cut_power_at(node.room.disk.changes() + rng.below(45));
+        node.fixture.disk.cut_power_at(node.fixture.disk.changes() + rng.below(45));
         drop(node.try_open());
-        node.room.disk.crash(seed);
+        node.fixture.disk.crash(seed);
     }
-    let before = node.room.disk.changes();
+    let before = node.fixture.disk.changes();
     let mut log = node.try_open().unwrap_or_else(|error| {
         // Whether another topic id is a corrupt one is the node's decision, which removes the file.
         assert!(path.ends_with("partition.metadata"), "{error}");
-        assert_eq!(node.room.disk.changes(), before, "a refusal changes no file");
-        node.room.disk.remove_file(&path).expect("remove");
+        assert_eq!(node.fixture.disk.changes(), before, "a refusal changes no file");
+        node.fixture.disk.remove_file(&path).expect("remove");
         node.open()
     });
     if intact.len() == node.acked.len() {
@@ -303,13 +304,13 @@ fn a_power_loss_alone_needs_no_operator_and_reports_no_loss() {
             append_in(&mut log, plain(count), 1);
         }
         drop(log);
-        node.room.disk.crash(seed);
+        node.fixture.disk.crash(seed);
         let mut log = node.open();
         log.skip_missing_tail(LeaderEpoch(2)).expect("leads");
         let batches = read_all(&log, Offset::ZERO);
         assert!(batches[..10].iter().all(BatchHeader::has_producer));
         assert!(version == VERSIONS[0] || !batches.iter().any(is_filler), "a prefix remains");
-        assert_eq!(log.damage(), []);
+        assert_eq!(log.corruption(), []);
         assert!(quarantined(&log).iter().all(|file| file.reason <= Reason::Suspect));
     }
 }
@@ -325,9 +326,9 @@ fn a_loss_stays_known_wherever_recovery_or_repair_is_interrupted() {
             bytes.truncate(900);
         });
         let intact = node.intact();
-        node.room.disk.cut_power_at(node.room.disk.changes() + cut);
+        node.fixture.disk.cut_power_at(node.fixture.disk.changes() + cut);
         let finished = node.try_open().and_then(|mut log| log.accept_losses()).is_ok();
-        node.room.disk.crash(cut);
+        node.fixture.disk.crash(cut);
         node.check(&mut node.open(), &intact);
         if finished {
             break;
@@ -353,11 +354,11 @@ fn a_restart_after_a_failed_fsync_stores_what_it_finds_in_the_page_cache() {
         let node = killed(MetadataVersion::LATEST, 2);
         let mut log = node.open();
         append_in(&mut log, plain(2), 1);
-        node.room.disk.fail(OpKind::SyncData, ".log", 0, std::io::ErrorKind::Other);
+        node.fixture.disk.fail(OpKind::SyncData, ".log", 0, std::io::ErrorKind::Other);
         assert!(log.flush_now().is_err());
         drop(log);
         assert_eq!(node.open().flushed_offset(), Offset(6));
-        node.room.disk.crash(1);
+        node.fixture.disk.crash(1);
         node.open().log_end_offset()
     };
     assert_eq!(survivors(), Offset(6));
@@ -382,9 +383,9 @@ fn descriptor_exhaustion_at_any_step_is_temporary() {
     let exhausted = |step: Step, opens| {
         let node = killed(MetadataVersion::LATEST, 60);
         let mut log = node.open();
-        node.room.disk.limit_opens(Some(opens));
+        node.fixture.disk.limit_opens(Some(opens));
         step(&mut log);
-        node.room.disk.limit_opens(None);
+        node.fixture.disk.limit_opens(None);
         (node, log)
     };
     for (number, (step, may_reopen)) in steps.into_iter().enumerate() {
@@ -397,9 +398,9 @@ fn descriptor_exhaustion_at_any_step_is_temporary() {
             }
             assert!(step(&mut log) && roll(&mut log));
             let expected = bases(&log);
-            node.room.disk.crash(opens);
+            node.fixture.disk.crash(opens);
             let log = node.open();
-            assert_eq!((bases(&log), log.damage()), (expected, vec![]));
+            assert_eq!((bases(&log), log.corruption()), (expected, vec![]));
         }
     }
     assert!(Mutant::ShortageFailsLog.with(|| exhausted(roll, 0)).1.failure().is_some());
@@ -410,14 +411,15 @@ fn inspection_changes_nothing_and_predicts_the_repair() {
     let node = killed(MetadataVersion::LATEST, 40);
     node.alter(&first_segment(), |bytes| bytes[batch_bytes() + 70] ^= 1);
     let name = TopicPartition::parse("t-0").expect("valid");
-    let changes = node.room.disk.changes();
+    let changes = node.fixture.disk.changes();
     let logs =
-        OfflineLogs::new(Arc::new(node.room.disk.clone()), Path::new("/data")).expect("list");
-    let damage = Damage { from: Offset(2), upto: Offset(4), kind: DamageKind::Corrupt };
-    assert_eq!(logs.inspect(&name).expect("read").damage, [damage]);
-    assert_eq!(node.room.disk.changes(), changes);
-    logs.repair(&name, Arc::new(node.room.clock.clone())).expect("repair");
-    assert_eq!(logs.inspect(&name).expect("read").damage, []);
+        OfflineLogs::new(Arc::new(node.fixture.disk.clone()), Path::new("/data")).expect("list");
+    let corruption =
+        CorruptRange { from: Offset(2), upto: Offset(4), kind: CorruptionKind::Corrupt };
+    assert_eq!(logs.inspect(&name).expect("read").corruption, [corruption]);
+    assert_eq!(node.fixture.disk.changes(), changes);
+    logs.repair(&name, Arc::new(node.fixture.clock.clone())).expect("repair");
+    assert_eq!(logs.inspect(&name).expect("read").corruption, []);
     let log = node.open();
     assert_eq!(node.unreadable(&log), [Offset(2)]);
     let files: Vec<_> = quarantined(&log).iter().map(|file| (file.reason, file.bytes)).collect();
@@ -426,22 +428,22 @@ fn inspection_changes_nothing_and_predicts_the_repair() {
 
 #[test]
 fn a_full_quarantine_keeps_the_gravest_bytes_and_every_record_of_a_loss() {
-    let mut room = Room::new();
-    let mut shared = Shared::new(Arc::new(room.disk.clone()), Path::new("/data"));
+    let mut fixture = LogFixture::new();
+    let mut shared = Shared::new(Arc::new(fixture.disk.clone()), Path::new("/data"));
     Arc::get_mut(&mut shared).expect("unshared").quarantine.bytes_max = 100;
-    room.hints.shared = Some(shared);
-    let mut log = room.open();
+    fixture.hints.shared = Some(shared);
+    let mut log = fixture.open();
     append(&mut log, plain(20));
     for reason in [Reason::Torn, Reason::Committed, Reason::Committed, Reason::Divergent] {
         log.quarantine_from(Offset::ZERO, reason).expect("quarantine");
     }
     let files = quarantined(&log);
     let size = |file: &Quarantined| {
-        read_small(&room.disk, &file.path).expect("read").expect("exists").len()
+        read_small(&fixture.disk, &file.path).expect("read").expect("exists").len()
     };
     let sizes: Vec<_> = files.iter().map(|file| (file.reason, size(file))).collect();
     assert_eq!(sizes, [(Reason::Committed, 0), (Reason::Committed, 100), (Reason::Divergent, 0)]);
-    room.disk.remove_file(&files[0].path).expect("remove");
+    fixture.disk.remove_file(&files[0].path).expect("remove");
     assert_eq!(quarantined(&log), files[1..]);
 }
 
@@ -464,7 +466,7 @@ fn a_corrupt_abort_marker_never_makes_its_transaction_stable() {
         let log = node.open();
         assert_eq!(log.last_stable_offset(Offset(4)), Offset(0));
         log.close().expect("close");
-        node.room.hints.clean_shutdown = true;
+        node.fixture.hints.clean_shutdown = true;
     }
     let mut log = node.open();
     log.accept_losses().expect("given up");
@@ -523,7 +525,7 @@ fn transactions_keep_their_outcomes_once_a_corrupt_range_is_deleted() {
             {
                 node.alter(&path, |bytes| bytes[at + BatchHeader::SIZE + 2] ^= 1);
             } else if path.extension().is_some_and(|it| it == "snapshot") && dice.chance(50) {
-                node.room.disk.remove_file(&path).expect("removed");
+                node.fixture.disk.remove_file(&path).expect("removed");
             }
         }
         let mut log = node.open();
@@ -539,7 +541,7 @@ fn transactions_keep_their_outcomes_once_a_corrupt_range_is_deleted() {
             );
             assert_eq!(committed_offsets(&log), committed, "seed {seed}");
             log.close().expect("close");
-            node.room.hints.clean_shutdown = is_clean;
+            node.fixture.hints.clean_shutdown = is_clean;
             log = node.open();
         }
     }
@@ -619,7 +621,7 @@ fn a_log_whose_transaction_index_found_no_space_can_be_reopened() {
     let node = Node::new(MetadataVersion::LATEST);
     let mut log = node.open();
     append(&mut log, in_transaction(1, 0, "aborted"));
-    node.room.disk.fail(OpKind::Write, ".txnindex", 0, std::io::ErrorKind::StorageFull);
+    node.fixture.disk.fail(OpKind::Write, ".txnindex", 0, std::io::ErrorKind::StorageFull);
     let abort = marker(1, ControlKind::Abort);
     assert!(log.append_as_leader(abort, LeaderEpoch(0), Origin::Coordinator).is_err());
     assert!(log.dir.is_reopenable());

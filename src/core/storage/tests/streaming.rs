@@ -16,26 +16,27 @@ fn sized(bytes: usize, letter: &str) -> Bytes {
 }
 
 /// A log of one segment with batches of about these sizes, whose files are open.
-fn backlog(sizes: impl IntoIterator<Item = usize>) -> (Room, Log) {
+fn backlog(sizes: impl IntoIterator<Item = usize>) -> (LogFixture, Log) {
     spawn::keep_on_this_thread();
-    let mut room = Room::new();
+    let mut fixture = LogFixture::new();
     let sizes = Vec::from_iter(sizes);
     let segment_bytes = (sizes.iter().sum::<usize>() + 128 * KIB) as u32;
-    room.config = LogConfig { segment_bytes, message_bytes_max: 8 << 20, ..LogConfig::default() };
-    uncached(&mut room);
-    let mut log = room.open();
+    fixture.config =
+        LogConfig { segment_bytes, message_bytes_max: 8 << 20, ..LogConfig::default() };
+    uncached(&mut fixture);
+    let mut log = fixture.open();
     for bytes in sizes {
         append(&mut log, sized(bytes, "a"));
     }
     flush(&mut log);
     plan(&log, 0, 1).execute().expect("intact");
-    (room, log)
+    (fixture, log)
 }
 
-fn forty_batches() -> (Room, Log, Bytes) {
-    let (room, log) = backlog([16 * KIB; 40]);
+fn forty_batches() -> (LogFixture, Log, Bytes) {
+    let (fixture, log) = backlog([16 * KIB; 40]);
     let stored = plan(&log, 0, MIB).execute().expect("intact");
-    (room, log, stored)
+    (fixture, log, stored)
 }
 
 fn plan(log: &Log, from: i64, bytes_max: usize) -> ReadPlan {
@@ -81,7 +82,7 @@ fn a_stream_gives_what_a_whole_read_gives_without_waiting() {
     let sizes = [100, 5 * KIB, 20 * KIB, 300 * KIB];
     let sizes: Vec<_> =
         (0..700).map(|n| below(sizes[if n % 50 == 0 { 3 } else { n % 3 }])).collect();
-    let (_room, log) = backlog(sizes);
+    let (_fixture, log) = backlog(sizes);
     let cursors = Cursors::default();
     let end = log.log_end_offset().0;
     let mut readers = [0, 0];
@@ -109,11 +110,11 @@ fn a_stream_gives_what_a_whole_read_gives_without_waiting() {
 
 #[test]
 fn a_cursor_finds_its_place_without_the_index_but_not_after_a_truncation() {
-    let (room, mut log) = backlog([16 * KIB; 300]);
+    let (fixture, mut log) = backlog([16 * KIB; 300]);
     let cursors = Cursors::default();
     let next = plan(&log, 400, 200 * KIB).stream(&cursors).and_then(|outgoing| outgoing.next);
     let next = next.expect("streamed").0;
-    let index = room.disk.open(&log_file(0).with_extension("index"), OpenMode::Write);
+    let index = fixture.disk.open(&log_file(0).with_extension("index"), OpenMode::Write);
     index.expect("there").set_len(0).expect("emptied");
     assert!(plan(&log, next, 200 * KIB).stream(&Cursors::default()).is_none());
     let next = plan(&log, next, 200 * KIB).stream(&cursors).and_then(|outgoing| outgoing.next);
@@ -131,9 +132,10 @@ fn a_cursor_finds_its_place_without_the_index_but_not_after_a_truncation() {
 fn a_stream_pads_from_a_corrupt_batch_on_and_the_next_read_reports_it() {
     // The base offset, the length, the leader epoch, the format version and a value.
     for byte in [7, 9, 11, 15, 16, 500] {
-        let (room, log, stored) = forty_batches();
+        let (fixture, log, stored) = forty_batches();
         let outgoing = begin(&log);
-        let flip = || room.disk.flip_bit(&log_file(0), (stored.len() / 40 * 25 + byte) as u64, 0);
+        let flip =
+            || fixture.disk.flip_bit(&log_file(0), (stored.len() / 40 * 25 + byte) as u64, 0);
         flip();
         assert_eq!(right_batches(&sent(outgoing), &stored), Some(25), "byte {byte}");
         assert!(plan(&log, 0, MIB).stream(&Cursors::default()).is_none(), "it pads only once");
@@ -143,8 +145,8 @@ fn a_stream_pads_from_a_corrupt_batch_on_and_the_next_read_reports_it() {
         }
     }
 
-    let (room, log, stored) = forty_batches();
-    room.disk.flip_bit(&log_file(0), stored.len() as u64 / 2 + 500, 0);
+    let (fixture, log, stored) = forty_batches();
+    fixture.disk.flip_bit(&log_file(0), stored.len() as u64 / 2 + 500, 0);
     assert!(Mutant::StreamUnchecked.with(|| sent(begin(&log))) != stored);
     assert!(log.read(Offset(0), ALL, MIB, true).is_ok_and(|plan| plan.can_stream()), "unnoticed");
     assert!(
@@ -156,7 +158,7 @@ fn a_stream_pads_from_a_corrupt_batch_on_and_the_next_read_reports_it() {
 #[test]
 fn a_stream_never_continues_into_records_that_replace_truncated_ones() {
     let right_after_truncation = || {
-        let (_room, mut log, stored) = forty_batches();
+        let (_fixture, mut log, stored) = forty_batches();
         let outgoing = begin(&log);
         log.truncate_to(Offset(20)).expect("truncated");
         for _ in 10..40 {
@@ -172,7 +174,7 @@ fn a_stream_never_continues_into_records_that_replace_truncated_ones() {
 
 #[test]
 fn a_stream_keeps_no_deleted_segment_and_outlives_no_log() {
-    let (_room, mut log, stored) = forty_batches();
+    let (_fixture, mut log, stored) = forty_batches();
     let outgoing = begin(&log);
     let files = Arc::downgrade(&log.segments[0].files);
     append(&mut log, sized(200 * KIB, "b"));
@@ -181,7 +183,7 @@ fn a_stream_keeps_no_deleted_segment_and_outlives_no_log() {
     assert_eq!(files.strong_count(), 0);
     assert_eq!(right_batches(&sent(outgoing), &stored), Some(1));
 
-    let (_room, log, stored) = forty_batches();
+    let (_fixture, log, stored) = forty_batches();
     let outgoing = begin(&log);
     drop(log);
     assert_eq!(right_batches(&sent(outgoing), &stored), Some(1));
@@ -189,11 +191,11 @@ fn a_stream_keeps_no_deleted_segment_and_outlives_no_log() {
 
 #[test]
 fn appends_evicted_pages_and_huge_batches_do_not_end_a_stream() {
-    let (room, mut log) = backlog([16 * KIB, 200 * KIB, 3 * MIB, 16 * KIB, 200 * KIB, 16 * KIB]);
+    let (fixture, mut log) = backlog([16 * KIB, 200 * KIB, 3 * MIB, 16 * KIB, 200 * KIB, 16 * KIB]);
     let whole = plan(&log, 0, 8 * MIB);
     let outgoing = whole.stream(&Cursors::default()).expect("streamed");
     append(&mut log, plain(1));
-    let file = room.disk.open(&log_file(0), OpenMode::Read).expect("there");
+    let file = fixture.disk.open(&log_file(0), OpenMode::Read).expect("there");
     file.release_pages(100_000..101_000);
     assert!(sent(outgoing) == whole.execute().expect("intact"));
     assert!(plan(&log, 2, MIB).stream(&Cursors::default()).is_none(), "the first batch is evicted");
@@ -206,9 +208,9 @@ fn appends_evicted_pages_and_huge_batches_do_not_end_a_stream() {
 
 #[test]
 fn consumers_share_large_cached_batches_and_get_small_ones_joined() {
-    let mut room = Room::new();
-    room.config = LogConfig::default();
-    let mut log = room.open();
+    let mut fixture = LogFixture::new();
+    fixture.config = LogConfig::default();
+    let mut log = fixture.open();
     let appended = [100, 100, 8 * KIB, 8 * KIB, 100].map(|size| append(&mut log, sized(size, "a")));
     let cached = plan(&log, 0, MIB);
     assert_eq!(cached.shareable_upto(), Some(Offset(10)));

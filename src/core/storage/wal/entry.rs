@@ -48,7 +48,7 @@ impl FileId {
 
 /// Where an entry's batches belong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct EntryLocation {
     /// The offsets that the entry makes durable.
     pub(crate) from: Offset,
     pub(crate) upto: Offset,
@@ -59,7 +59,7 @@ pub(crate) struct Place {
     pub(crate) epoch: LeaderEpoch,
 }
 
-impl Place {
+impl EntryLocation {
     /// For an entry without batches.
     pub(super) const NONE: Self = Self {
         from: Offset::NONE,
@@ -75,7 +75,7 @@ impl Place {
 pub(crate) struct Entry {
     pub(crate) member: Arc<Member>,
     pub(super) generation: u64,
-    pub(super) place: Place,
+    pub(super) location: EntryLocation,
     pub(super) batches: Batches,
     /// Of its segment, including these.
     pub(super) unsynced_bytes: u64,
@@ -94,7 +94,7 @@ pub(super) struct Header<'a> {
     /// An entry cancels all of its log's entries of earlier generations.
     pub(super) generation: u64,
     pub(super) topic_id: TopicId,
-    pub(super) place: Place,
+    pub(super) location: EntryLocation,
     /// The log's directory.
     pub(super) name: &'a str,
 }
@@ -114,11 +114,11 @@ impl<'a> Header<'a> {
         }
         rest.put_u64_le(self.generation);
         rest.put_slice(&self.topic_id.0);
-        rest.put_i32_le(self.place.epoch.0);
-        for offset in [self.place.from, self.place.upto, self.place.segment] {
+        rest.put_i32_le(self.location.epoch.0);
+        for offset in [self.location.from, self.location.upto, self.location.segment] {
             rest.put_i64_le(offset.0);
         }
-        rest.put_u64_le(self.place.position);
+        rest.put_u64_le(self.location.position);
         rest.put_u8(self.name.len().try_into().expect("invariant: a file name fits 255 bytes"));
         let start = out.len();
         out.put_slice(&fixed);
@@ -139,9 +139,9 @@ impl<'a> Header<'a> {
         let topic_id = TopicId(rest.get_u128().to_be_bytes());
         let epoch = LeaderEpoch(rest.get_i32_le());
         let [from, upto, segment] = [(); 3].map(|()| Offset(rest.get_i64_le()));
-        let place = Place { from, upto, segment, position: rest.get_u64_le(), epoch };
+        let location = EntryLocation { from, upto, segment, position: rest.get_u64_le(), epoch };
         let name = std::str::from_utf8(&rest[1..]).ok()?;
-        Some(Self { number, synced, length, crc, generation, topic_id, place, name })
+        Some(Self { number, synced, length, crc, generation, topic_id, location, name })
     }
 }
 
@@ -159,7 +159,7 @@ mod tests {
             crc: 4,
             generation: 5,
             topic_id: TopicId(*b"0123456789abcdef"),
-            place: Place { from, upto, segment, position: 10, epoch: LeaderEpoch(6) },
+            location: EntryLocation { from, upto, segment, position: 10, epoch: LeaderEpoch(6) },
             name: "t-0",
         };
         let mut bytes = Vec::new();

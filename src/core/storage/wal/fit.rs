@@ -48,7 +48,8 @@ impl Target<'_> {
             }
             held += 1;
         }
-        let overruns = entries.last().zip(next).is_some_and(|(last, next)| last.place.upto > next);
+        let overruns =
+            entries.last().zip(next).is_some_and(|(last, next)| last.location.upto > next);
         let is_stale = held < entries.len()
             && (overruns || self.holds_other_batches(&entries[held..], durable)?);
         Ok(if is_stale { held } else { entries.len() })
@@ -68,17 +69,18 @@ impl Target<'_> {
         durable: Option<Durable>,
     ) -> io::Result<bool> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(false) };
-        let end = End::Unknown { flushed: Some(first.place.from), jumps: Jumps::Possible };
-        let mut walker = self.walk_to(first.place.position, end)?;
+        let end = End::Unknown { flushed: Some(first.location.from), jumps: Jumps::Possible };
+        let mut walker = self.walk_to(first.location.position, end)?;
         while let Some((position, header)) = walker.next_batch()?
             && position < last.in_segment().end
         {
             let bytes = position..position + header.total_bytes() as u64;
-            if bytes.end == first.place.position && cannot_precede(&header, first, durable) {
+            if bytes.end == first.location.position && cannot_precede(&header, first, durable) {
                 return Ok(true);
             }
             let from = entries.partition_point(|entry| entry.in_segment().end <= bytes.start);
-            let touched = entries[from..].iter().take_while(|one| one.place.position < bytes.end);
+            let touched =
+                entries[from..].iter().take_while(|one| one.location.position < bytes.end);
             for entry in touched.filter(|entry| entry.first_batch.is_some()) {
                 if self.would_replace(entry, &header, bytes.clone())? {
                     return Ok(true);
@@ -115,7 +117,7 @@ impl Target<'_> {
         let (mut stored, mut logged) = (vec![0; count], vec![0; count]);
         entry
             .file
-            .read_at(&mut logged, entry.bytes.start + (bytes.start - entry.place.position))?;
+            .read_at(&mut logged, entry.bytes.start + (bytes.start - entry.location.position))?;
         Ok(self.file.read_at(&mut stored, bytes.start)? < count || stored != logged)
     }
 
@@ -140,7 +142,7 @@ impl Target<'_> {
     /// The planted bug: only the first batch of each entry is compared.
     fn fitting_by_first_batches(&self, entries: &[Stored]) -> io::Result<usize> {
         for (index, entry) in entries.iter().enumerate() {
-            let position = entry.place.position;
+            let position = entry.location.position;
             let mut scanner = Scanner::new(self.file, position, self.length);
             if let (Some((crc, epoch)), Step::Batch { header }) =
                 (entry.first_batch, scanner.step()?)
@@ -159,7 +161,7 @@ impl Target<'_> {
 /// Whether the batch that ends where `entry` begins is of a later history. Its epoch counts only
 /// if `durable-offsets` confirms it, or one flipped bit would discard acknowledged entries.
 fn cannot_precede(batch: &BatchHeader, entry: &Stored, durable: Option<Durable>) -> bool {
-    let is_confirmed = durable.is_some_and(|durable| durable.last_epoch > entry.place.epoch);
-    batch.next_offset() > entry.place.from
-        || (is_confirmed && batch.leader_epoch > entry.place.epoch)
+    let is_confirmed = durable.is_some_and(|durable| durable.last_epoch > entry.location.epoch);
+    batch.next_offset() > entry.location.from
+        || (is_confirmed && batch.leader_epoch > entry.location.epoch)
 }

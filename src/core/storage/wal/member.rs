@@ -1,7 +1,7 @@
 //! One open log's part in the write-ahead log: which of its bytes are durable only there.
 
 use super::Wal;
-use super::entry::{Entry, Place};
+use super::entry::{Entry, EntryLocation};
 use crate::error::{Error, is_postponed};
 use crate::streams::Seat;
 use crate::tail::Batches;
@@ -82,25 +82,25 @@ impl Member {
         self.state.lock().unsynced.as_ref().map_or(0, |unsynced| unsynced.bytes.end)
     }
 
-    /// Makes an entry of `batches`, which were appended to `file` at `place`.
+    /// Makes an entry of `batches`, which were appended to `file` at `location`.
     pub(crate) fn entry(
         self: &Arc<Self>,
         file: Arc<dyn DiskFile>,
-        place: Place,
+        location: EntryLocation,
         batches: Batches,
     ) -> Option<Entry> {
         let mut state = self.state.lock();
         let generation = state.generation?;
         let earlier = state.unsynced.as_ref().map(|unsynced| (unsynced.from, unsynced.bytes.start));
-        let (from, start) = earlier.unwrap_or((place.from, place.position));
-        let end = place.position + batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
+        let (from, start) = earlier.unwrap_or((location.from, location.position));
+        let end = location.position + batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
         state.unsynced =
-            Some(Unsynced { file, generation, from, upto: place.upto, bytes: start..end });
+            Some(Unsynced { file, generation, from, upto: location.upto, bytes: start..end });
         state.has_entries = true;
         Some(Entry {
             member: Arc::clone(self),
             generation,
-            place,
+            location,
             batches,
             unsynced_bytes: end.saturating_sub(start),
         })

@@ -27,7 +27,7 @@ mod scan;
 mod writer;
 
 pub(super) use buffer::misalignment;
-pub(super) use entry::{Entry, Place};
+pub(super) use entry::{Entry, EntryLocation};
 pub(super) use member::Member;
 pub(super) use overlay::{Overlay, overlaid};
 pub(super) use scan::{Contents, describe, is_file};

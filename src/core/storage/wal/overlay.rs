@@ -45,11 +45,12 @@ impl View for Overlay {
         let stored = self.segment.as_ref().map_or(Ok(0), |file| file.read_at(buffer, position))?;
         buffer[stored..].fill(0);
         let first = self.entries.partition_point(|entry| end_of(entry) <= position);
-        for entry in self.entries[first..].iter().take_while(|entry| entry.place.position < end) {
-            let (from, upto) = (entry.place.position.max(position), end_of(entry).min(end));
+        for entry in self.entries[first..].iter().take_while(|entry| entry.location.position < end)
+        {
+            let (from, upto) = (entry.location.position.max(position), end_of(entry).min(end));
             if from < upto {
                 let part = &mut buffer[(from - position) as usize..(upto - position) as usize];
-                entry.file.read_at(part, entry.bytes.start + (from - entry.place.position))?;
+                entry.file.read_at(part, entry.bytes.start + (from - entry.location.position))?;
             }
         }
         Ok(buffer.len())

@@ -1,6 +1,6 @@
 //! Writes the previous run's entries to their segments. Repeating that changes nothing.
 
-use super::entry::Place;
+use super::entry::EntryLocation;
 use super::fit::Target;
 use super::scan::{Contents, Stored, Stream};
 use super::writer::{File, Live};
@@ -67,7 +67,7 @@ impl Stream {
             Err(error) if error.is_shortage() => return Err(error),
             _ => {}
         }
-        let (disk, base) = (&**disk, first.place.segment);
+        let (disk, base) = (&**disk, first.location.segment);
         let bases = Listing::read(disk, dir)?.bases;
         let next = bases.iter().copied().find(|other| *other > base);
         let segment = path_of(dir, base, FileKind::Log);
@@ -88,9 +88,10 @@ impl Stream {
             inspect(disk, dir, base, fit)?
         };
         // A segment that lacks bytes before the first entry may be an older, divergent version.
-        let fitting = if (1..first.place.position).contains(&length) { 0 } else { proven };
+        let fitting = if (1..first.location.position).contains(&length) { 0 } else { proven };
         let (accepted, rejected) = self.entries.split_at(fitting);
-        let flushed = self.entries[..proven].last().map(|last| (last.place.upto, last.place.epoch));
+        let flushed =
+            self.entries[..proven].last().map(|last| (last.location.upto, last.location.epoch));
         Ok(Some(Plan { segment, is_missing, accepted, rejected, flushed }))
     }
 
@@ -106,7 +107,7 @@ impl Stream {
         durable: Option<Durable>,
     ) -> Result<bool, Error> {
         let (Some(durable), Some(last)) = (durable, self.entries.last()) else { return Ok(false) };
-        let Place { segment: base, upto, .. } = last.place;
+        let EntryLocation { segment: base, upto, .. } = last.location;
         if upto <= durable.start || bases.iter().any(|other| (base..upto).contains(other)) {
             return Ok(false);
         }
@@ -189,13 +190,13 @@ impl Wal {
         if unreplayed.is_some() {
             return Ok(unreplayed);
         }
-        let Contents { files, mut streams, corruptions, has_damage } =
+        let Contents { files, mut streams, corruptions, has_invalid_bytes } =
             Contents::read(&*self.disk, &self.dir)?;
         if self.disk.exists(&self.dir).map_err(Error::io(&self.dir))? {
             // A killed process may have released a file without making that durable.
             self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
         }
-        if let Some(discards) = self.shared()?.discards().filter(|_| has_damage) {
+        if let Some(discards) = self.shared()?.discards().filter(|_| has_invalid_bytes) {
             // One write holds the entries of many logs.
             discards.record(None)?;
         }
@@ -231,7 +232,7 @@ impl Wal {
             self.recreate(&dir, stream, &plan.segment)?;
         }
         if let Some((first, last)) = plan.rejected.first().zip(plan.rejected.last()) {
-            let offsets = first.place.from..last.place.upto;
+            let offsets = first.location.from..last.location.upto;
             purlin_base::error!(
                 log = name,
                 from = %offsets.start,
@@ -247,7 +248,7 @@ impl Wal {
         let write = || {
             let segment = self.disk.open(&plan.segment, OpenMode::Write)?;
             for entry in plan.accepted.iter().filter(|entry| entry.first_batch.is_some()) {
-                copy_range(&*entry.file, entry.bytes.clone(), &*segment, entry.place.position)?;
+                copy_range(&*entry.file, entry.bytes.clone(), &*segment, entry.location.position)?;
             }
             if Mutant::WalReplayNotSynced.is_active() { Ok(()) } else { segment.sync_data() }
         };

@@ -1,6 +1,6 @@
 //! Reads the files of a write-ahead log, and tells a torn last write from corruption. Changes nothing.
 
-use super::entry::{FileId, HEADER_BYTES_MAX, Header, Place};
+use super::entry::{EntryLocation, FileId, HEADER_BYTES_MAX, Header};
 use crate::dump;
 use crate::error::Error;
 use crate::limits::SCAN_BUFFER_BYTES;
@@ -25,7 +25,7 @@ pub(super) struct Stored {
     pub(super) file: Arc<dyn DiskFile>,
     /// Where its batches are in that file.
     pub(super) bytes: Range<u64>,
-    pub(super) place: Place,
+    pub(super) location: EntryLocation,
     /// The checksum and leader epoch of its first batch; `None` if its batches are corrupt.
     pub(super) first_batch: Option<(u32, LeaderEpoch)>,
 }
@@ -33,7 +33,7 @@ pub(super) struct Stored {
 impl Stored {
     /// Where its batches belong in the segment.
     pub(super) fn in_segment(&self) -> Range<u64> {
-        self.place.position..self.place.position + (self.bytes.end - self.bytes.start)
+        self.location.position..self.location.position + (self.bytes.end - self.bytes.start)
     }
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Contents {
     pub(crate) streams: BTreeMap<String, Stream>,
     pub(crate) corruptions: Vec<Corruption>,
     /// Whether an entry is torn or corrupt.
-    pub(super) has_damage: bool,
+    pub(super) has_invalid_bytes: bool,
 }
 
 /// An entry whose header is intact.
@@ -107,7 +107,8 @@ impl Contents {
         let is_new = |bytes: &Range<u64>| !corrupt.iter().any(|one| one.contains(&bytes.start));
         let unreadable: Vec<_> = unreadable.into_iter().filter(is_new).collect();
         corrupt.extend(unreadable);
-        self.has_damage |= !corrupt.is_empty() || is_torn(&*tolerant, &found, length, id.salt)?;
+        self.has_invalid_bytes |=
+            !corrupt.is_empty() || is_torn(&*tolerant, &found, length, id.salt)?;
         for bytes in corrupt {
             let (path, file) = (path.to_owned(), Arc::clone(&tolerant));
             self.corruptions.push(Corruption { path, bytes, file });
@@ -131,7 +132,7 @@ impl Contents {
             return;
         }
         // A segment is synced before the next one gets an entry.
-        let is_same = |last: &Stored| last.place.segment == stored.place.segment;
+        let is_same = |last: &Stored| last.location.segment == stored.location.segment;
         if generation > stream.generation || !stream.entries.last().is_none_or(is_same) {
             stream.entries.clear();
         }
@@ -156,7 +157,7 @@ pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<
     let (found, synced) = entries(file, length, id.salt)?;
     let row = |entry: &Found| {
         let Found { name, generation, topic_id, stored, .. } = entry;
-        let Place { from, upto, segment, position, epoch } = stored.place;
+        let EntryLocation { from, upto, segment, position, epoch } = stored.location;
         let content = match stored.bytes.end - stored.bytes.start {
             0 => "cancels earlier generations".to_owned(),
             bytes => format!(
@@ -215,7 +216,7 @@ fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<
         at = start + 1;
         let head = source.bytes(start, HEADER_BYTES_MAX)?;
         let Some(header) = Header::decode(salt, head).filter(is_plausible) else { continue };
-        let Header { number, crc, generation, topic_id, place, .. } = header;
+        let Header { number, crc, generation, topic_id, location, .. } = header;
         let (name, from) = (header.name.to_owned(), start + header.bytes() as u64);
         let bytes = from..from + u64::from(header.length);
         synced = synced.max(header.synced);
@@ -225,7 +226,7 @@ fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<
         let first = BatchHeader::parse(batches).ok().filter(|_| is_intact);
         let first_batch = first.map(|first| (first.crc, first.leader_epoch));
         (at, last_end) = (bytes.end, bytes.end);
-        let stored = Stored { file: Arc::clone(file), bytes, place, first_batch };
+        let stored = Stored { file: Arc::clone(file), bytes, location, first_batch };
         found.push(Found {
             number,
             bytes: start..at,
@@ -243,7 +244,7 @@ fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<
 fn is_plausible(header: &Header<'_>) -> bool {
     u64::from(header.length) <= WAL_ENTRY_BYTES_MAX
         && header.generation < u64::MAX / 2
-        && header.place.position <= u64::from(u32::MAX)
+        && header.location.position <= u64::from(u32::MAX)
         && TopicPartition::parse(header.name).is_some()
 }
 

@@ -2,7 +2,7 @@
 
 use super::Wal;
 use super::buffer::{Buffer, misalignment};
-use super::entry::{Entry, FileId, Header, Place};
+use super::entry::{Entry, EntryLocation, FileId, Header};
 use super::member::Member;
 use crate::append::is_full;
 use crate::error::is_descriptor_shortage;
@@ -88,7 +88,7 @@ struct Item<'a> {
     name: &'a str,
     topic_id: TopicId,
     generation: u64,
-    place: Place,
+    location: EntryLocation,
     batches: &'a [Bytes],
 }
 
@@ -184,7 +184,7 @@ impl Wal {
             name: &entry.member.name,
             topic_id: entry.member.topic_id,
             generation: entry.generation,
-            place: entry.place,
+            location: entry.location,
             batches: &entry.batches,
         });
         self.write(writer, items)
@@ -198,8 +198,13 @@ impl Wal {
         let generation = live.member.as_ref().and_then(|member| member.generation());
         let generation = generation.unwrap_or_else(|| self.new_generation());
         self.open_current(&mut writer)?;
-        let item =
-            Item { name, topic_id: TopicId::ZERO, generation, place: Place::NONE, batches: &[] };
+        let item = Item {
+            name,
+            topic_id: TopicId::ZERO,
+            generation,
+            location: EntryLocation::NONE,
+            batches: &[],
+        };
         self.write(&mut writer, [item].into_iter())?;
         writer.live.remove(name);
         Ok(())
@@ -281,12 +286,12 @@ impl Current {
         let (start, synced, block) = (self.position, self.entries, block_bytes as usize);
         // A failed write leaves its bytes behind.
         buffer.consume(buffer.len());
-        for Item { name, topic_id, generation, place, batches } in items {
+        for Item { name, topic_id, generation, location, batches } in items {
             let length = batches.iter().map(Bytes::len).sum::<usize>();
             let length = length.try_into().expect("invariant: entries are small");
             let crc = checksum::of_parts(batches);
             let number = self.entries;
-            Header { number, synced, length, crc, generation, topic_id, place, name }
+            Header { number, synced, length, crc, generation, topic_id, location, name }
                 .encode(self.file.id.salt, buffer.end());
             batches.iter().for_each(|batch| buffer.end().extend_from_slice(batch));
             self.entries += 1;

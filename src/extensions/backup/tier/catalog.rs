@@ -210,7 +210,9 @@ impl Catalog {
             return Difference::Contents;
         };
         let [now, before] = [&*self, stored].map(|it| {
-            BTreeSet::of(positions(&it.groups, &it.share_groups).map(|(place, _)| place))
+            BTreeSet::of(
+                positions(&it.groups, &it.share_groups).map(|(group_partition, _)| group_partition),
+            )
         });
         let ids = stored.topic_ids();
         let is_saved = |&(_, topic, index): &(&str, &str, i32)| {

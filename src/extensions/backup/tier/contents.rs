@@ -8,7 +8,7 @@ use super::live::Live;
 use super::past::Past;
 use super::point::{Point, Replaying};
 use super::undo::{Missing, Undo};
-use crate::cut::THROTTLE_KEYS;
+use crate::capture::THROTTLE_KEYS;
 use crate::format::{Partition, Snapshot, Topic};
 use crate::key_bytes::KeyBytes;
 use crate::limits::LIVE_READ_ATTEMPTS;
@@ -319,11 +319,11 @@ impl<'a> Contents<'a> {
             .flat_map(|it| &it.topics)
             .filter(|it| it.1.facts.is_some())
             .collect_tree();
-        let places = self
+        let partitions = self
             .topics
             .iter()
             .flat_map(|(id, facts)| (0..facts.partitions).map(move |index| (*id, facts, index)));
-        let jobs = places.map(|(id, facts, index)| async move {
+        let jobs = partitions.map(|(id, facts, index)| async move {
             let key = (id, PartitionIndex(index));
             let source = self.source(key);
             let extent = match (snapshots.get(&id.to_string()), point) {

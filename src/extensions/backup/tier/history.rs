@@ -117,17 +117,17 @@ impl History {
         self.points.push(point);
         loop {
             // The point after an ending is the first to show it, and so is as important.
-            let costs = self.points.windows(2).zip(1..).map(|(pair, place)| {
+            let costs = self.points.windows(2).zip(1..).map(|(pair, index)| {
                 let (before, point) = (&pair[0], &pair[1]);
                 let gap_ms = point.until_ms.since(before.cut_ms).0;
                 let excess_ms = gap_ms - now.since(point.cut_ms).0 / GAPS_PER_AGE;
-                ((before.ends.max(point.ends), excess_ms), place)
+                ((before.ends.max(point.ends), excess_ms), index)
             });
             let is_full = self.points.len() > POINTS_MAX;
             let cheapest = costs.min().filter(|(cost, _)| is_full || *cost < (Ending::Nothing, 0));
-            let Some((_, place)) = cheapest else { return };
-            let dropped = self.points.remove(place);
-            let before = &mut self.points[place - 1];
+            let Some((_, index)) = cheapest else { return };
+            let dropped = self.points.remove(index);
+            let before = &mut self.points[index - 1];
             (before.until_ms, before.ends) = (dropped.until_ms, before.ends.max(dropped.ends));
         }
     }

@@ -161,7 +161,7 @@ impl Point {
 mod tests {
     use super::super::catalog::CatalogTopic;
     use super::*;
-    use purlin_base::types::point::Cut;
+    use purlin_base::types::point::OffsetSnapshot;
     use purlin_base::types::tier::TopicFacts;
     use purlin_base::types::{Offset, TimestampMs};
     use purlin_client_core::bulk::{Group, GroupOffset};
@@ -202,7 +202,9 @@ mod tests {
             };
             catalog.groups.push(Group { name, offsets: vec![row] });
         }
-        let cuts = TOPICS.into_iter().map(|it| (id(it), Cut { end, ..Cut::default() }));
+        let cuts = TOPICS
+            .into_iter()
+            .map(|it| (id(it), OffsetSnapshot { end, ..OffsetSnapshot::default() }));
         (Point::new(0, &catalog, cuts, |_| false), catalog)
     }
 

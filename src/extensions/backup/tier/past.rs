@@ -56,7 +56,7 @@ impl Past {
         let mut past = Self::default();
         let retired = Retired::list(&tier.store, &format!("{cluster}/retired")).await;
         for head in retired.map_err(|it| tier.failed(it))? {
-            past.retired.entry(head.place).or_default().push(head);
+            past.retired.entry(head.partition_id).or_default().push(head);
         }
         let Some(catalog) = catalog else { return Ok(past) };
         let reads = stream::iter(catalog.history.points()).map(|kept| async move {
@@ -149,9 +149,9 @@ impl Past {
         heads: &BTreeMap<Key, Head>,
     ) -> Result<BTreeMap<Key, Head>, purlin_remote::Error> {
         let last = self.retired.values().filter_map(|it| it.last());
-        let reads = last.filter(|it| !heads.contains_key(&it.place)).map(|it| async move {
+        let reads = last.filter(|it| !heads.contains_key(&it.partition_id)).map(|it| async move {
             Ok::<_, purlin_remote::Error>(
-                unless_lost(it.read(store).await)?.map(|head| (it.place, head)),
+                unless_lost(it.read(store).await)?.map(|head| (it.partition_id, head)),
             )
         });
         Ok(concurrently(reads).await?.into_iter().flatten().collect_tree())

@@ -43,8 +43,8 @@ impl<'a> Patchwork<'a> {
         self.gaps = around.iter().flat_map(|it| self.gaps_in(it)).collect();
         piece.clip(offsets);
         let start = |piece: &Blocks| piece.entries.first().map(|it| it.start);
-        let place = self.pieces.partition_point(|it| start(it) < start(&piece));
-        self.pieces.insert(place, piece);
+        let index = self.pieces.partition_point(|it| start(it) < start(&piece));
+        self.pieces.insert(index, piece);
     }
 
     /// A lost object leaves a gap, which another head or snapshot may fill.

@@ -5,7 +5,7 @@ use super::catalog::Catalog;
 use super::lag::Lag;
 use crate::format::Snapshot;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::point::{Cut, Saved};
+use purlin_base::types::point::{OffsetSnapshot, Saved};
 use purlin_base::types::restore::LINEAGE_CONFIG;
 use purlin_base::types::tier::TopicFacts;
 use purlin_base::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
@@ -72,7 +72,7 @@ impl Point {
     pub fn new(
         id: u64,
         catalog: &Catalog,
-        cuts: impl Iterator<Item = (TopicId, Cut)>,
+        cuts: impl Iterator<Item = (TopicId, OffsetSnapshot)>,
         has_snapshots: impl Fn(TopicId) -> bool,
     ) -> Self {
         let mut saved = BTreeMap::<_, Vec<_>>::new();
@@ -237,13 +237,13 @@ impl Point {
     ) -> BTreeMap<(TopicId, PartitionIndex), Offset> {
         let then: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect_tree();
         let (ids, mut all) = (catalog.topic_ids(), BTreeMap::new());
-        for (place @ (group, topic, index), latest) in
+        for (group_partition @ (group, topic, index), latest) in
             positions(&catalog.groups, &catalog.share_groups)
         {
             let Some(key) = ids.get(topic).map(|id| (*id, PartitionIndex(index))) else { continue };
             let Some(Saved { cut, .. }) = self.saved(key.0, key.1) else { continue };
             let offset = then
-                .get(&place)
+                .get(&group_partition)
                 .filter(|_| self.topics.contains_key(&key.0.to_string()))
                 .map_or(cut.start, |it| *it);
             // One that stays behind the log start is abandoned.
@@ -304,7 +304,7 @@ impl Point {
 }
 
 /// A group, a topic and a partition.
-type Place<'a> = (&'a str, &'a str, i32);
+type GroupPartition<'a> = (&'a str, &'a str, i32);
 
 /// Looks up the positions of a point, and notes those that it lacks.
 struct Rewind {
@@ -327,13 +327,13 @@ impl Rewind {
     /// The log start, and the row of that time if there was one. `None` if the topic is not saved.
     fn find<'a, Row: Copy>(
         &mut self,
-        rows: &BTreeMap<Place<'a>, Row>,
-        place: Place<'a>,
+        rows: &BTreeMap<GroupPartition<'a>, Row>,
+        group_partition: GroupPartition<'a>,
     ) -> Option<(Offset, Option<Row>)> {
-        let (group, topic, index) = place;
+        let (group, topic, index) = group_partition;
         let (partitions, is_known) = self.topics.get(topic)?;
         let offsets = partitions.get(index as usize)?;
-        let then = rows.get(&place).copied().filter(|_| *is_known);
+        let then = rows.get(&group_partition).copied().filter(|_| *is_known);
         if then.is_none() && !offsets.is_empty() {
             let topics = self.replaying.entry(group.to_owned()).or_default();
             topics.entry(topic.to_owned()).or_default().push(index);
@@ -355,7 +355,7 @@ fn by_name(topics: &BTreeMap<String, PointTopic>) -> BTreeMap<&str, &[Saved]> {
 pub(super) fn positions<'a>(
     groups: &'a [Group],
     shares: &'a [ShareGroup],
-) -> impl Iterator<Item = (Place<'a>, Offset)> {
+) -> impl Iterator<Item = (GroupPartition<'a>, Offset)> {
     let offsets = groups.iter().flat_map(|group| {
         group.offsets.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it.offset))
     });

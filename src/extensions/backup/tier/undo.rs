@@ -294,7 +294,7 @@ impl<'a> Timeline<'a> {
     async fn table(&mut self) -> Result<Extent, purlin_remote::Error> {
         let (base, meter) = (self.saved(self.before), self.undo.meter);
         let is_exact = self.before.is_some_and(|it| it.moment.cut_ms == self.undo.at);
-        let count = self.first_after().map_or(self.later.len(), |place| place + 1);
+        let count = self.first_after().map_or(self.later.len(), |index| index + 1);
         let window = &self.later[..if is_exact { 0 } else { count }];
         let all =
             Vec::from_iter(self.before.into_iter().chain(window).map(|it| self.saved(Some(it))));
@@ -356,8 +356,8 @@ impl<'a> Timeline<'a> {
         heads.sort_dyn_by_key(|it| it.pointer.manifest.generation);
         let is_truncated =
             |pair: &[Head]| pair[0].written > at && pair[1].pointer.end < pair[0].pointer.end;
-        if let Some(place) = heads.windows(2).position(is_truncated) {
-            heads.truncate(place + 1);
+        if let Some(index) = heads.windows(2).position(is_truncated) {
+            heads.truncate(index + 1);
             (self.is_forked, self.later) = (true, &[]);
         }
         Ok(heads)
@@ -394,7 +394,7 @@ impl<'a> Timeline<'a> {
             patchwork.add_snapshot(saved, start).await?;
         }
         // What a live topic has not uploaded is required only up to the time.
-        let after = self.first_after().map(|place| &self.later[place]);
+        let after = self.first_after().map(|later_index| &self.later[later_index]);
         let required = after.filter(|_| live.is_some()).or(self.later.last()).or(self.before);
         let required = self.saved(required).cut.end;
         self.lacks(end, Some(required), NOT_UPLOADED);

@@ -1,9 +1,9 @@
 //! Consumer groups and their lag.
 
 use super::{Call, Error, to_json, topics};
+use crate::fan_out::{self, Bounds, ByPartition};
 use crate::limits::console::GROUPS_PER_REQUEST;
 use crate::session::Session;
-use crate::survey::{self, Bounds, ByPartition};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use purlin_admin_api::lag::{Detail, GroupPosition};
@@ -32,7 +32,7 @@ pub(super) async fn listing(
     are_shared: bool,
 ) -> (Vec<GroupListing>, Vec<NodeId>) {
     let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
-    let lists = nodes.iter().map(|node| survey::promptly(session.admin.groups_of(*node)));
+    let lists = nodes.iter().map(|node| fan_out::promptly(session.admin.groups_of(*node)));
     let (mut groups, mut missing) = (BTreeMap::new(), snapshot.absent_group_coordinators());
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
         match list {
@@ -83,9 +83,9 @@ async fn committed(
     for (node, groups) in by_node {
         for groups in groups.chunks(GROUPS_PER_REQUEST) {
             let request = positions(groups);
-            calls.push(survey::promptly(async move {
+            calls.push(fan_out::promptly(async move {
                 let connection = session.cluster.broker(node).await?;
-                connection.call_within(&request, survey::NODE_WAIT, OFFSET_FETCH_BY_NAME).await
+                connection.call_within(&request, fan_out::NODE_WAIT, OFFSET_FETCH_BY_NAME).await
             }));
         }
     }
@@ -126,9 +126,10 @@ impl Progress {
         also: &[TopicPartition],
     ) -> Self {
         let committed = committed(call, session, groups).await;
-        let places = committed.values().flat_map(BTreeMap::keys).chain(also);
-        let places = places.map(|(topic, partition)| (topic.as_str(), *partition)).collect();
-        let bounds = survey::bounds(&session.cluster, snapshot, places).await;
+        let topic_partitions = committed.values().flat_map(BTreeMap::keys).chain(also);
+        let topic_partitions =
+            topic_partitions.map(|(topic, partition)| (topic.as_str(), *partition)).collect();
+        let bounds = fan_out::bounds(&session.cluster, snapshot, topic_partitions).await;
         Self { committed, bounds }
     }
 
@@ -138,9 +139,9 @@ impl Progress {
 
     fn total(&self, group: &str) -> GroupPosition {
         let offsets = self.committed.get(group).into_iter().flatten();
-        GroupPosition::total(
-            offsets.map(|(place, (at, detail))| self.bounds(place).position(*at, *detail)),
-        )
+        GroupPosition::total(offsets.map(|(topic_partition, (at, detail))| {
+            self.bounds(topic_partition).position(*at, *detail)
+        }))
     }
 
     fn summary(&self, group: &GroupListing, members: Option<usize>) -> Value {
@@ -202,8 +203,9 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
     }
     let mut committed = committed(call, &session, &groups).await;
     committed.values_mut().for_each(|offsets| offsets.retain(|(name, _), _| name == topic));
-    let places = committed.values().flat_map(BTreeMap::keys).map(|(_, number)| (topic, *number));
-    let bounds = survey::bounds(&session.cluster, &snapshot, places.collect()).await;
+    let topic_partitions =
+        committed.values().flat_map(BTreeMap::keys).map(|(_, number)| (topic, *number));
+    let bounds = fan_out::bounds(&session.cluster, &snapshot, topic_partitions.collect()).await;
     let progress = Progress { committed, bounds };
     let counts: Vec<_> =
         groups.iter().map(|one| member_count(&session, one, Some(topic))).collect();
@@ -227,7 +229,7 @@ pub(super) async fn member_count(
     if group.state.as_deref() == Some("Empty") {
         return Some(0);
     }
-    let members = survey::promptly(session.admin.describe_group(&group.group)).await?.members;
+    let members = fan_out::promptly(session.admin.describe_group(&group.group)).await?.members;
     let counts = |member: &&GroupMember| {
         topic.is_none_or(|topic| member.partitions.iter().any(|(name, _)| name == topic))
     };
@@ -249,33 +251,37 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     }
     let mut owners: BTreeMap<&TopicPartition, &GroupMember> = BTreeMap::new();
     for member in &info.members {
-        owners.extend(member.partitions.iter().map(|place| (place, member)));
+        owners.extend(member.partitions.iter().map(|topic_partition| (topic_partition, member)));
     }
-    let assigned: Vec<TopicPartition> = owners.keys().map(|place| (*place).clone()).collect();
+    let assigned: Vec<TopicPartition> =
+        owners.keys().map(|topic_partition| (*topic_partition).clone()).collect();
     let listed = [listed];
     let progress = Progress::of(call, &session, &snapshot, &listed, &assigned).await;
     let no_offsets = Offsets::new();
     let offsets = progress.committed.get(id).unwrap_or(&no_offsets);
-    let places: BTreeSet<&TopicPartition> = offsets.keys().chain(&assigned).collect_tree();
-    let mut places: Vec<&TopicPartition> = places.into_iter().collect();
-    let position = |place: &TopicPartition| {
-        let known =
-            offsets.get(place).map(|(at, detail)| progress.bounds(place).position(*at, *detail));
+    let topic_partitions: BTreeSet<&TopicPartition> =
+        offsets.keys().chain(&assigned).collect_tree();
+    let mut topic_partitions: Vec<&TopicPartition> = topic_partitions.into_iter().collect();
+    let position = |topic_partition: &TopicPartition| {
+        let known = offsets
+            .get(topic_partition)
+            .map(|(at, detail)| progress.bounds(topic_partition).position(*at, *detail));
         known.unwrap_or_default()
     };
     if by_lag {
-        places.sort_by_cached_key(|place| Reverse(position(place).lag));
+        topic_partitions
+            .sort_by_cached_key(|topic_partition| Reverse(position(topic_partition).lag));
     }
-    let partitions = params.page(places)?.map(|place| {
+    let partitions = params.page(topic_partitions)?.map(|topic_partition| {
         json!({
-            "topic": place.0,
-            "partition": place.1,
-            "committed": offsets.get(place).map(|(at, _)| at.0),
-            "end_offset": progress.bounds(place).end,
-            "lag": position(place).lag,
-            "age_ms": position(place).age_ms,
-            "deleted_unread": position(place).deleted_unread,
-            "member": owners.get(place).map(|member| &member.id),
+            "topic": topic_partition.0,
+            "partition": topic_partition.1,
+            "committed": offsets.get(topic_partition).map(|(at, _)| at.0),
+            "end_offset": progress.bounds(topic_partition).end,
+            "lag": position(topic_partition).lag,
+            "age_ms": position(topic_partition).age_ms,
+            "deleted_unread": position(topic_partition).deleted_unread,
+            "member": owners.get(topic_partition).map(|member| &member.id),
         })
     });
     let tasks = purlin_client_core::admin::streams::tasks(&session.admin, &info).await?;

@@ -19,7 +19,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     call.params(&[])?;
     call.may.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
     match async { call.session().await?.facts().await }.await {
-        Ok(facts) => of_cluster(&health::judge(&facts)),
+        Ok(facts) => of_cluster(&health::evaluate(&facts)),
         Err(Error::Unavailable(cause)) => of_this_node(call, cause).await,
         Err(error) => Err(error),
     }

@@ -1,8 +1,8 @@
 //! Nodes, the metadata quorum, and where the replicas are.
 
 use super::{Call, Error, to_json, topics};
+use crate::fan_out::{self, Disks};
 use crate::session::Session;
-use crate::survey::{self, Disks};
 use futures::future::join_all;
 use purlin_admin_api::findings::READ_ONLY;
 use purlin_admin_api::health::is_ready;
@@ -42,7 +42,7 @@ async fn configs(
         return Vec::new();
     }
     let resource = admin::Resource::Broker(Some(id));
-    survey::promptly(session.admin.describe_configs(&resource, false)).await.unwrap_or_default()
+    fan_out::promptly(session.admin.describe_configs(&resource, false)).await.unwrap_or_default()
 }
 
 /// The brokers withhold the values of secrets.

@@ -1,8 +1,8 @@
 //! Subjects, their versions, and the differences between those.
 
 use super::{Call, Error, to_json};
+use crate::fan_out::NODE_WAIT;
 use crate::limits::console::PAGE_ROWS_MAX;
-use crate::survey::NODE_WAIT;
 use futures::future::join_all;
 use purlin_base::env::spawn;
 use purlin_records::schema_client::{self as schemas, Registry, Selector};

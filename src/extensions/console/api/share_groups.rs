@@ -3,7 +3,7 @@
 //! No Kafka API has these figures, so they come from the leaders over the rpc port.
 
 use super::{Call, Error, groups, to_json};
-use crate::survey;
+use crate::fan_out;
 use futures::future::join_all;
 use purlin_admin_api::queues::{ClusterQueues, QueueFigures};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
@@ -108,7 +108,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let listed = groups::find(listed, &missing, id)?;
     let info = session.admin.describe_share_group(id).await?;
     let configs = match call.may.allows(Operation::DescribeConfigs, Resource::group(id)) {
-        true => survey::promptly(session.admin.describe_group_configs(id)).await,
+        true => fan_out::promptly(session.admin.describe_group_configs(id)).await,
         false => None,
     };
     let configs = configs.map(|all| {

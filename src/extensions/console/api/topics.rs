@@ -1,8 +1,8 @@
 //! Topics, their partitions and their configs.
 
 use super::{Call, Error, to_json};
+use crate::fan_out::{self, Bounds, ByPartition, Disks};
 use crate::session::Session;
-use crate::survey::{self, Bounds, ByPartition, Disks};
 use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::ordered::SortDyn as _;
 use purlin_client_core::admin::assessment::Assessor;
@@ -79,14 +79,15 @@ impl<'a> Summary<'a> {
         }
     }
 
-    fn places(&self) -> impl Iterator<Item = (&'a str, i32)> + use<'a> {
+    fn topic_partitions(&self) -> impl Iterator<Item = (&'a str, i32)> + use<'a> {
         let name = self.name;
         (0..).take(self.partitions).map(move |number| (name, number))
     }
 
     /// Totals stay unknown unless every partition has responded.
     fn count(&mut self, bounds: &ByPartition<Bounds>) {
-        let all = || self.places().map(|(topic, number)| bounds.get(topic, number).copied());
+        let all =
+            || self.topic_partitions().map(|(topic, number)| bounds.get(topic, number).copied());
         let (records, ends) = (all().map(|one| one?.len()).sum(), all().map(|one| one?.end).sum());
         (self.records, self.end_offset_sum) = (records, ends);
     }
@@ -126,8 +127,8 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         _ => {}
     }
     let mut page = params.page(all)?;
-    let places = page.items.iter().flat_map(Summary::places).collect();
-    let bounds = survey::bounds(&session.cluster, snapshot, places).await;
+    let topic_partitions = page.items.iter().flat_map(Summary::topic_partitions).collect();
+    let bounds = fan_out::bounds(&session.cluster, snapshot, topic_partitions).await;
     page.items.iter_mut().for_each(|topic| topic.count(&bounds));
     to_json(&json!({ "topics": page }))
 }
@@ -156,7 +157,8 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     };
     let replication = moves.replication(&topic);
     let mut summary = Summary::of(&topic, &replication, &disks);
-    let bounds = survey::bounds(&session.cluster, &snapshot, summary.places().collect()).await;
+    let bounds =
+        fan_out::bounds(&session.cluster, &snapshot, summary.topic_partitions().collect()).await;
     summary.count(&bounds);
     let mut all: Vec<(i32, &PartitionInfo)> = (0..).zip(&topic.partitions).collect();
     let state = |number: i32, one: &PartitionInfo| State::of(one, &replication[number as usize]);

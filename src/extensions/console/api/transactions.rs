@@ -1,7 +1,7 @@
 //! Transactional ids, and transactions that no coordinator tracks.
 
 use super::{Call, Error, to_json};
-use crate::survey;
+use crate::fan_out;
 use futures::future::join_all;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::Str;
@@ -27,7 +27,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
     let request = ListTransactionsRequest { duration_filter: -1, ..Default::default() };
     let lists =
-        nodes.iter().map(|node| survey::promptly(session.admin.transactions_of(*node, &request)));
+        nodes.iter().map(|node| fan_out::promptly(session.admin.transactions_of(*node, &request)));
     let mut by_id = BTreeMap::new();
     let mut missing = snapshot.absent_transaction_coordinators();
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
@@ -52,8 +52,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         let request = requests.entry(one.coordinator).or_default();
         request.transactional_ids.push(Str::from(one.transactional_id.as_str()));
     }
-    let calls =
-        requests.iter().map(|(node, request)| survey::ask(&session.cluster, *node, request));
+    let calls = requests
+        .iter()
+        .map(|(node, request)| fan_out::send_request(&session.cluster, *node, request));
     let responses = join_all(calls).await;
     let states = responses.iter().flatten().flat_map(|response| &response.transaction_states);
     let states: BTreeMap<&str, &TransactionState> = states

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::schema_client::{self, Registry};
 use purlin_records::typed::{Decoder, Part};
-use purlin_schema::{Allowance, Dialect, Schema, SchemaId, Source};
+use purlin_schema::{Dialect, Schema, SchemaId, Source, WorkBudget};
 use serde_json::value::RawValue;
 
 pub(super) fn dialect(host: &dyn Host) -> Dialect {
@@ -112,7 +112,7 @@ fn write_json(json: &[u8], dialect: Dialect, out: &mut Vec<u8>) {
     let printed = match dialect {
         Dialect::Confluent => str::from_utf8(json)
             .ok()
-            .and_then(|text| dialect.json(text, &Allowance::unlimited()).ok()),
+            .and_then(|text| dialect.json(text, &WorkBudget::unlimited()).ok()),
         Dialect::Native => None,
     };
     out.extend_from_slice(printed.as_deref().unwrap_or(json));
@@ -176,15 +176,15 @@ impl Encoder {
         &self,
         json: &str,
         dialect: Dialect,
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Option<Bytes>, String> {
         let bytes = match self {
             _ if json == "null" => return Ok(None),
             Self::Binary => binary(json)?,
             Self::Text => serde_json::from_str::<String>(json).or(Err("expected a string"))?.into(),
-            Self::Json => dialect.json(json, allowance).map_err(|error| error.to_string())?,
+            Self::Json => dialect.json(json, budget).map_err(|error| error.to_string())?,
             Self::Schema { id, schema } => schema
-                .encode_standard(*id, json, dialect, allowance)
+                .encode_standard(*id, json, dialect, budget)
                 .map_err(|error| error.to_string())?,
         };
         Ok(Some(bytes.into()))

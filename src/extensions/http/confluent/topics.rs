@@ -1,7 +1,7 @@
 //! The topics, partitions and brokers of v2.
 
 use super::{MEDIA_TYPE, json};
-use crate::read::{find_places, find_topic};
+use crate::read::{find_positions, find_topic};
 use crate::response::{push_array, render, with_partitions};
 use crate::{Call, Error, Response, respond};
 use axum::http::StatusCode;
@@ -34,7 +34,7 @@ pub(crate) async fn list(call: Call) -> Result<Response, Error> {
     _ = timeout(CATCH_UP_MAX, call.host().catch_up()).await;
     let session = call.session().await?;
     // Not through the session's cache, which would keep all topics for each caller.
-    let response = session.cluster.ask_any(&requests::metadata(None, false)).boxed().await?;
+    let response = session.cluster.call_any(&requests::metadata(None, false)).boxed().await?;
     listing(move || {
         let topics = response.topics.iter().filter(|topic| !topic.is_internal);
         let mut names: Vec<&str> = topics.filter_map(|topic| topic.name.as_deref()).collect();
@@ -80,8 +80,9 @@ pub(crate) async fn offsets(call: Call) -> Result<Response, Error> {
     let mut body = json!({});
     for (name, start) in [("beginning_offset", StartAt::Earliest), ("end_offset", StartAt::Latest)]
     {
-        let places = find_places(&session, &call.name(0).into(), id, &one, start).await?;
-        body[name] = places.first().map(|place| place.at.offset.0).into();
+        let read_positions =
+            find_positions(&session, &call.name(0).into(), id, &one, start).await?;
+        body[name] = read_positions.first().map(|read_position| read_position.at.offset.0).into();
     }
     Ok(json(&body))
 }

@@ -139,7 +139,7 @@ impl Link {
     ) -> Vec<Result<Stored, Failure>> {
         let batches = batches.into_iter().map(|bytes| Batch {
             bytes,
-            verdict: None,
+            outcome: None,
             open_attempts: 0,
             full_for: None,
         });
@@ -151,7 +151,7 @@ impl Link {
                 || Err(ended.clone().expect_err("invariant: success leaves no batch open"));
             let may_be_stored = batch.open_attempts > 0;
             let failure = |cause| Failure { cause, may_be_stored, full_for: batch.full_for };
-            batch.verdict.unwrap_or_else(given_up).map_err(failure)
+            batch.outcome.unwrap_or_else(given_up).map_err(failure)
         });
         results.collect()
     }
@@ -196,7 +196,7 @@ impl Link {
 struct Batch {
     bytes: Bytes,
     /// `None` while another attempt may help.
-    verdict: Option<Result<Stored, ClientError>>,
+    outcome: Option<Result<Stored, ClientError>>,
     /// The attempts that may have stored it.
     open_attempts: u32,
     full_for: Option<Duration>,
@@ -226,7 +226,7 @@ impl Exchange<'_> {
     /// Begins an attempt at the batches without a verdict.
     fn request(&mut self) -> ProduceRequest {
         let mut topic = TopicProduceData { topic_id: self.link.topic.id, ..Default::default() };
-        for batch in self.batches.iter_mut().filter(|batch| batch.verdict.is_none()) {
+        for batch in self.batches.iter_mut().filter(|batch| batch.outcome.is_none()) {
             batch.open_attempts += 1;
             topic.partition_data.push(PartitionProduceData {
                 index: PartitionIndex(self.partition),
@@ -265,26 +265,26 @@ impl Exchange<'_> {
         }
         let mut rows = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let mut result = Ok(());
-        for batch in self.batches.iter_mut().filter(|batch| batch.verdict.is_none()) {
+        for batch in self.batches.iter_mut().filter(|batch| batch.outcome.is_none()) {
             let missing = || link.refusal(self.partition, ErrorCode::UnknownServerError, None);
             let row = rows.next().ok_or_else(missing)?;
             batch.open_attempts -= u32::from(!may_follow_append(row));
             let is_full = row.error_code == ErrorCode::ThrottlingQuotaExceeded;
-            batch.full_for = is_full.then(|| time_until_room(&link.topic, row));
-            match verdict(link, row) {
+            batch.full_for = is_full.then(|| time_until_capacity(&link.topic, row));
+            match outcome(link, row) {
                 Err(cause) if cause.is_retriable() && !is_full => {
                     let named = row.current_leader.leader_id;
                     self.hint = Some(named).filter(|it| ![NodeId::NONE, leader].contains(it));
                     result = Err(cause);
                 }
-                verdict => batch.verdict = Some(verdict),
+                outcome => batch.outcome = Some(outcome),
             }
         }
         result
     }
 }
 
-fn verdict(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, ClientError> {
+fn outcome(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, ClientError> {
     if row.error_code == ErrorCode::None {
         let append_time = Some(TimestampMs(row.log_append_time_ms)).filter(|time| time.0 >= 0);
         let earlier_count = row.unknown_tagged_fields.count(KEY_RECORDS_TAG);
@@ -295,7 +295,7 @@ fn verdict(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, Client
 }
 
 /// For a partition that has too many idempotency keys.
-fn time_until_room(topic: &TopicRules, row: &PartitionProduceResponse) -> Duration {
+fn time_until_capacity(topic: &TopicRules, row: &PartitionProduceResponse) -> Duration {
     let age_ms = row.unknown_tagged_fields.count(KEY_AGE_TAG).unwrap_or(0) as u64;
     Duration::from_millis(topic.key_lifetime_ms.unsigned_abs().saturating_sub(age_ms))
         + KEY_EXPIRY_SLACK

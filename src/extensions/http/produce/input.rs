@@ -12,7 +12,7 @@ use purlin_base::types::retention::RetentionTime;
 use purlin_client_core::ProducerRecord;
 use purlin_records::typed::Encoders;
 use purlin_records::{json_record, time};
-use purlin_schema::Allowance;
+use purlin_schema::WorkBudget;
 use serde::de::IgnoredAny;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,10 +131,10 @@ impl Shape {
         let copied_bytes = if self.is_json() { body.len() } else { 0 };
         let bytes = copied_bytes + count * Records::weight(&self.template);
         records.reserve(target.memory(), count, bytes).await?;
-        let mut parse = |allowance: &Allowance<'_>| {
+        let mut parse = |budget: &WorkBudget<'_>| {
             records.clear();
             self.pieces(body).try_for_each(|(line, piece)| {
-                let record = self.parse(body.slice_ref(piece), allowance);
+                let record = self.parse(body.slice_ref(piece), budget);
                 records.push(record.map_err(|cause| self.at(line, Error::bad_request(cause)))?)
             })
         };
@@ -166,12 +166,12 @@ impl Shape {
         (1..).zip(pieces).filter(move |(_, piece)| is_whole || !is_json || !piece.is_empty())
     }
 
-    fn parse(&self, piece: Bytes, allowance: &Allowance<'_>) -> Result<ProducerRecord, String> {
+    fn parse(&self, piece: Bytes, budget: &WorkBudget<'_>) -> Result<ProducerRecord, String> {
         let mut record = match self.input {
             Input::JsonLines | Input::JsonArray => self.parse_json(&piece)?,
             Input::Value | Input::Lines => self.record(piece),
         };
-        self.encoders.apply(&mut record, None, allowance)?;
+        self.encoders.apply(&mut record, None, budget)?;
         Ok(record)
     }
 

@@ -14,12 +14,12 @@ mod exchange;
 mod headers;
 mod input;
 mod key;
-mod lanes;
 mod plan;
 mod producers;
 mod records;
 mod target;
 mod topics;
+mod write_queues;
 
 pub(crate) use key::Key;
 pub(crate) use records::Records;
@@ -72,16 +72,16 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         plan::refuse_expired(target.rules(), records.list(), now)
             .map_err(|fault| shape.locate(&body, fault))?;
     }
-    let payment = records.payment();
+    let reservation = records.reservation();
     let outcomes = target.write(records, key).await.map_err(|fault| shape.locate(&body, fault))?;
     let mut text = offsets(&outcomes);
     let Some(error) = Outcome::worst(&outcomes) else {
         text.push_str("}\n");
-        return Ok(json(payment.attach(text)));
+        return Ok(json(reservation.attach(text)));
     };
     // As text, because a tree of the offsets would take many times their memory.
     let _ = writeln!(text, r#","error":{}}}"#, error.to_json());
-    Ok(error.clone().into_response().map(|_| payment.attach(text).into()))
+    Ok(error.clone().into_response().map(|_| reservation.attach(text).into()))
 }
 
 /// An open JSON object with one entry for each record.

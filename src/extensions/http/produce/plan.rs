@@ -146,23 +146,23 @@ pub(super) fn divide(
     count: usize,
     keyless: i32,
 ) -> Vec<Part> {
-    let place = |record: &ProducerRecord| {
+    let partition_of = |record: &ProducerRecord| {
         let by_key = || Partitioner::Murmur2.by_key(record.key.as_deref(), count);
         record.partition.unwrap_or_else(|| by_key().map_or(keyless, |index| index.0))
     };
-    let mut places: Vec<(i32, usize)> = records.iter().map(place).zip(0..).collect();
-    places.sort_unstable();
-    pack(topic, records, places)
+    let mut assignments: Vec<(i32, usize)> = records.iter().map(partition_of).zip(0..).collect();
+    assignments.sort_unstable();
+    pack(topic, records, assignments)
 }
 
 /// Fills batches with the records at these partitions and indexes, in that order.
 pub(super) fn pack(
     topic: &TopicRules,
     records: &[ProducerRecord],
-    places: impl IntoIterator<Item = (i32, usize)>,
+    assignments: impl IntoIterator<Item = (i32, usize)>,
 ) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
-    for (partition, index) in places {
+    for (partition, index) in assignments {
         let bytes = records[index].bytes_max();
         match parts.last_mut() {
             Some(last) if last.partition == partition && last.bytes + bytes <= capacity(topic) => {

@@ -28,15 +28,15 @@ struct Idle {
 }
 
 impl Idle {
-    fn take(&mut self, place: (TopicId, i32)) -> Option<Stamp> {
-        self.by_partition.get_mut(&place)?.pop().inspect(|_| self.count -= 1)
+    fn take(&mut self, partition_id: (TopicId, i32)) -> Option<Stamp> {
+        self.by_partition.get_mut(&partition_id)?.pop().inspect(|_| self.count -= 1)
     }
 
-    fn put(&mut self, place: (TopicId, i32), next: Stamp) {
+    fn put(&mut self, partition_id: (TopicId, i32), next: Stamp) {
         if self.count.max(self.by_partition.len()) >= IDLE_MAX {
             *self = Self::default();
         }
-        self.by_partition.entry(place).or_default().push(next);
+        self.by_partition.entry(partition_id).or_default().push(next);
         self.count += 1;
     }
 }
@@ -50,8 +50,8 @@ impl Producers {
         build: &(dyn Fn(Stamp) -> (i32, Bytes) + Sync),
         deadline: Instant,
     ) -> Result<Stored, Failure> {
-        let place = (link.topic.id, partition);
-        let mut idle = self.0.lock().take(place);
+        let partition_id = (link.topic.id, partition);
+        let mut idle = self.0.lock().take(partition_id);
         loop {
             let stamp = match idle {
                 Some(stamp) => stamp,
@@ -63,12 +63,12 @@ impl Producers {
                 Ok(_) => self
                     .0
                     .lock()
-                    .put(place, Stamp { sequence: stamp.sequence.plus(count), ..stamp }),
+                    .put(partition_id, Stamp { sequence: stamp.sequence.plus(count), ..stamp }),
                 // A log that had this batch would have recognised it.
                 Err(failure) if is_outdated(failure) && idle.take().is_some() => continue,
                 // The next batch would pass for a retry of this one.
                 Err(failure) if failure.may_be_stored => {}
-                Err(_) => self.0.lock().put(place, stamp),
+                Err(_) => self.0.lock().put(partition_id, stamp),
             }
             return result;
         }
@@ -88,7 +88,7 @@ async fn allocate(link: &Link, partition: i32, deadline: Instant) -> Result<Stam
     let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
     let refusal = |code| link.refusal(partition, code, Some("the cluster gave no producer id"));
     let attempt = || async {
-        let given = link.session.cluster.ask_any(&request).await?;
+        let given = link.session.cluster.call_any(&request).await?;
         match given.error_code {
             ErrorCode::None => Ok(Stamp {
                 id: given.producer_id,

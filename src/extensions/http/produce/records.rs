@@ -13,21 +13,21 @@ const WEIGHT_MAX: usize = 24 * 1024 * 1024;
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
 /// Less is covered by what a connection is charged.
-const UNPAID_BYTES_MAX: usize = 8 * 1024;
+const UNRESERVED_BYTES_MAX: usize = 8 * 1024;
 
 pub(crate) struct Records {
     list: Vec<ProducerRecord>,
     weight: usize,
     /// Holds the body's part of the budget, also after the client has gone.
     _body: Bytes,
-    payment: Payment,
+    reservation: RecordsReservation,
 }
 
 /// The budget for parsed records, which then passes to their response.
 #[derive(Clone, Default)]
-pub(crate) struct Payment(Option<Arc<Lease>>);
+pub(crate) struct RecordsReservation(Option<Arc<Lease>>);
 
-impl Payment {
+impl RecordsReservation {
     pub(crate) fn attach(self, response: String) -> Bytes {
         let Some(mut lease) = self.0.and_then(Arc::into_inner) else { return response.into() };
         lease.shrink_to(response.len());
@@ -42,7 +42,12 @@ impl Records {
     pub(crate) const HEADERS_BYTES_MAX: usize = 128 * 1024;
 
     pub(crate) fn new(body: Bytes) -> Self {
-        Self { list: Vec::new(), weight: 0, _body: body, payment: Payment::default() }
+        Self {
+            list: Vec::new(),
+            weight: 0,
+            _body: body,
+            reservation: RecordsReservation::default(),
+        }
     }
 
     /// About the memory that a record points to.
@@ -64,9 +69,9 @@ impl Records {
             )));
         }
         let bytes = bytes.min(WEIGHT_MAX) + count * RECORD_OVERHEAD_BYTES;
-        if bytes > UNPAID_BYTES_MAX {
+        if bytes > UNRESERVED_BYTES_MAX {
             // From another pool than the body's, so that no two requests wait for each other.
-            self.payment = Payment(Some(Arc::new(memory.for_records(bytes).await?)));
+            self.reservation = RecordsReservation(Some(Arc::new(memory.for_records(bytes).await?)));
         }
         self.list.reserve_exact(count);
         Ok(())
@@ -88,8 +93,8 @@ impl Records {
         self.weight = 0;
     }
 
-    pub(crate) fn payment(&self) -> Payment {
-        self.payment.clone()
+    pub(crate) fn reservation(&self) -> RecordsReservation {
+        self.reservation.clone()
     }
 
     pub(super) fn list(&self) -> &[ProducerRecord] {

@@ -1,8 +1,8 @@
 //! The steps of one write: authorise, check, place, send, and account for every record.
 
 use super::exchange::{Failure, Link, Stored, Throttle};
-use super::lanes::{Lanes, Write};
 use super::plan::{self, Part};
+use super::write_queues::{Write, WriteQueues};
 use super::{Fault, Key, Records, TopicRules, Topics, key};
 use crate::{Caller, Error, Memory};
 use futures::future::join_all;
@@ -10,7 +10,7 @@ use purlin_base::env::usage;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::{Error as ClientError, ProducerRecord};
-use purlin_schema::{Allowance, Exceeded};
+use purlin_schema::{Exceeded, WorkBudget};
 use purlin_security::access::{Operation, Resource};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -133,21 +133,21 @@ impl Target {
         &self,
         has_schema: bool,
         bytes: usize,
-        work: &mut (dyn FnMut(&Allowance<'_>) -> Result<(), Error> + Send),
+        work: &mut (dyn FnMut(&WorkBudget<'_>) -> Result<(), Error> + Send),
     ) -> Result<(), Error> {
         if !has_schema && bytes <= INLINE_BYTES_MAX {
-            return work(&Allowance::unlimited());
+            return work(&WorkBudget::unlimited());
         }
         let mut result = Ok(());
         let mut run = |bytes_max| {
             let end = usage::thread_time() + COMPUTE_TIME_MAX;
             let is_late = || usage::thread_time() > end;
-            let allowance = Allowance::new(bytes_max, &is_late);
-            result = work(&allowance).map_err(|error| match allowance.exceeded() {
+            let budget = WorkBudget::new(bytes_max, &is_late);
+            result = work(&budget).map_err(|error| match budget.exceeded() {
                 Some(_) => Error::too_large(error.message()),
                 None => error,
             });
-            matches!(allowance.exceeded(), Some(Exceeded::Memory))
+            matches!(budget.exceeded(), Some(Exceeded::Memory))
         };
         self.topics().compute(self.owner(), &mut run).await;
         result
@@ -251,9 +251,9 @@ impl Target {
     async fn validate(&self, flight: &Flight, parts: &[Part]) -> Result<(), Fault> {
         for part in parts {
             let batch = part.batch(flight.records.list(), flight.now, None);
-            let verdict = self.topics().validate(self.owner(), &self.rules().name, &batch).await;
-            let index = |place: usize| part.indexes.get(place).copied();
-            verdict.map_err(|fault| Fault { record: fault.record.and_then(index), ..fault })?;
+            let result = self.topics().validate(self.owner(), &self.rules().name, &batch).await;
+            let index = |ordinal: usize| part.indexes.get(ordinal).copied();
+            result.map_err(|fault| Fault { record: fault.record.and_then(index), ..fault })?;
         }
         Ok(())
     }
@@ -280,12 +280,12 @@ impl Target {
         for count in counts {
             let parts =
                 plan::divide(self.rules(), flight.records.list(), count, key.partition(count));
-            let answers =
+            let responses =
                 self.probe(flight, (key, count), partitions(&parts), flight.deadline).await;
-            if answers.iter().flatten().any(|stored| stored.offset != Offset::NONE) {
+            if responses.iter().flatten().any(|stored| stored.offset != Offset::NONE) {
                 return Ok(Some(count));
             }
-            if let Some(failure) = answers.into_iter().find_map(Result::err) {
+            if let Some(failure) = responses.into_iter().find_map(Result::err) {
                 return Err(Failure::from(failure.cause).into());
             }
             self.check_elsewhere(flight, (key, count), &parts).await?;
@@ -326,22 +326,23 @@ impl Target {
         for partition in partitions {
             probes.push(self.link.send(partition, empty.clone(), deadline));
         }
-        let answers = join_all(probes).await;
-        answers.iter().for_each(|answer| flight.note(answer));
-        answers
+        let responses = join_all(probes).await;
+        responses.iter().for_each(|response| flight.note(response));
+        responses
     }
 
     async fn send_all(&self, flight: &Flight, parts: &[Part]) -> Result<Vec<Outcome>, Error> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         if let Some(key) = flight.key {
             // Otherwise the partitions that know nothing of a reused key would take their records.
-            answers = self.probe(flight, key, partitions(parts), Instant::now() + SHORT_WAIT).await;
-            refuse_reuse(&answers)?;
+            responses =
+                self.probe(flight, key, partitions(parts), Instant::now() + SHORT_WAIT).await;
+            refuse_reuse(&responses)?;
         }
         let mut sends = Vec::new();
-        let mut answers = answers.into_iter();
+        let mut responses = responses.into_iter();
         for own in plan::by_partition(parts) {
-            sends.push(self.send_in_order(flight, own, answers.next().and_then(Result::ok)));
+            sends.push(self.send_in_order(flight, own, responses.next().and_then(Result::ok)));
         }
         let mut all = vec![None; flight.records.list().len()];
         for (own, outcomes) in plan::by_partition(parts).zip(join_all(sends).await) {
@@ -406,7 +407,7 @@ impl Target {
         let stamp = flight.key.map(|(key, count)| key.stamp(count, number));
         let (records, (done, result)) = (Arc::clone(&flight.records), oneshot::channel());
         let write = Write { records, part: part.clone(), stamp, now, deadline, done };
-        self.link.session.state::<Lanes>().push(&self.link, write);
+        self.link.session.state::<WriteQueues>().push(&self.link, write);
         // Its batch may go on for the sake of a younger request.
         let result = timeout_at(deadline + SHORT_WAIT, result).await.ok().and_then(Result::ok);
         let result = result.unwrap_or_else(|| {
@@ -426,8 +427,8 @@ fn partitions(parts: &[Part]) -> Vec<i32> {
 }
 
 /// Fails if a probed partition has the key from another request.
-fn refuse_reuse(answers: &[Result<Stored, Failure>]) -> Result<(), Error> {
-    let mut failures = answers.iter().filter_map(|it| it.as_ref().err());
+fn refuse_reuse(responses: &[Result<Stored, Failure>]) -> Result<(), Error> {
+    let mut failures = responses.iter().filter_map(|it| it.as_ref().err());
     let reuse = failures.find(|it| it.cause.code() == Some(ErrorCode::InvalidProducerEpoch));
     reuse.map_or(Ok(()), |reuse| Err(reuse.clone().into()))
 }
@@ -443,9 +444,9 @@ fn outcomes(
     count: usize,
     result: &Result<Stored, Arc<Error>>,
 ) -> impl Iterator<Item = Outcome> {
-    (0..count).map(move |place| Outcome {
+    (0..count).map(move |ordinal| Outcome {
         partition,
-        result: result.clone().map(|first| first.plus(place)),
+        result: result.clone().map(|first| first.plus(ordinal)),
     })
 }
 

@@ -42,7 +42,7 @@ impl Write {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Place {
+struct WriteKey {
     topic: TopicId,
     partition: i32,
     has_keys: bool,
@@ -51,11 +51,11 @@ struct Place {
 }
 
 #[derive(Default)]
-pub(super) struct Lanes(Mutex<HashMap<Place, Lane>>);
+pub(super) struct WriteQueues(Mutex<HashMap<WriteKey, WriteQueue>>);
 
 /// The memory budget bounds its queue, since each write holds its request's part of that.
 #[derive(Default)]
-struct Lane {
+struct WriteQueue {
     queue: VecDeque<Write>,
     bytes: usize,
     /// By the topic's rules at the latest write.
@@ -63,38 +63,40 @@ struct Lane {
     senders: usize,
 }
 
-impl Lanes {
+impl WriteQueues {
     pub(super) fn push(self: Arc<Self>, link: &Link, write: Write) {
         let (partition, has_keys) = (write.part.partition, write.stamp.is_some());
         let partition_count = link.topic.leaders.len();
-        let place = Place { topic: link.topic.id, partition, has_keys, partition_count };
-        let mut lanes = self.0.lock();
-        let lane = lanes.entry(place).or_default();
-        lane.capacity = plan::capacity(&link.topic);
-        lane.bytes += write.part.bytes;
-        lane.queue.push_back(write);
-        if lane.senders == 0 || (lane.senders < SENDERS_MAX && lane.bytes >= PARALLEL_BYTES_MIN) {
-            lane.senders += 1;
-            drop(lanes);
+        let write_key = WriteKey { topic: link.topic.id, partition, has_keys, partition_count };
+        let mut queues = self.0.lock();
+        let pending = queues.entry(write_key).or_default();
+        pending.capacity = plan::capacity(&link.topic);
+        pending.bytes += write.part.bytes;
+        pending.queue.push_back(write);
+        if pending.senders == 0
+            || (pending.senders < SENDERS_MAX && pending.bytes >= PARALLEL_BYTES_MIN)
+        {
+            pending.senders += 1;
+            drop(queues);
             match has_keys {
-                true => drop(spawn::spawn("http-write", self.drain_keyed(link.clone(), place))),
-                false => drop(spawn::spawn("http-write", self.drain(link.clone(), place))),
+                true => drop(spawn::spawn("http-write", self.drain_keyed(link.clone(), write_key))),
+                false => drop(spawn::spawn("http-write", self.drain(link.clone(), write_key))),
             }
         }
     }
 
     /// The writes of the next batch. Without any, the calling sender has ended.
-    fn take(&self, place: Place) -> Option<Vec<Write>> {
-        let mut lanes = self.0.lock();
-        let lane = lanes.get_mut(&place)?;
+    fn take(&self, write_key: WriteKey) -> Option<Vec<Write>> {
+        let mut queues = self.0.lock();
+        let pending = queues.get_mut(&write_key)?;
         let (mut writes, mut bytes) = (Vec::new(), 0);
-        while lane
+        while pending
             .queue
             .front()
-            .is_some_and(|next| bytes == 0 || bytes + next.part.bytes <= lane.capacity)
+            .is_some_and(|next| bytes == 0 || bytes + next.part.bytes <= pending.capacity)
         {
-            let write = lane.queue.pop_front()?;
-            lane.bytes -= write.part.bytes;
+            let write = pending.queue.pop_front()?;
+            pending.bytes -= write.part.bytes;
             if !write.done.is_closed() {
                 bytes += write.part.bytes;
                 writes.push(write);
@@ -103,30 +105,31 @@ impl Lanes {
         if !writes.is_empty() {
             return Some(writes);
         }
-        lane.senders -= 1;
-        if lane.senders == 0 {
-            lanes.remove(&place);
+        pending.senders -= 1;
+        if pending.senders == 0 {
+            queues.remove(&write_key);
         }
         None
     }
 
-    async fn drain_keyed(self: Arc<Self>, link: Link, place: Place) {
-        while let Some(writes) = self.take(place) {
+    async fn drain_keyed(self: Arc<Self>, link: Link, write_key: WriteKey) {
+        while let Some(writes) = self.take(write_key) {
             let batches = writes
                 .iter()
                 .map(|it| it.part.batch(it.records.list(), it.now, it.stamp))
                 .collect();
-            let results = link.send_each(place.partition, batches, last_deadline(&writes)).await;
+            let results =
+                link.send_each(write_key.partition, batches, last_deadline(&writes)).await;
             for (write, result) in writes.into_iter().zip(results) {
                 write.finish(result);
             }
         }
     }
 
-    async fn drain(self: Arc<Self>, link: Link, place: Place) {
+    async fn drain(self: Arc<Self>, link: Link, write_key: WriteKey) {
         let producers = link.port.state::<Producers>();
         let mut halves = Vec::new();
-        while let Some(mut writes) = halves.pop().or_else(|| self.take(place)) {
+        while let Some(mut writes) = halves.pop().or_else(|| self.take(write_key)) {
             let build = |stamp| {
                 let bytes = writes.iter().map(|write| write.part.bytes).sum();
                 let mut batch = plan::builder(bytes, Some(stamp));
@@ -136,7 +139,7 @@ impl Lanes {
                 (batch.count(), batch.build())
             };
             let mut result =
-                producers.send(&link, place.partition, &build, last_deadline(&writes)).await;
+                producers.send(&link, write_key.partition, &build, last_deadline(&writes)).await;
             if writes.len() > 1 && result.as_ref().is_err_and(blames_contents) {
                 halves.extend([writes.split_off(writes.len() / 2), writes]);
                 continue;

@@ -92,8 +92,8 @@ fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
     ];
     let (mut items, mut seen) = (Vec::new(), BTreeMap::new());
     for (name, verb, texts) in lists {
-        for (place, text) in texts.into_iter().flatten().enumerate() {
-            let bad = |what: String| Error::bad_request(format!("{name}[{place}] {what}"));
+        for (index, text) in texts.into_iter().flatten().enumerate() {
+            let bad = |what: String| Error::bad_request(format!("{name}[{index}] {what}"));
             let receipt = Receipt::parse(group, &text)
                 .ok_or_else(|| bad(format!("is no receipt of group '{group}'")))?;
             match seen.insert(text, name) {

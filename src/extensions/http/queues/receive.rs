@@ -2,7 +2,7 @@
 
 use super::line::{Line, Target};
 use super::named::{self, Newest};
-use super::take::{Locks, Take, Wish};
+use super::take::{Locks, Take, TakeLimits};
 use super::{describe, group_of, refusal};
 use crate::coordinator::{COORDINATOR_WAIT, coordinator};
 use crate::leaders::by_leader;
@@ -99,12 +99,12 @@ impl Receiver<'_> {
     async fn find(&self, wait: Duration) -> Result<Option<Found>, Error> {
         let began = Instant::now();
         let (mut backoff, mut target) = (self.session.cluster.backoff(), None);
-        let mut has_asked_all = false;
+        let mut has_queried_all = false;
         loop {
-            let asks_all = target.is_none();
+            let queries_all = target.is_none();
             match Box::pin(self.take(target.take())).await {
                 Ok(Some(found)) => return Ok(Some(found)),
-                Ok(None) => has_asked_all |= asks_all,
+                Ok(None) => has_queried_all |= queries_all,
                 Err(error) => {
                     let is_outage = error.status() == StatusCode::SERVICE_UNAVAILABLE;
                     let limit = if is_outage { wait.max(RETRY_MAX) } else { wait };
@@ -114,7 +114,7 @@ impl Receiver<'_> {
                     {
                         return Err(error);
                     }
-                    has_asked_all = false;
+                    has_queried_all = false;
                     backoff.wait().await;
                 }
             }
@@ -126,7 +126,7 @@ impl Receiver<'_> {
                 };
                 self.call.caller().check(&self.rights)?;
             }
-            if target.is_none() && has_asked_all && began.elapsed() >= wait {
+            if target.is_none() && has_queried_all && began.elapsed() >= wait {
                 return Ok(None);
             }
         }
@@ -165,12 +165,14 @@ impl Receiver<'_> {
         let throttle = || nodes.iter().map(|node| line.leaders.throttle(*node)).max();
         let earlier_throttle = throttle();
         targets.retain(|(node, _)| line.leaders.throttle(*node).is_zero());
-        let mut wish = Wish { jobs_max: self.limit, bytes_max, is_first: true };
+        let mut limits = TakeLimits { jobs_max: self.limit, bytes_max, is_first: true };
         let (mut takes, mut failure) = (Vec::new(), None);
-        while let Some(target) = targets.pop().filter(|_| wish.jobs_max > 0 && wish.bytes_max > 0) {
-            let limit = if wish.is_first { Duration::MAX } else { TOP_UP_MAX };
+        while let Some(target) =
+            targets.pop().filter(|_| limits.jobs_max > 0 && limits.bytes_max > 0)
+        {
+            let limit = if limits.is_first { Duration::MAX } else { TOP_UP_MAX };
             let taking =
-                Take::run(self.call.port(), &line, Arc::clone(&permit), target.clone(), wish);
+                Take::run(self.call.port(), &line, Arc::clone(&permit), target.clone(), limits);
             let mut take = match timeout(limit, taking).await {
                 Ok(Ok(take)) => take,
                 Ok(Err(error)) => {
@@ -189,9 +191,9 @@ impl Receiver<'_> {
             if take.jobs.iter().any(|job| job.deliveries > 2) {
                 targets.clear();
             }
-            wish = Wish {
-                jobs_max: wish.jobs_max.saturating_sub(take.jobs.len()),
-                bytes_max: wish.bytes_max.saturating_sub(take.bytes()),
+            limits = TakeLimits {
+                jobs_max: limits.jobs_max.saturating_sub(take.jobs.len()),
+                bytes_max: limits.bytes_max.saturating_sub(take.bytes()),
                 is_first: false,
             };
             takes.push(take);

@@ -34,7 +34,7 @@ impl Default for Revocations {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Wish {
+pub(super) struct TakeLimits {
     pub(super) jobs_max: usize,
     pub(super) bytes_max: usize,
     /// Whether the request has no jobs yet.
@@ -64,7 +64,7 @@ pub(super) struct Locks {
     line: Arc<Line>,
     holder: Holder,
     /// Partitions that may have locks which this node has not learnt of.
-    doubtful: Vec<i32>,
+    unconfirmed: Vec<i32>,
     /// How to end each known lock.
     unsent: BTreeMap<(i32, Offset), Verb>,
 }
@@ -76,18 +76,18 @@ impl Take {
         line: &Arc<Line>,
         permit: Arc<OwnedSemaphorePermit>,
         target: Target,
-        wish: Wish,
+        limits: TakeLimits,
     ) -> Result<Self, Error> {
         let locks = Locks {
             port: Arc::clone(port),
             line: Arc::clone(line),
             holder: Holder(u128::from_be_bytes(rng::id_bytes()) as u64),
-            doubtful: Vec::new(),
+            unconfirmed: Vec::new(),
             unsent: BTreeMap::new(),
         };
         let task = spawn::spawn("http take", async move {
             let _permit = permit;
-            Self::fetch(locks, target, wish).await
+            Self::fetch(locks, target, limits).await
         });
         task.await.ok().flatten().unwrap_or(Err(Error::Closed))
     }
@@ -95,22 +95,22 @@ impl Take {
     async fn fetch(
         mut locks: Locks,
         (node, partitions): Target,
-        wish: Wish,
+        limits: TakeLimits,
     ) -> Result<Self, Error> {
         let line = Arc::clone(&locks.line);
         let Line { source, leaders, .. } = &*line;
         let connection = leaders.borrow(node).await?;
         let fetch = Fetch {
-            mode: FetchMode::Take { holder: locks.holder, is_first: wish.is_first },
-            records_max: wish.jobs_max,
-            bytes_max: wish.bytes_max,
+            mode: FetchMode::Take { holder: locks.holder, is_first: limits.is_first },
+            records_max: limits.jobs_max,
+            bytes_max: limits.bytes_max,
             wait: Duration::ZERO,
         };
-        locks.doubtful = partitions;
-        let call = source.fetch(&connection, &locks.doubtful, fetch);
+        locks.unconfirmed = partitions;
+        let call = source.fetch(&connection, &locks.unconfirmed, fetch);
         let response =
             leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
-        locks.doubtful.clear();
+        locks.unconfirmed.clear();
         leaders.end_fetch(node, connection, response.throttle_time_ms);
         let mut take = Self {
             jobs: Vec::new(),
@@ -125,7 +125,7 @@ impl Take {
             let checked = source.check(Some(index), row.error_code, row.error_message.as_deref());
             if checked.as_ref().is_err_and(Error::is_retriable) {
                 // A leader may have stored the locks just before it was replaced.
-                take.locks.doubtful.push(index);
+                take.locks.unconfirmed.push(index);
             }
             if let Err(error) = checked {
                 take.error = Some(error);
@@ -238,7 +238,7 @@ impl Locks {
             unsent.extend(self.unsent.remove_entry(&(record.partition, record.offset)));
         }
         let (port, line) = (Arc::clone(&self.port), Arc::clone(&self.line));
-        Self { port, line, holder: self.holder, doubtful: Vec::new(), unsent }
+        Self { port, line, holder: self.holder, unconfirmed: Vec::new(), unsent }
     }
 
     /// Leaves the locks to their receipts.
@@ -254,7 +254,7 @@ impl Drop for Locks {
             acks.entry(index).or_default().push(Ack { holder, first: at, last: at, verb });
         }
         let all = Ack { holder, first: Offset(0), last: Offset(i64::MAX - 1), verb: Verb::Revoke };
-        acks.extend(self.doubtful.iter().map(|index| (*index, vec![all])));
+        acks.extend(self.unconfirmed.iter().map(|index| (*index, vec![all])));
         if acks.is_empty() || tokio::runtime::Handle::try_current().is_err() {
             return;
         }

@@ -26,16 +26,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A position in one incarnation of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ReadPosition {
     pub(crate) topic: Arc<str>,
     pub(crate) topic_id: TopicId,
     pub(crate) at: Position,
 }
 
 /// A place, and the epoch that its leader must have.
-pub(super) type Row = (Place, LeaderEpoch);
+pub(super) type Row = (ReadPosition, LeaderEpoch);
 
-impl Place {
+impl ReadPosition {
     pub(super) fn refusal(&self, code: ErrorCode) -> Error {
         Error::refused(format!("reading {}-{}", self.topic, self.at.partition), code, None)
     }
@@ -92,10 +92,10 @@ impl Fetcher {
 
     /// After a failover, all readers of a topic ask at once, and share one request.
     pub(super) async fn refresh(&self, topics: &[&str]) -> Result<(), Error> {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let mut last = self.shared.refreshed.lock().await;
         let (began, known) = &*last;
-        if *began < asked || known != topics {
+        if *began < requested_at || known != topics {
             let began = Instant::now();
             self.leaders.cluster().refresh(Some(topics)).boxed().await?;
             *last = (began, topics.iter().map(ToString::to_string).collect());
@@ -111,7 +111,7 @@ impl Fetcher {
         wait: Duration,
         bytes_max: usize,
     ) -> Result<Vec<Result<Slice, Error>>, Error> {
-        let wanted = rows.iter().map(|(Place { topic, topic_id, at }, epoch)| {
+        let wanted = rows.iter().map(|(ReadPosition { topic, topic_id, at }, epoch)| {
             (&**topic, *topic_id, requests::fetch_row(at.partition, *epoch, at.offset, bytes_max))
         });
         let mut request = requests::fetch(wanted, wait.as_millis() as i32, 1, bytes_max);
@@ -134,9 +134,13 @@ impl Fetcher {
                 found.insert((topic.topic_id, data.partition_index.0), data);
             }
         }
-        let slice = |(place, _): &Row| match found.remove(&(place.topic_id, place.at.partition)) {
-            Some(data) => Slice::new(Arc::clone(&place.topic), place.at.offset, data),
-            None => Err(place.refusal(ErrorCode::LeaderNotAvailable)),
+        let slice = |(read_position, _): &Row| match found
+            .remove(&(read_position.topic_id, read_position.at.partition))
+        {
+            Some(data) => {
+                Slice::new(Arc::clone(&read_position.topic), read_position.at.offset, data)
+            }
+            None => Err(read_position.refusal(ErrorCode::LeaderNotAvailable)),
         };
         Ok(rows.iter().map(slice).collect())
     }
@@ -148,17 +152,19 @@ impl Fetcher {
         node: NodeId,
         rows: &[Row],
     ) -> Result<Vec<Result<Option<Offset>, Error>>, Error> {
-        let is_older = |(place, epoch): &Row| place.at.epoch.is_known() && place.at.epoch < *epoch;
+        let is_older = |(read_position, epoch): &Row| {
+            read_position.at.epoch.is_known() && read_position.at.epoch < *epoch
+        };
         let mut request =
             OffsetForLeaderEpochRequest { replica_id: NodeId::NONE, ..Default::default() };
-        for (place, epoch) in rows.iter().filter(|row| is_older(row)) {
+        for (read_position, epoch) in rows.iter().filter(|row| is_older(row)) {
             let partitions = vec![OffsetForLeaderPartition {
-                partition: PartitionIndex(place.at.partition),
+                partition: PartitionIndex(read_position.at.partition),
                 current_leader_epoch: *epoch,
-                leader_epoch: place.at.epoch,
+                leader_epoch: read_position.at.epoch,
                 ..Default::default()
             }];
-            let topic = (&*place.topic).into();
+            let topic = (&*read_position.topic).into();
             request.topics.push(OffsetForLeaderTopic { topic, partitions, ..Default::default() });
         }
         let mut topics = Vec::new();
@@ -167,16 +173,18 @@ impl Fetcher {
             topics = connection.begin(&request, RESPONSE_TIMEOUT, i16::MAX)?.wait().await?.topics;
             self.leaders.give_back(Some(node), connection);
         }
-        let judge = |place: &Place| {
-            let own = topics.iter().filter(|it| *it.topic == *place.topic);
-            let end =
-                own.flat_map(|it| &it.partitions).find(|it| it.partition.0 == place.at.partition);
-            let end = end.ok_or_else(|| place.refusal(ErrorCode::LeaderNotAvailable))?;
+        let check = |read_position: &ReadPosition| {
+            let own = topics.iter().filter(|it| *it.topic == *read_position.topic);
+            let end = own
+                .flat_map(|it| &it.partitions)
+                .find(|it| it.partition.0 == read_position.at.partition);
+            let end = end.ok_or_else(|| read_position.refusal(ErrorCode::LeaderNotAvailable))?;
             if end.error_code.is_err() {
-                return Err(place.refusal(end.error_code));
+                return Err(read_position.refusal(end.error_code));
             }
-            Ok(Some(end.end_offset).filter(|end| (Offset::ZERO..place.at.offset).contains(end)))
+            Ok(Some(end.end_offset)
+                .filter(|end| (Offset::ZERO..read_position.at.offset).contains(end)))
         };
-        Ok(rows.iter().map(|row| if is_older(row) { judge(&row.0) } else { Ok(None) }).collect())
+        Ok(rows.iter().map(|row| if is_older(row) { check(&row.0) } else { Ok(None) }).collect())
     }
 }

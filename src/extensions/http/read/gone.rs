@@ -1,6 +1,6 @@
 //! Why a reader cannot go on without missing records.
 
-use super::Place;
+use super::ReadPosition;
 use crate::Error;
 use axum::http::StatusCode;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
@@ -19,15 +19,15 @@ pub(super) enum Gone {
 impl Gone {
     /// Judges by a topic's id and leader epochs, which must be as new as the quorum's.
     pub(super) fn by_metadata(
-        place: &Place,
+        read_position: &ReadPosition,
         topic: Option<&(TopicId, Vec<LeaderEpoch>)>,
     ) -> Option<Self> {
         let Some((id, epochs)) = topic else { return Some(Self::TopicDeleted) };
-        if *id != place.topic_id {
+        if *id != read_position.topic_id {
             return Some(Self::TopicReplaced);
         }
-        let epoch = epochs.get(place.at.partition as usize);
-        epoch.is_none_or(|epoch| *epoch < place.at.epoch).then_some(Self::RolledBack)
+        let epoch = epochs.get(read_position.at.partition as usize);
+        epoch.is_none_or(|epoch| *epoch < read_position.at.epoch).then_some(Self::RolledBack)
     }
 
     pub(super) fn error(self, topic: &str, partition: i32, offset: Offset) -> Error {

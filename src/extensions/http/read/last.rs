@@ -3,8 +3,8 @@
 //! That means reading them, because offsets have gaps. A [`Reader`] does it, so the count takes turns,
 //! memory and quota like any other read.
 
-use super::start::{find_ends, find_places};
-use super::{Place, Position, Reader, Wait};
+use super::start::{find_ends, find_positions};
+use super::{Position, ReadPosition, Reader, Wait};
 use crate::{Caller, Error, Session};
 use axum::http::StatusCode;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -32,8 +32,8 @@ pub(super) async fn find_last(
     topic_id: TopicId,
     partitions: &[i32],
     wanted: i64,
-) -> Result<Vec<Place>, Error> {
-    let starts = find_places(session, topic, topic_id, partitions, StartAt::Earliest).await?;
+) -> Result<Vec<ReadPosition>, Error> {
+    let starts = find_positions(session, topic, topic_id, partitions, StartAt::Earliest).await?;
     let ends = find_ends(session, topic, partitions).await?;
     let mut searches = Vec::new();
     for start in starts {
@@ -41,8 +41,8 @@ pub(super) async fn find_last(
         let search = Search::new(start.at.offset..end, wanted);
         searches.push(run(caller, session, start, search).boxed());
     }
-    let places = stream::iter(searches).buffered(PARTITIONS_AT_ONCE).try_collect().boxed();
-    timeout(COUNT_TIME_MAX, places).await.map_err(|_| {
+    let read_positions = stream::iter(searches).buffered(PARTITIONS_AT_ONCE).try_collect().boxed();
+    timeout(COUNT_TIME_MAX, read_positions).await.map_err(|_| {
         Error::unavailable(format!(
             "counting the last {wanted} records of '{topic}' takes too long"
         ))
@@ -53,21 +53,21 @@ pub(super) async fn find_last(
 async fn run(
     caller: &Caller,
     session: &Arc<Session>,
-    mut place: Place,
+    mut read_position: ReadPosition,
     mut search: Search,
-) -> Result<Place, Error> {
+) -> Result<ReadPosition, Error> {
     let mut found = search.known();
     loop {
         if let Some(offset) = found {
-            place.at.offset = offset;
-            return Ok(place);
+            read_position.at.offset = offset;
+            return Ok(read_position);
         }
-        found = match count(caller, session, &place, &search).await {
+        found = match count(caller, session, &read_position, &search).await {
             Ok(count) => search.advance(count),
             Err(error) if error.status() == StatusCode::GONE => {
-                let Place { topic, topic_id, at } = &place;
+                let ReadPosition { topic, topic_id, at } = &read_position;
                 let starts =
-                    find_places(session, topic, *topic_id, &[at.partition], StartAt::Earliest)
+                    find_positions(session, topic, *topic_id, &[at.partition], StartAt::Earliest)
                         .await?;
                 if !starts.iter().any(|start| search.skip_to(start.at.offset)) {
                     return Err(error);
@@ -79,19 +79,23 @@ async fn run(
     }
 }
 
-/// Reads the search's window in the partition of `place`.
+/// Reads the search's window in the partition of `read_position`.
 async fn count(
     caller: &Caller,
     session: &Arc<Session>,
-    place: &Place,
+    read_position: &ReadPosition,
     search: &Search,
 ) -> Result<Count, Error> {
     let window = search.window();
     let width = usize::try_from(window.end.since(window.start)).unwrap_or(usize::MAX);
     let fetch_bytes = width.saturating_mul(FETCH_BYTES_PER_RECORD).min(FETCH_BYTES_MAX);
     let mut reader = Reader::new(caller, session, fetch_bytes, 0);
-    reader.add(Place { at: Position::new(place.at.partition, window.start), ..place.clone() });
-    let position = |reader: &Reader| reader.places().next().map_or(Offset::NONE, |at| at.at.offset);
+    reader.add(ReadPosition {
+        at: Position::new(read_position.at.partition, window.start),
+        ..read_position.clone()
+    });
+    let position =
+        |reader: &Reader| reader.read_positions().next().map_or(Offset::NONE, |at| at.at.offset);
     let mut count = Count::default();
     while position(&reader) < window.end {
         let before = position(&reader);

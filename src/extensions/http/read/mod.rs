@@ -24,11 +24,11 @@ mod stream;
 mod tails;
 
 pub(crate) use cursor::Position;
-pub(crate) use fetcher::Place;
+pub(crate) use fetcher::ReadPosition;
 pub(crate) use reader::{Reader, Wait};
 pub(crate) use render::{Renderer, decoder};
 pub(crate) use reservation::Reservation;
-pub(crate) use start::{find_available_places, find_places, find_topic};
+pub(crate) use start::{find_available_positions, find_positions, find_topic};
 pub(crate) use stream::{EVENT_STREAM, wants_events};
 
 use crate::{Call, Error, Response};

@@ -40,7 +40,7 @@ pub(super) async fn read(caller: &Caller, query: &Query) -> Result<Response, Err
     // The records may be newer than a revocation that the next recheck would have noticed.
     caller.check(&rights)?;
     out.extend_from_slice(format!(r#"],"after":"{}"}}"#, scan.cursor()).as_bytes());
-    Ok(json(scan.reader.pay(out)))
+    Ok(json(scan.reader.charge(out)))
 }
 
 async fn fill(
@@ -51,7 +51,7 @@ async fn fill(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let (mut count, mut deadline) = (0, until.max(Instant::now()) + GRACE);
-    while count < limit && scan.reader.has_room(out.len()) {
+    while count < limit && scan.reader.has_capacity(out.len()) {
         let (wait, prefix) = if count == 0 { (Wait::Until(until), "") } else { (Wait::No, ",") };
         let Some(record) = scan.reader.peek(wait).await? else { break };
         count += usize::from(scan.consume(query, record, prefix, out).await?);

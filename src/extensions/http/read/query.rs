@@ -2,8 +2,8 @@
 
 use super::cursor::{Cursor, PARTITIONS_MAX};
 use super::last::find_last;
-use super::start::{find_available_places, find_places, find_topic};
-use super::{Place, Position, Reader, Renderer, Wait, wants_events};
+use super::start::{find_available_positions, find_positions, find_topic};
+use super::{Position, ReadPosition, Reader, Renderer, Wait, wants_events};
 use crate::tickets::Scope;
 use crate::{Call, Caller, Error, Session};
 use axum::http::StatusCode;
@@ -128,7 +128,7 @@ impl Query {
             reader.set_turn(turn);
             reader.set_start(start);
             for at in positions {
-                reader.add(Place { topic: Arc::clone(&self.topic), topic_id, at });
+                reader.add(ReadPosition { topic: Arc::clone(&self.topic), topic_id, at });
             }
             let renderer = Renderer::new(self.decodes.then(|| session.registry.clone()));
             let mut scan = Scan { reader, renderer, topic_id, is_whole, outage: None };
@@ -161,20 +161,20 @@ impl Query {
         let is_whole = partitions.is_empty();
         let chosen = if is_whole { (0..count as i32).collect() } else { partitions.clone() };
         check_count(topic, chosen.len())?;
-        let places = match start {
+        let read_positions = match start {
             // An end that is looked up later would skip what was written since this request.
-            StartAt::Latest => find_places(session, topic, topic_id, &chosen, start).await?,
+            StartAt::Latest => find_positions(session, topic, topic_id, &chosen, start).await?,
             StartAt::Tail(wanted) => {
                 find_last(caller, session, topic, topic_id, &chosen, wanted).boxed().await?
             }
-            _ => find_available_places(session, topic, topic_id, &chosen, start).boxed().await?,
+            _ => find_available_positions(session, topic, topic_id, &chosen, start).boxed().await?,
         };
         Ok(Cursor {
             topic_id,
             is_whole,
             turn: 0,
             start: Some(start),
-            positions: places.iter().map(|it| it.at).collect(),
+            positions: read_positions.iter().map(|it| it.at).collect(),
         })
     }
 }
@@ -191,7 +191,8 @@ pub(super) struct Scan {
 
 impl Scan {
     pub(super) fn cursor(&self) -> String {
-        let positions = self.reader.places().map(|place| place.at).collect();
+        let positions =
+            self.reader.read_positions().map(|read_position| read_position.at).collect();
         let Self { topic_id, is_whole, .. } = *self;
         Cursor {
             topic_id,
@@ -213,10 +214,14 @@ impl Scan {
             .filter(|it| self.is_whole && it.id == self.topic_id)
             .map_or(0, |it| it.partitions);
         check_count(&query.topic, count)?;
-        let known = self.reader.places().len();
+        let known = self.reader.read_positions().len();
         for partition in known..count {
             let at = Position::new(partition as i32, Offset::ZERO);
-            self.reader.add(Place { topic: Arc::clone(&query.topic), topic_id: self.topic_id, at });
+            self.reader.add(ReadPosition {
+                topic: Arc::clone(&query.topic),
+                topic_id: self.topic_id,
+                at,
+            });
         }
         Ok(())
     }

@@ -1,10 +1,10 @@
 //! Reads committed records from a set of partitions, which take turns.
 
-use super::Place;
+use super::ReadPosition;
 use super::fetcher::{Fetcher, Row};
 use super::gone::Gone;
 use super::reservation::Reservation;
-use super::start::find_available_places;
+use super::start::find_available_positions;
 use super::tails::{Inbox, Shared, Tails};
 use crate::{Caller, Error, Session};
 use bytes::Bytes;
@@ -55,18 +55,18 @@ enum State {
     Failed,
 }
 
-struct Lane {
-    place: Place,
+struct PartitionCursor {
+    read_position: ReadPosition,
     state: State,
 }
 
 /// The fetched records of a lane.
 struct Ready {
-    lane: usize,
+    cursor_index: usize,
     leader: Leader,
     slice: Slice,
     batch: Option<Batch>,
-    _paid: Option<Shared>,
+    _shared: Option<Shared>,
 }
 
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
@@ -82,7 +82,7 @@ pub(crate) struct Reader {
     session: Arc<Session>,
     fetcher: Fetcher,
     inbox: Arc<Inbox>,
-    lanes: Vec<Lane>,
+    cursors: Vec<PartitionCursor>,
     /// The lane that the next fetch serves first.
     turn: usize,
     /// Where pending positions begin.
@@ -101,21 +101,21 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// The caller's output may take up to `output_bytes`, as [`Self::has_room`] says, and one more record.
+    /// The caller's output may take up to `output_bytes`, as [`Self::has_capacity`] says, and one more record.
     pub(crate) fn new(
         caller: &Caller,
         session: &Arc<Session>,
         fetch_bytes: usize,
         output_bytes: usize,
     ) -> Self {
-        let room = caller.port().memory().output_bytes_max();
-        let (fetch_bytes, output_bytes) = (fetch_bytes.min(room), output_bytes.min(room));
+        let bytes_max = caller.port().memory().output_bytes_max();
+        let (fetch_bytes, output_bytes) = (fetch_bytes.min(bytes_max), output_bytes.min(bytes_max));
         Self {
             caller: caller.clone(),
             session: Arc::clone(session),
             fetcher: Fetcher::of(session),
             inbox: Arc::default(),
-            lanes: Vec::new(),
+            cursors: Vec::new(),
             turn: 0,
             start: None,
             fetch_bytes,
@@ -132,12 +132,12 @@ impl Reader {
         }
     }
 
-    pub(crate) fn add(&mut self, place: Place) {
-        self.lanes.push(Lane { place, state: State::Behind });
+    pub(crate) fn add(&mut self, read_position: ReadPosition) {
+        self.cursors.push(PartitionCursor { read_position, state: State::Behind });
     }
 
-    pub(crate) fn places(&self) -> impl ExactSizeIterator<Item = &Place> {
-        self.lanes.iter().map(|lane| &lane.place)
+    pub(crate) fn read_positions(&self) -> impl ExactSizeIterator<Item = &ReadPosition> {
+        self.cursors.iter().map(|cursor| &cursor.read_position)
     }
 
     pub(crate) fn turn(&self) -> usize {
@@ -157,30 +157,30 @@ impl Reader {
     }
 
     /// The place that a 410 was about.
-    pub(crate) fn lost(&self) -> Option<&Place> {
-        self.lost.map(|lane| &self.lanes[lane].place)
+    pub(crate) fn lost(&self) -> Option<&ReadPosition> {
+        self.lost.map(|cursor_index| &self.cursors[cursor_index].read_position)
     }
 
     /// Moves past the record that [`Self::peek`] returned.
     pub(crate) fn advance(&mut self) {
-        if let Some((lane, record)) = self.current.take() {
-            self.lanes[lane].place.at.offset = record.offset.plus(1);
+        if let Some((cursor_index, record)) = self.current.take() {
+            self.cursors[cursor_index].read_position.at.offset = record.offset.plus(1);
         }
     }
 
     /// Whether an output of this size may get another record. Slow clients make responses shorter.
-    pub(crate) fn has_room(&self, output_bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, output_bytes: usize) -> bool {
         output_bytes < self.output_bytes.min(self.caller.port().memory().output_bytes_max())
     }
 
     /// Pays for `output` until it is sent.
-    pub(crate) fn pay(&mut self, output: Vec<u8>) -> Bytes {
-        let paid = self.memory.pay(output);
+    pub(crate) fn charge(&mut self, output: Vec<u8>) -> Bytes {
+        let charged = self.memory.charge(output);
         if self.ready.is_empty() || !self.memory.is_held() {
             self.drop_records();
             self.memory.release();
         }
-        paid
+        charged
     }
 
     /// Gives up all memory. Records that were not read are fetched again.
@@ -205,7 +205,7 @@ impl Reader {
             if self.take_news() {
                 continue;
             }
-            let is_behind = self.lanes.iter().any(|lane| lane.state == State::Behind);
+            let is_behind = self.cursors.iter().any(|cursor| cursor.state == State::Behind);
             let Wait::Until(until) = wait else {
                 if is_behind && !has_fetched && self.fetch_further().boxed().await? {
                     has_fetched = true;
@@ -236,13 +236,14 @@ impl Reader {
         while self.current.is_none()
             && let Some(ready) = self.ready.front_mut()
         {
-            let Lane { place: Place { at, .. }, state } = &mut self.lanes[ready.lane];
+            let PartitionCursor { read_position: ReadPosition { at, .. }, state } =
+                &mut self.cursors[ready.cursor_index];
             let (after, epoch) = ready.slice.position();
             at.epoch = at.epoch.max(epoch);
             match ready.batch.as_mut().and_then(Iterator::next) {
                 Some(Ok(record)) => {
                     at.offset = record.offset;
-                    self.current = Some((ready.lane, record));
+                    self.current = Some((ready.cursor_index, record));
                     break;
                 }
                 Some(Err(error)) => {
@@ -259,7 +260,7 @@ impl Reader {
                 {
                     ready.slice = unread;
                     if !self.memory.try_hold() {
-                        self.turn = ready.lane;
+                        self.turn = ready.cursor_index;
                         self.has_lacked_memory = true;
                         self.drop_records();
                     }
@@ -283,19 +284,19 @@ impl Reader {
 
     /// Returns whether the long poll has brought records.
     fn take_news(&mut self) -> bool {
-        for (lane, shared) in self.inbox.take() {
-            let state = std::mem::replace(&mut self.lanes[lane].state, State::Behind);
+        for (cursor_index, shared) in self.inbox.take() {
+            let state = std::mem::replace(&mut self.cursors[cursor_index].state, State::Behind);
             let (State::Watched(leader), Some(shared)) = (state, shared) else { continue };
             let (slice, _) = &*shared;
             self.memory.note_excess(slice.bytes().saturating_sub(self.fetch_bytes));
             if self.memory.try_hold() {
                 let slice = slice.clone();
                 self.ready.push_back(Ready {
-                    lane,
+                    cursor_index,
                     leader,
                     slice,
                     batch: None,
-                    _paid: Some(shared),
+                    _shared: Some(shared),
                 });
             }
         }
@@ -306,10 +307,10 @@ impl Reader {
         self.drop_records();
         self.memory.reset();
         let pool = self.caller.port().memory().responses();
-        for (index, lane) in self.lanes.iter_mut().enumerate() {
-            if let State::CaughtUp((node, epoch)) = lane.state {
-                lane.state = State::Watched((node, epoch));
-                let row = (lane.place.clone(), epoch);
+        for (index, cursor) in self.cursors.iter_mut().enumerate() {
+            if let State::CaughtUp((node, epoch)) = cursor.state {
+                cursor.state = State::Watched((node, epoch));
+                let row = (cursor.read_position.clone(), epoch);
                 Tails::watch(&self.session, pool, node, row, &self.inbox, index);
             }
         }
@@ -333,9 +334,10 @@ impl Reader {
         let round = async {
             let _turn = self.fetcher.turn().await;
             let is_retry = self.failure.as_ref().is_some_and(|(at, _)| *at <= Instant::now());
-            let is_unrouted =
-                |lane: &Lane| lane.state == State::Behind && self.leader(&lane.place).is_none();
-            if !is_retry && !self.lanes.iter().any(is_unrouted) {
+            let is_unrouted = |cursor: &PartitionCursor| {
+                cursor.state == State::Behind && self.leader(&cursor.read_position).is_none()
+            };
+            if !is_retry && !self.cursors.iter().any(is_unrouted) {
                 let had_failed = self.failure.is_some();
                 self.memory.hold().await?;
                 let turn = self.turn;
@@ -363,17 +365,21 @@ impl Reader {
     }
 
     /// `None` also while the position is pending, or the session's metadata is older or contradicts it.
-    fn leader(&self, place: &Place) -> Option<Leader> {
-        let topic =
-            self.session.cluster.topic(&place.topic).filter(|it| it.id == place.topic_id)?;
-        let partition = topic.partition(place.at.partition)?;
-        (partition.leader_epoch >= place.at.epoch && !place.at.is_pending())
+    fn leader(&self, read_position: &ReadPosition) -> Option<Leader> {
+        let topic = self
+            .session
+            .cluster
+            .topic(&read_position.topic)
+            .filter(|it| it.id == read_position.topic_id)?;
+        let partition = topic.partition(read_position.at.partition)?;
+        (partition.leader_epoch >= read_position.at.epoch && !read_position.at.is_pending())
             .then_some((partition.leader?, partition.leader_epoch))
     }
 
     /// Renews the metadata, so that the failed lanes can be tried again.
     async fn recover(&mut self) -> Result<(), Error> {
-        let mut topics: Vec<&str> = self.places().map(|place| &*place.topic).collect();
+        let mut topics: Vec<&str> =
+            self.read_positions().map(|read_position| &*read_position.topic).collect();
         topics.dedup();
         for topic in &topics {
             self.caller.require(Operation::Read, Resource::topic(topic))?;
@@ -382,8 +388,8 @@ impl Reader {
         self.check_topics().await?;
         self.look_up_pending().boxed().await?;
         self.failure = None;
-        for lane in self.lanes.iter_mut().filter(|lane| lane.state == State::Failed) {
-            lane.state = State::Behind;
+        for cursor in self.cursors.iter_mut().filter(|cursor| cursor.state == State::Failed) {
+            cursor.state = State::Behind;
         }
         Ok(())
     }
@@ -392,20 +398,23 @@ impl Reader {
     async fn look_up_pending(&mut self) -> Result<(), Error> {
         let Some(start) = self.start else { return Ok(()) };
         let mut topics: BTreeMap<_, BTreeMap<i32, usize>> = BTreeMap::new();
-        for (lane, Place { topic, topic_id, at }) in self.places().enumerate() {
+        for (cursor_index, ReadPosition { topic, topic_id, at }) in
+            self.read_positions().enumerate()
+        {
             if at.is_pending() && self.session.cluster.leader(topic, at.partition).is_some() {
                 topics
                     .entry((Arc::clone(topic), *topic_id))
                     .or_default()
-                    .insert(at.partition, lane);
+                    .insert(at.partition, cursor_index);
             }
         }
-        for ((topic, id), lanes) in topics {
-            let partitions: Vec<i32> = lanes.keys().copied().collect();
-            for place in
-                find_available_places(&self.session, &topic, id, &partitions, start).await?
+        for ((topic, id), cursor_indexes) in topics {
+            let partitions: Vec<i32> = cursor_indexes.keys().copied().collect();
+            for read_position in
+                find_available_positions(&self.session, &topic, id, &partitions, start).await?
             {
-                self.lanes[lanes[&place.at.partition]].place.at = place.at;
+                self.cursors[cursor_indexes[&read_position.at.partition]].read_position.at =
+                    read_position.at;
             }
         }
         Ok(())
@@ -415,82 +424,83 @@ impl Reader {
     async fn check_topics(&mut self) -> Result<(), Error> {
         if self.contradiction().is_some()
             && self.caller.port().host().catch_up().await.is_ok()
-            && let Some((lane, gone)) = self.contradiction()
+            && let Some((cursor_index, gone)) = self.contradiction()
         {
-            return Err(self.lose(lane, gone));
+            return Err(self.lose(cursor_index, gone));
         }
         Ok(())
     }
 
     fn contradiction(&self) -> Option<(usize, Gone)> {
         let (host, mut topics) = (self.caller.port().host(), BTreeMap::new());
-        self.places().enumerate().find_map(|(lane, place)| {
-            let topic = topics.entry(&place.topic).or_insert_with(|| {
-                let id = host.topic(&place.topic)?.id;
+        self.read_positions().enumerate().find_map(|(cursor_index, read_position)| {
+            let topic = topics.entry(&read_position.topic).or_insert_with(|| {
+                let id = host.topic(&read_position.topic)?.id;
                 Some((id, host.leader_epochs(id)?))
             });
-            Some((lane, Gone::by_metadata(place, topic.as_ref())?))
+            Some((cursor_index, Gone::by_metadata(read_position, topic.as_ref())?))
         })
     }
 
-    fn lose(&mut self, lane: usize, gone: Gone) -> Error {
-        self.lost = Some(lane);
-        let Place { topic, at, .. } = &self.lanes[lane].place;
+    fn lose(&mut self, cursor_index: usize, gone: Gone) -> Error {
+        self.lost = Some(cursor_index);
+        let ReadPosition { topic, at, .. } = &self.cursors[cursor_index].read_position;
         gone.error(topic, at.partition, at.offset)
     }
 
-    fn fail(&mut self, lane: usize, error: Error) {
-        self.lanes[lane].state = State::Failed;
+    fn fail(&mut self, cursor_index: usize, error: Error) {
+        self.cursors[cursor_index].state = State::Failed;
         let retry = self.failure.take().map_or(Instant::now() + RETRY_PAUSE, |(at, _)| at);
         self.failure = Some((retry, error));
     }
 
     /// Asks all leaders at once. Lanes that were caught up are included, or a backlog would starve them.
     async fn fetch(&mut self) -> Result<(), Error> {
-        let count = self.lanes.len();
+        let count = self.cursors.len();
         let mut order = Vec::new();
         let mut rows: BTreeMap<NodeId, Vec<Row>> = BTreeMap::new();
         let first = self.turn;
-        for lane in (0..count).map(|step| (first + step) % count) {
-            let Lane { place, state: State::Behind | State::CaughtUp(_) } = &self.lanes[lane]
+        for cursor_index in (0..count).map(|step| (first + step) % count) {
+            let PartitionCursor { read_position, state: State::Behind | State::CaughtUp(_) } =
+                &self.cursors[cursor_index]
             else {
                 continue;
             };
-            if let Some((node, epoch)) = self.leader(place) {
-                rows.entry(node).or_default().push((place.clone(), epoch));
-                order.push((lane, (node, epoch)));
+            if let Some((node, epoch)) = self.leader(read_position) {
+                rows.entry(node).or_default().push((read_position.clone(), epoch));
+                order.push((cursor_index, (node, epoch)));
             } else {
-                let error = place.refusal(ErrorCode::LeaderNotAvailable);
-                self.fail(lane, error.into());
+                let error = read_position.refusal(ErrorCode::LeaderNotAvailable);
+                self.fail(cursor_index, error.into());
             }
         }
         let bytes_max = self.fetch_bytes / rows.len().max(1);
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for (node, rows) in &rows {
-            asked.push(self.ask(*node, rows, bytes_max).boxed());
+            requests.push(self.query(*node, rows, bytes_max).boxed());
         }
-        let responses = join_all(asked).await;
+        let responses = join_all(requests).await;
         let mut responses: BTreeMap<_, _> = rows.into_keys().zip(responses).collect_tree();
         let mut slices = Vec::new();
-        for (lane, leader @ (node, _)) in order {
+        for (cursor_index, leader @ (node, _)) in order {
             let outcome = responses.get_mut(&node).and_then(VecDeque::pop_front);
             match outcome.expect("invariant: each row has an outcome") {
                 Outcome::Fetched(slice) => {
-                    slices.push(Ready { lane, leader, slice, batch: None, _paid: None })
+                    slices.push(Ready { cursor_index, leader, slice, batch: None, _shared: None })
                 }
                 Outcome::Truncated(end) => {
                     // That request names the topic, which may be another one by now.
                     self.check_topics().await?;
-                    return Err(self.lose(lane, Gone::Truncated(end)));
+                    return Err(self.lose(cursor_index, Gone::Truncated(end)));
                 }
-                Outcome::Failed(error) => self.judge(lane, error).boxed().await?,
+                Outcome::Failed(error) => self.handle_error(cursor_index, error).boxed().await?,
             }
         }
         self.accept(slices);
         Ok(())
     }
 
-    async fn ask(&self, node: NodeId, rows: &[Row], bytes_max: usize) -> VecDeque<Outcome> {
+    async fn query(&self, node: NodeId, rows: &[Row], bytes_max: usize) -> VecDeque<Outcome> {
         let both = async {
             let ends = self.fetcher.truncations(node, rows).await?;
             let slices = self.fetcher.fetch(node, rows, Duration::ZERO, bytes_max).await?;
@@ -508,31 +518,32 @@ impl Reader {
     }
 
     /// Returns the error unless a retry may help.
-    async fn judge(&mut self, lane: usize, error: ClientError) -> Result<(), Error> {
+    async fn handle_error(&mut self, cursor_index: usize, error: ClientError) -> Result<(), Error> {
         if error.code() == Some(ErrorCode::OffsetOutOfRange) {
-            let Place { topic, at, .. } = self.lanes[lane].place.clone();
+            let ReadPosition { topic, at, .. } = self.cursors[cursor_index].read_position.clone();
             let (cluster, one) = (Arc::clone(&self.session.cluster), [at.partition]);
             let find =
                 |query| list_offsets(&cluster, &topic, &one, query, Isolation::ReadUncommitted);
             let start = find(OffsetQuery::Earliest).await?.remove(&at.partition);
             if let Some(start) = start.filter(|start| *start > at.offset) {
-                return Err(self.lose(lane, Gone::RecordsDeleted(start)));
+                return Err(self.lose(cursor_index, Gone::RecordsDeleted(start)));
             }
             let end = find(OffsetQuery::Latest).await?.remove(&at.partition);
             if let Some(end) = end.filter(|end| *end < at.offset) {
-                return Err(self.lose(lane, Gone::Truncated(end)));
+                return Err(self.lose(cursor_index, Gone::Truncated(end)));
             }
         } else if !error.is_retriable() && !error.code().is_some_and(may_pass) {
             return Err(error.into());
         }
-        self.fail(lane, Error::unavailable(error.to_string()));
+        self.fail(cursor_index, Error::unavailable(error.to_string()));
         Ok(())
     }
 
     fn accept(&mut self, slices: Vec<Ready>) {
         let bytes: usize = slices.iter().map(|ready| ready.slice.bytes()).sum();
         for ready in slices {
-            let Lane { place: Place { topic, at, .. }, state } = &mut self.lanes[ready.lane];
+            let PartitionCursor { read_position: ReadPosition { topic, at, .. }, state } =
+                &mut self.cursors[ready.cursor_index];
             // A read-only replica cannot vouch for the leader's log.
             if !self.session.cluster.is_read_only(topic, at.partition) {
                 (_, at.epoch) = ready.leader;
@@ -547,7 +558,7 @@ impl Reader {
                     "offset {} of {topic}-{} waits for the bucket, for memory or for a quota",
                     at.offset, at.partition
                 );
-                self.fail(ready.lane, Error::unavailable(message));
+                self.fail(ready.cursor_index, Error::unavailable(message));
             }
         }
         self.memory.note_excess(bytes.saturating_sub(self.fetch_bytes));
@@ -556,7 +567,7 @@ impl Reader {
             self.drop_records();
         }
         if let Some(first) = self.ready.front() {
-            self.turn = (first.lane + 1) % self.lanes.len();
+            self.turn = (first.cursor_index + 1) % self.cursors.len();
         }
     }
 }

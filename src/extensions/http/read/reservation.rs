@@ -94,7 +94,7 @@ impl Reservation {
     }
 
     /// Pays for `output` until it is sent. If the pool is empty, that uses up this reservation.
-    pub(super) fn pay(&mut self, output: Vec<u8>) -> Bytes {
+    pub(super) fn charge(&mut self, output: Vec<u8>) -> Bytes {
         let output = Bytes::from(output.into_boxed_slice());
         let lease = self.memory.responses().try_take(output.len()).or_else(|| self.lease.take());
         // Without a reservation, the output has no records.

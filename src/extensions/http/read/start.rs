@@ -2,7 +2,7 @@
 
 use super::fetcher::Fetcher;
 use super::gone::Gone;
-use super::{Place, Position};
+use super::{Position, ReadPosition};
 use crate::{Caller, Error, Session};
 use futures::FutureExt as _;
 use futures::future::join_all;
@@ -68,13 +68,13 @@ pub(super) async fn find_ends(
 }
 
 /// Where `start` is in each partition. The last N records are for `find_last`.
-pub(crate) async fn find_places(
+pub(crate) async fn find_positions(
     session: &Session,
     topic: &Arc<str>,
     topic_id: TopicId,
     partitions: &[i32],
     start: StartAt,
-) -> Result<Vec<Place>, Error> {
+) -> Result<Vec<ReadPosition>, Error> {
     let cluster = &*session.cluster;
     let offsets = async {
         if cluster.topic(topic).is_none_or(|known| known.id != topic_id) {
@@ -90,31 +90,35 @@ pub(crate) async fn find_places(
         ClientError::OffsetOutOfRange { .. } => Error::bad_request(error.to_string()),
         error => error.into(),
     })?;
-    let place = |(partition, offset)| {
+    let read_position = |(partition, offset)| {
         let epoch = cluster.leader(topic, partition).map_or(LeaderEpoch::NONE, |(_, epoch)| epoch);
-        Place { topic: Arc::clone(topic), topic_id, at: Position { partition, offset, epoch } }
+        ReadPosition {
+            topic: Arc::clone(topic),
+            topic_id,
+            at: Position { partition, offset, epoch },
+        }
     };
-    Ok(offsets.into_iter().map(place).collect())
+    Ok(offsets.into_iter().map(read_position).collect())
 }
 
-/// As [`find_places`], in ascending order. A partition that is unavailable stays pending.
-pub(crate) async fn find_available_places(
+/// As [`find_positions`], in ascending order. A partition that is unavailable stays pending.
+pub(crate) async fn find_available_positions(
     session: &Session,
     topic: &Arc<str>,
     topic_id: TopicId,
     partitions: &[i32],
     start: StartAt,
-) -> Result<Vec<Place>, Error> {
+) -> Result<Vec<ReadPosition>, Error> {
     let leader = |partition: &i32| {
         session.cluster.topic(topic).filter(|it| it.id == topic_id)?.partition(*partition)?.leader
     };
     if partitions.iter().any(|it| leader(it).is_none()) {
         Fetcher::of(session).refresh(&[topic]).await?;
     }
-    let (mut places, mut by_leader) = (BTreeMap::new(), BTreeMap::<_, Vec<i32>>::new());
+    let (mut read_positions, mut by_leader) = (BTreeMap::new(), BTreeMap::<_, Vec<i32>>::new());
     for &partition in partitions {
         let at = Position::new(partition, Offset::NONE);
-        places.insert(partition, Place { topic: Arc::clone(topic), topic_id, at });
+        read_positions.insert(partition, ReadPosition { topic: Arc::clone(topic), topic_id, at });
         if let Some(node) = leader(&partition) {
             by_leader.entry(node).or_default().push(partition);
         }
@@ -128,16 +132,16 @@ pub(crate) async fn find_available_places(
         };
         tokio::select! {
             biased;
-            found = find_places(session, topic, topic_id, &led, start).boxed() => found,
+            found = find_positions(session, topic, topic_id, &led, start).boxed() => found,
             () = leaderless => Ok(Vec::new()),
         }
     });
     for found in join_all(lookups).await {
         match found {
-            Ok(found) => places.extend(found.into_iter().map(|it| (it.at.partition, it))),
+            Ok(found) => read_positions.extend(found.into_iter().map(|it| (it.at.partition, it))),
             Err(error) if error.is_retriable() => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(places.into_values().collect())
+    Ok(read_positions.into_values().collect())
 }

@@ -131,7 +131,7 @@ impl Stream<'_> {
             if !out.is_empty() {
                 // These records may be newer than a revocation that the next recheck would notice.
                 self.caller.check(&self.query.rights())?;
-                let bytes = self.scan.reader.pay(out);
+                let bytes = self.scan.reader.charge(out);
                 self.send(bytes).await;
                 last_record = Instant::now();
             }

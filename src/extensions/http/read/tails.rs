@@ -4,7 +4,7 @@
 //! share its records. Others, and all after an error, are only woken, and fetch by themselves.
 
 use super::fetcher::{Fetcher, Row};
-use super::{Place, Position};
+use super::{Position, ReadPosition};
 use crate::Session;
 use futures::FutureExt as _;
 use purlin_base::env::budget::{Budget, Lease};
@@ -42,15 +42,15 @@ pub(super) struct Inbox {
 
 #[derive(Default)]
 struct News {
-    lanes: Vec<(usize, Option<Shared>)>,
+    cursors: Vec<(usize, Option<Shared>)>,
     takes_records: bool,
 }
 
 impl Inbox {
-    fn push(&self, lane: usize, records: Option<&Shared>) {
+    fn push(&self, cursor_index: usize, records: Option<&Shared>) {
         let mut news = self.news.lock();
         let records = records.filter(|_| news.takes_records).cloned();
-        news.lanes.push((lane, records));
+        news.cursors.push((cursor_index, records));
         self.arrived.notify_one();
     }
 
@@ -60,14 +60,14 @@ impl Inbox {
     }
 
     pub(super) fn take(&self) -> Vec<(usize, Option<Shared>)> {
-        std::mem::take(&mut self.news.lock().lanes)
+        std::mem::take(&mut self.news.lock().cursors)
     }
 
     /// Holds no records until the next wait.
     pub(super) fn shed(&self) {
         let mut news = self.news.lock();
         news.takes_records = false;
-        news.lanes.iter_mut().for_each(|(_, records)| *records = None);
+        news.cursors.iter_mut().for_each(|(_, records)| *records = None);
     }
 }
 
@@ -81,14 +81,14 @@ struct Poll {
 }
 
 impl Poll {
-    fn add(&mut self, (place, epoch): Row, inbox: &Arc<Inbox>, lane: usize) {
-        let entry = self.partitions.entry((place.topic_id, place.at.partition));
-        let (_, waiters) = entry.or_insert_with(|| (place.topic, Waiters::new()));
-        let position = (epoch, place.at.offset);
+    fn add(&mut self, (read_position, epoch): Row, inbox: &Arc<Inbox>, cursor_index: usize) {
+        let entry = self.partitions.entry((read_position.topic_id, read_position.at.partition));
+        let (_, waiters) = entry.or_insert_with(|| (read_position.topic, Waiters::new()));
+        let position = (epoch, read_position.at.offset);
         if waiters.keys().next().is_none_or(|lowest| position < *lowest) {
             self.outdated.notify_one();
         }
-        waiters.entry(position).or_default().push((Arc::downgrade(inbox), lane));
+        waiters.entry(position).or_default().push((Arc::downgrade(inbox), cursor_index));
     }
 
     /// Forgets the readers that have ended.
@@ -112,7 +112,7 @@ impl Poll {
             self.partitions.iter().filter_map(|(&(topic_id, partition), (topic, waiters))| {
                 let &(epoch, offset) = waiters.keys().next()?;
                 let at = Position::new(partition, offset);
-                Some((Place { topic: Arc::clone(topic), topic_id, at }, epoch))
+                Some((ReadPosition { topic: Arc::clone(topic), topic_id, at }, epoch))
             });
         rows.collect()
     }
@@ -120,21 +120,22 @@ impl Poll {
     /// Wakes the readers below `end`, or all without one. Returns whether there were any.
     fn wake(
         &mut self,
-        (place, epoch): &Row,
+        (read_position, epoch): &Row,
         end: Option<Offset>,
         records: Option<&Shared>,
     ) -> bool {
-        let key = (place.topic_id, place.at.partition);
+        let key = (read_position.topic_id, read_position.at.partition);
         let Some((_, waiters)) = self.partitions.get_mut(&key) else { return false };
         let before = waiters.len();
         waiters.retain(|&(own_epoch, offset), readers| {
             if end.is_some_and(|end| offset >= end) {
                 return true;
             }
-            let records = records.filter(|_| (own_epoch, offset) == (*epoch, place.at.offset));
-            for (inbox, lane) in readers {
+            let records =
+                records.filter(|_| (own_epoch, offset) == (*epoch, read_position.at.offset));
+            for (inbox, cursor_index) in readers {
                 if let Some(inbox) = inbox.upgrade() {
-                    inbox.push(*lane, records);
+                    inbox.push(*cursor_index, records);
                 }
             }
             false
@@ -155,7 +156,7 @@ impl Tails {
         node: NodeId,
         row: Row,
         inbox: &Arc<Inbox>,
-        lane: usize,
+        cursor_index: usize,
     ) {
         let this = session.state::<Self>();
         let start = || {
@@ -163,7 +164,7 @@ impl Tails {
             drop(spawn::spawn("http-poll", task.boxed()));
             Poll::default()
         };
-        this.0.lock().entry(node).or_insert_with(start).add(row, inbox, lane);
+        this.0.lock().entry(node).or_insert_with(start).add(row, inbox, cursor_index);
     }
 
     /// The next request, and the signal that it is outdated. `None` ends the task.
@@ -239,15 +240,18 @@ mod tests {
 
     fn row(offset: i64) -> Row {
         let at = Position::new(0, Offset(offset));
-        (Place { topic: "t".into(), topic_id: TopicId([1; 16]), at }, LeaderEpoch(2))
+        (ReadPosition { topic: "t".into(), topic_id: TopicId([1; 16]), at }, LeaderEpoch(2))
     }
 
     #[test]
     fn a_poll_asks_for_the_lowest_position_and_wakes_only_readers_with_news() {
         let (mut poll, inbox) = (Poll::default(), Arc::<Inbox>::default());
-        let woken = || inbox.take().into_iter().map(|(lane, _)| lane).collect::<Vec<_>>();
-        for (lane, offset, outdates) in [(0, 7, true), (1, 7, false), (2, 9, false), (3, 5, true)] {
-            poll.add(row(offset), &inbox, lane);
+        let woken =
+            || inbox.take().into_iter().map(|(cursor_index, _)| cursor_index).collect::<Vec<_>>();
+        for (cursor_index, offset, outdates) in
+            [(0, 7, true), (1, 7, false), (2, 9, false), (3, 5, true)]
+        {
+            poll.add(row(offset), &inbox, cursor_index);
             assert_eq!(poll.outdated.notified().now_or_never().is_some(), outdates);
         }
         poll.add(row(1), &Arc::default(), 0);

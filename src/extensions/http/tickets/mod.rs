@@ -106,8 +106,8 @@ impl Ticket {
         (head.method, head.uri) = (Method::POST, Uri::from_static(REDEEM_PATH));
         let arrival = Arrival { is_tls: false, is_forwarded: false };
         let call = Call::new(head, Body::empty(), Vec::new(), bearer, arrival);
-        let asked = timeout(REDEEM_MAX, call.forward(self.node, self.text().into())).await;
-        match asked.ok().and_then(Result::ok) {
+        let result = timeout(REDEEM_MAX, call.forward(self.node, self.text().into())).await;
+        match result.ok().and_then(Result::ok) {
             Some(it) if it.status() == StatusCode::OK => {
                 Ok(to_bytes(it.into_body(), usize::MAX).await.ok())
             }

@@ -70,10 +70,10 @@ impl Alteration {
     }
 
     /// The JSON of the alteration that a record tells of, also if it is no part of a copy.
-    pub(crate) fn told_by(record: &Record) -> Option<&[u8]> {
-        let is_telling =
+    pub(crate) fn reported_by(record: &Record) -> Option<&[u8]> {
+        let is_informative =
             |header: &&Header| header.key == SUPERSEDED_HEADER || header.key == GONE_HEADER;
-        header(record).or_else(|| record.headers.iter().find(is_telling)?.value.as_deref())
+        header(record).or_else(|| record.headers.iter().find(is_informative)?.value.as_deref())
     }
 
     /// The header `key` of an event that lacks the columns in `gone`.
@@ -83,8 +83,8 @@ impl Alteration {
 
     /// The header that tells sinks of this, and of the `table` as it is now.
     pub(crate) fn to_header(&self, table: Option<Description>) -> Header {
-        let told = Self { table, former_types: BTreeMap::new(), ..self.clone() };
-        let json = serde_json::to_vec(&told).expect("invariant: it has only text keys");
+        let reported = Self { table, former_types: BTreeMap::new(), ..self.clone() };
+        let json = serde_json::to_vec(&reported).expect("invariant: it has only text keys");
         Header { key: ALTERATION_HEADER.into(), value: Some(json.into()) }
     }
 

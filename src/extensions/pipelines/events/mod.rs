@@ -22,7 +22,8 @@ pub use stand_in::{REMEDY, StandIns};
 pub use tombstones::Tombstones;
 pub use truncations::{Arrival, Truncations, advance_truncations};
 pub(super) use truncations::{
-    is_raw_truncation_copy, is_transformed, is_truncation_copy, keep_place, truncation_key,
+    is_raw_truncation_copy, is_transformed, is_truncation_copy, keep_source_position,
+    truncation_key,
 };
 
 use super::record::Record;
@@ -62,7 +63,7 @@ pub struct Event<'a> {
     /// `before` for a delete, and otherwise `after`.
     pub row: Object<'a>,
     pub source: Object<'a>,
-    pub place: Option<Place<'a>>,
+    pub source_position: Option<SourcePosition<'a>>,
     pub stand_ins: StandIns<'a>,
     /// When the connector handled it, by the connector's clock.
     handled_us: Option<u64>,
@@ -85,19 +86,22 @@ impl<'a> Event<'a> {
             "t" => (Action::Truncate, Object::default()),
             _ => return Err("the event's `op` is not one of c, r, u, d and t".to_owned()),
         };
-        let place = source.string("generation").and_then(|generation| {
+        let source_position = source.string("generation").and_then(|generation| {
             let sequence = source.string("sequence")?;
             let [commit, change]: [&str; 2] = serde_json::from_str(&sequence).ok()?;
-            Some(Place { generation, sequence: (commit.parse().ok()?, change.parse().ok()?) })
+            Some(SourcePosition {
+                generation,
+                sequence: (commit.parse().ok()?, change.parse().ok()?),
+            })
         });
-        let unchanged = place.is_some().then(|| {
+        let unchanged = source_position.is_some().then(|| {
             let list = source.get("unchanged");
             list.and_then(|list| serde_json::from_str(list.get()).ok()).unwrap_or_default()
         });
         let stand_ins = unchanged.map_or(StandIns::Unlisted, StandIns::Listed);
         let in_us = || value.positive("ts_ms")?.checked_mul(1000);
         let (before, handled_us) = (value.get("before"), value.positive("ts_us").or_else(in_us));
-        Ok(Some(Self { op, action, before, row, source, place, stand_ins, handled_us }))
+        Ok(Some(Self { op, action, before, row, source, source_position, stand_ins, handled_us }))
     }
 
     pub fn is_keyless(&self) -> bool {
@@ -116,7 +120,7 @@ impl<'a> Event<'a> {
 
 /// An event's place in the stream of Purlin's source.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place<'a> {
+pub struct SourcePosition<'a> {
     /// Sequences of different generations do not compare.
     pub generation: Cow<'a, str>,
     /// The commit's LSN, and the count within the transaction.

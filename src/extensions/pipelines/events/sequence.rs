@@ -33,9 +33,9 @@ impl Sequence {
                 (stream == other_stream).then(|| (lsn, count).cmp(&(other_lsn, other_count)))
             }
             // LSNs start again in another database, and a clock can be set back.
-            (Self::Lsn(place, time), Self::Lsn(other_place, other_time))
-            | (Self::Clock(place, time), Self::Clock(other_place, other_time)) => {
-                Some(place.cmp(&other_place)).filter(|order| *order != other_time.cmp(&time))
+            (Self::Lsn(position, time), Self::Lsn(other_position, other_time))
+            | (Self::Clock(position, time), Self::Clock(other_position, other_time)) => {
+                Some(position.cmp(&other_position)).filter(|order| *order != other_time.cmp(&time))
             }
             _ => None,
         };

@@ -69,7 +69,7 @@ impl<'a> StandIns<'a> {
         let json = json.get();
         let is_stand_in =
             json.strip_prefix('"').and_then(|it| it.strip_suffix('"')) == Some(UNCHANGED);
-        let doubt = match self {
+        let reason = match self {
             Self::Unlisted => return Ok(is_stand_in || OTHER_FORMS.contains(&json)),
             Self::Listed(names) if names.is_empty() => return Ok(false),
             Self::Listed(names) if names.iter().any(|listed| listed.0 == name) => {
@@ -86,6 +86,6 @@ impl<'a> StandIns<'a> {
             }
             Self::Listed(_) | Self::Unknown => return Ok(false),
         };
-        Err(format!("column {name}: {doubt}; {REMEDY}"))
+        Err(format!("column {name}: {reason}; {REMEDY}"))
     }
 }

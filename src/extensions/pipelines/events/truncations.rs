@@ -13,14 +13,14 @@
 //! The events that Debezium repeats after a crash have new times, so their [`LogPosition`] decides first.
 
 use super::log_position::{LogPosition, Side};
-use super::{Action, Event, Name, Object, Place, Sequence, table_of};
+use super::{Action, Event, Name, Object, Sequence, SourcePosition, table_of};
 use crate::record::{Origin, Record};
 use purlin_base::protocol::records::Header;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Keeps an event's [`Order`] through a transform.
-const PLACE_HEADER: &str = "purlin.place";
+const SOURCE_POSITION_HEADER: &str = "purlin.place";
 
 const REMEDY: &str = "empty the table and load it again, from a topic with one partition";
 
@@ -30,7 +30,7 @@ type Mark = (u64, i64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Order<'a> {
     /// Of Purlin's source.
-    Own(Place<'a>),
+    Own(SourcePosition<'a>),
     /// `source.lsn` and `source.ts_ms`. A truncation locks its table, so LSNs order changes around it.
     Lsn(Mark),
     /// The connector's time in microseconds, and `source.ts_ms`. One task handles a table's changes in order.
@@ -40,28 +40,36 @@ enum Order<'a> {
 impl<'a> Order<'a> {
     fn in_event(event: &Event<'a>) -> Option<Self> {
         let lsn = || Some(Self::Lsn((event.source.positive("lsn")?, source_time(event))));
-        event.place.clone().map(Self::Own).or_else(lsn).or_else(|| clock(event).map(Self::Clock))
+        event
+            .source_position
+            .clone()
+            .map(Self::Own)
+            .or_else(lsn)
+            .or_else(|| clock(event).map(Self::Clock))
     }
 
     fn in_header(record: &'a Record) -> Option<Self> {
-        let header = record.headers.iter().find(|header| header.key == PLACE_HEADER)?;
+        let header = record.headers.iter().find(|header| header.key == SOURCE_POSITION_HEADER)?;
         let mut parts = str::from_utf8(header.value.as_deref()?).ok()?.rsplitn(3, ':');
         let (second, first) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
         let sequence = (first, second);
         Some(match parts.next().filter(|name| !name.contains('\0'))? {
             "" => Self::Lsn(sequence),
             "@" => Self::Clock(sequence),
-            generation => Self::Own(Place { generation: generation.into(), sequence }),
+            generation => Self::Own(SourcePosition { generation: generation.into(), sequence }),
         })
     }
 
     fn to_header(&self) -> Header {
         let (kind, (first, second)) = match self {
-            Self::Own(place) => (&*place.generation, place.sequence),
+            Self::Own(source_position) => (&*source_position.generation, source_position.sequence),
             Self::Lsn(mark) => ("", *mark),
             Self::Clock(mark) => ("@", *mark),
         };
-        Header { key: PLACE_HEADER.into(), value: Some(format!("{kind}:{first}:{second}").into()) }
+        Header {
+            key: SOURCE_POSITION_HEADER.into(),
+            value: Some(format!("{kind}:{first}:{second}").into()),
+        }
     }
 }
 
@@ -88,7 +96,7 @@ pub struct Arrival<'a> {
 impl<'a> Arrival<'a> {
     /// `event` is the record's value, unless that is a plain row or a tombstone.
     pub fn new(record: &'a Record, event: Option<&Event<'a>>) -> Self {
-        let own = event.and_then(|event| event.place.clone()).map(Order::Own);
+        let own = event.and_then(|event| event.source_position.clone()).map(Order::Own);
         let order = own.or_else(|| Order::in_header(record)).or_else(|| Order::in_event(event?));
         let truncation = event.filter(|event| event.action == Action::Truncate);
         let clock = match order {
@@ -118,7 +126,7 @@ impl<'a> Arrival<'a> {
 
     pub(super) fn sequence(&self) -> Option<Sequence> {
         Some(match self.order.as_ref()? {
-            Order::Own(Place { generation, sequence: (lsn, count) }) => {
+            Order::Own(SourcePosition { generation, sequence: (lsn, count) }) => {
                 Sequence::Own(crc32c::crc32c(generation.as_bytes()), *lsn, *count)
             }
             Order::Lsn((lsn, time)) => Sequence::Lsn(*lsn, *time),
@@ -126,8 +134,12 @@ impl<'a> Arrival<'a> {
         })
     }
 
-    fn own(&self) -> Option<&Place<'a>> {
-        if let Some(Order::Own(place)) = &self.order { Some(place) } else { None }
+    fn own(&self) -> Option<&SourcePosition<'a>> {
+        if let Some(Order::Own(source_position)) = &self.order {
+            Some(source_position)
+        } else {
+            None
+        }
     }
 
     fn lsn(&self) -> Option<Mark> {
@@ -203,7 +215,7 @@ pub(super) fn unframed(value: &[u8]) -> &[u8] {
 }
 
 /// Copies the place of an event to a header, before a transform replaces the value.
-pub(crate) fn keep_place(record: &mut Record) {
+pub(crate) fn keep_source_position(record: &mut Record) {
     let headers = |value: &[u8]| {
         memchr::memmem::find(value, br#""source""#)?;
         let event = Event::of(&Object::parse(value).ok()?).ok()??;
@@ -264,8 +276,9 @@ impl Truncations {
             _ => {}
         }
         let (own, time) = (arrival.own(), (0, record.timestamp_ms.unwrap_or(0)));
-        let before = own.and_then(|place| self.get(&place.generation));
-        let is_obsolete = own.is_some_and(|place| Some(place.sequence) <= before);
+        let before = own.and_then(|source_position| self.get(&source_position.generation));
+        let is_obsolete =
+            own.is_some_and(|source_position| Some(source_position.sequence) <= before);
         let key = |kind: &str| format!("{topic}/{kind}/{index}");
         let last = self.get(&format!("{topic}/last"));
         if let Some(last) =
@@ -278,17 +291,17 @@ impl Truncations {
             self.0.extend(record.value.is_some().then(|| (key("newer"), last)));
         }
         match own.filter(|_| is_truncation) {
-            Some(place) if self.get(&key("newer")) == Some(place.sequence) => {
+            Some(source_position) if self.get(&key("newer")) == Some(source_position.sequence) => {
                 return Err(format!(
                     "rows from before this truncation were applied after it, because their \
                      timestamps are later; {REMEDY}"
                 ));
             }
-            Some(place) => {
-                self.0.insert(key("copy"), place.sequence);
+            Some(source_position) => {
+                self.0.insert(key("copy"), source_position.sequence);
                 if !is_obsolete {
-                    self.0.insert(place.generation.to_string(), place.sequence);
-                    self.0.insert(format!("{topic}/last"), place.sequence);
+                    self.0.insert(source_position.generation.to_string(), source_position.sequence);
+                    self.0.insert(format!("{topic}/last"), source_position.sequence);
                     self.0.insert(format!("{topic}/time"), time);
                 }
             }
@@ -463,7 +476,7 @@ mod tests {
         let mut record = Record::new(None, Some(value.into()), origin);
         (record.timestamp_ms, record.has_siblings) = (time.parse().ok(), true);
         match op {
-            "f" => keep_place(&mut record),
+            "f" => keep_source_position(&mut record),
             "r" | "x" => {
                 record.headers.push(Header { key: TABLE_HEADER.into(), value: Some("s.t".into()) })
             }
@@ -520,12 +533,16 @@ mod tests {
             ("1 c @ 3 3, 0 t + 5 5, 1 c @ 4 4, 1 c @ 8 8, 0 t + 7 7, 0 t + 9 9", "++-+!+"),
         ] {
             let mut state = Truncations::default();
-            let judge = |text| match state.admit(&arrival(&record(text))) {
+            let classify = |text| match state.admit(&arrival(&record(text))) {
                 Ok(true) => '+',
                 Ok(false) => '-',
                 Err(_) => '!',
             };
-            assert_eq!(records.split(", ").map(judge).collect::<String>(), expected, "{records}");
+            assert_eq!(
+                records.split(", ").map(classify).collect::<String>(),
+                expected,
+                "{records}"
+            );
         }
     }
 

@@ -5,7 +5,7 @@ use crate::connector::Context;
 use crate::error::Error;
 use crate::record::{Origin, Record};
 use purlin_base::env::descriptors::has_writer;
-use purlin_records::typed::csv::{Options, Place, Reader, Row};
+use purlin_records::typed::csv::{Options, Reader, Row, RowSpan};
 use std::cell::RefCell;
 use std::fs::File;
 use std::path::Path;
@@ -18,7 +18,7 @@ const BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Findings of each kind that are listed.
 const LISTED_MAX: usize = 20;
 
-pub(super) struct Survey {
+pub(super) struct CsvScan {
     options: Options,
     has_dead_letters: bool,
     preview: Option<mpsc::Sender<Vec<Record>>>,
@@ -28,7 +28,7 @@ pub(super) struct Survey {
     refusals: Vec<String>,
 }
 
-impl Survey {
+impl CsvScan {
     pub(super) fn new(options: Options, context: &Context) -> Self {
         Self {
             options,
@@ -44,18 +44,18 @@ impl Survey {
         let (mut bad, mut first_bad, mut last_open, mut notes) = (0, None, None, Vec::new());
         let mut reader = Reader::new(self.options.clone());
         let (name, records) = (Arc::<str>::from(path.to_string_lossy()), RefCell::new(Vec::new()));
-        let mut each = |place: Place, row: Result<Row, String>| {
-            let origin = Origin::File { path: name.clone(), byte: place.offset };
+        let mut each = |span: RowSpan, row: Result<Row, String>| {
+            let origin = Origin::File { path: name.clone(), byte: span.offset };
             let record = |row: Row| Record::new(row.key, Some(row.json), origin);
             let row = row.map(|row| records.borrow_mut().push(record(row)));
-            let row = row.map_err(|cause| format!("line {}: {cause}", place.line));
-            if place.is_open {
+            let row = row.map_err(|cause| format!("line {}: {cause}", span.line));
+            if span.is_open {
                 last_open = Some(row);
             } else if let Err(cause) = row {
                 bad += 1;
                 first_bad.get_or_insert(cause);
             }
-            self.bytes += place.bytes.len() as u64;
+            self.bytes += span.bytes.len() as u64;
             self.bytes < BYTES_MAX
         };
         let read = reader.read_to_end(&mut file, &mut each, &mut |warnings| {

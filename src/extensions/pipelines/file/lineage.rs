@@ -77,7 +77,7 @@ mod tests {
     fn times_decide_and_otherwise_the_length_of_what_is_shared() {
         let deleted = Some(Times { is_deleted: true, ..file(1, 2, 10) });
         let written_late = Some(Times { is_deleted: true, ..file(1, 12, 12) });
-        for (story, new, original, verdict) in [
+        for (story, new, original, expected) in [
             ("rsync -t", file(10, 5, 10), deleted, Some(true)),
             ("rsync -t while nothing ran", file(10, 5, 10), None, Some(true)),
             ("rsync -t from a clock that is ahead", file(10, 15, 10), None, Some(true)),
@@ -94,8 +94,8 @@ mod tests {
             ("the times of writes are rounded", file(11, 10, 10), None, None),
             ("no time of birth", Times { born_ns: None, ..file(0, 11, 12) }, deleted, None),
         ] {
-            assert_eq!(new.is_copy(original, 20), verdict.unwrap_or(false), "{story}");
-            assert_eq!(new.is_copy(original, 20_000), verdict.unwrap_or(true), "{story}");
+            assert_eq!(new.is_copy(original, 20), expected.unwrap_or(false), "{story}");
+            assert_eq!(new.is_copy(original, 20_000), expected.unwrap_or(true), "{story}");
         }
     }
 }

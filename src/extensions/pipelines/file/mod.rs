@@ -1,6 +1,7 @@
 //! Files: a source that follows lines through rotation, and a sink that appends lines.
 
 mod archive;
+mod csv_scan;
 mod follower;
 mod found;
 mod keeper;
@@ -12,7 +13,6 @@ mod rewrites;
 mod rows;
 mod sink;
 mod source;
-mod survey;
 mod tail;
 
 pub(super) use sink::parse as sink;

@@ -173,26 +173,26 @@ impl Rows {
         };
         let reader = self.reader.get_or_insert_with(|| Reader::new(options.clone()));
         let (mut records, mut open) = (Vec::new(), None);
-        let count = reader.read(&raw, is_last, &mut |place, row| {
+        let count = reader.read(&raw, is_last, &mut |span, row| {
             if records.len() == limits::BATCH_RECORDS_MAX {
                 return false;
             }
-            open = place.is_open.then(|| place.bytes.clone());
+            open = span.is_open.then(|| span.bytes.clone());
             let origin = Origin::File {
                 path: path.clone(),
-                byte: offset + place.bytes.start.saturating_sub(again) as u64,
+                byte: offset + span.bytes.start.saturating_sub(again) as u64,
             };
             records.push(match row {
                 Ok(row) => Record::new(row.key, Some(row.json), origin),
                 Err(cause) => Record {
                     fault: Some(cause.into()),
-                    ..Record::new(None, Some(raw.slice(place.bytes)), origin)
+                    ..Record::new(None, Some(raw.slice(span.bytes)), origin)
                 },
             });
             true
         })?;
         if count > again {
-            self.open_row = open.map_or_else(Vec::new, |place| raw[place].to_vec());
+            self.open_row = open.map_or_else(Vec::new, |span| raw[span].to_vec());
         }
         Ok((records, count.saturating_sub(again)))
     }

@@ -1,11 +1,11 @@
 //! The file source: one record for each line, group of lines or CSV row.
 
+use super::csv_scan::CsvScan;
 use super::follower::{Follower, Options};
 use super::found::open_regular;
 use super::keeper::{self, OpenFiles};
 use super::multiline::Multiline;
 use super::names::{self, Glob};
-use super::survey::Survey;
 use super::tail::Framing;
 use super::{blocking, failure};
 use crate::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
@@ -75,12 +75,12 @@ impl SourceConnector for FileSource {
     }
 
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
-        let (globs, mut survey) =
-            (self.globs.clone(), self.csv_for(context).map(|csv| Survey::new(csv, context)));
+        let (globs, mut scan) =
+            (self.globs.clone(), self.csv_for(context).map(|csv| CsvScan::new(csv, context)));
         Box::pin(blocking(move || {
             let lines: Result<Vec<_>, _> =
-                globs.iter().map(|it| check_glob(it, survey.as_mut())).collect();
-            Ok([lines?, survey.map_or(Ok(Vec::new()), Survey::finish)?].concat())
+                globs.iter().map(|it| check_glob(it, scan.as_mut())).collect();
+            Ok([lines?, scan.map_or(Ok(Vec::new()), CsvScan::finish)?].concat())
         }))
     }
 
@@ -118,7 +118,7 @@ impl SourceConnector for FileSource {
     }
 }
 
-fn check_glob(glob: &Glob, mut survey: Option<&mut Survey>) -> Result<String, Error> {
+fn check_glob(glob: &Glob, mut scan: Option<&mut CsvScan>) -> Result<String, Error> {
     let listing = list_one(glob)?;
     if let Some((path, cause)) = listing.unreadable.first_key_value() {
         return Err(Error::Fatal(format!("cannot list {}: {cause}", path.display())));
@@ -130,7 +130,7 @@ fn check_glob(glob: &Glob, mut survey: Option<&mut Survey>) -> Result<String, Er
             continue;
         };
         count += 1;
-        survey.iter_mut().for_each(|survey| survey.add(&entry.path, &file));
+        scan.iter_mut().for_each(|scan| scan.add(&entry.path, &file));
     }
     Ok(match count {
         0 => format!("{} matches no file yet", glob.text),

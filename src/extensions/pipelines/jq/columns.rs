@@ -22,7 +22,7 @@ impl NamedColumns {
     pub(super) fn check<'a>(&self, records: impl Iterator<Item = &'a Record>) -> Result<(), Error> {
         let mut last = None;
         for record in records {
-            let Some(json) = Alteration::told_by(record) else { continue };
+            let Some(json) = Alteration::reported_by(record) else { continue };
             // All rows of a copy have the same header.
             if last.replace(json) == Some(json) {
                 continue;

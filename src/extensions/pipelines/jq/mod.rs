@@ -191,7 +191,7 @@ fn decode(
                 let (key, value) = (response.field()?, response.field()?);
                 let source = input.front_mut()?;
                 if source.result == 0 && program.sets_value() {
-                    events::keep_place(source);
+                    events::keep_source_position(source);
                 }
                 source.numbers.clear();
                 source.value_schema.take_if(|_| program.sets_value());

@@ -137,7 +137,7 @@ impl Database {
         let log_in = async {
             let (mut transport, config) =
                 Transport::open(&self.endpoint, &self.config, action).await?;
-            transport.ask_for_replication();
+            transport.request_replication();
             // The server now waits for a command, so nothing is left in the driver's buffer.
             drop(config.connect_raw(&mut transport, Established).await.or_cannot(action)?);
             Ok(transport)

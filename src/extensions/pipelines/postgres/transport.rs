@@ -43,7 +43,7 @@ pub(super) struct Transport {
     /// Set with TLS, until the login takes it.
     binding: Mutex<Option<ChannelBinding>>,
     /// Whether the next write is a startup message that must ask for replication.
-    asks_for_replication: bool,
+    requests_replication: bool,
     /// The unsent rest of that message.
     startup: Bytes,
 }
@@ -101,12 +101,12 @@ impl Transport {
             (Box::new(socket) as Box<dyn Io>, None)
         };
         let binding = Mutex::new(binding);
-        Ok((Self { io, binding, asks_for_replication: false, startup: Bytes::new() }, config))
+        Ok((Self { io, binding, requests_replication: false, startup: Bytes::new() }, config))
     }
 
     /// Makes the login that follows one for logical replication.
-    pub(super) fn ask_for_replication(&mut self) {
-        self.asks_for_replication = true;
+    pub(super) fn request_replication(&mut self) {
+        self.requests_replication = true;
     }
 
     fn poll_startup(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -157,7 +157,7 @@ impl AsyncWrite for Transport {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if std::mem::take(&mut self.asks_for_replication) {
+        if std::mem::take(&mut self.requests_replication) {
             let split = || io::Error::other("the startup message came in parts");
             self.startup = with_replication(bytes).ok_or_else(split)?;
             return Poll::Ready(Ok(bytes.len()));

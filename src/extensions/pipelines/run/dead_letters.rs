@@ -63,17 +63,17 @@ impl<'a> DeadLetters<'a> {
                 // Without ids, a recreated topic would pass for its predecessor.
                 && let Some(id) = Some(reader.topic_id(topic)).filter(|id| !id.is_zero())
             {
-                let (place, letter) = ((id, *partition), (*offset, record.result));
-                if self.sent.letters.get(&place).is_some_and(|sent| sent.contains(&letter)) {
+                let (partition_id, letter) = ((id, *partition), (*offset, record.result));
+                if self.sent.letters.get(&partition_id).is_some_and(|sent| sent.contains(&letter)) {
                     continue;
                 }
-                new.push((place, letter));
+                new.push((partition_id, letter));
             }
             self.writer.send_dead_letter(record).await?;
         }
         self.writer.commit().await?;
-        for (place, letter) in new {
-            self.sent.letters.entry(place).or_default().insert(letter);
+        for (partition_id, letter) in new {
+            self.sent.letters.entry(partition_id).or_default().insert(letter);
         }
         Ok(())
     }
@@ -82,9 +82,9 @@ impl<'a> DeadLetters<'a> {
     pub(super) fn committed(&mut self, offsets: &Offsets, reader: &Reader) {
         let mut before = std::mem::take(&mut self.sent.letters);
         for ((topic, partition), offset) in offsets {
-            let place = (reader.topic_id(topic), *partition);
-            if let Some(sent) = before.get_mut(&place) {
-                self.sent.letters.insert(place, sent.split_off(&(offset.0, 0)));
+            let partition_id = (reader.topic_id(topic), *partition);
+            if let Some(sent) = before.get_mut(&partition_id) {
+                self.sent.letters.insert(partition_id, sent.split_off(&(offset.0, 0)));
             }
         }
     }

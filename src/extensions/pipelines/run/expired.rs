@@ -25,14 +25,14 @@ const NAMED_TABLES_MAX: usize = 10;
 
 /// The last truncation of each table that the records belong to.
 #[derive(Default)]
-struct Survey {
+struct TruncationScan {
     /// By table and partition, the truncation's offset and the name of its copy.
     tables: BTreeMap<String, BTreeMap<i32, (Offset, Option<String>)>>,
     /// By table, another one that its last truncation shows to be in the topic.
     neighbours: BTreeMap<String, Option<String>>,
 }
 
-impl Survey {
+impl TruncationScan {
     fn add(&mut self, record: &Record) {
         let Some(table) = table_of(record).and_then(|table| str::from_utf8(table).ok()) else {
             return;
@@ -93,15 +93,15 @@ pub(super) async fn find_reload(
     }
     let mut captures = captures::in_topic(cluster, topic).await?;
     let mut ahead = open(cluster, topic, starts).await?;
-    let mut survey = Survey::default();
+    let mut scan = TruncationScan::default();
     while let Some(batch) = ahead.next(None).await? {
-        batch.iter().for_each(|record| survey.add(record));
-        if captures.is_empty() && survey.tables.is_empty() && !batch.is_empty() {
+        batch.iter().for_each(|record| scan.add(record));
+        if captures.is_empty() && scan.tables.is_empty() && !batch.is_empty() {
             return refuse_foreign_events(pipeline, topic, &batch).map(|()| None);
         }
     }
     // The capture may run in another cluster, or behind another pipeline.
-    if captures.is_empty() && survey.tables.is_empty() && is_keyed(pipeline) {
+    if captures.is_empty() && scan.tables.is_empty() && is_keyed(pipeline) {
         return Err(Error::Fatal(format!(
             "all records of topic {topic} were deleted, so the table would lack their rows; if they \
              came from a PostgreSQL source, {}, and then run this pipeline again; to take only new \
@@ -111,12 +111,12 @@ pub(super) async fn find_reload(
     }
     // The events of a table that is no longer captured must not stop the sink, as no copy would follow.
     let wanted = match captures.is_empty() {
-        true => survey.all_tables(),
+        true => scan.all_tables(),
         false => Vec::from_iter(captures.iter().map(|capture| capture.table.clone())),
     };
     let (mut tables, mut missing) = (BTreeMap::new(), Vec::new());
     for table in wanted {
-        match survey.beginning(&table, starts) {
+        match scan.beginning(&table, starts) {
             Some(beginning) => drop(tables.insert(table, beginning)),
             None => missing.push(table),
         }

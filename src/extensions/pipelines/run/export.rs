@@ -10,7 +10,7 @@ use super::forks::{self, Proof, Spot};
 use super::lineage::{Forebear, Lineage};
 use super::order::KeyOrder;
 use super::reader::{self, Mode, Offsets, Reader};
-use super::status::Rivals;
+use super::status::CompetingWriters;
 use super::superseded::Superseded;
 use super::{Attempt, start, stop_at};
 use crate::connector::{Advance, Basis, Context, Partition, Sink, SinkConnector, WriteError};
@@ -57,9 +57,9 @@ pub(super) async fn run(
     source: &TopicSource,
     connector: &dyn SinkConnector,
     sent: &mut Sent,
-    rivals: Rivals,
+    competing_writers: CompetingWriters,
 ) -> Result<(), Error> {
-    if let Some(fenced_ms) = rivals.fenced_ms {
+    if let Some(fenced_ms) = competing_writers.fenced_ms {
         let left_ms =
             TAKEOVER_PAUSE_MS.saturating_sub(SystemClock.now().0.saturating_sub(fenced_ms));
         tokio::time::sleep(Duration::from_millis(left_ms.clamp(0, TAKEOVER_PAUSE_MS) as u64)).await;
@@ -85,7 +85,7 @@ pub(super) async fn run(
             return result;
         }
     };
-    let is_taking_over = rivals.exist && report.status().commits == 0;
+    let is_taking_over = competing_writers.exist && report.status().commits == 0;
     let mut export = Export {
         attempt,
         source,
@@ -209,7 +209,7 @@ impl Export<'_> {
             match gathered {
                 // The group's offset may be out of range. Any other cause shows again after the claim.
                 Err(Error::Fatal(_)) if !follows_claims => {}
-                result => result.map_err(|error| self.doubt(error))?,
+                result => result.map_err(|error| self.outage_if_leader_is_new(error))?,
             }
             if !follows_claims {
                 input.clear();
@@ -291,8 +291,8 @@ impl Export<'_> {
 
     /// False after a rebalance: a partition that was gained starts at the group's offset, not the sink's.
     fn follows_claims(&self, positions: &Offsets, input: &VecDeque<Record>) -> bool {
-        let is_new = |(place, offset): (&(String, i32), &Offset)| {
-            self.claims.get(place).is_some_and(|claim| claim.next <= *offset)
+        let is_new = |(topic_partition, offset): (&(String, i32), &Offset)| {
+            self.claims.get(topic_partition).is_some_and(|claim| claim.next <= *offset)
         };
         self.reader.epoch() == self.epoch
             && positions.keys().eq(self.claims.keys())
@@ -306,8 +306,8 @@ impl Export<'_> {
         self.order.iter_mut().for_each(KeyOrder::reset);
         self.epoch = self.reader.epoch();
         let mut untouched = Vec::new();
-        for place in self.reader.positions().into_keys() {
-            let partition = self.reader.partition(&place);
+        for topic_partition in self.reader.positions().into_keys() {
+            let partition = self.reader.partition(&topic_partition);
             let bookmark = self.sink.bookmark(&partition).await?;
             let stored = bookmark.map(|bookmark| bookmark.offset);
             let (next, forebears) =
@@ -317,7 +317,7 @@ impl Export<'_> {
                 None => self.first_partitions(&partition).await?,
             };
             if partition.index < first_partitions && next.is_none_or(|next| next == Offset::ZERO) {
-                untouched.push(place.clone());
+                untouched.push(topic_partition.clone());
             }
             let next = match next {
                 Some(offset) => offset,
@@ -326,7 +326,7 @@ impl Export<'_> {
                 None => self.first_offset(&partition).await?,
             };
             let basis = bookmark.and_then(|bookmark| bookmark.basis);
-            self.reader.seek(&place, next);
+            self.reader.seek(&topic_partition, next);
             let proof = match bookmark.filter(|it| it.offset == next).map(|it| it.basis) {
                 Some(Some(basis)) => Proof::Epoch(LeaderEpoch(basis.leader_epoch)),
                 Some(None) => Proof::Missing,
@@ -344,7 +344,7 @@ impl Export<'_> {
                 is_dirty: false,
                 forebears,
             };
-            self.claims.insert(place, claim);
+            self.claims.insert(topic_partition, claim);
         }
         Box::pin(self.waive_tombstones(&untouched)).await?;
         self.check(&mut VecDeque::new()).await?;
@@ -394,8 +394,9 @@ impl Export<'_> {
         let mut is_complete = true;
         for (topic, spots) in due {
             input.retain(|record| {
-                let place = record.origin.partition();
-                !place.is_some_and(|(name, index)| **name == *topic && spots.contains_key(&index))
+                let topic_partition = record.origin.partition();
+                !topic_partition
+                    .is_some_and(|(name, index)| **name == *topic && spots.contains_key(&index))
             });
             let found = forks::locate(&self.attempt, self.source, &topic, &spots).await?;
             is_complete &= found.len() == spots.len();
@@ -405,16 +406,17 @@ impl Export<'_> {
             }
             let positions = self.reader.positions();
             for (index, old) in spots {
-                let place = (topic.clone(), index);
-                let claim = self.claims.get_mut(&place).expect("invariant: it was listed above");
+                let topic_partition = (topic.clone(), index);
+                let claim =
+                    self.claims.get_mut(&topic_partition).expect("invariant: it was listed above");
                 if let Some(&(spot, epoch)) = found.get(&index) {
                     claim.is_dirty |= spot.supersedes(old);
                     (claim.next, claim.proof, claim.checked) =
                         (spot.offset, spot.proof, Some(epoch));
                     claim.committed = claim.committed.min(claim.next);
                 }
-                if positions.get(&place) != Some(&claim.next) {
-                    self.reader.seek(&place, claim.next);
+                if positions.get(&topic_partition) != Some(&claim.next) {
+                    self.reader.seek(&topic_partition, claim.next);
                 }
             }
         }
@@ -422,7 +424,7 @@ impl Export<'_> {
     }
 
     /// A new leader refuses an offset past its log's end before [`Self::check`] can move it to the fork.
-    fn doubt(&self, error: Error) -> Error {
+    fn outage_if_leader_is_new(&self, error: Error) -> Error {
         let cluster = self.attempt.cluster;
         let is_new = |((topic, index), claim): &(&(String, i32), &Claim)| {
             !claim.is_checked(cluster) && cluster.leader(topic, *index).is_some()
@@ -551,8 +553,11 @@ impl Export<'_> {
                 claim.forebears.iter_mut().for_each(|forebear| forebear.advanced(*to));
             }
         }
-        let offsets: Offsets =
-            self.claims.iter().map(|(place, claim)| (place.clone(), claim.next)).collect();
+        let offsets: Offsets = self
+            .claims
+            .iter()
+            .map(|(topic_partition, claim)| (topic_partition.clone(), claim.next))
+            .collect();
         if let Some(dead_letters) = &mut self.dead_letters {
             dead_letters.committed(&offsets, &self.reader);
         }
@@ -565,15 +570,15 @@ impl Export<'_> {
 
     /// `None` for the partition of an ancestor.
     fn claim_of(&mut self, partition: &Partition) -> Option<&mut Claim> {
-        let place = (partition.topic.to_string(), partition.index);
-        self.claims.get_mut(&place).filter(|claim| claim.partition == *partition)
+        let topic_partition = (partition.topic.to_string(), partition.index);
+        self.claims.get_mut(&topic_partition).filter(|claim| claim.partition == *partition)
     }
 
     fn advances(&self, positions: &Offsets, unwritten: &VecDeque<Record>) -> Vec<Advance> {
         let unwritten = reader::first_offsets(unwritten);
         let mut advances = Vec::new();
-        for (place, claim) in &self.claims {
-            let to = unwritten.get(place).or(positions.get(place));
+        for (topic_partition, claim) in &self.claims {
+            let to = unwritten.get(topic_partition).or(positions.get(topic_partition));
             if let Some(&to) = to.filter(|to| **to > claim.committed || claim.is_dirty) {
                 advances.push(Advance {
                     partition: claim.partition.clone(),

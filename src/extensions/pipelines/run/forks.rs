@@ -56,11 +56,11 @@ struct Log {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum ResumeAction {
     Continue,
     Rewind(Offset),
     /// The offset is past a fork, but may have been stored after the cut-over.
-    Doubt(Offset),
+    Unverified(Offset),
     /// A mirror has yet to copy the records before the offset.
     Wait,
     OutOfRange,
@@ -76,16 +76,18 @@ impl Spot {
         }
     }
 
-    fn judge(self, log: Log, skips_deleted: bool) -> Verdict {
+    fn resume_action(self, log: Log, skips_deleted: bool) -> ResumeAction {
         let is_past_end = log.end.is_some_and(|end| self.offset > end);
         match log.fork {
-            Some(OPEN) if is_past_end => Verdict::Wait,
+            Some(OPEN) if is_past_end => ResumeAction::Wait,
             Some(fork) if fork < self.offset && self.proof == Proof::Missing && !is_past_end => {
-                Verdict::Doubt(fork)
+                ResumeAction::Unverified(fork)
             }
-            Some(fork) if fork < self.offset => Verdict::Rewind(fork),
-            _ if is_past_end || (self.offset < log.start && !skips_deleted) => Verdict::OutOfRange,
-            _ => Verdict::Continue,
+            Some(fork) if fork < self.offset => ResumeAction::Rewind(fork),
+            _ if is_past_end || (self.offset < log.start && !skips_deleted) => {
+                ResumeAction::OutOfRange
+            }
+            _ => ResumeAction::Continue,
         }
     }
 
@@ -114,15 +116,15 @@ pub(super) const READ_AGAIN: &str = "run `purlin connect delete FILE` to read th
 /// Fails at an offset that may skip records, unless the pipeline accepts that.
 pub(super) fn accept_unproven(
     source: &TopicSource,
-    doubt: &str,
+    reason: &str,
     remedy: &str,
 ) -> Result<(), Error> {
     if !source.trusts_offsets {
         return Err(Error::Fatal(format!(
-            "{doubt}; {remedy}, or set unproven_offsets = \"continue\" in [source] to go on there"
+            "{reason}; {remedy}, or set unproven_offsets = \"continue\" in [source] to go on there"
         )));
     }
-    purlin_base::warn!("{doubt}");
+    purlin_base::warn!("{reason}");
     Ok(())
 }
 
@@ -140,12 +142,12 @@ pub(super) async fn locate(
     spots: &BTreeMap<i32, Spot>,
 ) -> Result<BTreeMap<i32, (Spot, LeaderEpoch)>, Error> {
     let (mut found, mut published) = (BTreeMap::new(), None);
-    for (index, log) in survey(attempt.cluster, topic, spots).await? {
+    for (index, log) in describe_logs(attempt.cluster, topic, spots).await? {
         let spot = spots[&index];
         let mut offset = spot.offset;
-        match spot.judge(log, source.skips_deleted) {
-            Verdict::Continue => {}
-            Verdict::Rewind(fork) => {
+        match spot.resume_action(log, source.skips_deleted) {
+            ResumeAction::Continue => {}
+            ResumeAction::Rewind(fork) => {
                 purlin_base::warn!(
                     "{topic}-{index} has other records from offset {fork} on, as after a failover, \
                      but the sink had read to {offset}; continuing at {fork}, so records that are \
@@ -153,7 +155,7 @@ pub(super) async fn locate(
                 );
                 offset = fork;
             }
-            Verdict::Doubt(fork) => {
+            ResumeAction::Unverified(fork) => {
                 if published.is_none() {
                     let group = store::client_name(&attempt.runner.pipeline.name);
                     published = Some(Admin::new(attempt.cluster.clone()).committed(&group).await?);
@@ -161,20 +163,20 @@ pub(super) async fn locate(
                 // A mirror copies the group's offsets only up to the fork.
                 let here = published.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
                 if here.is_none_or(|here| here.offset <= fork) {
-                    let doubt = format!(
+                    let reason = format!(
                         "{topic}-{index} was cut over at offset {fork}, and the sink's offset has no \
                          leader epoch; if it is from the other cluster, the records from {fork} up \
                          to {offset} are skipped"
                     );
-                    accept_unproven(source, &doubt, READ_AGAIN)?;
+                    accept_unproven(source, &reason, READ_AGAIN)?;
                 }
             }
-            Verdict::Wait => {
+            ResumeAction::Wait => {
                 let cause =
                     format!("the mirror has yet to copy {topic}-{index} up to offset {offset}");
                 return Err(Error::Outage(cause));
             }
-            Verdict::OutOfRange => {
+            ResumeAction::OutOfRange => {
                 let error = purlin_client_core::Error::OffsetOutOfRange {
                     topic: topic.to_owned(),
                     partition: index,
@@ -187,11 +189,11 @@ pub(super) async fn locate(
         }
         let epoch = spot.next_epoch(log.epoch);
         if matches!(spot.proof, Proof::Epoch(old) if old > epoch) {
-            let doubt = format!(
+            let reason = format!(
                 "the sink's offset for {topic}-{index} is from a mirror of this cluster; if that has \
                  failed over, records before offset {offset} may be skipped"
             );
-            accept_unproven(source, &doubt, "use the mirror until it has failed back")?;
+            accept_unproven(source, &reason, "use the mirror until it has failed back")?;
         }
         found.insert(index, (Spot { offset, proof: Proof::Epoch(epoch) }, log.epoch));
     }
@@ -199,7 +201,7 @@ pub(super) async fn locate(
 }
 
 /// Asks each leader once, so that one which cannot respond holds up no other partition.
-async fn survey(
+async fn describe_logs(
     cluster: &Cluster,
     topic: &str,
     spots: &BTreeMap<i32, Spot>,
@@ -207,9 +209,9 @@ async fn survey(
     let lookup =
         Lookup { cluster, topic, isolation: Isolation::ReadUncommitted, accepts_read_only: true };
     let led = lookup.by_leader(spots.keys().copied());
-    let asked = led.iter().map(|(node, led)| best_effort(ask(lookup, *node, led, spots)));
+    let requests = led.iter().map(|(node, led)| best_effort(query(lookup, *node, led, spots)));
     let mut logs = BTreeMap::new();
-    for found in join_all(asked).await.into_iter().flatten() {
+    for found in join_all(requests).await.into_iter().flatten() {
         logs.extend(unless_transient(found)?.into_iter().flatten());
     }
     if logs.len() < led.values().map(Vec::len).sum() {
@@ -219,7 +221,7 @@ async fn survey(
 }
 
 /// Leaves out the partitions with a transient error. The leader refuses any other epoch than in `led`.
-async fn ask(
+async fn query(
     lookup: Lookup<'_>,
     node: NodeId,
     led: &[(i32, LeaderEpoch)],
@@ -298,31 +300,35 @@ mod tests {
 
     #[test]
     fn only_evidence_of_a_fork_moves_an_offset() {
-        let (rewind, doubt) = (|| Verdict::Rewind(Offset(10)), Verdict::Doubt(Offset(10)));
-        for (spot, fork, end, verdict) in [
+        let (rewind, reason) =
+            (|| ResumeAction::Rewind(Offset(10)), ResumeAction::Unverified(Offset(10)));
+        for (spot, fork, end, expected) in [
             (at(15, Some(0)), Some(10), 12, rewind()),
             (at(15, Some(0)), Some(10), 20, rewind()),
-            (at(10, Some(0)), Some(10), 20, Verdict::Continue),
-            (at(15, Some(0)), Some(OPEN.0), 12, Verdict::Wait),
-            (at(15, Some(0)), Some(OPEN.0), 15, Verdict::Continue),
-            (at(15, Some(0)), None, 12, Verdict::OutOfRange),
+            (at(10, Some(0)), Some(10), 20, ResumeAction::Continue),
+            (at(15, Some(0)), Some(OPEN.0), 12, ResumeAction::Wait),
+            (at(15, Some(0)), Some(OPEN.0), 15, ResumeAction::Continue),
+            (at(15, Some(0)), None, 12, ResumeAction::OutOfRange),
             (at(15, None), Some(10), 12, rewind()),
-            (at(15, None), Some(10), 20, doubt),
-            (at(15, None), None, 20, Verdict::Continue),
-            (at(4, Some(0)), None, 5, Verdict::OutOfRange),
-            (at(5, Some(0)), None, 5, Verdict::Continue),
+            (at(15, None), Some(10), 20, reason),
+            (at(15, None), None, 20, ResumeAction::Continue),
+            (at(4, Some(0)), None, 5, ResumeAction::OutOfRange),
+            (at(5, Some(0)), None, 5, ResumeAction::Continue),
         ] {
             let (end, fork) = (Some(Offset(end)), fork.map(Offset));
             let log = Log { epoch: LeaderEpoch(EPOCH_GAP), start: Offset(5), end, fork };
-            assert_eq!(spot.judge(log, false), verdict, "{spot:?} {log:?}");
+            assert_eq!(spot.resume_action(log, false), expected, "{spot:?} {log:?}");
         }
     }
 
     #[test]
     fn an_election_is_checked_but_only_a_cut_over_is_stored() {
-        let asked = |spot: Spot, current| spot.question(LeaderEpoch(current)).map(|it| it.0);
-        assert_eq!([3, 4].map(|current| asked(at(1, Some(3)), current)), [None, Some(3)]);
-        assert_eq!([9, EPOCH_GAP].map(|current| asked(at(1, None), current)), [None, Some(JUMP)]);
+        let requested = |spot: Spot, current| spot.question(LeaderEpoch(current)).map(|it| it.0);
+        assert_eq!([3, 4].map(|current| requested(at(1, Some(3)), current)), [None, Some(3)]);
+        assert_eq!(
+            [9, EPOCH_GAP].map(|current| requested(at(1, None), current)),
+            [None, Some(JUMP)]
+        );
         let kept = [2, 5, EPOCH_GAP].map(|epoch| at(1, Some(epoch)).next_epoch(LeaderEpoch(4)).0);
         assert_eq!(kept, [4, 5, 4]);
         let old = [at(1, Some(3)), at(2, Some(3)), at(1, Some(EPOCH_GAP)), at(1, None)];

@@ -96,11 +96,11 @@ impl Lineage {
             let stored = sink.bookmark(&partition).await?.map(|bookmark| bookmark.offset);
             if ancestor.ends.is_empty() {
                 if let (None, Some(stored)) = (next, stored) {
-                    let doubt = format!(
+                    let reason = format!(
                         "{topic}-{index} was restored from a backup whose end is unknown; if the \
                          sink was ahead of it, new records before offset {stored} are skipped"
                     );
-                    accept_unproven(source, &doubt, READ_AGAIN)?;
+                    accept_unproven(source, &reason, READ_AGAIN)?;
                     next = Some(stored.min(end));
                 }
                 break;

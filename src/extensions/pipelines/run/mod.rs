@@ -47,7 +47,7 @@ use purlin_base::env::spawn;
 use purlin_base::types::Offset;
 use purlin_client_core::Cluster;
 use purlin_client_core::cluster::TopicInfo;
-use status::{Reporter, Rivals};
+use status::{CompetingWriters, Reporter};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -228,7 +228,7 @@ impl Runner {
         }
         if let Some(reporter) = reporter.as_ref().filter(|_| self.pipeline.dead_letter.is_some()) {
             // This also inherits the runs of bad records.
-            reporter.rivals().await;
+            reporter.competing_writers().await;
             self.context.report.rewind_runs();
         }
         let steps = Steps::open(&self.pipeline, cluster).await?;
@@ -238,11 +238,11 @@ impl Runner {
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
             Route::Export(from, to) => {
                 // Other sinks share the partitions, or wait for a lock.
-                let rivals = match reporter.as_ref().filter(|_| to.is_typed()) {
-                    Some(reporter) => reporter.rivals().await,
-                    None => Rivals::default(),
+                let competing_writers = match reporter.as_ref().filter(|_| to.is_typed()) {
+                    Some(reporter) => reporter.competing_writers().await,
+                    None => CompetingWriters::default(),
                 };
-                export::run(attempt, from, &**to, sent, rivals).await
+                export::run(attempt, from, &**to, sent, competing_writers).await
             }
             Route::Post(from, to) => post::run(attempt, from, to, sent).await,
         }

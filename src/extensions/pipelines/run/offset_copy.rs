@@ -38,10 +38,16 @@ impl OffsetCopy {
     /// The records that bring the copy up to `offsets`.
     pub(super) fn update(&mut self, reader: &Reader, offsets: Offsets) -> Vec<ProducerRecord> {
         let mut records = Vec::new();
-        for (place, offset) in offsets {
-            if self.copied.insert(place.clone(), offset).unwrap_or(Offset::ZERO) != offset {
-                let stored = Stored { topic_id: reader.topic_id(&place.0).to_string(), offset };
-                records.push(store::set(&self.pipeline, Entry::Position(&key(&place)), &stored));
+        for (topic_partition, offset) in offsets {
+            if self.copied.insert(topic_partition.clone(), offset).unwrap_or(Offset::ZERO) != offset
+            {
+                let stored =
+                    Stored { topic_id: reader.topic_id(&topic_partition.0).to_string(), offset };
+                records.push(store::set(
+                    &self.pipeline,
+                    Entry::Position(&key(&topic_partition)),
+                    &stored,
+                ));
             }
         }
         records
@@ -60,11 +66,12 @@ impl OffsetCopy {
         for topic in &source.topics {
             let info = attempt.require_topic(topic).await?;
             for index in 0..info.partitions.len() as i32 {
-                let place = (topic.clone(), index);
-                if let Some(Ok(stored)) = positions.get(&key(&place)).map(Stored::deserialize)
+                let topic_partition = (topic.clone(), index);
+                if let Some(Ok(stored)) =
+                    positions.get(&key(&topic_partition)).map(Stored::deserialize)
                     && stored.topic_id == info.id.to_string()
                 {
-                    offsets.insert(place, stored.offset);
+                    offsets.insert(topic_partition, stored.offset);
                 }
             }
         }

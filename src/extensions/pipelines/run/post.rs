@@ -18,7 +18,7 @@ use crate::pipeline::TopicSource;
 use crate::record::{Origin, Record};
 use crate::report::{State, Stuck, StuckRecord, Work, shorten};
 use crate::store;
-use crate::webhook::{Endpoint, Place, Schedule, Verdict, Webhook, Window};
+use crate::webhook::{Endpoint, PostOutcome, Schedule, TopicPartition, Webhook, Window};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use purlin_base::env::spawn;
@@ -84,10 +84,10 @@ struct Held {
     input: VecDeque<Record>,
     window: Window,
     /// Each gives its record's number in the window.
-    requests: FuturesUnordered<BoxFuture<'static, (u64, Verdict)>>,
+    requests: FuturesUnordered<BoxFuture<'static, (u64, PostOutcome)>>,
     schedule: Schedule,
     /// The partitions that are not read, because the window takes no more of them.
-    suspended: BTreeSet<Place>,
+    suspended: BTreeSet<TopicPartition>,
     /// The bad records that wait because of `max_consecutive`.
     paused: BTreeSet<u64>,
 }
@@ -114,7 +114,7 @@ impl Held {
     /// the offsets of their batch that the window has yet to learn of.
     fn push(
         &mut self,
-        place: &Place,
+        topic_partition: &TopicPartition,
         output: Vec<Record>,
         uncounted: &mut &[Offset],
     ) -> Option<Offset> {
@@ -122,10 +122,10 @@ impl Held {
             // The results of one record stay together.
             if record.result == 0 {
                 let offset = offset_of(&record);
-                if !self.window.takes(place) {
+                if !self.window.takes(topic_partition) {
                     return Some(offset);
                 }
-                self.window.skip(place, uncounted.partition_point(|at| *at < offset));
+                self.window.skip(topic_partition, uncounted.partition_point(|at| *at < offset));
                 *uncounted = &uncounted[uncounted.partition_point(|at| *at <= offset)..];
             }
             self.window.push(record);
@@ -206,8 +206,8 @@ impl Poster<'_> {
                 tokio::select! {
                     biased;
                     () = shutdown.wait() => false,
-                    Some((number, verdict)) = self.held.requests.next() => {
-                        self.settle(number, verdict).await?;
+                    Some((number, outcome)) = self.held.requests.next() => {
+                        self.settle(number, outcome).await?;
                         false
                     }
                     read = self.reader.read_batch(&mut self.held.input), if may_read => read?,
@@ -225,7 +225,9 @@ impl Poster<'_> {
     /// Moves the input to the window. What that does not take is read again later.
     async fn admit(&mut self) -> Result<(), Error> {
         let first = self.held.input.front().and_then(|record| record.origin.partition());
-        let Some(place) = first.map(|(topic, index)| (topic.clone(), index)) else { return Ok(()) };
+        let Some(topic_partition) = first.map(|(topic, index)| (topic.clone(), index)) else {
+            return Ok(());
+        };
         let offsets: Vec<Offset> = self.held.input.iter().map(offset_of).collect();
         let (mut uncounted, mut rest, mut result) = (&offsets[..], None, Ok(()));
         // The steps keep state about the input, so they get all of it, even after a refusal.
@@ -234,7 +236,7 @@ impl Poster<'_> {
                 Ok(_) if rest.is_some() => {}
                 Ok(mut output) => {
                     output.retain(|record| record.value.is_some() || record.fault.is_some());
-                    rest = self.held.push(&place, output, &mut uncounted);
+                    rest = self.held.push(&topic_partition, output, &mut uncounted);
                 }
                 // A step that fails has dropped records, which the last commit must not pass.
                 Err(error) => {
@@ -244,10 +246,10 @@ impl Poster<'_> {
             }
         }
         let skipped = uncounted.partition_point(|at| rest.is_none_or(|rest| *at < rest));
-        self.held.window.skip(&place, skipped);
+        self.held.window.skip(&topic_partition, skipped);
         if let Some(offset) = rest {
-            self.reader.suspend(&place, offset);
-            self.held.suspended.insert(place);
+            self.reader.suspend(&topic_partition, offset);
+            self.held.suspended.insert(topic_partition);
         }
         result
     }
@@ -291,28 +293,30 @@ impl Poster<'_> {
         let task = Task(request.abort_handle());
         self.held.requests.push(Box::pin(async move {
             let _task = task;
-            let aborted = || Verdict::Outage("a request was aborted".to_owned(), Duration::ZERO);
+            let aborted =
+                || PostOutcome::Outage("a request was aborted".to_owned(), Duration::ZERO);
             (number, request.await.ok().flatten().unwrap_or_else(aborted))
         }));
     }
 
-    async fn settle(&mut self, number: u64, verdict: Verdict) -> Result<(), Error> {
+    async fn settle(&mut self, number: u64, outcome: PostOutcome) -> Result<(), Error> {
         let runner = self.attempt.runner;
         let Held { schedule, window, .. } = &mut self.held;
-        let (now, is_throttled) = (self.began.elapsed(), matches!(verdict, Verdict::Throttled(..)));
-        let (cause, fault, is_in_flight) = match verdict {
-            Verdict::Done => {
+        let (now, is_throttled) =
+            (self.began.elapsed(), matches!(outcome, PostOutcome::Throttled(..)));
+        let (cause, fault, is_in_flight) = match outcome {
+            PostOutcome::Done => {
                 schedule.succeeded(number, now);
                 runner.count_runs([&*window.record(number)]);
                 window.finish(number);
                 return Ok(());
             }
-            Verdict::Stop(cause) => {
+            PostOutcome::Stop(cause) => {
                 schedule.remove(number);
                 return Err(Error::Fatal(format!("{}: {cause}", window.record(number).origin)));
             }
-            Verdict::Bad { cause, quote } => (cause.clone(), cause + &quote, true),
-            Verdict::Outage(cause, wait) | Verdict::Throttled(cause, wait) => {
+            PostOutcome::Bad { cause, quote } => (cause.clone(), cause + &quote, true),
+            PostOutcome::Outage(cause, wait) | PostOutcome::Throttled(cause, wait) => {
                 let made = schedule.failed(number, shorten(&cause), wait, is_throttled, now);
                 let Some(attempts) = self.webhook.attempts.filter(|attempts| made >= *attempts)
                 else {
@@ -406,8 +410,8 @@ impl Poster<'_> {
                 break;
             }
             tokio::select! {
-                Some((number, verdict)) = requests.next() => {
-                    result = result.and(self.settle(number, verdict).await);
+                Some((number, outcome)) = requests.next() => {
+                    result = result.and(self.settle(number, outcome).await);
                 }
                 () = tokio::time::sleep_until(wake.unwrap_or(deadline)) => {}
             }
@@ -427,7 +431,7 @@ impl Poster<'_> {
     fn forget(&mut self) {
         let Held { suspended, .. } =
             std::mem::replace(&mut self.held, Held::new(self.webhook, self.partitions));
-        suspended.iter().for_each(|place| self.reader.resume(place));
+        suspended.iter().for_each(|topic_partition| self.reader.resume(topic_partition));
         self.attempt.runner.context.report.update(|status| status.stuck = Some(Stuck::default()));
         self.reader.rewind();
     }
@@ -463,10 +467,10 @@ impl Poster<'_> {
         }
         report.commit_runs();
         let Held { suspended, window, .. } = &mut self.held;
-        suspended.retain(|place| {
-            let is_wanted = window.wants(place);
+        suspended.retain(|topic_partition| {
+            let is_wanted = window.wants(topic_partition);
             if is_wanted {
-                self.reader.resume(place);
+                self.reader.resume(topic_partition);
             }
             !is_wanted
         });

@@ -150,9 +150,11 @@ impl Reader {
         }
         // The position is after a whole batch, even if a stop has cut that short.
         if !self.stops.is_empty() {
-            for (place, position) in self.positions() {
-                if let Some(&stop) = self.stops.get(&place).filter(|stop| **stop < position) {
-                    self.seek(&place, stop);
+            for (topic_partition, position) in self.positions() {
+                if let Some(&stop) =
+                    self.stops.get(&topic_partition).filter(|stop| **stop < position)
+                {
+                    self.seek(&topic_partition, stop);
                 }
             }
         }
@@ -230,15 +232,20 @@ impl Reader {
     }
 
     /// Reads a partition only up to `stop`. The reader is at `position` there, which is not above it.
-    pub(super) fn stop_at(&mut self, place: &(String, i32), position: Offset, stop: Offset) {
-        let former = self.stops.insert(place.clone(), stop);
+    pub(super) fn stop_at(
+        &mut self,
+        topic_partition: &(String, i32),
+        position: Offset,
+        stop: Offset,
+    ) {
+        let former = self.stops.insert(topic_partition.clone(), stop);
         // What was fetched beyond the former stop has been dropped.
         if former.is_some_and(|former| former <= position && former < stop) {
-            self.seek(place, position);
+            self.seek(topic_partition, position);
         }
         match &mut self.input {
-            Input::Group(consumer) => consumer.stop_at(&place.0, place.1, stop),
-            Input::Alone(consumer) => consumer.stop_at(&place.0, place.1, stop),
+            Input::Group(consumer) => consumer.stop_at(&topic_partition.0, topic_partition.1, stop),
+            Input::Alone(consumer) => consumer.stop_at(&topic_partition.0, topic_partition.1, stop),
         }
     }
 
@@ -257,9 +264,9 @@ impl Reader {
             return None;
         }
         let mut topics = BTreeMap::new();
-        for (place, position) in self.positions() {
-            let is_stopped = self.stops.get(&place).is_some_and(|stop| position >= *stop);
-            *topics.entry(place.0).or_insert(true) &= is_stopped;
+        for (topic_partition, position) in self.positions() {
+            let is_stopped = self.stops.get(&topic_partition).is_some_and(|stop| position >= *stop);
+            *topics.entry(topic_partition.0).or_insert(true) &= is_stopped;
         }
         Some(topics).filter(|topics| !topics.is_empty())
     }
@@ -274,8 +281,8 @@ impl Reader {
 
     /// Moves back to before records that were gathered but not delivered.
     pub(super) fn put_back(&mut self, records: &VecDeque<Record>) {
-        for (place, offset) in first_offsets(records) {
-            self.seek(&place, offset);
+        for (topic_partition, offset) in first_offsets(records) {
+            self.seek(&topic_partition, offset);
         }
     }
 
@@ -306,8 +313,12 @@ impl Reader {
     /// Whether a run to the end has gathered all of this instance's partitions.
     pub(super) fn is_at_end(&self) -> bool {
         self.ends.as_ref().is_some_and(|ends| {
-            let end = |place: (String, i32)| ends.get(&place).or(self.starts.get(&place)).copied();
-            self.positions().into_iter().all(|(place, at)| end(place).is_none_or(|end| at >= end))
+            let end = |topic_partition: (String, i32)| {
+                ends.get(&topic_partition).or(self.starts.get(&topic_partition)).copied()
+            };
+            self.positions()
+                .into_iter()
+                .all(|(topic_partition, at)| end(topic_partition).is_none_or(|end| at >= end))
         })
     }
 
@@ -321,8 +332,10 @@ impl Reader {
         }
         let Some(ends) = self.ends.as_ref().filter(|_| self.is_at_end()) else { return Ok(false) };
         let positions = self.positions();
-        let mut others =
-            ends.iter().filter(|(place, _)| !positions.contains_key(*place)).peekable();
+        let mut others = ends
+            .iter()
+            .filter(|(topic_partition, _)| !positions.contains_key(*topic_partition))
+            .peekable();
         if others.peek().is_none() {
             return Ok(true);
         }
@@ -334,7 +347,9 @@ impl Reader {
             return Ok(false);
         }
         let committed = Admin::new(self.cluster.clone()).committed(&self.group).await?;
-        Ok(others.all(|(place, end)| committed.get(place).is_some_and(|at| at.offset >= *end)))
+        Ok(others.all(|(topic_partition, end)| {
+            committed.get(topic_partition).is_some_and(|at| at.offset >= *end)
+        }))
     }
 
     async fn publish(&mut self) {

@@ -121,7 +121,7 @@ impl Sample {
         let is_hopeless =
             rows(&self.records) >= self.rows_read && (self.rows_read > 0 || good.is_empty());
         let cause = first.fault.as_deref().unwrap_or_default();
-        Ok(vec![verdict(all, self.records.len(), first, cause, is_hopeless)?])
+        Ok(vec![summarize_bad(all, self.records.len(), first, cause, is_hopeless)?])
     }
 
     /// The records that the pipeline has not passed yet.
@@ -144,11 +144,14 @@ impl Sample {
 
 /// Describes the records of a sample that a sink has rejected, by index and cause. A few fail no
 /// check, but a pipeline that would write no row is broken.
-pub fn judge(sample: &[Record], bad: &[(usize, String)]) -> Result<Option<String>, Error> {
+pub fn check_rejections(
+    sample: &[Record],
+    bad: &[(usize, String)],
+) -> Result<Option<String>, Error> {
     let Some((first, cause)) = bad.iter().min_by_key(|(index, _)| *index) else { return Ok(None) };
     let is_hopeless = rows(bad.iter().map(|(index, _)| &sample[*index])) >= rows(sample)
         && (rows(sample) > 0 || bad.len() == sample.len());
-    verdict(sample.len(), bad.len(), &sample[*first], cause, is_hopeless).map(Some)
+    summarize_bad(sample.len(), bad.len(), &sample[*first], cause, is_hopeless).map(Some)
 }
 
 /// Tombstones pass nearly every step, so they do not show that a pipeline works.
@@ -156,7 +159,7 @@ fn rows<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
     records.into_iter().filter(|record| record.value.is_some()).count()
 }
 
-fn verdict(
+fn summarize_bad(
     all: usize,
     bad: usize,
     first: &Record,

@@ -122,20 +122,20 @@ pub(super) async fn seed_group(
     // A partition without an offset is read from its log start, which would hide what has expired.
     for topic in source.topics.iter().filter(|_| !source.skips_deleted) {
         for (index, log_start) in attempt.log_starts(topic).await? {
-            let place = (topic.clone(), index);
-            if !committed.contains_key(&place) {
-                starts.entry(place).or_insert(log_start);
+            let topic_partition = (topic.clone(), index);
+            if !committed.contains_key(&topic_partition) {
+                starts.entry(topic_partition).or_insert(log_start);
             }
         }
     }
     if starts.is_empty() {
         return Ok(());
     }
-    admin.commit(&group, &starts).await.or_else(|error| judge_refusal(error, is_required))
+    admin.commit(&group, &starts).await.or_else(|error| check_refusal(error, is_required))
 }
 
 /// Decides whether a pipeline may run although its starts were not committed.
-fn judge_refusal(error: purlin_client_core::Error, is_required: bool) -> Result<(), Error> {
+fn check_refusal(error: purlin_client_core::Error, is_required: bool) -> Result<(), Error> {
     // A group with members takes no offsets from outside.
     let has_members = error.code() == Some(ErrorCode::UnknownMemberId);
     match (has_members, is_required) {
@@ -154,13 +154,13 @@ mod tests {
 
     #[test]
     fn only_other_members_excuse_starts_that_were_not_committed() {
-        let judge = |code, is_required| {
-            judge_refusal(purlin_client_core::Error::refused("x", code, None), is_required)
+        let check = |code, is_required| {
+            check_refusal(purlin_client_core::Error::refused("x", code, None), is_required)
         };
-        assert_eq!(judge(ErrorCode::UnknownMemberId, false), Ok(()));
-        assert!(matches!(judge(ErrorCode::UnknownMemberId, true), Err(Error::Outage(_))));
+        assert_eq!(check(ErrorCode::UnknownMemberId, false), Ok(()));
+        assert!(matches!(check(ErrorCode::UnknownMemberId, true), Err(Error::Outage(_))));
         for code in [ErrorCode::CoordinatorNotAvailable, ErrorCode::UnknownServerError] {
-            assert!(matches!(judge(code, false), Err(Error::Outage(_))), "{code:?}");
+            assert!(matches!(check(code, false), Err(Error::Outage(_))), "{code:?}");
         }
     }
 }

@@ -25,12 +25,12 @@ struct Shared {
     cluster: Arc<Cluster>,
     context: Context,
     producer: OnceCell<Producer>,
-    rivals: OnceCell<Rivals>,
+    competing_writers: OnceCell<CompetingWriters>,
 }
 
 /// What the stored statuses told of other writers when this instance started.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Rivals {
+pub(super) struct CompetingWriters {
     /// Whether one was running, or has just been fenced and may be restarted.
     pub(super) exist: bool,
     /// When one was last fenced.
@@ -39,15 +39,16 @@ pub(super) struct Rivals {
 
 impl Reporter {
     pub(super) fn start(cluster: Arc<Cluster>, context: Context) -> Self {
-        let (producer, rivals) = (OnceCell::new(), OnceCell::new());
-        let shared = Arc::new(Shared { cluster, context, producer, rivals });
+        let (producer, competing_writers) = (OnceCell::new(), OnceCell::new());
+        let shared = Arc::new(Shared { cluster, context, producer, competing_writers });
         Self { task: Task::start("connect-status", shared.clone().keep_reporting()), shared }
     }
 
     /// Knows of none if the statuses cannot be read now.
-    pub(super) async fn rivals(&self) -> Rivals {
-        let rivals = self.shared.rivals.get_or_try_init(|| self.shared.inherit());
-        best_effort(rivals).await.and_then(Result::ok).copied().unwrap_or_default()
+    pub(super) async fn competing_writers(&self) -> CompetingWriters {
+        let competing_writers =
+            self.shared.competing_writers.get_or_try_init(|| self.shared.inherit());
+        best_effort(competing_writers).await.and_then(Result::ok).copied().unwrap_or_default()
     }
 
     /// Stores the last status. A fenced instance leaves none if the pipeline was deleted, or if its
@@ -97,7 +98,7 @@ impl Shared {
     }
 
     async fn store(&self) -> Result<(), Error> {
-        self.rivals.get_or_try_init(|| self.inherit()).await?;
+        self.competing_writers.get_or_try_init(|| self.inherit()).await?;
         let status = self.context.report.status();
         self.send(store::set(&self.context.pipeline, Entry::Status(&status.instance), &status))
             .await
@@ -111,9 +112,9 @@ impl Shared {
 
     /// Keeps the pipeline's last commit, its runs of bad records and this instance's last error.
     /// Removes old instances.
-    async fn inherit(&self) -> Result<Rivals, Error> {
+    async fn inherit(&self) -> Result<CompetingWriters, Error> {
         let Context { pipeline, report, .. } = &self.context;
-        let (own, mut rivals) = (report.status(), Rivals::default());
+        let (own, mut competing_writers) = (report.status(), CompetingWriters::default());
         let statuses = store::load(&self.cluster, pipeline, View::Statuses).await?.statuses;
         // Otherwise each restart would turn as many records into dead letters again.
         let alike =
@@ -125,8 +126,9 @@ impl Shared {
         }
         for (name, old) in statuses {
             let is_recent = old.updated_ms >= own.updated_ms - limits::STATUS_STALE_MS;
-            rivals.exist |= is_recent && (old.state.is_alive() || old.is_fenced());
-            rivals.fenced_ms = rivals.fenced_ms.max(old.is_fenced().then_some(old.updated_ms));
+            competing_writers.exist |= is_recent && (old.state.is_alive() || old.is_fenced());
+            competing_writers.fenced_ms =
+                competing_writers.fenced_ms.max(old.is_fenced().then_some(old.updated_ms));
             report.update(|status| {
                 if old.sink == status.sink && old.last_commit_ms > status.last_commit_ms {
                     status.last_commit_ms = old.last_commit_ms;
@@ -144,7 +146,7 @@ impl Shared {
                 self.send(store::remove(pipeline, Entry::Status(&name))).await?;
             }
         }
-        Ok(rivals)
+        Ok(competing_writers)
     }
 
     async fn send(&self, record: ProducerRecord) -> Result<(), Error> {

@@ -75,8 +75,10 @@ impl Superseded {
             let ahead = self.partitions.entry((topic.clone(), *partition)).or_default();
             if !ahead.searched.contains(offset) {
                 let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline);
-                let (place, running) = ((&**topic, *partition), Some((attempt, &mut *reader)));
-                Box::pin(ahead.search(cluster, pipeline, running, place, *offset)).await?;
+                let (topic_partition, running) =
+                    ((&**topic, *partition), Some((attempt, &mut *reader)));
+                Box::pin(ahead.search(cluster, pipeline, running, topic_partition, *offset))
+                    .await?;
             }
             if is_marked(record) {
                 ahead.skip(table, *offset + 1);

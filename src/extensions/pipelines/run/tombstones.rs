@@ -36,22 +36,23 @@ pub(super) fn with_gaps(
             *counts.entry((topic, index)).or_default() += run.len() as i64;
         }
     }
-    let has_gap = |(place, from): &(&(String, i32), &Offset)| {
-        let count = counts.get(&(&place.0, place.1)).copied().unwrap_or(0);
-        after.get(*place).is_some_and(|to| from.plus(count) < *to)
+    let has_gap = |(topic_partition, from): &(&(String, i32), &Offset)| {
+        let count = counts.get(&(&topic_partition.0, topic_partition.1)).copied().unwrap_or(0);
+        after.get(*topic_partition).is_some_and(|to| from.plus(count) < *to)
     };
-    before.iter().filter(has_gap).map(|(place, _)| place.clone()).collect()
+    before.iter().filter(has_gap).map(|(topic_partition, _)| topic_partition.clone()).collect()
 }
 
 /// What the leaders tell of these partitions. Kafka, and Purlin before 0.1.4, tell nothing.
-pub(super) async fn ask(
+pub(super) async fn query(
     cluster: &Cluster,
-    places: &[(String, i32)],
+    topic_partitions: &[(String, i32)],
 ) -> Result<BTreeMap<(String, i32), Tombstones>, Error> {
     let attempt = || async {
-        let result = ask_once(cluster, places).await;
+        let result = query_once(cluster, topic_partitions).await;
         if result.is_err() {
-            let mut topics: Vec<&str> = places.iter().map(|(topic, _)| topic.as_str()).collect();
+            let mut topics: Vec<&str> =
+                topic_partitions.iter().map(|(topic, _)| topic.as_str()).collect();
             topics.dedup();
             cluster.refresh(Some(&topics)).await?;
         }
@@ -61,13 +62,13 @@ pub(super) async fn ask(
     Ok(retry.run(attempt).await?)
 }
 
-async fn ask_once(
+async fn query_once(
     cluster: &Cluster,
-    places: &[(String, i32)],
+    topic_partitions: &[(String, i32)],
 ) -> Result<BTreeMap<(String, i32), Tombstones>, purlin_client_core::Error> {
     let what = "asking for removed tombstones";
     let mut by_leader = BTreeMap::<NodeId, Vec<Led<'_>>>::new();
-    for (topic, index) in places {
+    for (topic, index) in topic_partitions {
         let leaderless =
             || purlin_client_core::Error::refused(what, ErrorCode::LeaderNotAvailable, None);
         let (node, epoch) = cluster.leader(topic, *index).ok_or_else(leaderless)?;
@@ -80,9 +81,9 @@ async fn ask_once(
         for topic in cluster.broker(node).await?.call(&request).await?.topics {
             for row in topic.partitions {
                 requests::check(row.error_code, what)?;
-                let told = row.unknown_tagged_fields.get(TOMBSTONES_TAG);
-                if let Some(told) = told.and_then(|bytes| Tombstones::decode(bytes)) {
-                    found.insert((topic.name.to_string(), row.partition_index.0), told);
+                let reported = row.unknown_tagged_fields.get(TOMBSTONES_TAG);
+                if let Some(reported) = reported.and_then(|bytes| Tombstones::decode(bytes)) {
+                    found.insert((topic.name.to_string(), row.partition_index.0), reported);
                 }
             }
         }
@@ -93,7 +94,7 @@ async fn ask_once(
 /// The offset below which a sink that begins at `starts` in all partitions needs no tombstone of
 /// the partition `index`.
 pub(super) fn needless_below(
-    told: Tombstones,
+    reported: Tombstones,
     growths: &Growths,
     starts: &[Offset],
     index: usize,
@@ -101,9 +102,9 @@ pub(super) fn needless_below(
     let reads_before =
         |ends: &&Vec<Offset>| ends.iter().zip(starts).any(|(end, start)| start < end);
     match growths.additions().iter().find(reads_before) {
-        Some(ends) => told.applied_below.min(ends.get(index).copied().unwrap_or_default()),
+        Some(ends) => reported.applied_below.min(ends.get(index).copied().unwrap_or_default()),
         None if growths.has_grown() && growths.additions().is_empty() => Offset::ZERO,
-        None => told.applied_below,
+        None => reported.applied_below,
     }
 }
 
@@ -137,10 +138,10 @@ mod tests {
 
     #[test]
     fn a_new_sink_needs_the_tombstones_that_follow_an_addition() {
-        let told = Tombstones { removed_below: Offset(20), applied_below: Offset(30) };
+        let reported = Tombstones { removed_below: Offset(20), applied_below: Offset(30) };
         let needless = |ends, starts: [i64; 3]| {
             let growths = Growths::of(ends, 3);
-            [0, 1, 2].map(|index| needless_below(told, &growths, &starts.map(Offset), index).0)
+            [0, 1, 2].map(|index| needless_below(reported, &growths, &starts.map(Offset), index).0)
         };
         assert_eq!(needless("", [0; 3]), [30; 3]);
         assert_eq!(needless("5;8,40", [0; 3]), [5, 0, 0]);

@@ -205,15 +205,15 @@ impl Writer {
             header("purlin.origin", record.origin.to_string().into()),
             header("purlin.error", cause.into()),
         ];
-        let room = topic.batch_bytes_max.min(self.record_bytes_max + limits::BATCH_BYTES);
-        if encoded_bytes(&record) + records::record_bytes(None, None, &notes) > room {
+        let bytes_left = topic.batch_bytes_max.min(self.record_bytes_max + limits::BATCH_BYTES);
+        if encoded_bytes(&record) + records::record_bytes(None, None, &notes) > bytes_left {
             notes.push(header("purlin.truncated", "true".into()));
             let notes_bytes = BatchHeader::SIZE + 2 * records::record_bytes(None, None, &notes);
-            let room = room.saturating_sub(notes_bytes);
+            let bytes_left = bytes_left.saturating_sub(notes_bytes);
             record.headers.clear();
-            record.key.iter_mut().for_each(|key| key.truncate(room / 2));
-            let room = room - record.key.as_ref().map_or(0, Bytes::len);
-            record.value.iter_mut().for_each(|value| value.truncate(room));
+            record.key.iter_mut().for_each(|key| key.truncate(bytes_left / 2));
+            let bytes_left = bytes_left - record.key.as_ref().map_or(0, Bytes::len);
+            record.value.iter_mut().for_each(|value| value.truncate(bytes_left));
         }
         // The topic of dead letters could refuse the delay for which the record failed.
         for delay in record.headers.iter_mut().filter(|header| header.key == DELIVER_AT) {

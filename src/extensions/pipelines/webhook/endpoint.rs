@@ -21,7 +21,7 @@ const QUOTED_CHARS_MAX: usize = 300;
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 /// The outcome of one request.
-pub(crate) enum Verdict {
+pub(crate) enum PostOutcome {
     Done,
     /// The record is bad. Only `quote`, which continues the cause, may show parts of it.
     Bad {
@@ -58,7 +58,7 @@ impl Endpoint {
         }
     }
 
-    pub(crate) async fn post(&self, id: &str, value: Bytes) -> Verdict {
+    pub(crate) async fn post(&self, id: &str, value: Bytes) -> PostOutcome {
         let Webhook { url, signer, headers, .. } = &self.webhook;
         let timestamp = SystemClock.now().0 / 1000;
         let is_json = serde_json::from_slice::<&RawValue>(&value).is_ok();
@@ -77,7 +77,7 @@ impl Endpoint {
             .headers(headers.clone());
         let response = match request.body(value).send().await {
             Ok(response) => response,
-            Err(error) => return Verdict::Outage(self.no_response(error), Duration::ZERO),
+            Err(error) => return PostOutcome::Outage(self.no_response(error), Duration::ZERO),
         };
         let status = response.status();
         let wait = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
@@ -86,29 +86,29 @@ impl Endpoint {
             tokio::time::timeout(BODY_WAIT, http_client::body(response, BODY_BYTES_MAX)).await;
         let cause = |more: &str| format!("{} responded with {status}{more}", self.webhook.origin());
         match (self.webhook.statuses.meaning(status.as_u16()), status.as_u16()) {
-            (Meaning::Done, _) => Verdict::Done,
+            (Meaning::Done, _) => PostOutcome::Done,
             (Meaning::Bad, _) => {
                 let body = body.ok().and_then(Result::ok).unwrap_or_default();
                 let text = String::from_utf8_lossy(body.trim_ascii());
                 let colon = if text.is_empty() { "" } else { ": " };
                 let quote = colon.chars().chain(text.chars().take(QUOTED_CHARS_MAX)).collect();
-                Verdict::Bad { cause: cause(""), quote }
+                PostOutcome::Bad { cause: cause(""), quote }
             }
-            (Meaning::Stop, _) => Verdict::Stop(cause(
+            (Meaning::Stop, _) => PostOutcome::Stop(cause(
                 ", which `statuses` makes a stop; correct `url` or the receiver, and run the pipeline again",
             )),
             (Meaning::Retry, 300..=399) => {
-                Verdict::Outage(cause("; redirects are not followed, so correct `url`"), wait)
+                PostOutcome::Outage(cause("; redirects are not followed, so correct `url`"), wait)
             }
             (Meaning::Retry, 401 | 403) => {
-                Verdict::Outage(cause("; check `secret` and `headers`"), wait)
+                PostOutcome::Outage(cause("; check `secret` and `headers`"), wait)
             }
-            (Meaning::Retry, 409 | 410) => Verdict::Outage(
+            (Meaning::Retry, 409 | 410) => PostOutcome::Outage(
                 cause("; if a retry cannot help, give it a meaning in `statuses`"),
                 wait,
             ),
-            (Meaning::Retry, 429) => Verdict::Throttled(cause(""), wait),
-            (Meaning::Retry, _) => Verdict::Outage(cause(""), wait),
+            (Meaning::Retry, 429) => PostOutcome::Throttled(cause(""), wait),
+            (Meaning::Retry, _) => PostOutcome::Outage(cause(""), wait),
         }
     }
 

@@ -9,9 +9,9 @@ mod signature;
 mod statuses;
 mod window;
 
-pub(super) use endpoint::{Endpoint, Verdict};
+pub(super) use endpoint::{Endpoint, PostOutcome};
 pub(super) use schedule::Schedule;
-pub(super) use window::{Place, Window};
+pub(super) use window::{TopicPartition, Window};
 
 use super::error::Error;
 use super::http_client::Headers;

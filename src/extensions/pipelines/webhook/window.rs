@@ -26,7 +26,7 @@ const RESERVED_BYTES: usize = OPEN_BYTES;
 const BYTES_MAX: usize = 4 * OPEN_BYTES;
 
 /// A topic and a partition.
-pub(crate) type Place = (Arc<str>, i32);
+pub(crate) type TopicPartition = (Arc<str>, i32);
 
 /// The records of a partition.
 #[derive(Default)]
@@ -40,7 +40,7 @@ struct Pending {
 #[derive(Default)]
 pub(crate) struct Window {
     records: BTreeMap<u64, Record>,
-    partitions: BTreeMap<Place, Pending>,
+    partitions: BTreeMap<TopicPartition, Pending>,
     /// Each partition's part of [`RESERVED_BYTES`].
     reserved_bytes: usize,
     /// The unfinished records of each key. The first is ready, or has started.
@@ -81,20 +81,23 @@ impl Window {
     }
 
     /// Whether the partition may add a record.
-    pub(crate) fn takes(&self, place: &Place) -> bool {
-        !self.is_full() && (self.bytes < OPEN_BYTES || self.bytes_of(place) < self.allowance())
+    pub(crate) fn takes(&self, topic_partition: &TopicPartition) -> bool {
+        !self.is_full()
+            && (self.bytes < OPEN_BYTES
+                || self.bytes_of(topic_partition) < self.partition_bytes_max())
     }
 
     /// Whether a partition that was refused has so much room again that a fetch is worth it.
-    pub(crate) fn wants(&self, place: &Place) -> bool {
-        self.bytes <= OPEN_BYTES / 2 || self.bytes_of(place) <= self.allowance() / 2
+    pub(crate) fn wants(&self, topic_partition: &TopicPartition) -> bool {
+        self.bytes <= OPEN_BYTES / 2
+            || self.bytes_of(topic_partition) <= self.partition_bytes_max() / 2
     }
 
-    fn bytes_of(&self, place: &Place) -> usize {
-        self.partitions.get(place).map_or(0, |pending| pending.bytes)
+    fn bytes_of(&self, topic_partition: &TopicPartition) -> usize {
+        self.partitions.get(topic_partition).map_or(0, |pending| pending.bytes)
     }
 
-    fn allowance(&self) -> usize {
+    fn partition_bytes_max(&self) -> usize {
         self.reserved_bytes.max(SHARED_BYTES.saturating_sub(self.bytes) / 4)
     }
 
@@ -136,8 +139,8 @@ impl Window {
     }
 
     /// Counts records that are not sent: tombstones, and those for which jq had no result.
-    pub(crate) fn skip(&mut self, place: &Place, count: usize) {
-        match self.partitions.get(place).and_then(|pending| pending.queue.back()) {
+    pub(crate) fn skip(&mut self, topic_partition: &TopicPartition, count: usize) {
+        match self.partitions.get(topic_partition).and_then(|pending| pending.queue.back()) {
             _ if count == 0 => {}
             Some((last, _)) => *self.skipped_after.entry(*last).or_default() += count as u64,
             None => self.skipped += count as u64,
@@ -196,9 +199,12 @@ impl Window {
 
     /// Removes the records that a commit may pass, and shows each to `leave`. Returns the offset of
     /// the first that remains in each partition.
-    pub(crate) fn retire(&mut self, mut leave: impl FnMut(&Record)) -> BTreeMap<Place, Offset> {
+    pub(crate) fn retire(
+        &mut self,
+        mut leave: impl FnMut(&Record),
+    ) -> BTreeMap<TopicPartition, Offset> {
         let mut unfinished = BTreeMap::new();
-        for (place, Pending { queue, bytes }) in &mut self.partitions {
+        for (topic_partition, Pending { queue, bytes }) in &mut self.partitions {
             while let Some(number) =
                 queue.front().and_then(|(number, _)| self.finished.take(number))
             {
@@ -210,7 +216,7 @@ impl Window {
                 *bytes -= record.memory();
                 leave(&record);
             }
-            unfinished.extend(queue.front().map(|(_, offset)| (place.clone(), *offset)));
+            unfinished.extend(queue.front().map(|(_, offset)| (topic_partition.clone(), *offset)));
         }
         self.partitions.retain(|_, pending| !pending.queue.is_empty());
         unfinished
@@ -281,20 +287,23 @@ mod tests {
     #[test]
     fn stuck_partitions_leave_room_for_the_others_within_the_bound() {
         let mut window = Window::new(false, 100);
-        let place = |partition| (Arc::from("t"), partition);
+        let topic_partition = |partition| (Arc::from("t"), partition);
         for partition in 0..100 {
-            assert!(window.takes(&place(partition)) && window.wants(&place(partition)));
+            assert!(
+                window.takes(&topic_partition(partition))
+                    && window.wants(&topic_partition(partition))
+            );
             let before = window.bytes;
-            while window.takes(&place(partition)) {
+            while window.takes(&topic_partition(partition)) {
                 let origin = Origin::Topic { topic: "t".into(), partition, offset: 0 };
                 window.push(Record::new(None, Some(vec![0; 50_000].into()), origin));
             }
             assert!(window.bytes - before >= RESERVED_BYTES / 100);
-            assert!(!window.wants(&place(0)) && !window.is_full());
+            assert!(!window.wants(&topic_partition(0)) && !window.is_full());
         }
         while let Some(number) = window.start() {
             window.finish(number);
         }
-        assert!(window.retire(|_| ()).is_empty() && window.wants(&place(0)));
+        assert!(window.retire(|_| ()).is_empty() && window.wants(&topic_partition(0)));
     }
 }

@@ -56,8 +56,8 @@ pub fn select(bytes: &[u8], saved: Offset, wanted: Range<Offset>) -> Result<Sele
         selection.has_gap |= header.record_count <= header.last_offset_delta;
         selection.next = header.next_offset();
         selection.range.end += batch.len();
-        let floor = selection.headers.last().map_or(saved, BatchHeader::next_offset);
-        if header.base_offset >= floor {
+        let min_offset = selection.headers.last().map_or(saved, BatchHeader::next_offset);
+        if header.base_offset >= min_offset {
             selection.headers.push(header);
         } else if header.record_count == 0 && selection.headers.is_empty() {
             // A repair replaced lost records with one empty batch, which overlaps saved ones.

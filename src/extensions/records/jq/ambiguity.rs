@@ -34,24 +34,24 @@ fn search(code: &str, tokens: &[Token<&str>]) -> Result<(), String> {
             _ => {}
         }
         if SEPARATORS.contains(text) {
-            judge(code, &std::mem::take(&mut expression))?;
+            check_expression(code, &std::mem::take(&mut expression))?;
             continue;
         }
         if *text == "end"
             && let Some(around) = outer.pop()
         {
-            judge(code, &std::mem::replace(&mut expression, around))?;
+            check_expression(code, &std::mem::replace(&mut expression, around))?;
         }
         expression.push(*text);
         if *text == "if" {
             outer.push(std::mem::take(&mut expression));
         }
     }
-    judge(code, &expression)
+    check_expression(code, &expression)
 }
 
 /// `tokens` are slices of `code`, and make one expression.
-fn judge(code: &str, tokens: &[&str]) -> Result<(), String> {
+fn check_expression(code: &str, tokens: &[&str]) -> Result<(), String> {
     // The pattern of a binding is no part of the expression that it binds.
     let tokens = match tokens {
         [bound @ .., "as", _] => bound,

@@ -134,7 +134,7 @@ struct Registered {
 }
 
 #[derive(Deserialize)]
-struct Verdict {
+struct CompatibilityResult {
     is_compatible: bool,
     messages: Option<Vec<String>>,
 }
@@ -146,7 +146,7 @@ struct Export {
 }
 
 #[derive(Deserialize)]
-struct Place {
+struct SubjectVersion {
     subject: String,
     version: i32,
 }
@@ -286,7 +286,7 @@ impl Registry {
     }
 
     /// The subjects and versions that have this schema, also soft-deleted ones.
-    pub async fn places(&self, id: SchemaId) -> Result<Vec<(String, i32)>, Error> {
+    pub async fn subject_versions(&self, id: SchemaId) -> Result<Vec<(String, i32)>, Error> {
         let number = match id {
             SchemaId::Id(number) => Some(number),
             SchemaId::Guid(_) => {
@@ -296,8 +296,11 @@ impl Registry {
         };
         let Some(number) = number else { return Ok(Vec::new()) };
         let path = format!("/schemas/ids/{number}/versions?deleted=true");
-        let places: Vec<Place> = self.get(path).await?;
-        Ok(places.into_iter().map(|place| (place.subject, place.version)).collect())
+        let subject_versions: Vec<SubjectVersion> = self.get(path).await?;
+        Ok(subject_versions
+            .into_iter()
+            .map(|subject_version| (subject_version.subject, subject_version.version))
+            .collect())
     }
 
     /// Returns the schema's id, also if the subject had it already.
@@ -363,9 +366,9 @@ impl Registry {
         let suffix = version.map(|version| format!("/{version}")).unwrap_or_default();
         let path =
             format!("/compatibility/subjects/{}/versions{suffix}?verbose=true", encoded(subject));
-        let verdict: Verdict = self.call("POST", path, Some(body_of(source))).await?;
-        Ok(match verdict.messages.filter(|messages| !messages.is_empty()) {
-            _ if verdict.is_compatible => Vec::new(),
+        let result: CompatibilityResult = self.call("POST", path, Some(body_of(source))).await?;
+        Ok(match result.messages.filter(|messages| !messages.is_empty()) {
+            _ if result.is_compatible => Vec::new(),
             Some(messages) => messages,
             None => vec!["the registry gives no reason".to_owned()],
         })

@@ -1,7 +1,7 @@
 //! What a registry that keeps following another needs beyond an import: the ids of both, as their
 //! exports list them, and the versions that the source has replaced.
 
-use super::import::{Place, reservation, unless_refused};
+use super::import::{SubjectVersion, reservation, unless_refused};
 use super::{Error, Registry, Version, context};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_schema::Guid;
@@ -88,11 +88,12 @@ fn is_replaced(id: i32, is_deleted: bool, evidence: Evidence) -> bool {
 /// The subjects that are `known` to be copies, and those of which the target has only the source's versions.
 /// Equal ids do not prove a copy: two registries that one tool has filled have them too.
 pub(super) fn copies(
-    [source, target]: [&BTreeMap<Place, Version>; 2],
+    [source, target]: [&BTreeMap<SubjectVersion, Version>; 2],
     known: &BTreeSet<String>,
 ) -> BTreeSet<String> {
-    let differing =
-        target.iter().filter(|(place, held)| source.get(*place).is_none_or(|it| it.id != held.id));
+    let differing = target.iter().filter(|(subject_version, held)| {
+        source.get(*subject_version).is_none_or(|it| it.id != held.id)
+    });
     let differing = BTreeSet::of(differing.map(|((subject, _), _)| subject));
     let all = source.keys().chain(target.keys()).map(|(subject, _)| subject);
     all.filter(|it| known.contains(*it) || !differing.contains(it)).cloned().collect_tree()
@@ -101,15 +102,15 @@ pub(super) fn copies(
 /// The target's versions that have to go before it can have the source's. A subject that the source
 /// lacks altogether stays, because copied records may need it.
 pub(super) fn replaced(
-    [source, target]: [&BTreeMap<Place, Version>; 2],
+    [source, target]: [&BTreeMap<SubjectVersion, Version>; 2],
     [source_ids, target_ids]: [&Ids; 2],
     copies: &BTreeSet<String>,
-) -> Vec<Place> {
+) -> Vec<SubjectVersion> {
     let subjects = BTreeSet::of(source.keys().map(|(subject, _)| subject));
-    let goes = |(place, held): &(&Place, &Version)| {
+    let goes = |(subject_version, held): &(&SubjectVersion, &Version)| {
         let id = id_of(held);
         let evidence = Evidence {
-            theirs: source.get(*place).map(|it| (it.id, it.is_deleted)),
+            theirs: source.get(*subject_version).map(|it| (it.id, it.is_deleted)),
             is_shared: copies.contains(&held.subject)
                 && source_ids
                     .guids
@@ -119,7 +120,7 @@ pub(super) fn replaced(
         };
         is_replaced(held.id, held.is_deleted, evidence)
     };
-    target.iter().filter(goes).map(|(place, _)| place.clone()).collect()
+    target.iter().filter(goes).map(|(subject_version, _)| subject_version.clone()).collect()
 }
 
 impl Registry {

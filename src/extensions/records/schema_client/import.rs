@@ -28,7 +28,7 @@ fn is_copied(key: &str, value: &Value) -> bool {
 }
 
 /// A subject and a version's number.
-pub(super) type Place = (String, i32);
+pub(super) type SubjectVersion = (String, i32);
 
 /// Why something is not copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl std::fmt::Display for Problem {
 /// All that a registry holds.
 pub struct Contents {
     registry: Registry,
-    versions: BTreeMap<Place, Version>,
+    versions: BTreeMap<SubjectVersion, Version>,
     /// `None` is the registry's own.
     configs: BTreeMap<Option<String>, Config>,
     subjects: usize,
@@ -328,15 +328,15 @@ impl Plan {
         let (target, mut plan, mut missing) = (&held.registry, Self::default(), BTreeSet::new());
         let by_id: BTreeMap<_, _> =
             held.versions.values().map(|one| (id_of(one), one)).collect_tree();
-        for (place, version) in &source.versions {
+        for (subject_version, version) in &source.versions {
             let (name, id) = (named(version), version.id);
             used.remove(&id_of(version));
             plan.subjects.insert(version.subject.clone());
-            match (held.versions.get(place), by_id.get(&id_of(version))) {
+            match (held.versions.get(subject_version), by_id.get(&id_of(version))) {
                 (Some(there), holder) if there.id != id => {
                     let text = format!("{name} has id {id}, but id {} here", there.id);
                     plan.conflicts.push(Problem::of(&version.subject, text));
-                    missing.extend(holder.is_none().then(|| place.clone()));
+                    missing.extend(holder.is_none().then(|| subject_version.clone()));
                 }
                 (_, Some(holder)) if !is_same(target, version, holder).await? => {
                     let text = format!(
@@ -346,7 +346,7 @@ impl Plan {
                     plan.conflicts.push(Problem::of_id(&version.subject, text));
                 }
                 (Some(_), _) => plan.present += 1,
-                (None, _) => drop(missing.insert(place.clone())),
+                (None, _) => drop(missing.insert(subject_version.clone())),
             }
         }
         let live = held.versions.values().filter(|it| !it.is_deleted).map(|it| it.subject.clone());
@@ -361,11 +361,13 @@ impl Plan {
             text: error.to_string(),
         }));
         for version in ordered(source.versions) {
-            let place = (version.subject.clone(), version.version);
-            if version.is_deleted && held.versions.get(&place).is_none_or(|one| !one.is_deleted) {
+            let subject_version = (version.subject.clone(), version.version);
+            if version.is_deleted
+                && held.versions.get(&subject_version).is_none_or(|one| !one.is_deleted)
+            {
                 plan.deletions.push(version.clone());
             }
-            if missing.contains(&place) {
+            if missing.contains(&subject_version) {
                 let former = ids.retired.get(&id_of(&version)).and_then(|id| ids.guids.get(id));
                 plan.add(version, &source.registry, former).await?;
             }
@@ -548,17 +550,21 @@ async fn is_same(target: &Registry, new: &Version, held: &Version) -> Result<boo
 }
 
 /// Each version after its references, and after the earlier versions of its subject.
-fn ordered(mut waiting: BTreeMap<Place, Version>) -> Vec<Version> {
+fn ordered(mut waiting: BTreeMap<SubjectVersion, Version>) -> Vec<Version> {
     let mut order = Vec::with_capacity(waiting.len());
     // A stack instead of recursion: a subject may have many thousands of versions.
     let mut stack: Vec<Version> = Vec::new();
     while let Some(version) = stack.pop().or_else(|| waiting.pop_first().map(|(_, it)| it)) {
         let subject = &version.subject;
         let earlier = (subject.clone(), i32::MIN)..(subject.clone(), version.version);
-        let earlier = waiting.range(earlier).next().map(|(place, _)| place.clone());
+        let earlier =
+            waiting.range(earlier).next().map(|(subject_version, _)| subject_version.clone());
         let references = version.source.references.iter();
         let references = references.map(|one| (beside(subject, &one.subject), one.version));
-        let needed = earlier.into_iter().chain(references).find_map(|place| waiting.remove(&place));
+        let needed = earlier
+            .into_iter()
+            .chain(references)
+            .find_map(|subject_version| waiting.remove(&subject_version));
         match needed {
             Some(needed) => stack.extend([version, needed]),
             None => order.push(version),

@@ -2,7 +2,7 @@
 
 use super::{NumberFormat, Part};
 use crate::schema_client::{Error, Registry, Selector, Version};
-use purlin_schema::{Allowance, Encoded, Input, Schema};
+use purlin_schema::{Encoded, Input, Schema, WorkBudget};
 
 /// Encodes keys or values, as numbers or with one version of a subject.
 #[derive(Debug, Clone)]
@@ -71,13 +71,13 @@ impl Encoder {
         &self,
         part: Part,
         input: Input<'_>,
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Encoded, String> {
-        let (cause, json) = match (self.exactly(input, allowance), input) {
+        let (cause, json) = match (self.exactly(input, budget), input) {
             (Err(cause), Input::Json(json)) if self.has_schema() => (cause, json),
             (result, _) => return result,
         };
-        let instead = |json: &str| self.exactly(Input::Json(json.as_bytes()), allowance);
+        let instead = |json: &str| self.exactly(Input::Json(json.as_bytes()), budget);
         match (serde_json::from_slice::<String>(json), str::from_utf8(json)) {
             // `consume -o jsonl` prints the JSON of a plain topic as a string.
             (Ok(inner), _) if inner.starts_with(['{', '[']) => instead(&inner),
@@ -92,11 +92,11 @@ impl Encoder {
         }
     }
 
-    fn exactly(&self, input: Input<'_>, allowance: &Allowance<'_>) -> Result<Encoded, String> {
+    fn exactly(&self, input: Input<'_>, budget: &WorkBudget<'_>) -> Result<Encoded, String> {
         let bytes = match (&self.0, input) {
             (Target::Schema { schema, id, path }, _) => {
                 return schema
-                    .encode_within(*id, input, path, allowance)
+                    .encode_within(*id, input, path, budget)
                     .map_err(|error| error.to_string());
             }
             (Target::Number(format), Input::Json(json) | Input::Row { json, .. }) => {

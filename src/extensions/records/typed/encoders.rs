@@ -2,7 +2,7 @@
 
 use super::{Encoder, Part};
 use purlin_client_core::ProducerRecord;
-use purlin_schema::{Allowance, Encoded, Input};
+use purlin_schema::{Encoded, Input, WorkBudget};
 use serde::de::IgnoredAny;
 
 /// Which parts are read as JSON text, to be encoded by a schema.
@@ -46,7 +46,7 @@ impl Encoders {
         &self,
         record: &mut ProducerRecord,
         csv: Option<&crate::typed::csv::Options>,
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Option<String>, String> {
         let (mut warning, key_column) = (None, csv.and_then(|csv| csv.key_column.as_deref()));
         let parts = [
@@ -62,7 +62,7 @@ impl Encoders {
                     (Part::Value, _, Some(format)) => Input::Row { json, key_column, format },
                     _ => Input::Json(json),
                 };
-                let encoded = encode(encoder, part, input, allowance)?;
+                let encoded = encode(encoder, part, input, budget)?;
                 (*json, warning) = (encoded.bytes.into(), warning.or(encoded.warning));
                 // Readers would prefer such a header to the new prefix.
                 record.headers.retain(|header| !part.is_named_by(header));
@@ -76,11 +76,11 @@ fn encode(
     encoder: &Encoder,
     part: Part,
     input: Input<'_>,
-    allowance: &Allowance<'_>,
+    budget: &WorkBudget<'_>,
 ) -> Result<Encoded, String> {
     let target = if encoder.has_schema() { "schema" } else { "format" };
     let unfit = |cause| format!("the {} does not fit the {target}: {cause}", part.name());
-    let (cause, json) = match (encoder.encode(part, input, allowance), input) {
+    let (cause, json) = match (encoder.encode(part, input, budget), input) {
         (Err(cause), Input::Json(json))
             if encoder.has_schema() && (part == Part::Value || json.starts_with(b"{")) =>
         {

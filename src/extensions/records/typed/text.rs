@@ -24,10 +24,10 @@ fn unescape(json: &[u8], wanted: &str) -> Option<Vec<u8>> {
         return None;
     }
     let (mut plain, mut copied) = (Vec::with_capacity(json.len()), 0);
-    for (place, letter) in escapes(json) {
-        plain.extend_from_slice(&json[copied..place.start]);
+    for (position, letter) in escapes(json) {
+        plain.extend_from_slice(&json[copied..position.start]);
         plain.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
-        copied = place.end;
+        copied = position.end;
     }
     plain.extend_from_slice(&json[copied..]);
     Some(plain)

@@ -15,7 +15,7 @@ use purlin_base::env::descriptors::Shares;
 use purlin_base::env::turns::Turns;
 use purlin_broker::host_names;
 use purlin_coordinator::schemas::{Error, code};
-use purlin_http_server::{Guard, Limits, LoginError, NoRoom, Peer, hosts};
+use purlin_http_server::{Guard, Limits, LoginError, Peer, ResponsePoolBusy, hosts};
 use purlin_security::access::Session;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,7 +118,7 @@ impl Port {
             let request = request.clone();
             let serving =
                 async move { render(registry.serve(&session, request).await, media_type) };
-            serving.map(Ok::<_, NoRoom>).boxed()
+            serving.map(Ok::<_, ResponsePoolBusy>).boxed()
         };
         let built = responses.build(&owner, turns, build).await;
         built.map_err(|cause| Error::new(code::THROTTLED, format!("Retry, because {cause}.")))

@@ -21,7 +21,7 @@ use purlin_broker::kafka::{Decoder, Rejection};
 use purlin_broker::limits::BATCH_CPU_MS_MAX;
 use purlin_coordinator::schemas::Error;
 use purlin_metadata::state::configs::validation::Validation;
-use purlin_schema::{Allowance, Exceeded};
+use purlin_schema::{Exceeded, WorkBudget};
 use purlin_storage::Incoming;
 use scan::{Missing, Scan};
 use std::collections::BTreeMap;
@@ -121,8 +121,8 @@ impl Registry {
                 let begun = std::cell::LazyCell::new(usage::thread_time);
                 let is_late =
                     || *begun + Duration::from_millis(BATCH_CPU_MS_MAX) < usage::thread_time();
-                let allowance = Allowance::new(bytes.saturating_sub(records.len()), &is_late);
-                Ok((scan.pass(&records, count, &allowance)?, allowance.exceeded()))
+                let budget = WorkBudget::new(bytes.saturating_sub(records.len()), &is_late);
+                Ok((scan.pass(&records, count, &budget)?, budget.exceeded()))
             };
             let needs_more = |it: &_| {
                 matches!(it, Err(BatchError::TooLarge(_)) | Ok((_, Some(Exceeded::Memory))))
@@ -146,7 +146,7 @@ impl Registry {
                     Err(error) if error.status() >= 500 => {
                         return Err(Rejection::Unavailable(error.message));
                     }
-                    verdict => scan.learn(&missing, verdict.map_err(|error| error.message)),
+                    result => scan.learn(&missing, result.map_err(|error| error.message)),
                 }
             }
         }
@@ -162,24 +162,26 @@ impl Registry {
         let Missing { lookup, stale, .. } = missing;
         let cache = &self.validator.cache;
         let soon = Instant::now() + Duration::from_millis(REVALIDATE_WAIT_MS);
-        let asked =
+        let requested =
             Lookup { wants_schema: lookup.wants_schema && stale.is_none(), ..lookup.clone() };
-        let found =
-            match (self.ask(asked, if stale.is_some() { soon } else { deadline }).await, stale) {
-                (Ok(found), _) => found,
-                // Producers keep working while the registry does not.
-                (Err(error), Some(known)) if error.status() >= 500 => return Ok(Arc::clone(known)),
-                (Err(error), _) if error.status() >= 500 => {
-                    self.status.note(Some(&error));
-                    let until = Instant::now() + Duration::from_millis(VALIDATION_PAUSE_MS);
-                    self.validator.paused.lock().get_or_insert((until, error.clone()));
-                    return Err(error);
-                }
-                (Err(error), _) => {
-                    cache.forget(lookup);
-                    return Err(error);
-                }
-            };
+        let found = match (
+            self.query(requested, if stale.is_some() { soon } else { deadline }).await,
+            stale,
+        ) {
+            (Ok(found), _) => found,
+            // Producers keep working while the registry does not.
+            (Err(error), Some(known)) if error.status() >= 500 => return Ok(Arc::clone(known)),
+            (Err(error), _) if error.status() >= 500 => {
+                self.status.note(Some(&error));
+                let until = Instant::now() + Duration::from_millis(VALIDATION_PAUSE_MS);
+                self.validator.paused.lock().get_or_insert((until, error.clone()));
+                return Err(error);
+            }
+            (Err(error), _) => {
+                cache.forget(lookup);
+                return Err(error);
+            }
+        };
         self.status.note(None);
         let (schema, bytes) = match (found.bundle, stale) {
             (Some(bundle), _) => {
@@ -194,7 +196,7 @@ impl Registry {
         Ok(known)
     }
 
-    async fn ask(&self, lookup: Lookup, deadline: Instant) -> Result<Found, Error> {
+    async fn query(&self, lookup: Lookup, deadline: Instant) -> Result<Found, Error> {
         {
             let mut paused = self.validator.paused.lock();
             paused.take_if(|(until, _)| *until <= Instant::now());

@@ -3,7 +3,7 @@
 use super::cache::{Cache, Known, Lookup, Subjects};
 use purlin_base::protocol::records::{BatchError, RecordView};
 use purlin_metadata::state::configs::validation::{SubjectStrategy, Validation};
-use purlin_schema::{Allowance, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
+use purlin_schema::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, WorkBudget};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -27,18 +27,18 @@ struct Part {
     index: usize,
     subjects: Subjects,
     is_full: bool,
-    ids: BTreeMap<SchemaId, Verdict>,
+    ids: BTreeMap<SchemaId, SchemaLookup>,
     /// A prefix that was accepted, if nothing behind a prefix matters.
     accepted_prefix: Option<[u8; PREFIX_BYTES]>,
     /// The last id and message path whose record name gave a subject of that id.
     accepted_name: Option<(SchemaId, Vec<u32>)>,
 }
 
-enum Verdict {
+enum SchemaLookup {
     Cached(Arc<Known>),
     /// The leader's answer for this batch.
     Fresh(Result<Arc<Known>, String>),
-    Asked,
+    Requested,
 }
 
 /// An id that the leader must be asked about.
@@ -76,14 +76,14 @@ impl<'a> Scan<'a> {
         Self { cache, parts: [rules.key.map(|it| part(0, it)), rules.value.map(|it| part(1, it))] }
     }
 
-    pub(super) fn learn(&mut self, missing: &Missing, answer: Result<Arc<Known>, String>) {
+    pub(super) fn learn(&mut self, missing: &Missing, response: Result<Arc<Known>, String>) {
         if let Some(part) = &mut self.parts[missing.part] {
             // A stale answer may stand in for the leader's, and must not reject a record.
-            let verdict = match answer {
-                Ok(known) if missing.stale.is_some() => Verdict::Cached(known),
-                answer => Verdict::Fresh(answer),
+            let lookup = match response {
+                Ok(known) if missing.stale.is_some() => SchemaLookup::Cached(known),
+                response => SchemaLookup::Fresh(response),
             };
-            part.ids.insert(missing.id, verdict);
+            part.ids.insert(missing.id, lookup);
         }
     }
 
@@ -92,7 +92,7 @@ impl<'a> Scan<'a> {
         &mut self,
         mut records: &[u8],
         count: usize,
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Pass, BatchError> {
         let mut pass = Pass::default();
         for index in 0..count {
@@ -107,15 +107,14 @@ impl<'a> Scan<'a> {
                     continue;
                 }
                 let header = record.last_header([KEY_HEADER, VALUE_HEADER][part.index])?;
-                if let Err(reason) =
-                    part.check(self.cache, header, data, allowance, &mut pass.missing)
+                if let Err(reason) = part.check(self.cache, header, data, budget, &mut pass.missing)
                 {
                     let reason = format!("the {} is invalid: {reason}", NAMES[part.index]);
                     pass.rejected.push((index, reason));
                     break;
                 }
             }
-            if allowance.exceeded().is_some()
+            if budget.exceeded().is_some()
                 || pass.rejected.len() >= REJECTED_RECORDS_MAX
                 || pass.missing.len() >= LOOKUPS_PER_PASS_MAX
             {
@@ -134,9 +133,9 @@ impl Part {
         Lookup { id: id.into(), subjects: self.subjects.clone(), wants_schema }
     }
 
-    fn ask(&mut self, id: SchemaId, stale: Option<Arc<Known>>, missing: &mut Vec<Missing>) {
+    fn request(&mut self, id: SchemaId, stale: Option<Arc<Known>>, missing: &mut Vec<Missing>) {
         missing.push(Missing { part: self.index, id, lookup: self.lookup(id), stale });
-        self.ids.insert(id, Verdict::Asked);
+        self.ids.insert(id, SchemaLookup::Requested);
     }
 
     /// Also succeeds for an id that is added to `missing`, or is in it.
@@ -145,23 +144,23 @@ impl Part {
         cache: &Cache,
         header: Option<&[u8]>,
         data: &[u8],
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
         missing: &mut Vec<Missing>,
     ) -> Result<(), String> {
         let framed = Framed::parse(header, data).map_err(|error| error.to_string())?;
         let id = framed.id;
         if !self.ids.contains_key(&id) {
             match cache.get(&self.lookup(id)) {
-                Some((known, false)) => _ = self.ids.insert(id, Verdict::Cached(known)),
-                stale => self.ask(id, stale.map(|(known, _)| known), missing),
+                Some((known, false)) => _ = self.ids.insert(id, SchemaLookup::Cached(known)),
+                stale => self.request(id, stale.map(|(known, _)| known), missing),
             }
         }
         let explain = |cause: &dyn std::fmt::Display| format!("schema {id}: {cause}");
         let (known, is_fresh) = match self.ids.get(&id) {
-            None | Some(Verdict::Asked) => return Ok(()),
-            Some(Verdict::Cached(known)) => (known, false),
-            Some(Verdict::Fresh(Ok(known))) => (known, true),
-            Some(Verdict::Fresh(Err(cause))) => return Err(explain(cause)),
+            None | Some(SchemaLookup::Requested) => return Ok(()),
+            Some(SchemaLookup::Cached(known)) => (known, false),
+            Some(SchemaLookup::Fresh(Ok(known))) => (known, true),
+            Some(SchemaLookup::Fresh(Err(cause))) => return Err(explain(cause)),
         };
         let Some(schema) = &known.schema else {
             if header.is_none() && matches!(id, SchemaId::Id(_)) {
@@ -182,14 +181,14 @@ impl Part {
                         "it is not registered under subject '{subject}'"
                     )));
                 }
-                self.ask(id, None, missing);
+                self.request(id, None, missing);
                 return Ok(());
             }
             self.accepted_name = Some((id, body.path.clone()));
         }
         // With a missing id, another pass follows.
         if self.is_full && missing.is_empty() {
-            schema.validate_within(&body, allowance).map_err(|error| explain(&error))?;
+            schema.validate_within(&body, budget).map_err(|error| explain(&error))?;
         }
         Ok(())
     }

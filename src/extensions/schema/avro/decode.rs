@@ -10,7 +10,7 @@ use crate::limits::{DECIMAL_DIGITS_MAX, DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_PER_
 use crate::source::Guid;
 use crate::value::Json;
 use crate::wire::read_zigzag;
-use crate::{Allowance, Dialect};
+use crate::{Dialect, WorkBudget};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt::Write;
@@ -23,9 +23,9 @@ pub(super) fn decode(
     avro: &Avro,
     payload: &[u8],
     json: Option<&mut Json>,
-    allowance: &Allowance<'_>,
+    budget: &WorkBudget<'_>,
 ) -> Result<(), Mismatch> {
-    decode_as(avro, payload, json, None, allowance)
+    decode_as(avro, payload, json, None, budget)
 }
 
 /// As [`decode`], but in the standard notation if that has a dialect.
@@ -34,10 +34,10 @@ pub(super) fn decode_as(
     payload: &[u8],
     json: Option<&mut Json>,
     standard: Option<Dialect>,
-    allowance: &Allowance<'_>,
+    budget: &WorkBudget<'_>,
 ) -> Result<(), Mismatch> {
     let values_left = VALUES_FREE + payload.len() * VALUES_PER_BYTE;
-    let mut decoder = Decoder { avro, rest: payload, json, standard, values_left, allowance };
+    let mut decoder = Decoder { avro, rest: payload, json, standard, values_left, budget };
     decoder.value(avro.root, 0)?;
     match decoder.rest.len() {
         0 => Ok(()),
@@ -51,7 +51,7 @@ struct Decoder<'a> {
     json: Option<&'a mut Json>,
     standard: Option<Dialect>,
     values_left: usize,
-    allowance: &'a Allowance<'a>,
+    budget: &'a WorkBudget<'a>,
 }
 
 impl<'a> Decoder<'a> {
@@ -97,9 +97,9 @@ impl<'a> Decoder<'a> {
 
     fn value(&mut self, id: TypeId, depth: usize) -> Result<(), Mismatch> {
         self.values_left =
-            self.values_left.checked_sub(1).filter(|_| self.allowance.spend(1)).ok_or_else(
-                || Mismatch::limit("the payload holds too many empty values for its size"),
-            )?;
+            self.values_left.checked_sub(1).filter(|_| self.budget.spend(1)).ok_or_else(|| {
+                Mismatch::limit("the payload holds too many empty values for its size")
+            })?;
         if self.json.as_ref().is_some_and(|json| json.len() > OUTPUT_BYTES_MAX) {
             return Err(Mismatch::limit(format!("the JSON exceeds {OUTPUT_BYTES_MAX} bytes")));
         }
@@ -304,17 +304,17 @@ fn is_ambiguous(avro: &Avro, branches: &[TypeId], position: usize, bare: &str) -
     if let Some(members) = bare.strip_prefix('{') {
         // Encoding an object again would make nested unions quadratic, so its keys decide.
 
-        let rivals =
+        let other_branches =
             if matches!(own, Type::Fixed { .. }) { branches } else { &branches[..position] };
         return names_branch(avro, branches, members)
-            || rivals.iter().any(|rival| match (kind(rival), own) {
+            || other_branches.iter().any(|other_branch| match (kind(other_branch), own) {
                 (Type::Record { index, .. }, Type::Record { fields, .. }) => {
                     fields.iter().all(|field| index.contains_key(&field.name))
                 }
                 (Type::Fixed { meaning: Binary::Duration, name, .. }, Type::Fixed { .. }) => {
                     name.full != own.label()
                 }
-                (rival, _) => matches!(rival, Type::Record { .. } | Type::Map(_)),
+                (other_branch, _) => matches!(other_branch, Type::Record { .. } | Type::Map(_)),
             });
     }
     let alone = branches.iter().filter(|branch| !matches!(kind(branch), Type::Null)).count() == 1;

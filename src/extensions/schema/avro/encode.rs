@@ -38,19 +38,22 @@ pub(super) struct Encoder<'a> {
     /// Counts the fields that the input lacked.
     filled: usize,
     /// The first value that is probably a mistake.
-    doubt: Option<Mismatch>,
+    warning: Option<Mismatch>,
 }
 
 impl<'a> Encoder<'a> {
     /// An encoder with the budget for a JSON text of this length.
     pub(super) fn new(avro: &'a Avro, json_bytes: usize) -> Encoder<'a> {
         let steps_left = ENCODE_STEPS_FREE + json_bytes * VALUES_PER_BYTE;
-        Encoder { avro, out: Vec::new(), steps_left, depth: 0, filled: 0, doubt: None }
+        Encoder { avro, out: Vec::new(), steps_left, depth: 0, filled: 0, warning: None }
     }
 
     /// The bytes that were written.
     pub(super) fn finish(self) -> Encoded {
-        Encoded { bytes: self.out, warning: self.doubt.map(|doubt| Error::from(doubt).to_string()) }
+        Encoded {
+            bytes: self.out,
+            warning: self.warning.map(|mismatch| Error::from(mismatch).to_string()),
+        }
     }
 
     fn spend(&mut self, steps: usize) -> Result<(), Mismatch> {
@@ -118,7 +121,7 @@ impl<'a> Encoder<'a> {
         let natural = notation == Notation::Natural;
         for (field, given) in fields.iter().zip(given) {
             self.filled += usize::from(natural && given.is_none());
-            let had_doubt = self.doubt.is_some();
+            let had_warning = self.warning.is_some();
             let result = match (given, &field.default) {
                 (Some(value), _) => self.value(field.kind, value, notation),
                 (None, Some(default)) => self.value(
@@ -132,8 +135,8 @@ impl<'a> Encoder<'a> {
                 (None, None) => Err(Mismatch::new("it is missing, and has no default")),
             };
             result.map_err(|mismatch| mismatch.in_field(&field.name))?;
-            if !had_doubt {
-                self.doubt = self.doubt.take().map(|doubt| doubt.in_field(&field.name));
+            if !had_warning {
+                self.warning = self.warning.take().map(|warning| warning.in_field(&field.name));
             }
         }
         Ok(())
@@ -210,10 +213,11 @@ impl<'a> Encoder<'a> {
             candidates.extend(rank.map(|rank| (if natural { rank } else { 1 }, at, node)));
         }
         candidates.sort_by_key(|&(rank, at, _)| (rank, at));
-        let (start, filled, had_doubt) = (self.out.len(), self.filled, self.doubt.is_some());
+        let (start, filled, had_warning) = (self.out.len(), self.filled, self.warning.is_some());
         let mut closest: Option<Mismatch> = None;
         let is_record = |at: usize| matches!(self.avro.types[branches[at]], Type::Record { .. });
-        let has_rivals = candidates.iter().filter(|it| it.0 > 0 && is_record(it.1)).count() > 1;
+        let has_several_records =
+            candidates.iter().filter(|it| it.0 > 0 && is_record(it.1)).count() > 1;
         let mut partial = Vec::new();
         for &(rank, at, value) in &candidates {
             if !partial.is_empty() && !is_record(at) {
@@ -221,11 +225,13 @@ impl<'a> Encoder<'a> {
             }
             write_zigzag(&mut self.out, at as i64);
             match self.value(branches[at], value, notation) {
-                Ok(()) if has_rivals && rank > 0 && is_record(at) && self.filled > filled => {
+                Ok(())
+                    if has_several_records && rank > 0 && is_record(at) && self.filled > filled =>
+                {
                     partial.push((
                         at,
                         self.out.split_off(start),
-                        self.doubt.take_if(|_| !had_doubt),
+                        self.warning.take_if(|_| !had_warning),
                     ));
                 }
                 Ok(()) => return Ok(at),
@@ -236,7 +242,7 @@ impl<'a> Encoder<'a> {
             }
             self.out.truncate(start);
             self.filled = filled;
-            self.doubt.take_if(|_| !had_doubt);
+            self.warning.take_if(|_| !had_warning);
         }
         if partial.len() > 1 {
             let labels =
@@ -245,9 +251,9 @@ impl<'a> Encoder<'a> {
                 "the object is ambiguous: it fits each of {labels}; write {{\"TYPE\": value}}"
             )));
         }
-        if let Some((at, bytes, doubt)) = partial.pop() {
+        if let Some((at, bytes, warning)) = partial.pop() {
             self.out.extend(bytes);
-            (self.filled, self.doubt) = (filled + 1, self.doubt.take().or(doubt));
+            (self.filled, self.warning) = (filled + 1, self.warning.take().or(warning));
             return Ok(at);
         }
         Err(closest.filter(|c| candidates.len() == 1 || c.depth() > 0).unwrap_or_else(|| {
@@ -270,10 +276,12 @@ impl<'a> Encoder<'a> {
                     return Err("an int of 32 bits".to_owned());
                 }
                 write_zigzag(out, value);
-                if self.doubt.is_none() && notation == Notation::Natural && node.as_str().is_none()
+                if self.warning.is_none()
+                    && notation == Notation::Natural
+                    && node.as_str().is_none()
                 {
-                    self.doubt =
-                        temporal.and_then(|temporal| temporal.doubt(value)).map(Mismatch::new);
+                    self.warning =
+                        temporal.and_then(|temporal| temporal.warning(value)).map(Mismatch::new);
                 }
             }
             (Type::Float, Value::Number(text) | Value::String(text)) => {

@@ -136,7 +136,7 @@ pub(super) fn ignored_in_field<'a>(
 
 impl Temporal {
     /// Why a stored number was probably meant in another unit.
-    pub fn doubt(self, value: i64) -> Option<String> {
+    pub fn warning(self, value: i64) -> Option<String> {
         // The years 2001 to 2099.
         const USUAL_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_102_444_800;
         match self {

@@ -17,7 +17,7 @@ pub(super) use logical::Decimal;
 pub(super) use model::Avro;
 pub use model::Temporal;
 
-use super::Allowance;
+use super::WorkBudget;
 use super::cells::{Column, Empty, Fields, Kind};
 use super::compatibility::Findings;
 use super::document::Node;
@@ -54,14 +54,14 @@ impl Avro {
     }
 
     /// Checks that `payload` is one datum.
-    pub(super) fn validate(&self, payload: &[u8], allowance: &Allowance<'_>) -> Result<(), Error> {
-        Ok(decode::decode(self, payload, None, allowance)?)
+    pub(super) fn validate(&self, payload: &[u8], budget: &WorkBudget<'_>) -> Result<(), Error> {
+        Ok(decode::decode(self, payload, None, budget)?)
     }
 
     /// The datum as JSON.
     pub(super) fn decode(&self, payload: &[u8]) -> Result<Json, Error> {
         let mut json = Json::default();
-        decode::decode(self, payload, Some(&mut json), &Allowance::unlimited())?;
+        decode::decode(self, payload, Some(&mut json), &WorkBudget::unlimited())?;
         Ok(json)
     }
 

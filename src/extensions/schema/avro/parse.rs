@@ -278,11 +278,11 @@ fn is_full_name(name: &str) -> bool {
 
 /// `index` has the last place of each symbol.
 fn check_symbols(symbols: &[String], index: &BTreeMap<String, usize>) -> Result<(), String> {
-    for (place, symbol) in symbols.iter().enumerate() {
+    for (ordinal, symbol) in symbols.iter().enumerate() {
         if !is_name(symbol) {
             return Err(format!("invalid symbol {}; {NAME_RULE}", quoted(symbol)));
         }
-        if index.get(symbol) != Some(&place) {
+        if index.get(symbol) != Some(&ordinal) {
             return Err(format!("the enum has {} twice", quoted(symbol)));
         }
     }

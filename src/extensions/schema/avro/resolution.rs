@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 
 /// The verdict. Its reasons go to `findings`.
 pub(super) fn reads(reader: &Avro, writer: &Avro, findings: &mut Findings) -> bool {
-    Resolution { reader, writer, findings, verdicts: BTreeMap::new() }
-        .pair(reader.root, writer.root)
+    Resolution { reader, writer, findings, results: BTreeMap::new() }.pair(reader.root, writer.root)
 }
 
 struct Resolution<'a> {
@@ -18,7 +17,7 @@ struct Resolution<'a> {
     writer: &'a Avro,
     findings: &'a mut Findings,
     /// A pair that is being compared counts as compatible, which ends recursion.
-    verdicts: BTreeMap<(TypeId, TypeId), bool>,
+    results: BTreeMap<(TypeId, TypeId), bool>,
 }
 
 /// Whether two types that are not unions correspond, whatever they contain.
@@ -61,24 +60,24 @@ fn describe(kind: &Type) -> String {
 
 impl Resolution<'_> {
     fn pair(&mut self, reader: TypeId, writer: TypeId) -> bool {
-        if let Some(&verdict) = self.verdicts.get(&(reader, writer)) {
-            return verdict;
+        if let Some(&result) = self.results.get(&(reader, writer)) {
+            return result;
         }
         if !self.findings.descend() {
             return false;
         }
-        self.verdicts.insert((reader, writer), true);
-        let verdict = self.compare(reader, writer);
-        self.verdicts.insert((reader, writer), verdict);
+        self.results.insert((reader, writer), true);
+        let result = self.compare(reader, writer);
+        self.results.insert((reader, writer), result);
         self.findings.ascend();
-        verdict
+        result
     }
 
     fn within(&mut self, name: &str, reader: TypeId, writer: TypeId) -> bool {
         self.findings.enter(name);
-        let verdict = self.pair(reader, writer);
+        let result = self.pair(reader, writer);
         self.findings.leave();
-        verdict
+        result
     }
 
     fn compare(&mut self, reader_id: TypeId, writer_id: TypeId) -> bool {
@@ -171,7 +170,7 @@ impl Resolution<'_> {
         let mut matches = names.filter_map(|name| index.get(name));
         let (reads, wrote) = (self.findings.reader, self.findings.writer);
         self.findings.enter(&field.name);
-        let verdict = match matches.next() {
+        let result = match matches.next() {
             // Java also counts an alias that repeats the field's name.
             Some(_) if matches.next().is_some() => self.findings.refuse(format_args!(
                 "more than one of the field's name and aliases in {reads} is a field of {wrote}; \
@@ -186,6 +185,6 @@ impl Resolution<'_> {
             }
         };
         self.findings.leave();
-        verdict
+        result
     }
 }

@@ -5,7 +5,7 @@ use super::decode::decode_as;
 use super::encode::{Encoder, Notation};
 use super::model::Avro;
 use crate::document::Node;
-use crate::{Allowance, Dialect, Error, Json};
+use crate::{Dialect, Error, Json, WorkBudget};
 
 impl Avro {
     /// `size` is that of the node's JSON.
@@ -17,7 +17,7 @@ impl Avro {
 
     pub(crate) fn decode_standard(&self, payload: &[u8], dialect: Dialect) -> Result<Json, Error> {
         let mut json = Json::default();
-        decode_as(self, payload, Some(&mut json), Some(dialect), &Allowance::unlimited())?;
+        decode_as(self, payload, Some(&mut json), Some(dialect), &WorkBudget::unlimited())?;
         Ok(json)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Once the allowance is spent, every container and string reads as empty, so validation ends soon.
 
-use crate::Allowance;
+use crate::WorkBudget;
 use jsonschema::JsonType;
 use jsonschema::json::{Array, Json, Node, NodeIdentity, Object, SerdeJson, cmp, unique};
 use serde_json::{Map, Number, Value, map};
@@ -17,7 +17,7 @@ pub(super) struct MeteredJson;
 
 /// A value, a container or an iterator over one.
 #[derive(Clone, Copy)]
-pub(super) struct Metered<'a, T>(pub(super) T, pub(super) &'a Allowance<'a>);
+pub(super) struct Metered<'a, T>(pub(super) T, pub(super) &'a WorkBudget<'a>);
 
 impl<'a> Metered<'a, &'a Value> {
     fn read(&self) -> &'a Value {
@@ -40,7 +40,7 @@ impl Json for MeteredJson {
     }
 
     fn with_string_node<T>((): &mut (), text: &str, f: impl FnOnce(Self::Node<'_>) -> T) -> T {
-        f(Metered(&text.into(), &Allowance::unlimited()))
+        f(Metered(&text.into(), &WorkBudget::unlimited()))
     }
 }
 

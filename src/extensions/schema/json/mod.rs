@@ -8,7 +8,7 @@ mod rules;
 mod shape;
 mod walk;
 
-use super::Allowance;
+use super::WorkBudget;
 use super::cells::{Column, Empty, Fields, Kind};
 use super::compatibility::{Findings, Policy};
 use super::document::{self, Node};
@@ -195,9 +195,13 @@ impl JsonSchema {
     }
 
     /// Checks that `payload` is JSON that this schema accepts.
-    pub(super) fn validate(&self, payload: &[u8], allowance: &Allowance<'_>) -> Result<(), Error> {
-        reserve_tree(payload, allowance)?;
-        allowance.spend(payload.len());
+    pub(super) fn validate(
+        &self,
+        payload: &[u8],
+        work_budget: &WorkBudget<'_>,
+    ) -> Result<(), Error> {
+        reserve_tree(payload, work_budget)?;
+        work_budget.spend(payload.len());
         let text = document::payload_text(payload)?;
         let value: Value = serde_json::from_str(text)
             .map_err(|error| Error::Payload(document::malformed(text, 0, &error)))?;
@@ -205,10 +209,10 @@ impl JsonSchema {
             let limit = self.depth_max;
             return Err(Error::Payload(format!("the JSON is nested more than {limit} deep")));
         }
-        if self.validator.is_valid(Metered(&value, allowance)) {
+        if self.validator.is_valid(Metered(&value, work_budget)) {
             return Ok(());
         }
-        allowance.check()?;
+        work_budget.check()?;
         // The verdict is memoised, but the errors of nested choices multiply.
         let mut budget = EXPLAIN_STEPS_MAX;
         if self.graph.charge_errors(self.graph.root, &value, &mut budget).is_none() {
@@ -216,7 +220,7 @@ impl JsonSchema {
             return Err(Error::Payload(cause.to_owned()));
         }
         let Err((mismatch, path)) =
-            self.validator.validate(Metered(&value, allowance)).map_err(|error| {
+            self.validator.validate(Metered(&value, work_budget)).map_err(|error| {
                 // Quoting a whole object would push the cause out of the message.
                 let large = error.instance().is_object() || error.instance().is_array();
                 let cause =
@@ -309,10 +313,10 @@ impl Fields for JsonSchema {
 }
 
 /// Fails if the parsed payload would exceed the allowance.
-pub(super) fn reserve_tree(payload: &[u8], allowance: &Allowance<'_>) -> Result<(), Error> {
+pub(super) fn reserve_tree(payload: &[u8], work_budget: &WorkBudget<'_>) -> Result<(), Error> {
     // The first node of a map.
     const OBJECT_BYTES: usize = 640;
-    if allowance.covers(payload.len() * OBJECT_BYTES) {
+    if work_budget.covers(payload.len() * OBJECT_BYTES) {
         return Ok(());
     }
     let (mut bytes, mut in_string, mut rest) = (payload.len(), false, payload.iter());
@@ -327,7 +331,7 @@ pub(super) fn reserve_tree(payload: &[u8], allowance: &Allowance<'_>) -> Result<
             _ => {}
         }
     }
-    allowance.reserve(bytes)
+    work_budget.reserve(bytes)
 }
 
 fn depth(value: &Value) -> usize {

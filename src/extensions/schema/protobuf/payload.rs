@@ -7,7 +7,7 @@ use crate::error::{Error, Mismatch, cause};
 use crate::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX};
 use crate::value::Json;
 use crate::wire::Body;
-use crate::{Allowance, Dialect};
+use crate::{Dialect, WorkBudget};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -24,24 +24,24 @@ impl Protobuf {
     fn message_of(
         &self,
         body: &Body<'_>,
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<MessageDescriptor, Error> {
         let usual = self.message(&body.path)?;
         let fits = |message: &MessageDescriptor| {
-            self.walk(message, body, allowance).is_ok_and(|it| !it.has_unknown_fields)
+            self.walk(message, body, budget).is_ok_and(|it| !it.has_unknown_fields)
         };
         let java = self.layout.message_for_java(&self.file, &body.path);
         Ok(java.filter(|java| *java != usual && !fits(&usual) && fits(java)).unwrap_or(usual))
     }
 
     /// Checks that the payload is a message with all its required fields.
-    pub(crate) fn validate(&self, body: &Body<'_>, allowance: &Allowance<'_>) -> Result<(), Error> {
-        let descriptor = self.message_of(body, allowance)?;
-        let walked = self.walk(&descriptor, body, allowance)?;
+    pub(crate) fn validate(&self, body: &Body<'_>, budget: &WorkBudget<'_>) -> Result<(), Error> {
+        let descriptor = self.message_of(body, budget)?;
+        let walked = self.walk(&descriptor, body, budget)?;
         if !walked.may_be_incomplete {
             return Ok(());
         }
-        allowance.reserve(walked.tree_bytes)?;
+        budget.reserve(walked.tree_bytes)?;
         guarded(Error::Payload, || Ok(check_required(&read(&descriptor, body)?, &self.required)?))
     }
 
@@ -49,10 +49,10 @@ impl Protobuf {
         &self,
         descriptor: &MessageDescriptor,
         body: &Body<'_>,
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Walked, Error> {
         guarded(Error::Payload, || {
-            walk(descriptor, body.payload, &self.required, allowance).map_err(|mismatch| {
+            walk(descriptor, body.payload, &self.required, budget).map_err(|mismatch| {
                 Error::Payload(format!(
                     "it is not a {}: {}",
                     descriptor.full_name(),
@@ -67,11 +67,11 @@ impl Protobuf {
         &self,
         body: &Body<'_>,
         dialect: Dialect,
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Json, Error> {
-        let descriptor = self.message_of(body, allowance)?;
-        if !allowance.covers(body.payload.len() * TREE_BYTES_PER_BYTE_MAX) {
-            allowance.reserve(self.walk(&descriptor, body, allowance)?.tree_bytes)?;
+        let descriptor = self.message_of(body, budget)?;
+        if !budget.covers(body.payload.len() * TREE_BYTES_PER_BYTE_MAX) {
+            budget.reserve(self.walk(&descriptor, body, budget)?.tree_bytes)?;
         }
         guarded(Error::Payload, || {
             let mut json = Json::default();

@@ -1,7 +1,7 @@
 //! Checks a message in place. Decoding it would take up to 200 times its size.
 
 use super::payload::Required;
-use crate::Allowance;
+use crate::WorkBudget;
 use crate::error::{Mismatch, cause};
 use crate::limits::DEPTH_MAX;
 use prost_reflect::prost::DecodeError;
@@ -32,19 +32,16 @@ pub(super) fn walk(
     descriptor: &MessageDescriptor,
     mut payload: &[u8],
     required: &Required,
-    allowance: &Allowance<'_>,
+    budget: &WorkBudget<'_>,
 ) -> Result<Walked, Mismatch> {
-    let mut walk = Walk {
-        required,
-        allowance,
-        found: Walked { tree_bytes: payload.len(), ..Walked::default() },
-    };
+    let mut walk =
+        Walk { required, budget, found: Walked { tree_bytes: payload.len(), ..Walked::default() } };
     walk.message(descriptor, &mut payload, None, 0).map(|()| walk.found)
 }
 
 struct Walk<'a> {
     required: &'a Required,
-    allowance: &'a Allowance<'a>,
+    budget: &'a WorkBudget<'a>,
     found: Walked,
 }
 
@@ -103,8 +100,8 @@ impl Walk<'_> {
             // Printing decodes its contents too.
             self.found.tree_bytes += rest.len() * TREE_BYTES_PER_BYTE_MAX;
         }
-        self.allowance.spend(missing.len());
-        while (group.is_some() || !rest.is_empty()) && self.allowance.spend(1) {
+        self.budget.spend(missing.len());
+        while (group.is_some() || !rest.is_empty()) && self.budget.spend(1) {
             let (number, wire) = decode_key(rest)?;
             if wire == WireType::EndGroup && group == Some(number) {
                 break;
@@ -141,7 +138,7 @@ impl Walk<'_> {
                 return Err(Mismatch::new(format!("its wire type is {wire:?}, not {expected:?}")));
             }
             let mut packed = delimited(rest)?;
-            while !packed.is_empty() && self.allowance.spend(1) {
+            while !packed.is_empty() && self.budget.spend(1) {
                 self.found.tree_bytes += VALUE_BYTES;
                 self.skip(field.number, expected, &mut packed)?;
             }

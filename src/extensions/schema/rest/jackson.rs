@@ -8,7 +8,7 @@
 
 use crate::error::quoted;
 use crate::value::parse_float;
-use crate::{Allowance, Error};
+use crate::{Error, WorkBudget};
 use std::io::Write as _;
 
 /// Jackson refuses more.
@@ -32,7 +32,7 @@ struct Writer {
 }
 
 /// `json` must be one valid JSON value.
-pub(super) fn rewrite(json: &str, allowance: &Allowance<'_>) -> Result<Vec<u8>, Error> {
+pub(super) fn rewrite(json: &str, budget: &WorkBudget<'_>) -> Result<Vec<u8>, Error> {
     let mut writer = Writer { out: Vec::with_capacity(json.len()), ..Writer::default() };
     let (mut rest, mut last_string) = (json.as_bytes(), 0);
     while let [byte, after @ ..] = rest {
@@ -53,7 +53,7 @@ pub(super) fn rewrite(json: &str, allowance: &Allowance<'_>) -> Result<Vec<u8>, 
             }
             b'{' => writer.open_object()?,
             b':' => writer.begin_member(last_string),
-            b'}' => writer.close_object(allowance)?,
+            b'}' => writer.close_object(budget)?,
             _ => {}
         }
         if !byte.is_ascii_whitespace() {
@@ -159,7 +159,7 @@ impl Writer {
         self.members.push(Member { start, colon, end: colon });
     }
 
-    fn close_object(&mut self, allowance: &Allowance<'_>) -> Result<(), Error> {
+    fn close_object(&mut self, budget: &WorkBudget<'_>) -> Result<(), Error> {
         self.end_member(self.out.len());
         let first = self.open.pop().unwrap_or_default();
         let members = &mut self.members[first..];
@@ -169,13 +169,13 @@ impl Writer {
         if members.windows(2).any(|pair| name(&pair[0]) == name(&pair[1])) {
             let repeats = members.chunk_by(|one, next| name(one) == name(next));
             let mut kept: Vec<_> = repeats.map(|all| (all[0].start, all[all.len() - 1])).collect();
-            kept.sort_unstable_by_key(|(place, _)| *place);
+            kept.sort_unstable_by_key(|(index, _)| *index);
             let texts: Vec<_> =
                 kept.iter().map(|(_, last)| &self.out[last.start..last.end]).collect();
             let text = texts.join(&b',');
             // Each enclosing object with a repeated name copies this one again.
-            allowance.spend(text.len() / 16);
-            allowance.check()?;
+            budget.spend(text.len() / 16);
+            budget.check()?;
             self.out.truncate(start);
             self.out.extend(text);
         }

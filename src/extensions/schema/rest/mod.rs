@@ -2,7 +2,7 @@
 
 mod jackson;
 
-use super::{Allowance, Body, Error, Input, Json, Model, Schema, document, wire};
+use super::{Body, Error, Input, Json, Model, Schema, WorkBudget, document, wire};
 
 /// How a value is spelled where JSON or Protobuf leave a choice. The bytes of a key choose its
 /// partition, so neither dialect may ever change.
@@ -17,9 +17,9 @@ pub enum Dialect {
 
 impl Dialect {
     /// The bytes to store for `json`, which must be one valid JSON value.
-    pub fn json(self, json: &str, allowance: &Allowance<'_>) -> Result<Vec<u8>, Error> {
+    pub fn json(self, json: &str, budget: &WorkBudget<'_>) -> Result<Vec<u8>, Error> {
         match self {
-            Self::Confluent => jackson::rewrite(json, allowance),
+            Self::Confluent => jackson::rewrite(json, budget),
             Self::Native => Ok(without_white_space(json)),
         }
     }
@@ -43,21 +43,21 @@ impl Schema {
         id: i32,
         json: &str,
         dialect: Dialect,
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Vec<u8>, Error> {
         let node = || document::parse_payload(json.as_bytes());
         let payload = match (&self.0.model, dialect) {
             (Model::Avro(avro), _) => avro.encode_standard(&node()?, json.len())?,
             (Model::Protobuf(protobuf), _) => protobuf.encode(&node()?, &[], dialect)?,
             (Model::Json(schema), Dialect::Confluent) => {
-                let bytes = dialect.json(json, allowance)?;
-                let verdict = schema.validate(&bytes, allowance);
-                allowance.check().and(verdict)?;
+                let bytes = dialect.json(json, budget)?;
+                let result = schema.validate(&bytes, budget);
+                budget.check().and(result)?;
                 bytes
             }
             (Model::Json(_), Dialect::Native) => {
                 let input = Input::Json(json.as_bytes());
-                return Ok(self.encode_within(id, input, &[], allowance)?.bytes);
+                return Ok(self.encode_within(id, input, &[], budget)?.bytes);
             }
         };
         Ok([wire::prefix(id, self.format(), &[]), payload].concat())
@@ -73,7 +73,7 @@ impl Schema {
         match &self.0.model {
             Model::Avro(avro) => avro.decode_standard(body.payload, dialect),
             Model::Protobuf(protobuf) => {
-                protobuf.decode(body, dialect, &Allowance::new(bytes_max, &|| false))
+                protobuf.decode(body, dialect, &WorkBudget::new(bytes_max, &|| false))
             }
             Model::Json(_) => self.decode_within(body, bytes_max),
         }

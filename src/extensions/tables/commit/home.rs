@@ -22,10 +22,11 @@ pub(super) struct Homes {
 
 impl Homes {
     pub(super) fn new(url: &str, pipeline: &str) -> Self {
-        let place = url.rsplit_once('/').filter(|_| !is_bucket(url));
+        let parent_and_name = url.rsplit_once('/').filter(|_| !is_bucket(url));
         Self {
             inside: format!("{url}/_purlin/{pipeline}"),
-            beside: place.map(|(parent, name)| format!("{parent}/_{name}.purlin/{pipeline}")),
+            beside: parent_and_name
+                .map(|(parent, name)| format!("{parent}/_{name}.purlin/{pipeline}")),
         }
     }
 

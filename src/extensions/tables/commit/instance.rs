@@ -94,11 +94,11 @@ impl Instance {
         format!("{}-{}-4{}-a{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
     }
 
-    /// Notes the id that was `found` at `place`. Fails if another one was there before.
-    pub(crate) fn recognise(&self, place: &str, found: Option<&str>) -> Result<(), Error> {
+    /// Notes the id that was `found` at `location`. Fails if another one was there before.
+    pub(crate) fn recognise(&self, location: &str, found: Option<&str>) -> Result<(), Error> {
         let known = &mut self.memory.lock().destination;
         if known.is_some() && known.as_deref() != found {
-            return Err(dropped(place));
+            return Err(dropped(location));
         }
         *known = found.map(str::to_owned);
         Ok(())
@@ -141,9 +141,9 @@ pub(crate) fn span(ms: i64) -> String {
     }
 }
 
-pub(super) fn dropped(place: &str) -> Error {
+pub(super) fn dropped(location: &str) -> Error {
     Error::Fatal(format!(
-        "{place} was dropped or replaced while the pipeline ran; run the pipeline again to fill it \
+        "{location} was dropped or replaced while the pipeline ran; run the pipeline again to fill it \
          from the start of the topic"
     ))
 }

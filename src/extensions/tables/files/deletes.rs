@@ -34,7 +34,7 @@ pub(crate) fn write_position_deletes(
             row.clear();
             row.push(0, &layout.leaves()[0], 0, path.as_bytes());
             row.push(1, &layout.leaves()[1], 0, &position.to_le_bytes());
-            if !writer.has_room(row.bytes().len()) {
+            if !writer.has_capacity(row.bytes().len()) {
                 writer.end_row_group()?;
             }
             writer.push(row.bytes(), 1);

@@ -44,7 +44,7 @@ impl FileWriter {
     }
 
     /// Whether so many bytes of cells fit the open row group. If not, the caller ends it first.
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
         self.group.bytes().saturating_add(bytes) <= ROW_GROUP_BYTES
     }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 pub(super) const PRUNE_PROPERTY: &str = "write.metadata.delete-after-commit.enabled";
 
 /// What a catalog says to a commit.
-pub(super) enum Verdict {
+pub(super) enum CommitOutcome {
     Accepted(Metadata),
     /// There is a newer base.
     Raced,
@@ -19,7 +19,7 @@ pub(super) enum Verdict {
     Denied(String),
 }
 
-impl From<Option<Metadata>> for Verdict {
+impl From<Option<Metadata>> for CommitOutcome {
     fn from(next: Option<Metadata>) -> Self {
         next.map_or(Self::Raced, Self::Accepted)
     }
@@ -33,7 +33,11 @@ pub(super) trait Catalog: Send + Sync {
     fn create<'a>(&'a mut self, table: &'a NewTable) -> Reply<'a, ()>;
 
     /// Commits on condition of `base`, which it returned last.
-    fn commit<'a>(&'a mut self, base: &'a Metadata, updates: &'a [Update]) -> Reply<'a, Verdict>;
+    fn commit<'a>(
+        &'a mut self,
+        base: &'a Metadata,
+        updates: &'a [Update],
+    ) -> Reply<'a, CommitOutcome>;
 
     /// What follows `metadata` in the path of a manifest's directory.
     fn manifest_subdirectory(&self) -> &'static str {

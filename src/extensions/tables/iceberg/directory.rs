@@ -3,7 +3,7 @@
 //! Writers never read the hint to find the table. One that was paused can set it back, so each
 //! lists the versions again after writing it.
 
-use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY, Verdict};
+use super::catalog::{Catalog, CommitOutcome, NewTable, PRUNE_PROPERTY};
 use super::metadata::{Metadata, Update};
 use super::view::POSITION_PREFIX;
 use crate::commit::{Instance, VERSIONS_KEPT, Versions};
@@ -105,7 +105,11 @@ impl Catalog for Directory {
         })
     }
 
-    fn commit<'a>(&'a mut self, base: &'a Metadata, updates: &'a [Update]) -> Reply<'a, Verdict> {
+    fn commit<'a>(
+        &'a mut self,
+        base: &'a Metadata,
+        updates: &'a [Update],
+    ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
             // A clock that has been corrected would otherwise date every snapshot too early.
             if self.instance.has_lead() {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// Clones are one instance of the pipeline. It prints without secrets.
 #[derive(Clone)]
 pub(crate) struct Location {
-    place: Place,
+    kind: LocationKind,
     instance_credentials: bool,
     instance: Instance,
 }
@@ -33,27 +33,27 @@ pub(crate) struct Policy {
 }
 
 #[derive(Clone)]
-enum Place {
+enum LocationKind {
     Directory(String),
     Catalog(Arc<RestSettings>),
 }
 
 impl fmt::Display for Location {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.place {
-            Place::Directory(url) => out.write_str(url),
-            Place::Catalog(rest) => write!(out, "{} in {}", rest.name(), rest.url),
+        match &self.kind {
+            LocationKind::Directory(url) => out.write_str(url),
+            LocationKind::Catalog(rest) => write!(out, "{} in {}", rest.name(), rest.url),
         }
     }
 }
 
 impl Location {
     pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Self, Error> {
-        let place = match (settings.string("url")?, RestSettings::parse(settings)?) {
-            (Some(url), None) => {
-                Place::Directory(parse_url(&url).map_err(|cause| settings.invalid("url", cause))?)
-            }
-            (None, Some(rest)) => Place::Catalog(Arc::new(rest)),
+        let kind = match (settings.string("url")?, RestSettings::parse(settings)?) {
+            (Some(url), None) => LocationKind::Directory(
+                parse_url(&url).map_err(|cause| settings.invalid("url", cause))?,
+            ),
+            (None, Some(rest)) => LocationKind::Catalog(Arc::new(rest)),
             (Some(_), Some(_)) => {
                 return Err(settings
                     .invalid("url", "does not go with `catalog`; to choose the place of a new table there, use `location`"));
@@ -65,18 +65,18 @@ impl Location {
             }
         };
         let instance_credentials = settings.boolean("instance_credentials")?.unwrap_or(false);
-        Ok(Self { place, instance_credentials, instance: Instance::default() })
+        Ok(Self { kind, instance_credentials, instance: Instance::default() })
     }
 
     pub(crate) fn has_catalog(&self) -> bool {
-        matches!(self.place, Place::Catalog(_))
+        matches!(self.kind, LocationKind::Catalog(_))
     }
 
     fn host(&self, policy: &Policy) -> Host {
-        match &self.place {
-            Place::Directory(_) => Host::Directory,
-            Place::Catalog(rest) if rest.is_s3_tables() => Host::S3Tables,
-            Place::Catalog(_) => Host::Catalog { is_maintained_by_sink: policy.maintains },
+        match &self.kind {
+            LocationKind::Directory(_) => Host::Directory,
+            LocationKind::Catalog(rest) if rest.is_s3_tables() => Host::S3Tables,
+            LocationKind::Catalog(_) => Host::Catalog { is_maintained_by_sink: policy.maintains },
         }
     }
 
@@ -110,7 +110,7 @@ impl Location {
         let metadata = table.metadata();
         let mut lines = properties::unmet(metadata, &policy.properties, self.host(policy));
         let location = metadata.string("location");
-        if let Place::Catalog(rest) = &self.place
+        if let LocationKind::Catalog(rest) = &self.kind
             && rest
                 .location
                 .as_ref()
@@ -139,12 +139,12 @@ impl Location {
         new: Option<&'a NewTable>,
     ) -> Reply<'a, Option<Table>> {
         Box::pin(async move {
-            let (store, catalog): (_, Box<dyn Catalog>) = match &self.place {
-                Place::Directory(url) => {
+            let (store, catalog): (_, Box<dyn Catalog>) = match &self.kind {
+                LocationKind::Directory(url) => {
                     let store = Store::new(self.instance_credentials);
                     (store.clone(), Box::new(Directory::new(&store, url, &self.instance)))
                 }
-                Place::Catalog(settings) => {
+                LocationKind::Catalog(settings) => {
                     let rest =
                         Rest::connect(settings, self.instance_credentials, &self.instance).await?;
                     (rest.store().clone(), Box::new(rest))
@@ -192,12 +192,12 @@ impl Location {
     /// SQL with which DuckDB reads the table.
     pub(crate) fn query(&self) -> String {
         let literal = |text: &str| format!("'{}'", text.replace('\'', "''"));
-        match &self.place {
-            Place::Directory(url) => format!(
+        match &self.kind {
+            LocationKind::Directory(url) => format!(
                 "SELECT * FROM iceberg_scan({})",
                 literal(url.trim_start_matches("file://"))
             ),
-            Place::Catalog(rest) => {
+            LocationKind::Catalog(rest) => {
                 let login = match rest.login {
                     Login::None => "AUTHORIZATION_TYPE 'none'",
                     Login::Token(_) => "TOKEN '…'",

@@ -1,6 +1,6 @@
 //! A writer's view of a table: the metadata that it last read or wrote, and what follows from that.
 
-use super::catalog::{Catalog, Verdict};
+use super::catalog::{Catalog, CommitOutcome};
 use super::contents::Contents;
 use super::metadata::{Metadata, Update};
 use crate::commit::{Attempt, Instance, Names, Position};
@@ -149,10 +149,12 @@ impl View {
         }
         self.attempted = result;
         match self.access.catalog.commit(&self.metadata, updates).await? {
-            Verdict::Accepted(metadata) => self.accept(metadata).await.map(|()| Attempt::Committed),
-            Verdict::Raced => Ok(Attempt::Raced),
-            Verdict::Refused(cause) => Ok(Attempt::Refused(cause)),
-            Verdict::Denied(cause) => Ok(Attempt::Denied(cause)),
+            CommitOutcome::Accepted(metadata) => {
+                self.accept(metadata).await.map(|()| Attempt::Committed)
+            }
+            CommitOutcome::Raced => Ok(Attempt::Raced),
+            CommitOutcome::Refused(cause) => Ok(Attempt::Refused(cause)),
+            CommitOutcome::Denied(cause) => Ok(Attempt::Denied(cause)),
         }
     }
 

@@ -138,7 +138,7 @@ impl Converter {
         self.row.partition.clear();
         for (field, leaf) in &self.partition {
             let source = leaf.and_then(|index| {
-                let stored = &self.row.cells.bytes()[self.scratch.place(index)?];
+                let stored = &self.row.cells.bytes()[self.scratch.byte_range(index)?];
                 leaves[index].storage.scalar(&leaves[index].kind, stored)
             });
             let beyond = || format!("the value for the partition {:?} is out of range", field.name);
@@ -180,9 +180,9 @@ impl Converter {
         let mut missing = None;
         for node in self.key.iter().map(|position| &self.plan.members.nodes[*position]) {
             let leaf = &self.layout.leaves()[node.leaves.start];
-            match self.scratch.place(node.leaves.start) {
-                Some(place) => {
-                    self.hasher.add(&leaf.kind, leaf.storage, &self.row.cells.bytes()[place])
+            match self.scratch.byte_range(node.leaves.start) {
+                Some(byte_range) => {
+                    self.hasher.add(&leaf.kind, leaf.storage, &self.row.cells.bytes()[byte_range])
                 }
                 None => missing = missing.or(Some(&node.name)),
             }

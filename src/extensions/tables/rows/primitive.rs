@@ -55,13 +55,13 @@ fn is_verbatim(kind: &Type) -> bool {
 }
 
 /// The stored form of a value, in its own text or in `buffer`. The error says what was expected.
-/// Sets `is_cut` if nanoseconds are lost.
+/// Sets `is_truncated` if nanoseconds are lost.
 pub(super) fn convert<'a>(
     leaf: &Leaf,
     reading: Reading,
     value: Value<'a>,
     buffer: &'a mut Vec<u8>,
-    is_cut: &mut bool,
+    is_truncated: &mut bool,
 ) -> Result<&'a [u8], String> {
     let (text, is_string) = (value.text(), value.kind() == Kind::String);
     let text = if is_string && !is_verbatim(&leaf.kind) { text.trim() } else { text };
@@ -106,7 +106,7 @@ pub(super) fn convert<'a>(
         }
         kind => {
             let temporal = kind.temporal().expect("invariant: the other primitive types are times");
-            store(time(temporal, reading, value, is_cut), leaf.storage, buffer)
+            store(time(temporal, reading, value, is_truncated), leaf.storage, buffer)
                 .ok_or_else(|| expected_time(temporal, reading, text))?;
         }
     }
@@ -119,7 +119,12 @@ fn integer(text: &str) -> Option<i128> {
 }
 
 /// Days for a date, and otherwise microseconds.
-fn time(temporal: Temporal, reading: Reading, value: Value<'_>, is_cut: &mut bool) -> Option<i128> {
+fn time(
+    temporal: Temporal,
+    reading: Reading,
+    value: Value<'_>,
+    is_truncated: &mut bool,
+) -> Option<i128> {
     let (text, unit) = (value.text().trim(), temporal.unit_nanos());
     let nanos = match (value.kind(), reading) {
         (Kind::String, _) => with_unit(text).or_else(|| iso_8601(temporal, text))?,
@@ -127,9 +132,9 @@ fn time(temporal: Temporal, reading: Reading, value: Value<'_>, is_cut: &mut boo
         _ => return None,
     };
     let stored = nanos.div_euclid(unit);
-    *is_cut = stored.checked_mul(unit)? != nanos;
+    *is_truncated = stored.checked_mul(unit)? != nanos;
     match temporal {
-        Temporal::Date if *is_cut => None,
+        Temporal::Date if *is_truncated => None,
         // Readers fail on a time outside the day.
         Temporal::Time(_) if !(0..DAY_MICROS).contains(&stored) => None,
         _ => Some(stored),

@@ -16,14 +16,14 @@ const ROW_BYTES_PER_JSON_BYTE: usize = 8;
 
 const PATH_CHARS_MAX: usize = 200;
 
-const NANOSECONDS_CUT: &str = "nanoseconds are cut, since a table stores microseconds; to keep \
+const NANOSECONDS_TRUNCATED: &str = "nanoseconds are cut, since a table stores microseconds; to keep \
                                them, declare a string in `columns`";
 
 /// Memory that is reused from row to row.
 #[derive(Default)]
 pub(super) struct Scratch {
     /// Where each leaf's last value is in the row.
-    places: Vec<Option<Range<usize>>>,
+    byte_ranges: Vec<Option<Range<usize>>>,
     /// A stack of the indexes of the values that the enclosing objects have yet to write.
     pending: Vec<usize>,
     /// The stored keys of one map, as ranges of `key_bytes`, with their indexes.
@@ -47,8 +47,8 @@ impl Scratch {
         scratch
     }
 
-    pub(super) fn place(&self, leaf: usize) -> Option<Range<usize>> {
-        self.places[leaf].clone()
+    pub(super) fn byte_range(&self, leaf: usize) -> Option<Range<usize>> {
+        self.byte_ranges[leaf].clone()
     }
 
     pub(super) fn take_warnings(&mut self) -> Vec<String> {
@@ -109,8 +109,8 @@ impl<'a> Shredder<'a> {
         scratch: &'a mut Scratch,
     ) -> Self {
         cells.clear();
-        scratch.places.clear();
-        scratch.places.resize(leaves.len(), None);
+        scratch.byte_ranges.clear();
+        scratch.byte_ranges.resize(leaves.len(), None);
         scratch.pending.clear();
         scratch.rest.clear();
         Self { plan, leaves, cells, scratch, depth: 0, bytes_max: ROW_BYTES_FREE }
@@ -209,12 +209,15 @@ impl<'a> Shredder<'a> {
         levels: Levels,
         path: &Path<'_>,
     ) -> Result<(), String> {
-        let (leaf, scratch, mut is_cut) = (&self.leaves[index], &mut *self.scratch, false);
-        let stored = convert(leaf, reading, value, &mut scratch.value, &mut is_cut)
+        let (leaf, scratch, mut is_truncated) = (&self.leaves[index], &mut *self.scratch, false);
+        let stored = convert(leaf, reading, value, &mut scratch.value, &mut is_truncated)
             .map_err(|expected| path.mismatch(&expected, value))?;
-        scratch.places[index] = Some(self.cells.push(index, leaf, levels.repetition, stored));
-        if is_cut {
-            scratch.warnings.entry(index).or_insert_with(|| Some(path.fault(NANOSECONDS_CUT)));
+        scratch.byte_ranges[index] = Some(self.cells.push(index, leaf, levels.repetition, stored));
+        if is_truncated {
+            scratch
+                .warnings
+                .entry(index)
+                .or_insert_with(|| Some(path.fault(NANOSECONDS_TRUNCATED)));
         }
         Ok(())
     }
@@ -371,7 +374,7 @@ impl<'a> Shredder<'a> {
             Reserved::Rest => {
                 let (index, scratch) = (node.leaves.start, &mut *self.scratch);
                 scratch.rest.push(b'}');
-                scratch.places[index] =
+                scratch.byte_ranges[index] =
                     Some(self.cells.push(index, &self.leaves[index], 0, &scratch.rest));
                 return Ok(());
             }
@@ -389,7 +392,7 @@ impl<'a> Shredder<'a> {
         scratch.value.clear();
         store(number, self.leaves[index].storage, &mut scratch.value)
             .ok_or_else(|| path.fault("the record's timestamp is too large to be milliseconds"))?;
-        scratch.places[index] =
+        scratch.byte_ranges[index] =
             Some(self.cells.push(index, &self.leaves[index], 0, &scratch.value));
         Ok(())
     }
@@ -429,7 +432,8 @@ impl<'a> Shredder<'a> {
         {
             return Err(path.fault("expected a string, found bytes that are not UTF-8"));
         }
-        self.scratch.places[index] = Some(self.cells.push(index, leaf, levels.repetition, bytes));
+        self.scratch.byte_ranges[index] =
+            Some(self.cells.push(index, leaf, levels.repetition, bytes));
         Ok(())
     }
 }

@@ -7,18 +7,18 @@ use super::options::Options;
 use crate::types::{Field, Reserved, Schema, Type};
 use purlin_pipelines::Record;
 use purlin_pipelines::columns::Alteration;
-use purlin_pipelines::events::{Event, Object, Place};
+use purlin_pipelines::events::{Event, Object, SourcePosition};
 
 /// What the table tells about the truncations in a write.
 #[derive(Clone, Copy)]
-pub(super) struct Standing<'a> {
+pub(super) struct TruncationStatus<'a> {
     /// Whether an applied truncation covers a record, which is then dropped.
     pub(super) is_obsolete: &'a (dyn Fn(&Record) -> bool + Sync),
     /// Whether rows of other writers outlast a truncation, and so need their columns.
     pub(super) is_shared: bool,
 }
 
-impl Standing<'_> {
+impl TruncationStatus<'_> {
     /// Of a table without a past.
     pub(super) const NEW: Self = Self { is_obsolete: &|_| false, is_shared: false };
 }
@@ -27,7 +27,7 @@ impl Standing<'_> {
 pub(super) struct Reload<'a> {
     pub(super) index: usize,
     pub(super) alteration: Alteration,
-    place: Place<'a>,
+    source_position: SourcePosition<'a>,
 }
 
 impl<'a> Reload<'a> {
@@ -35,30 +35,36 @@ impl<'a> Reload<'a> {
     pub(super) fn latest(
         records: &'a [Record],
         truncations: Vec<(usize, Alteration)>,
-        standing: Standing<'_>,
+        status: TruncationStatus<'_>,
     ) -> Option<Self> {
         let reloads = truncations.into_iter().filter_map(|(index, alteration)| {
-            let place = place_of(&records[index])?;
-            (!(standing.is_obsolete)(&records[index])).then_some(Self { index, alteration, place })
+            let source_position = source_position_of(&records[index])?;
+            (!(status.is_obsolete)(&records[index])).then_some(Self {
+                index,
+                alteration,
+                source_position,
+            })
         });
         reloads.reduce(|latest, next| {
-            let is_later = next.place.generation != latest.place.generation
-                || next.place.sequence > latest.place.sequence;
+            let is_later = next.source_position.generation != latest.source_position.generation
+                || next.source_position.sequence > latest.source_position.sequence;
             if is_later { next } else { latest }
         })
     }
 
     /// Whether it removes what the record at `index` writes.
     pub(super) fn covers(&self, index: usize, record: &Record) -> bool {
-        match place_of(record).filter(|place| place.generation == self.place.generation) {
-            Some(place) => place.sequence < self.place.sequence,
+        match source_position_of(record)
+            .filter(|source_position| source_position.generation == self.source_position.generation)
+        {
+            Some(source_position) => source_position.sequence < self.source_position.sequence,
             None => index < self.index,
         }
     }
 }
 
-fn place_of(record: &Record) -> Option<Place<'_>> {
-    Event::of(&Object::parse(record.value.as_deref()?).ok()?).ok()??.place
+fn source_position_of(record: &Record) -> Option<SourcePosition<'_>> {
+    Event::of(&Object::parse(record.value.as_deref()?).ok()?).ok()??.source_position
 }
 
 /// The names of the columns that values fill.

@@ -5,7 +5,7 @@ use super::{fatal, upsert};
 use crate::rows::propose_columns;
 use crate::types::{PartitionSpec, Reserved, Transform};
 use purlin_pipelines::events::Object;
-use purlin_pipelines::{Context, Error, Record, WriteError, judge_sample};
+use purlin_pipelines::{Context, Error, Record, WriteError, check_sample_rejections};
 
 pub(super) fn query(sql: &str) -> String {
     format!("query in DuckDB: {sql}")
@@ -43,7 +43,7 @@ pub(super) async fn columns(
         Err(WriteError::Rejected(bad)) => bad,
         Err(error) => return Err(failure_of(error)),
     };
-    lines.extend(judge_sample(&context.sample, &bad).map_err(with_proposal)?);
+    lines.extend(check_sample_rejections(&context.sample, &bad).map_err(with_proposal)?);
     Ok(lines)
 }
 

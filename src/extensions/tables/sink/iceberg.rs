@@ -1,6 +1,6 @@
 //! The `iceberg` sink.
 
-use super::alterations::Standing;
+use super::alterations::TruncationStatus;
 use super::mapper::{Mapper, has_own_schemas};
 use super::merge::Merger;
 use super::open_files::{Destination, OpenFiles};
@@ -224,7 +224,9 @@ impl Writer {
         let upserts = self.upserts.as_ref();
         let is_obsolete = |record: &Record| upserts.is_some_and(|own| own.is_obsolete(record));
         let is_shared = self.table.as_ref().is_some_and(|it| it.has_other_sources(&self.topics));
-        self.mapper.prepare_for(records, Standing { is_obsolete: &is_obsolete, is_shared }).await?;
+        self.mapper
+            .prepare_for(records, TruncationStatus { is_obsolete: &is_obsolete, is_shared })
+            .await?;
         let (Some(table), Some(format)) = (&self.table, self.mapper.format().cloned()) else {
             return Ok(());
         };

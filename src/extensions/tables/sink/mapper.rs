@@ -3,7 +3,7 @@
 //! A batch is converted against a draft of the schema. The draft counts only once the batch is
 //! accepted, so a bad record never adds a column.
 
-use super::alterations::{self, Reload, Standing};
+use super::alterations::{self, Reload, TruncationStatus};
 use super::conversion::{Converters, convert, envelope_of};
 use super::fatal;
 use super::options::Options;
@@ -169,14 +169,14 @@ impl Mapper {
 
     /// Drafts a format that holds `records`.
     pub(super) async fn prepare(&mut self, records: &[Record]) -> Result<(), WriteError> {
-        self.prepare_for(records, Standing::NEW).await
+        self.prepare_for(records, TruncationStatus::NEW).await
     }
 
     /// The same for a table that has had truncations. Events that those cover shape no column.
     pub(super) async fn prepare_for(
         &mut self,
         records: &[Record],
-        standing: Standing<'_>,
+        status: TruncationStatus<'_>,
     ) -> Result<(), WriteError> {
         self.discard();
         let mut sources = sources_of(records);
@@ -184,8 +184,8 @@ impl Mapper {
             return self.draft_for(&sources, None).await;
         }
         let truncations = self.check_alterations(records).await?;
-        let mut reload = Reload::latest(records, truncations, standing);
-        if let Some(Reload { index, .. }) = reload.take_if(|_| standing.is_shared) {
+        let mut reload = Reload::latest(records, truncations, status);
+        if let Some(Reload { index, .. }) = reload.take_if(|_| status.is_shared) {
             self.require_same_key(&self.wanted[&records[index].value_schema])
                 .map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
         }
@@ -193,7 +193,7 @@ impl Mapper {
             self.set_draft(None);
         }
         let counts = |index: usize| {
-            !(standing.is_obsolete)(&records[index])
+            !(status.is_obsolete)(&records[index])
                 && !reload.as_ref().is_some_and(|reload| reload.covers(index, &records[index]))
         };
         sources.retain_mut(|(first, source)| {

@@ -81,7 +81,7 @@ impl OpenFile {
 
     /// Ends the open row group, unless so many bytes of cells fit it.
     pub(super) async fn make_room(&mut self, bytes: usize) -> Result<(), Error> {
-        if !self.writer.has_room(bytes) {
+        if !self.writer.has_capacity(bytes) {
             Box::pin(self.end_row_group()).await?;
         }
         Ok(())

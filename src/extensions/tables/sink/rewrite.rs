@@ -198,8 +198,8 @@ async fn replace(store: &Store, mut file: LiveFile, is_dry_run: bool) -> Result<
     let directory = file.path[..file.path.len() - name.len()].trim_end_matches('/');
     // An interrupted run leaves a part of the new file.
     store.remove_unfinished(directory, &|unfinished| unfinished == name).await?;
-    let place = InPlace { store, url: &file.path };
-    let mut output = OpenFile::new(&place, FileWriter::new(&layout, place.codec()), "", 0);
+    let in_place = InPlace { store, url: &file.path };
+    let mut output = OpenFile::new(&in_place, FileWriter::new(&layout, in_place.codec()), "", 0);
     StoredFile::open(store, &file).await?.copy_to(&mut output, &[]).await?;
     let mut files = OpenFiles::default();
     files.add(output, Vec::new()).await?;

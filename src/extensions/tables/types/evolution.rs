@@ -116,10 +116,12 @@ fn add(
     siblings: &[Field],
     parent: &str,
 ) -> Result<(), Conflict> {
-    let is_rival =
+    let competes_for_name =
         |field: &Field, other: &Field| other.name != new.name && field.has_name(&other.name);
     match fields.iter_mut().find(|field| field.has_name(&new.name)) {
-        Some(field) if field.name != new.name && siblings.iter().any(|it| is_rival(field, it)) => {
+        Some(field)
+            if field.name != new.name && siblings.iter().any(|it| competes_for_name(field, it)) =>
+        {
             let (path, name) = (path_of(parent, &new.name), field.name.clone());
             return Err(Conflict::Renamed { path, name });
         }

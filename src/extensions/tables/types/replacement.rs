@@ -22,9 +22,9 @@ impl Schema {
 
     /// Puts the columns of `wanted` first, in its order.
     pub(crate) fn sort_like(&mut self, wanted: &Wanted) {
-        let place =
+        let index_of =
             |field: &Field| wanted.fields().iter().position(|new| field.has_name(&new.name));
-        self.fields.sort_dyn_by_key(|field| place(field).unwrap_or(usize::MAX));
+        self.fields.sort_dyn_by_key(|field| index_of(field).unwrap_or(usize::MAX));
     }
 
     /// Makes these columns the identifier fields, which Iceberg wants to be required.

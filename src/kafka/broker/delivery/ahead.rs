@@ -24,14 +24,14 @@ impl Ahead {
     /// Charges a scan of `bytes`, and truncates it to the allowance.
     pub(super) fn admit(&mut self, scan: &mut Scan, bytes: usize, now: TimestampMs) {
         let (count, mut delayed) = (scan.records.len(), 0);
-        for (place, job) in scan.records.iter().enumerate() {
+        for (index, job) in scan.records.iter().enumerate() {
             if job.deliver_at > Some(now) {
                 delayed += 1;
             } else if self.records < AHEAD_RECORDS_MAX {
                 self.records += 1;
             } else {
                 scan.offsets.end = job.offset;
-                scan.records.truncate(place);
+                scan.records.truncate(index);
                 break;
             }
         }

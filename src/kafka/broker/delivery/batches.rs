@@ -26,7 +26,7 @@ pub struct Read {
 /// Each batch, and where it lies in the read.
 pub(super) struct Parsed {
     pub(super) batches: Vec<Batch>,
-    pub(super) places: Vec<Range<usize>>,
+    pub(super) byte_ranges: Vec<Range<usize>>,
 }
 
 /// Delivery times that an operator may have to know of.
@@ -62,17 +62,17 @@ impl Read {
     }
 
     pub(super) fn parse(&self) -> Result<Parsed, BatchError> {
-        let (mut batches, mut places, mut at) = (Vec::new(), Vec::new(), 0);
+        let (mut batches, mut byte_ranges, mut at) = (Vec::new(), Vec::new(), 0);
         for batch in self.iter() {
             let (header, bytes, is_deliverable) = batch?;
             // A batch that compaction has emptied counts as a gap.
             let first =
                 if header.record_count == 0 { header.next_offset() } else { header.base_offset };
             batches.push(Batch { offsets: first..header.next_offset(), is_deliverable });
-            places.push(at..at + bytes.len());
+            byte_ranges.push(at..at + bytes.len());
             at += bytes.len();
         }
-        Ok(Parsed { batches, places })
+        Ok(Parsed { batches, byte_ranges })
     }
 
     /// The records from `from` on, which is where the read began. They have keys only with a seed.

@@ -177,8 +177,8 @@ impl Delivery {
 }
 
 pub(super) fn is_due(ranges: &[Range], offset: Offset) -> bool {
-    let place = ranges.partition_point(|range| range.last < offset);
-    ranges.get(place).is_some_and(|range| range.first <= offset)
+    let index = ranges.partition_point(|range| range.last < offset);
+    ranges.get(index).is_some_and(|range| range.first <= offset)
 }
 
 /// Finds the source's letters up to `offsets.log_end`, which is committed.

@@ -105,8 +105,8 @@ impl Delivery {
         }
         let shards = self.host.coordinators.shares().holds().await?;
         for (partition, end) in ends {
-            let place = (partition.topic_id(), partition.topic_partition().partition);
-            let marks = shards.iter().filter_map(|holds| holds.get(&place).copied());
+            let partition_id = (partition.topic_id(), partition.topic_partition().partition);
+            let marks = shards.iter().filter_map(|holds| holds.get(&partition_id).copied());
             partition.settled.set_offset(marks.fold(end, Offset::min));
         }
         Some(())

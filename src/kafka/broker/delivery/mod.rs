@@ -85,7 +85,7 @@ pub struct Delivery {
     peer_slots: Semaphore,
     queues: Mutex<BTreeMap<Key, Slot>>,
     /// With ACLs, the last quarter of the places, of which each user gets a fifth.
-    last_places: Option<Turns>,
+    last_slots: Option<Turns>,
     sessions: Mutex<sessions::Sessions>,
     clients_stop: OnceLock<Shutdown>,
     /// Kept while another queue of the same group and topic is open, so that their sum never falls.
@@ -122,7 +122,7 @@ impl Delivery {
         Arc::new(Self {
             host,
             peer_slots: Semaphore::new(PEER_CALLS_MAX),
-            last_places: has_tenants
+            last_slots: has_tenants
                 .then(|| Turns::new(SHARE_PARTITIONS_MAX / 4, SHARE_PARTITIONS_MAX / 20)),
             queues: Mutex::default(),
             sessions: Mutex::default(),
@@ -174,8 +174,8 @@ impl Delivery {
         }
         // A queue that is loaded again must not lose its place.
         let is_new = !queues.contains_key(key);
-        let contested = self.contested_places(queues.len()).filter(|_| is_new);
-        let place = contested
+        let contested = self.contested_slots(queues.len()).filter(|_| is_new);
+        let permit = contested
             .map(|it| {
                 tokio::task::unconstrained(it.take(user)).now_or_never().ok_or(Error::TooManyQueues)
             })
@@ -186,7 +186,7 @@ impl Delivery {
         let (this, key) = (Arc::clone(self), key.clone());
         // In a task of its own, so that the load outlives the request that began it.
         drop(spawn::spawn("share-partition", async move {
-            let _place = place;
+            let _permit = permit;
             let on_download = || drop(sender.send_replace(Some(Err(Error::Downloading))));
             let result = Queue::load(&this, key, partition, on_download).await;
             this.note(result.as_ref().err());
@@ -198,13 +198,13 @@ impl Delivery {
         Ok(slot)
     }
 
-    fn contested_places(&self, queues: usize) -> Option<&Turns> {
-        self.last_places.as_ref().filter(|_| queues >= SHARE_PARTITIONS_MAX / 4 * 3)
+    fn contested_slots(&self, queues: usize) -> Option<&Turns> {
+        self.last_slots.as_ref().filter(|_| queues >= SHARE_PARTITIONS_MAX / 4 * 3)
     }
 
     /// Whether users with many queues may open no more.
     pub fn is_crowded(&self) -> bool {
-        self.contested_places(self.queues.lock().len()).is_some()
+        self.contested_slots(self.queues.lock().len()).is_some()
     }
 
     /// The bytes in use.

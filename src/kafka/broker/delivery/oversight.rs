@@ -102,9 +102,10 @@ impl Delivery {
             listed.retain(|one| queues.get(&one.key).is_none_or(is_over));
         }
         listed.sort_dyn_by_key(|one| !one.has_archiving);
-        let room = self.kept_queues_max().saturating_sub(self.queues.lock().len());
+        let free_slots = self.kept_queues_max().saturating_sub(self.queues.lock().len());
         // The others take turns beyond the room, so that one with a backlog displaces one without.
-        let sure = room.max(listed.partition_point(|one| one.has_archiving)).min(listed.len());
+        let sure =
+            free_slots.max(listed.partition_point(|one| one.has_archiving)).min(listed.len());
         let seen = round / DISCOVERY_ROUNDS_PER_TURN * DISCOVERY_LOADS_MAX;
         let turn = seen.checked_rem(listed.len() - sure).unwrap_or(0);
         listed[sure..].rotate_left(turn);

@@ -401,11 +401,11 @@ impl Queue {
         while results.contains(&Redemption::Undecided) {
             let ticket = {
                 let all = acks.iter().cloned().zip(&mut results);
-                let (open, places): (Vec<_>, Vec<_>) =
+                let (open, slots): (Vec<_>, Vec<_>) =
                     all.filter(|(_, result)| **result == Redemption::Undecided).unzip();
                 let mut inner = self.current()?;
                 let found = inner.state.redeem(&open, self.clock.monotonic_ms())?;
-                places.into_iter().zip(found).for_each(|(place, result)| *place = result);
+                slots.into_iter().zip(found).for_each(|(slot, result)| *slot = result);
                 inner.ticket()
             };
             self.outcome(ticket).await?;

@@ -366,8 +366,8 @@ impl Queue {
         if bytes.is_empty() || (bytes.len() > bytes_left && !may_exceed) {
             return Ok(false);
         }
-        let Parsed { batches, places } = read.parse()?;
-        reader.sizes.learn(places.last().map_or(0, |place| place.end), &batches);
+        let Parsed { batches, byte_ranges } = read.parse()?;
+        reader.sizes.learn(byte_ranges.last().map_or(0, |byte_range| byte_range.end), &batches);
 
         if self.meets_delay(&read).await? {
             return Ok(false);
@@ -380,14 +380,14 @@ impl Queue {
             (used, wanted(&inner, take).is_some())
         };
         let part = |at: usize| {
-            (at, unpacked::part_of(&batches[at].offsets, places[at].len(), take.acquired()))
+            (at, unpacked::part_of(&batches[at].offsets, byte_ranges[at].len(), take.acquired()))
         };
         let used: Vec<_> = used.into_iter().map(part).collect();
         let chunked: Vec<_> =
             used.chunk_by(|a, b| a.0 + 1 == b.0 && a.1.is_none() && b.1.is_none()).collect();
         for adjacent in chunked {
             let ((first, part), (last, _)) = (&adjacent[0], &adjacent[adjacent.len() - 1]);
-            let whole = bytes.slice(places[*first].start..places[*last].end);
+            let whole = bytes.slice(byte_ranges[*first].start..byte_ranges[*last].end);
             chunks.push(match part {
                 Some(part) => {
                     self.trim(&whole, part, &mut reader.recent, isolation).await.unwrap_or(whole)

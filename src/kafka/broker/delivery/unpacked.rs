@@ -71,15 +71,15 @@ impl Unpacked {
 
     /// An uncompressed batch with these offsets, or the stored one if that is no larger.
     pub(super) fn trimmed(&self, part: &[Range<Offset>]) -> Result<Bytes, BatchError> {
-        let place = |offset: Offset| {
+        let index_of = |offset: Offset| {
             self.index.partition_point(|it| i64::from(it.0) < offset.since(self.header.base_offset))
         };
-        let position = |place| {
-            self.index.get(place).map_or(self.records.len(), |it: &(i32, u32)| it.1 as usize)
+        let position = |index_of| {
+            self.index.get(index_of).map_or(self.records.len(), |it: &(i32, u32)| it.1 as usize)
         };
         let (mut records, mut record_count) = (Vec::new(), 0);
         for offsets in part {
-            let (first, end) = (place(offsets.start), place(offsets.end));
+            let (first, end) = (index_of(offsets.start), index_of(offsets.end));
             let more = &self.records[position(first)..position(end)];
             if BatchHeader::SIZE + records.len() + more.len() >= self.stored.len() {
                 return Ok(self.stored());

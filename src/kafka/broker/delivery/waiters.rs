@@ -89,8 +89,8 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         let was_in_line = {
             let mut line = self.waiters.line.lock();
-            let place = line.iter().position(|wake| Arc::ptr_eq(wake, &self.wake));
-            place.and_then(|place| line.remove(place)).is_some()
+            let index = line.iter().position(|wake| Arc::ptr_eq(wake, &self.wake));
+            index.and_then(|index| line.remove(index)).is_some()
         };
         if self.wakes_next || !was_in_line {
             self.waiters.wake_one();

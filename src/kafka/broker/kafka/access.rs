@@ -163,8 +163,8 @@ impl Access {
     /// requested", and is kept.
     pub(super) fn operations(&self, operations: i32, resource: Resource<'_>) -> i32 {
         let bit = |operation: &Operation| 1 << (*operation as i8);
-        let asked = Operation::ALL.iter().filter(|operation| operations & bit(operation) != 0);
-        let denied = asked.filter(|operation| !self.allows(**operation, resource));
+        let requested = Operation::ALL.iter().filter(|operation| operations & bit(operation) != 0);
+        let denied = requested.filter(|operation| !self.allows(**operation, resource));
         denied.fold(operations, |left, operation| left & !bit(operation))
     }
 

@@ -15,8 +15,8 @@ use super::commands::{self, Command};
 use super::connection::Outcome;
 use super::dispatch::{Broker, Call};
 use super::rules::{
-    self, Rule, Verdict, cluster, configs, groups, member, offsets, on_cluster, share, streams,
-    topics, transactions,
+    self, AuthDecision, Rule, cluster, configs, groups, member, offsets, on_cluster, share,
+    streams, topics, transactions,
 };
 use super::{cost, handlers};
 use purlin_admin_api::tags;
@@ -179,17 +179,17 @@ pub(super) fn route<'a>(
                     let mut request = decode::<R>(broker, call, reader)?;
                     bounded!($bound, $module, request, async move {
                         let mut response = match authorize::<R>(call, &mut request, $rule) {
-                            Verdict::Refuse(response) => response,
-                            verdict => {
+                            AuthDecision::Refuse(response) => response,
+                            decision => {
                                 let entry = subjects!(request $(, $flag)*);
                                 let entry = audit::Entry::new(call, R::KEY, entry);
                                 let response = handle!($module, request $(, $flag)*).await;
                                 entry.finish_with(&response);
-                                verdict.amend(response)
+                                decision.amend(response)
                             }
                         };
                         throttle!(response $(, $flag)*);
-                        call.answer::<R>(&response)
+                        call.response::<R>(&response)
                     })
                 })*
                 // SaslHandshake and SaslAuthenticate are answered before dispatch.
@@ -208,7 +208,7 @@ pub(super) fn route<'a>(
             .boxed()
         };
         (measured, $module:ident, $request:ident, $respond:expr) => {
-            $respond.map(move |answer| cost::measure(broker, call, answer)).boxed()
+            $respond.map(move |encoded| cost::measure(broker, call, encoded)).boxed()
         };
     }
     macro_rules! subjects {
@@ -248,6 +248,6 @@ fn decode<R: Request>(broker: &Broker, call: &Call, mut reader: Reader) -> Resul
         .map_err(|error| format!("{} version {} does not decode: {error}", R::KEY, call.version))
 }
 
-fn authorize<R: Request>(call: &Call, request: &mut R, rule: Rule<R>) -> Verdict<R::Response> {
-    if call.access.is_restricted() { rule(call, request) } else { Verdict::Allow }
+fn authorize<R: Request>(call: &Call, request: &mut R, rule: Rule<R>) -> AuthDecision<R::Response> {
+    if call.access.is_restricted() { rule(call, request) } else { AuthDecision::Allow }
 }

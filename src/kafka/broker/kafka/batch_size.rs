@@ -51,10 +51,11 @@ impl BatchSizes {
         let needed = bytes.saturating_add(window);
         if needed > self.replicated {
             let max = if is_replicated() { self.replicated } else { self.single };
-            let room = max.checked_sub(bytes).ok_or_else(|| too_large(bytes, max))?;
+            let bytes_left = max.checked_sub(bytes).ok_or_else(|| too_large(bytes, max))?;
             // A streaming compressor declares its window before it knows how little there is.
-            let fills = |_| matches!(scan_records(batch, room, drop), Err(BatchError::TooLarge(_)));
-            if window > room && Box::pin(decoder.run(fills, |_| false)).await {
+            let fills =
+                |_| matches!(scan_records(batch, bytes_left, drop), Err(BatchError::TooLarge(_)));
+            if window > bytes_left && Box::pin(decoder.run(fills, |_| false)).await {
                 return Err(too_large(needed, max));
             }
         }

@@ -57,7 +57,7 @@ const CONNECTION_RESPONSE_BYTES_QUEUED_MAX: usize = 1024 * 1024;
 
 /// The bytes of one answer, its length in front.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct ResponseFrame {
     /// Written one after the other; record bytes are shared, not copied.
     pub(super) chunks: Vec<Bytes>,
     /// The records that go between the chunks.
@@ -68,7 +68,7 @@ pub(super) struct Answer {
     pub(super) is_last: bool,
 }
 
-impl Answer {
+impl ResponseFrame {
     pub(super) fn bytes(&self) -> usize {
         let deferred = self.deferred.iter().flat_map(|deferred| &deferred.parts).map(Part::bytes);
         self.chunks.iter().map(Bytes::len).chain(deferred).sum()
@@ -78,9 +78,9 @@ impl Answer {
 /// What became of one request.
 pub(super) enum Outcome {
     /// This is the answer.
-    Answer(Answer),
+    ResponseFrame(ResponseFrame),
     /// The answer comes later; the next request may be handled now.
-    Later(BoxFuture<'static, Answer>),
+    Later(BoxFuture<'static, ResponseFrame>),
     /// No answer is owed.
     Nothing,
     /// The connection has to be closed, after the answers that are owed for earlier requests.
@@ -142,7 +142,7 @@ pub(super) struct ConnectionOptions {
 
 /// What a connection holds beside its current request and response.
 struct Backlog {
-    answers: Budget,
+    responses: Budget,
     /// It has sent an oversized request, so it may hold the one place for those.
     has_oversize: AtomicBool,
 }
@@ -156,8 +156,8 @@ struct Queued {
 }
 
 enum QueuedOutcome {
-    Answer(Answer),
-    Later(BoxFuture<'static, Answer>),
+    ResponseFrame(ResponseFrame),
+    Later(BoxFuture<'static, ResponseFrame>),
 }
 
 /// The handled requests, in the order in which their responses are written.
@@ -184,7 +184,7 @@ impl Queue {
         while waiting.len() < CONNECTION_REQUESTS_IN_FLIGHT_MAX {
             match self.receiver.poll_recv(context) {
                 Poll::Ready(Some(queued @ Queued { outcome: QueuedOutcome::Later(_), .. })) => {
-                    waiting.push(queued.answered().boxed());
+                    waiting.push(queued.resolved().boxed());
                 }
                 Poll::Pending | Poll::Ready(None) if !waiting.is_empty() => break,
                 received => return received,
@@ -199,17 +199,17 @@ impl Queue {
 struct Outbox {
     output: Output,
     /// Each request, and the lease of its records.
-    paid: SmallVec<(Queued, Option<Lease>), 1>,
+    in_flight: SmallVec<(Queued, Option<Lease>), 1>,
 }
 
 impl Outbox {
-    fn push(&mut self, answer: Answer, request: Queued) {
-        self.output.push(answer.chunks, answer.deferred);
-        self.paid.push((request, answer.lease));
+    fn push(&mut self, response: ResponseFrame, request: Queued) {
+        self.output.push(response.chunks, response.deferred);
+        self.in_flight.push((request, response.lease));
     }
 
     fn clear(&mut self) {
-        self.paid = SmallVec::new();
+        self.in_flight = SmallVec::new();
     }
 }
 
@@ -237,10 +237,10 @@ pub(super) async fn run(
     let (sender, receiver) = mpsc::channel(CONNECTION_REQUESTS_IN_FLIGHT_MAX);
 
     let backlog = Backlog {
-        answers: Budget::new(CONNECTION_RESPONSE_BYTES_QUEUED_MAX),
+        responses: Budget::new(CONNECTION_RESPONSE_BYTES_QUEUED_MAX),
         has_oversize: AtomicBool::new(false),
     };
-    let writer = write_answers(write_half, Queue { receiver, waiting }, options, &backlog);
+    let writer = write_responses(write_half, Queue { receiver, waiting }, options, &backlog);
     tokio::pin!(writer);
     let reader = read_requests(&mut frames, service, sender, &backlog, &options.pools, shutdown)
         .map(|why| why.unwrap_or_else(|| options.pools.evict(peer)));
@@ -282,7 +282,7 @@ async fn read_requests(
         let next = async {
             if sends_large_batch {
                 // The client's next request could wait for that response's memory, and so evict it.
-                drop(backlog.answers.take(backlog.answers.bytes()).await);
+                drop(backlog.responses.take(backlog.responses.bytes()).await);
             }
             if let Some(left) = service.muted_for() {
                 tokio::time::sleep(left).await;
@@ -327,11 +327,10 @@ async fn read_requests(
             () = &mut stop => return Some("the node is shutting down".to_owned()),
         };
         drop(frame.admission);
-        sends_large_batch =
-            matches!(&outcome, Outcome::Answer(Answer { lease: Some(it), .. }) if it.is_joint());
-        let is_last = matches!(&outcome, Outcome::Answer(answer) if answer.is_last);
+        sends_large_batch = matches!(&outcome, Outcome::ResponseFrame(ResponseFrame { lease: Some(it), .. }) if it.is_joint());
+        let is_last = matches!(&outcome, Outcome::ResponseFrame(encoded) if encoded.is_last);
         let outcome = match outcome {
-            Outcome::Answer(answer) => QueuedOutcome::Answer(answer),
+            Outcome::ResponseFrame(encoded) => QueuedOutcome::ResponseFrame(encoded),
             Outcome::Later(future) => QueuedOutcome::Later(future),
             Outcome::Nothing => continue,
             Outcome::Close(why) => {
@@ -341,7 +340,9 @@ async fn read_requests(
         };
         // Until there is room for the answer, no further request is read.
         let response = match &outcome {
-            QueuedOutcome::Answer(answer) => Some(backlog.answers.take(answer.bytes()).await),
+            QueuedOutcome::ResponseFrame(encoded) => {
+                Some(backlog.responses.take(encoded.bytes()).await)
+            }
             QueuedOutcome::Later(_) => None,
         };
         let queued = Queued { outcome, request: frame.leases, _response: response };
@@ -355,7 +356,7 @@ async fn read_requests(
 }
 
 /// Writes answers in order until the queue is closed and empty.
-async fn write_answers(
+async fn write_responses(
     mut socket: impl AsyncWrite + Unpin + Send,
     mut queue: Queue,
     options: &ConnectionOptions,
@@ -363,21 +364,21 @@ async fn write_answers(
 ) -> io::Result<()> {
     let (mut next, mut outbox) = (queue.next().await, Outbox::default());
     while let Some(mut first) = next.take() {
-        outbox.push(first.take_answer().await, first);
+        outbox.push(first.take_response().await, first);
         // Whatever is ready too goes out with the same write.
-        while outbox.paid.len() < WRITE_SLICES_MAX {
+        while outbox.in_flight.len() < WRITE_SLICES_MAX {
             let Some(mut queued) = queue.next_now() else { break };
-            let Some(answer) = queued.answer_now() else {
+            let Some(response) = queued.response_now() else {
                 next = Some(queued);
                 break;
             };
-            outbox.push(answer, queued);
+            outbox.push(response, queued);
         }
         let left = AtomicUsize::new(outbox.output.bytes());
-        let watch = options.pools.responses.watch(outbox.paid.iter().flat_map(|it| &it.1));
+        let watch = options.pools.responses.watch(outbox.in_flight.iter().flat_map(|it| &it.1));
         // No request is read behind a large batch, so these are all that the connection holds.
-        let holds_requests =
-            !watch.has_large_batch() || outbox.paid.iter().any(|(it, _)| it.request.1.bytes() > 0);
+        let holds_requests = !watch.has_large_batch()
+            || outbox.in_flight.iter().any(|(it, _)| it.request.1.bytes() > 0);
         let eviction = async {
             Box::pin(eviction(&options.pools, &left, watch, holds_requests, backlog)).await
         };
@@ -395,25 +396,25 @@ async fn write_answers(
 }
 
 impl Queued {
-    async fn answered(mut self) -> Self {
-        self.outcome = QueuedOutcome::Answer(self.take_answer().await);
+    async fn resolved(mut self) -> Self {
+        self.outcome = QueuedOutcome::ResponseFrame(self.take_response().await);
         self
     }
 
-    async fn take_answer(&mut self) -> Answer {
+    async fn take_response(&mut self) -> ResponseFrame {
         match &mut self.outcome {
-            QueuedOutcome::Answer(answer) => std::mem::take(answer),
+            QueuedOutcome::ResponseFrame(response) => std::mem::take(response),
             QueuedOutcome::Later(future) => future.await,
         }
     }
 
-    fn answer_now(&mut self) -> Option<Answer> {
+    fn response_now(&mut self) -> Option<ResponseFrame> {
         match &mut self.outcome {
-            QueuedOutcome::Answer(answer) => Some(std::mem::take(answer)),
+            QueuedOutcome::ResponseFrame(response) => Some(std::mem::take(response)),
             QueuedOutcome::Later(future) => {
-                let answer = future.now_or_never()?;
-                self.outcome = QueuedOutcome::Answer(Answer::default());
-                Some(answer)
+                let response = future.now_or_never()?;
+                self.outcome = QueuedOutcome::ResponseFrame(ResponseFrame::default());
+                Some(response)
             }
         }
     }
@@ -432,7 +433,7 @@ async fn eviction(
             let before = left.load(Relaxed);
             tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;
             let now = left.load(Relaxed);
-            if watch.must_yield(before - now, now, backlog.answers.held()) {
+            if watch.must_yield(before - now, now, backlog.responses.held()) {
                 return;
             }
         }

@@ -11,10 +11,10 @@
 //! Invariants: a response above [`RESPONSE_BYTES_FREE`] holds a lease until it is written. A turn
 //! is held for one poll, never across a wait.
 
-use super::connection::{Answer, Outcome};
+use super::connection::{Outcome, ResponseFrame};
 use super::decoders::cores;
 use super::dispatch::{Broker, Call};
-use super::lane::size_class;
+use super::fair_budget::size_class;
 use super::responses::{Exhausted, Reservation};
 use crate::limits::CONTROL_REQUEST_WEIGHT;
 use crate::limits::quorum::RESPONSE_BYTES_FREE;
@@ -99,7 +99,7 @@ pub(super) async fn build(
     call: &Call,
     api: ApiKey,
     bytes: usize,
-    respond: BoxFuture<'_, Answer>,
+    respond: BoxFuture<'_, ResponseFrame>,
 ) -> Outcome {
     if bytes <= RESPONSE_BYTES_FREE {
         return charge(broker, None, respond.await);
@@ -107,24 +107,24 @@ pub(super) async fn build(
     let pools = &broker.hooks.pools;
     let reservation = pools.responses.reserve(call.owner(&call.client_host), bytes).await;
     let kind = format!("{api} {}", size_class(bytes));
-    let answer = pools.builders.drive(&kind, respond).await;
-    charge(broker, Some(reservation), answer)
+    let response = pools.builders.drive(&kind, respond).await;
+    charge(broker, Some(reservation), response)
 }
 
 /// Pays for the response to a `measured` request.
-pub(super) fn measure(broker: &Broker, call: &Call, answer: Answer) -> Outcome {
-    if answer.bytes() <= call.frame_bytes * ECHO_WEIGHT {
-        return Outcome::Answer(answer);
+pub(super) fn measure(broker: &Broker, call: &Call, response: ResponseFrame) -> Outcome {
+    if response.bytes() <= call.frame_bytes * ECHO_WEIGHT {
+        return Outcome::ResponseFrame(response);
     }
-    charge(broker, None, answer)
+    charge(broker, None, response)
 }
 
 /// Pays for an encoded response until it is written.
-fn charge(broker: &Broker, reserved: Option<Reservation>, answer: Answer) -> Outcome {
+fn charge(broker: &Broker, reserved: Option<Reservation>, response: ResponseFrame) -> Outcome {
     let pools = &broker.hooks.pools;
-    match pools.responses.settle(reserved, answer.bytes()) {
-        Ok(lease) => Outcome::Answer(Answer { lease, ..answer }),
-        Err(Exhausted) => Outcome::Close(pools.refuse_response(answer.bytes())),
+    match pools.responses.settle(reserved, response.bytes()) {
+        Ok(lease) => Outcome::ResponseFrame(ResponseFrame { lease, ..response }),
+        Err(Exhausted) => Outcome::Close(pools.refuse_response(response.bytes())),
     }
 }
 

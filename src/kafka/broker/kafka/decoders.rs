@@ -21,18 +21,18 @@ pub(super) fn cores() -> usize {
 
 #[derive(Debug)]
 pub(super) struct Decoders {
-    small: Lane,
-    large: Lane,
+    small: DecoderPool,
+    large: DecoderPool,
 }
 
 #[derive(Debug)]
-struct Lane {
+struct DecoderPool {
     turns: Turns,
     /// The allowance of one turn.
     bytes: usize,
 }
 
-impl Lane {
+impl DecoderPool {
     fn new(bytes: usize, count: usize) -> Self {
         Self {
             turns: Turns::new(count, count.div_ceil(2)),
@@ -50,24 +50,24 @@ impl Decoders {
     pub(super) fn new(bytes: usize) -> Self {
         let (small, large) = (bytes / 3, bytes / 3 * 2);
         Self {
-            small: Lane::new(small, (small / SMALL_BYTES_MIN).clamp(2, 2 * cores())),
-            large: Lane::new(large, (large / LARGE_BYTES_MAX).max(1)),
+            small: DecoderPool::new(small, (small / SMALL_BYTES_MIN).clamp(2, 2 * cores())),
+            large: DecoderPool::new(large, (large / LARGE_BYTES_MAX).max(1)),
         }
     }
 
     pub(super) fn held(&self) -> usize {
-        [&self.small, &self.large].iter().map(|lane| lane.turns.held() * lane.bytes).sum()
+        [&self.small, &self.large].iter().map(|pool| pool.turns.held() * pool.bytes).sum()
     }
 
     pub(super) fn of<'a>(&'a self, owner: &'a str) -> Decoder<'a> {
-        Decoder { lanes: self, owner }
+        Decoder { pools: self, owner }
     }
 }
 
 /// One owner's access to the turns.
 #[derive(Debug, Clone, Copy)]
 pub struct Decoder<'a> {
-    lanes: &'a Decoders,
+    pools: &'a Decoders,
     owner: &'a str,
 }
 
@@ -78,12 +78,12 @@ impl Decoder<'_> {
 
     /// A turn for work that reads a batch as a stream.
     pub(super) async fn turn(self) -> Turn {
-        self.lanes.small.turns.take(self.owner).await
+        self.pools.small.turns.take(self.owner).await
     }
 
     /// Runs `work` with an allowance of bytes, and with a larger one if it `needs_more`.
     pub async fn run<T>(self, mut work: impl FnMut(usize) -> T, needs_more: fn(&T) -> bool) -> T {
-        let first = self.lanes.small.run(self.owner, &mut work).await;
-        if needs_more(&first) { self.lanes.large.run(self.owner, work).await } else { first }
+        let first = self.pools.small.run(self.owner, &mut work).await;
+        if needs_more(&first) { self.pools.large.run(self.owner, work).await } else { first }
     }
 }

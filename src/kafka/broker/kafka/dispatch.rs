@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::access::{Access, Restrictions};
 use super::budget::Lease;
-use super::connection::{Answer, Outcome, Service};
+use super::connection::{Outcome, ResponseFrame, Service};
 use super::context::Context;
 use super::fetch_session::SessionCache;
 use super::metrics::Metrics;
@@ -139,27 +139,27 @@ impl Call {
     }
 
     /// The answer to this call as it goes onto the wire.
-    pub(super) fn answer<R: Request>(&self, response: &R::Response) -> Answer {
-        self.paid_answer::<R>(response, None)
+    pub(super) fn response<R: Request>(&self, response: &R::Response) -> ResponseFrame {
+        self.response_with_lease::<R>(response, None)
     }
 
-    /// As [`Self::answer`], with the lease that pays for the records in it.
-    pub(super) fn paid_answer<R: Request>(
+    /// As [`Self::response`], with the lease that pays for the records in it.
+    pub(super) fn response_with_lease<R: Request>(
         &self,
         response: &R::Response,
         lease: Option<Lease>,
-    ) -> Answer {
-        self.answer_in_parts::<R>(response, lease, Vec::new())
+    ) -> ResponseFrame {
+        self.response_in_parts::<R>(response, lease, Vec::new())
     }
 
-    /// As [`Self::paid_answer`]. `rests` has what follows each of the response's fields of records,
+    /// As [`Self::response_with_lease`]. `rests` has what follows each of the response's fields of records,
     /// in their order, or is empty.
-    pub(super) fn answer_in_parts<R: Request>(
+    pub(super) fn response_in_parts<R: Request>(
         &self,
         response: &R::Response,
         lease: Option<Lease>,
         rests: Vec<Vec<Part>>,
-    ) -> Answer {
+    ) -> ResponseFrame {
         let mut writer = Writer::framed();
         if !rests.is_empty() {
             writer.defer(rests.iter().map(|parts| parts.iter().map(Part::bytes).sum()).collect());
@@ -168,10 +168,10 @@ impl Call {
         response.encode(&mut writer, self.version);
         writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
         metrics::request(R::KEY, self.received_at.elapsed());
-        let deferred = Deferred::at(writer.deferred_places(), rests);
+        let deferred = Deferred::at(writer.deferred_positions(), rests);
         // Java 4.4 would keep a refused connection to its coordinator, and wait on it for ever.
         let is_last = writer.errors().contains(&ErrorCode::RebootstrapRequired);
-        Answer { chunks: writer.into_chunks(), deferred, lease, is_last }
+        ResponseFrame { chunks: writer.into_chunks(), deferred, lease, is_last }
     }
 }
 
@@ -287,7 +287,7 @@ impl Requests {
         let api = served(key).ok_or_else(|| format!("API {key} is not served"))?;
         if !api.versions.contains(&call.version) {
             if key == ApiKey::ApiVersions {
-                return Ok(Outcome::Answer(handlers::api_versions::refuse_version(&call)));
+                return Ok(Outcome::ResponseFrame(handlers::api_versions::refuse_version(&call)));
             }
             return Err(format!("{key} version {} is not served", call.version));
         }

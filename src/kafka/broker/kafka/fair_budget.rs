@@ -15,12 +15,12 @@ pub(super) fn size_class(bytes: usize) -> usize {
 
 /// Clones share the budget.
 #[derive(Debug, Clone)]
-pub(super) struct Lane {
+pub(super) struct FairBudget {
     budget: Budget,
     classes: Arc<[Turns; SIZE_CLASSES]>,
 }
 
-impl Lane {
+impl FairBudget {
     pub(super) fn new(bytes: usize) -> Self {
         let classes = Arc::new(std::array::from_fn(|_| Turns::new(1, 1)));
         Self { budget: Budget::new(bytes), classes }
@@ -46,13 +46,13 @@ mod tests {
 
     /// How many of 20 earlier requests for the whole lane are served before a later one.
     async fn served_before(owner: &str, bytes: usize) -> usize {
-        let lane = Lane::new(MIB);
-        let held = lane.take("crowd", MIB).await;
-        let mut crowd = Vec::from_iter((0..20).map(|_| lane.take("crowd", MIB).boxed()));
+        let budget = FairBudget::new(MIB);
+        let held = budget.take("crowd", MIB).await;
+        let mut crowd = Vec::from_iter((0..20).map(|_| budget.take("crowd", MIB).boxed()));
         for waiter in &mut crowd {
             assert!(futures::poll!(waiter).is_pending());
         }
-        let mut later = lane.take(owner, bytes).boxed();
+        let mut later = budget.take(owner, bytes).boxed();
         drop(held);
         let mut served = 0;
         while futures::poll!(&mut later).is_pending() {

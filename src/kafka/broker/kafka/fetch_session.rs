@@ -143,7 +143,7 @@ enum PlanKind {
 
 /// What goes into the response.
 #[derive(Debug)]
-pub(super) struct Answered<T> {
+pub(super) struct SessionResponse<T> {
     /// Session id for the response.
     pub(super) session_id: i32,
     /// An error of the whole response.
@@ -184,7 +184,7 @@ struct Session {
 struct Ordered {
     /// With its place, which counts up.
     by_key: HashMap<PartitionKey, (u64, Cached)>,
-    next_place: u64,
+    next_rank: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -205,8 +205,8 @@ impl Ordered {
     }
 
     fn push(&mut self, key: PartitionKey, cached: Cached) {
-        self.by_key.insert(key, (self.next_place, cached));
-        self.next_place += 1;
+        self.by_key.insert(key, (self.next_rank, cached));
+        self.next_rank += 1;
     }
 
     fn remove(&mut self, key: &PartitionKey) {
@@ -215,10 +215,10 @@ impl Ordered {
 
     /// As [`Cached::note`]. A partition with records is served last next time.
     fn note(&mut self, key: &PartitionKey, seen: &Seen) -> bool {
-        let Some((place, cached)) = self.by_key.get_mut(key) else { return true };
+        let Some((rank, cached)) = self.by_key.get_mut(key) else { return true };
         if seen.has_records {
-            *place = self.next_place;
-            self.next_place += 1;
+            *rank = self.next_rank;
+            self.next_rank += 1;
         }
         cached.note(seen)
     }
@@ -231,7 +231,7 @@ impl Ordered {
                 keys.iter().filter_map(|key| self.by_key.get_key_value(key)).collect()
             }
         };
-        found.sort_unstable_by_key(|(_, (place, _))| *place);
+        found.sort_unstable_by_key(|(_, (rank, _))| *rank);
         found.iter().map(|&(key, (_, cached))| (key.clone(), cached.wanted)).collect()
     }
 }
@@ -305,28 +305,28 @@ impl SessionCache {
     pub(super) fn finish<T>(
         &self,
         plan: Plan,
-        mut answers: Vec<(PartitionKey, T)>,
+        mut responses: Vec<(PartitionKey, T)>,
         seen: impl Fn(&T) -> Seen,
-    ) -> Answered<T> {
+    ) -> SessionResponse<T> {
         match plan.kind {
             PlanKind::Sessionless => {
-                Answered { session_id: NO_SESSION, error: None, partitions: answers }
+                SessionResponse { session_id: NO_SESSION, error: None, partitions: responses }
             }
             PlanKind::Full { principal, uses_topic_ids } => {
                 let wanted: HashMap<PartitionKey, Wanted> = plan.wanted.into_iter().collect();
                 let mut partitions = Ordered::default();
-                for (key, answer) in &answers {
+                for (key, response) in &responses {
                     let Some(wanted) = wanted.get(key) else { continue };
                     let mut cached = Cached {
                         wanted: *wanted,
                         high_watermark: Offset::NONE,
                         log_start_offset: Offset::NONE,
                     };
-                    cached.note(&seen(answer));
+                    cached.note(&seen(response));
                     partitions.push(key.clone(), cached);
                 }
                 let session_id = self.create(principal, uses_topic_ids, partitions, plan.watch);
-                Answered { session_id, error: None, partitions: answers }
+                SessionResponse { session_id, error: None, partitions: responses }
             }
             PlanKind::Incremental { id, epoch } => {
                 let mut inner = self.inner.lock();
@@ -334,10 +334,10 @@ impl SessionCache {
                 let Some(session) = session else {
                     // The session was closed, or used by another request, in the meantime.
                     let error = Some(SessionError::Epoch);
-                    return Answered { session_id: id, error, partitions: Vec::new() };
+                    return SessionResponse { session_id: id, error, partitions: Vec::new() };
                 };
-                answers.retain(|(key, answer)| session.partitions.note(key, &seen(answer)));
-                Answered { session_id: id, error: None, partitions: answers }
+                responses.retain(|(key, response)| session.partitions.note(key, &seen(response)));
+                SessionResponse { session_id: id, error: None, partitions: responses }
             }
         }
     }
@@ -463,13 +463,13 @@ impl Inner {
 
 /// Each partition once: a client that names one twice means the last.
 fn last_of_each(wanted: Vec<(PartitionKey, Wanted)>) -> Vec<(PartitionKey, Wanted)> {
-    let mut places: HashMap<PartitionKey, usize> = HashMap::with_capacity(wanted.len());
+    let mut indexes: HashMap<PartitionKey, usize> = HashMap::with_capacity(wanted.len());
     let mut out: Vec<(PartitionKey, Wanted)> = Vec::with_capacity(wanted.len());
     for (key, wanted) in wanted {
-        match places.get(&key) {
-            Some(place) => out[*place].1 = wanted,
+        match indexes.get(&key) {
+            Some(index) => out[*index].1 = wanted,
             None => {
-                places.insert(key.clone(), out.len());
+                indexes.insert(key.clone(), out.len());
                 out.push((key, wanted));
             }
         }

@@ -46,7 +46,7 @@ pub(super) enum FrameError {
     Closed,
     /// The peer closed the connection in the middle of a frame.
     #[error("the client closed the connection in the middle of a request")]
-    Cut,
+    Truncated,
     /// Nothing was asked for a long time.
     #[error("no request for {0:?}")]
     Idle(Duration),
@@ -161,7 +161,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             tokio::select! {
                 biased;
                 read = read(&mut self.socket, &mut self.buffer, limits::FRAME_BYTES_FREE) => match read {
-                    Err(FrameError::Cut) => return Err(FrameError::Closed),
+                    Err(FrameError::Truncated) => return Err(FrameError::Closed),
                     read => read?,
                 },
                 Some(()) = OptionFuture::from(deadline.map(|at| self.idle.until(at))) => {
@@ -276,7 +276,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 frame.truncate(end - step);
                 unwanted -= step;
             } else {
-                unwanted = skim::cut(&mut frame, unread, *batch_sizes).unwrap_or(0);
+                unwanted = skim::truncate_oversized(&mut frame, unread, *batch_sizes).unwrap_or(0);
             }
         }
         if frame.len() < length.min(FRAME_CAPACITY_BYTES_MIN) {
@@ -363,5 +363,5 @@ async fn read(
         // Takes nothing out of the socket unless it is ready, so it may be asked once and thrown away.
         pin!(socket.read_buf(&mut (&mut *buffer).limit(count))).poll(context)
     });
-    if read.await? == 0 { Err(FrameError::Cut) } else { Ok(()) }
+    if read.await? == 0 { Err(FrameError::Truncated) } else { Ok(()) }
 }

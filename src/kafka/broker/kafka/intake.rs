@@ -6,7 +6,7 @@
 //! wait for them. They cannot deadlock on each other, because one may always exceed their share.
 
 use super::budget::{Budget, Lease};
-use super::lane::Lane;
+use super::fair_budget::FairBudget;
 use crate::limits::quorum::FRAME_STEP_MS_MAX;
 
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) struct Intake {
     reserve: Budget,
     /// What the requests may hold that can queue for the memory of their responses. The rest of the
     /// budget stays for writes.
-    estimated: Lane,
+    estimated: FairBudget,
 }
 
 /// One request's part of the intake, until it is complete.
@@ -47,7 +47,7 @@ impl Intake {
             largest,
             oversize,
             reserve: Budget::new(share / 16),
-            estimated: Lane::new(share / 2),
+            estimated: FairBudget::new(share / 2),
         }
     }
 

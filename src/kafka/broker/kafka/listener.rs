@@ -142,7 +142,7 @@ pub(super) async fn accept_all<F, S>(
     let census = Arc::new(Census { counts: Mutex::default(), metrics });
     // Closed once every connection dropped its end.
     let (alive, mut all_ended) = tokio::sync::mpsc::channel::<()>(1);
-    let refusal_told = AtomicBool::new(false);
+    let refusal_reported = AtomicBool::new(false);
     let mut rate = AcceptRate::new();
     let mut index = 0;
     loop {
@@ -160,12 +160,12 @@ pub(super) async fn accept_all<F, S>(
         let (caps, descriptors) = (caps(peer.ip()), descriptors());
         let Some(counted) = census.admit(peer, caps, descriptors) else {
             // Once per run of refusals: an attacker must not fill the log.
-            if !refusal_told.swap(true, Ordering::Relaxed) {
+            if !refusal_reported.swap(true, Ordering::Relaxed) {
                 purlin_base::warn!(%peer, ?caps, descriptors, "connection refused: too many are open");
             }
             continue;
         };
-        refusal_told.store(false, Ordering::Relaxed);
+        refusal_reported.store(false, Ordering::Relaxed);
         tokio::select! {
             biased;
             () = rate.take(caps.per_second) => {}

@@ -30,15 +30,15 @@ const SHARING_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Deferred {
     /// The number of chunks that come before them.
-    place: usize,
+    position: usize,
     pub(super) parts: Vec<Part>,
 }
 
 impl Deferred {
-    /// Gives each of `rests` that is not empty the next of `places`.
-    pub(super) fn at(places: &[usize], rests: Vec<Vec<Part>>) -> Vec<Self> {
+    /// Gives each of `rests` that is not empty the next of `positions`.
+    pub(super) fn at(positions: &[usize], rests: Vec<Vec<Part>>) -> Vec<Self> {
         let rests = rests.into_iter().filter(|parts| !parts.is_empty());
-        places.iter().zip(rests).map(|(&place, parts)| Self { place, parts }).collect()
+        positions.iter().zip(rests).map(|(&position, parts)| Self { position, parts }).collect()
     }
 }
 
@@ -56,11 +56,11 @@ impl Output {
     pub(super) fn push(&mut self, chunks: Vec<Bytes>, deferred: Vec<Deferred>) {
         let mut chunks = chunks.into_iter();
         let mut pushed = 0;
-        for Deferred { place, parts } in deferred {
-            for chunk in chunks.by_ref().take(place - pushed) {
+        for Deferred { position, parts } in deferred {
+            for chunk in chunks.by_ref().take(position - pushed) {
                 self.push_part(Part::Memory(chunk));
             }
-            pushed = place;
+            pushed = position;
             for part in parts {
                 self.has_shared |= matches!(part, Part::Memory(_));
                 self.push_part(part);
@@ -174,7 +174,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_reader_gets_shared_batches_in_order_and_does_not_keep_them() {
         let batch = Bytes::from(b"batch".to_vec());
-        let shared = |place| Deferred { place, parts: vec![Part::Memory(batch.clone())] };
+        let shared = |position| Deferred { position, parts: vec![Part::Memory(batch.clone())] };
         let mut output = Output::default();
         let chunks = ["<", "a", "b", ">"].map(Bytes::from).to_vec();
         output.push(chunks, vec![shared(2), shared(3)]);

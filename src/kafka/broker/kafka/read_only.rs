@@ -73,7 +73,7 @@ impl ReadOnly {
 /// Holds a new client's Metadata request until the controller responds or read-only mode starts.
 /// A frozen leader accepts connections, so a client that was sent there would wait out its own timeout.
 pub(super) async fn settle(broker: &Broker, call: &Call) {
-    if call.referrals.opened_in_doubt.swap(false, Ordering::Relaxed) {
+    if call.referrals.opened_while_impending.swap(false, Ordering::Relaxed) {
         let mut is_impending = broker.hooks.read_only.is_impending.subscribe();
         let settled = is_impending.wait_for(|is_impending| !is_impending);
         let _ = timeout(Duration::from_millis(SETTLE_MS_MAX), settled).await;
@@ -283,7 +283,7 @@ pub(super) struct Referrals {
     pub(super) offers: Offers,
     opened_without_quorum: bool,
     /// Opened while read-only mode was impending. Cleared by the first Metadata request.
-    opened_in_doubt: AtomicBool,
+    opened_while_impending: AtomicBool,
     turns: AtomicUsize,
     /// Bounded by the replicas on this node.
     partitions: Mutex<BTreeMap<TopicPartition, Entry>>,
@@ -312,7 +312,7 @@ impl Referrals {
     pub(super) fn new(broker: &Broker) -> Self {
         Self {
             opened_without_quorum: is_without_quorum(broker),
-            opened_in_doubt: (*broker.hooks.read_only.is_impending.borrow()).into(),
+            opened_while_impending: (*broker.hooks.read_only.is_impending.borrow()).into(),
             ..Self::default()
         }
     }

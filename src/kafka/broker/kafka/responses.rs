@@ -8,7 +8,7 @@
 //! and a modest one for another eighth of the pool. One that had no estimate never waits.
 
 use super::budget::{Budget, Lease};
-use super::lane::Lane;
+use super::fair_budget::FairBudget;
 use crate::limits::quorum::{FRAME_STEP_BYTES, LARGE_RESPONSE_BYTES, RESPONSE_BYTES_FREE};
 
 /// Steps of [`FRAME_STEP_MS_MAX`], at the reader's current rate.
@@ -24,9 +24,9 @@ const MODEST_BYTES_MAX: usize = 1024 * 1024;
 pub(super) struct Responses {
     pool: Budget,
     /// The part of the pool that large batches and large estimates may take.
-    large: Lane,
+    large: FairBudget,
     /// The part for smaller estimates, so that they do not wait for the reader of a huge response.
-    modest: Lane,
+    modest: FairBudget,
     /// Memory beyond the pool, for responses that are built already and find the pool used up.
     overdraft: Budget,
 }
@@ -35,7 +35,7 @@ pub(super) struct Responses {
 #[derive(Debug)]
 pub(super) struct Reservation {
     pool: Lease,
-    lane: Lease,
+    sub_pool: Lease,
 }
 
 /// There is no memory for a response that is built already.
@@ -46,8 +46,8 @@ impl Responses {
     pub(super) fn new(bytes: usize) -> Self {
         Self {
             pool: Budget::new(bytes),
-            large: Lane::new(bytes / 4 * 3),
-            modest: Lane::new(bytes / 8),
+            large: FairBudget::new(bytes / 4 * 3),
+            modest: FairBudget::new(bytes / 8),
             overdraft: Budget::new(bytes / 8),
         }
     }
@@ -72,15 +72,15 @@ impl Responses {
         if batch <= LARGE_RESPONSE_BYTES {
             return self.pool.take_some(bytes.max(batch), batch).await;
         }
-        let place = self.large.budget().take(batch).await;
-        self.pool.take(place.bytes()).await.join(place)
+        let permit = self.large.budget().take(batch).await;
+        self.pool.take(permit.bytes()).await.join(permit)
     }
 
     /// Waits for room for a response of about `bytes`. One that exceeds its lane takes all of it.
     pub(super) async fn reserve(&self, owner: &str, bytes: usize) -> Reservation {
-        let lane = if self.is_modest(bytes) { &self.modest } else { &self.large };
-        let lane = lane.take(owner, bytes).await;
-        Reservation { pool: self.pool.take(lane.bytes()).await, lane }
+        let sub_pool = if self.is_modest(bytes) { &self.modest } else { &self.large };
+        let sub_pool = sub_pool.take(owner, bytes).await;
+        Reservation { pool: self.pool.take(sub_pool.bytes()).await, sub_pool }
     }
 
     fn is_modest(&self, bytes: usize) -> bool {
@@ -97,14 +97,14 @@ impl Responses {
             return Ok(None);
         }
         let due = bytes.min(self.large.budget().bytes());
-        if let Some(mut reserved) = reserved.filter(|reserved| reserved.lane.bytes() >= due) {
+        if let Some(mut reserved) = reserved.filter(|reserved| reserved.sub_pool.bytes() >= due) {
             reserved.pool.shrink_to(due);
-            reserved.lane.shrink_to(due);
-            return Ok(Some(reserved.pool.join(reserved.lane)));
+            reserved.sub_pool.shrink_to(due);
+            return Ok(Some(reserved.pool.join(reserved.sub_pool)));
         }
         // Waiting would not free the response's memory. The last eighth stays for fetches.
-        let has_room = self.pool.left() >= due + self.pool.bytes() / 8;
-        let lease = if has_room { self.pool.try_take(due) } else { None };
+        let has_capacity = self.pool.left() >= due + self.pool.bytes() / 8;
+        let lease = if has_capacity { self.pool.try_take(due) } else { None };
         lease.or_else(|| self.overdraft.try_take(due)).map(Some).ok_or(Exhausted)
     }
 
@@ -171,8 +171,8 @@ mod tests {
         let mut watch = responses.watch([&lease].into_iter());
         let mut yields = |sent| watch.must_yield(sent, 40 * MIB, 0);
         assert!(!yields(0));
-        let mut rival = pin!(responses.take(0, 40 * MIB));
-        assert!(futures::poll!(rival.as_mut()).is_pending());
+        let mut competitor = pin!(responses.take(0, 40 * MIB));
+        assert!(futures::poll!(competitor.as_mut()).is_pending());
         assert!(responses.try_take_some(MIB, MIB).is_some(), "small batches pass both");
         assert_eq!([MIB, 0, 0, 1000].map(yields), [false, false, false, true]);
     }
@@ -187,8 +187,8 @@ mod tests {
         drop(responses.reserve("a", MIB / 4).await);
         assert!(responses.try_take_some(MIB, MIB).is_some());
 
-        let mut rival = pin!(responses.reserve("b", 2 * MIB));
-        assert!(futures::poll!(rival.as_mut()).is_pending());
+        let mut competitor = pin!(responses.reserve("b", 2 * MIB));
+        assert!(futures::poll!(competitor.as_mut()).is_pending());
         assert!(!watch.must_yield(100_000, 200_000, 0), "it is about to finish");
         assert!(watch.must_yield(100_000, 30 * MIB, 0));
     }
@@ -202,8 +202,8 @@ mod tests {
             let reserved = responses.reserve("a", MIB / 2).await;
             modest.push(responses.settle(Some(reserved), MIB / 2).unwrap().unwrap());
         }
-        let mut rival = pin!(responses.reserve("b", MIB / 2));
-        assert!(futures::poll!(rival.as_mut()).is_pending());
+        let mut competitor = pin!(responses.reserve("b", MIB / 2));
+        assert!(futures::poll!(competitor.as_mut()).is_pending());
         let yields = |lease: &Lease| responses.watch([lease].into_iter()).must_yield(0, 1000, 0);
         assert_eq!([&batch, &modest[0]].map(yields), [false, true]);
     }
@@ -222,13 +222,13 @@ mod tests {
     #[test]
     fn a_response_without_an_estimate_overdraws_and_then_stalled_readers_yield() {
         let responses = Responses::new(16 * MIB);
-        let pay = || responses.settle(None, 2 * MIB);
-        let leases = Vec::from_iter((0..7).map(|_| pay().unwrap().unwrap()));
+        let charge = || responses.settle(None, 2 * MIB);
+        let leases = Vec::from_iter((0..7).map(|_| charge().unwrap().unwrap()));
         let mut watch = responses.watch(leases.iter().take(1));
         assert!(!watch.must_yield(0, MIB, 0));
 
-        let _overdraft = pay().unwrap();
-        assert!(pay().is_err());
+        let _overdraft = charge().unwrap();
+        assert!(charge().is_err());
         assert!(responses.settle(None, RESPONSE_BYTES_FREE).is_ok(), "a heartbeat passes");
         assert!(responses.try_take_some(MIB, MIB).is_some(), "and so does a fetch");
         assert_eq!([1000, 0].map(|sent| watch.must_yield(sent, MIB, 0)), [false, true]);

@@ -4,7 +4,7 @@
 //! never changes its principal or mechanism (KIP-368). A failed login closes it, and so does the
 //! deletion of the user whose password it has used.
 
-use super::connection::{Answer, Next, Outcome, Service};
+use super::connection::{Next, Outcome, ResponseFrame, Service};
 use super::context::Context;
 use super::dispatch::Requests;
 use super::login::{Listener, Port, Sasl};
@@ -155,9 +155,9 @@ fn is_sasl(frame: &[u8]) -> bool {
     is_api(frame, ApiKey::SaslHandshake) || is_api(frame, ApiKey::SaslAuthenticate)
 }
 
-fn answer<R: Request>(header: &RequestHeader, response: &R::Response) -> Outcome {
+fn respond<R: Request>(header: &RequestHeader, response: &R::Response) -> Outcome {
     let chunks = encode_response::<R>(response, header.api_version, header.correlation_id);
-    Outcome::Answer(Answer { chunks, ..Answer::default() })
+    Outcome::ResponseFrame(ResponseFrame { chunks, ..ResponseFrame::default() })
 }
 
 impl<'a> Gate<'a> {
@@ -230,7 +230,7 @@ impl<'a> Gate<'a> {
                 Reply::Message { bytes, .. } => {
                     let length = (bytes.len() as u32).to_be_bytes();
                     let chunks = vec![[&length[..], &bytes].concat().into()];
-                    Outcome::Answer(Answer { chunks, ..Answer::default() })
+                    Outcome::ResponseFrame(ResponseFrame { chunks, ..ResponseFrame::default() })
                 }
                 Reply::Refusal(..) | Reply::Close(_) => Outcome::Close("login failed".to_owned()),
             };
@@ -258,7 +258,7 @@ impl<'a> Gate<'a> {
             let enabled = self.listener.sasl.iter().flat_map(|sasl| &sasl.settings.mechanisms);
             let mechanisms = enabled.map(|mechanism| Str::from_static(mechanism.name())).collect();
             let response = SaslHandshakeResponse { error_code, mechanisms, ..Default::default() };
-            (answer::<SaslHandshakeRequest>(&header, &response), error_code)
+            (respond::<SaslHandshakeRequest>(&header, &response), error_code)
         } else {
             let request: SaslAuthenticateRequest = decode_request(&mut reader, header.api_version)?;
             let mut response = SaslAuthenticateResponse::default();
@@ -272,7 +272,7 @@ impl<'a> Gate<'a> {
                 }
                 Reply::Close(why) => return Ok(Outcome::Close(why.to_owned())),
             }
-            (answer::<SaslAuthenticateRequest>(&header, &response), response.error_code)
+            (respond::<SaslAuthenticateRequest>(&header, &response), response.error_code)
         };
         metrics::request(header.api_key, begun.elapsed());
         metrics::request_error(header.api_key, code);

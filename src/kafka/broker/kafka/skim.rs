@@ -24,7 +24,11 @@ pub(super) fn original_bytes(batch: &[u8]) -> Option<usize> {
 
 /// If `frame` ends within a batch that does not fit, cuts that down to its header. Returns how many
 /// of the `missing` bytes belong to the batch, and have to be discarded.
-pub(super) fn cut(frame: &mut BytesMut, missing: usize, sizes: BatchSizes) -> Option<usize> {
+pub(super) fn truncate_oversized(
+    frame: &mut BytesMut,
+    missing: usize,
+    sizes: BatchSizes,
+) -> Option<usize> {
     if frame.len() + missing <= sizes.replicated {
         return None;
     }

@@ -2,7 +2,7 @@
 //!
 //! Other nodes have no tap.
 
-use super::connection::{Answer, Outcome};
+use super::connection::{Outcome, ResponseFrame};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use purlin_base::env::shutdown::Shutdown;
@@ -32,19 +32,20 @@ pub struct Interest {
 impl Interest {
     pub(super) async fn apply(self, outcome: Outcome) -> Outcome {
         let Self { may_lose, inspect } = self;
-        let inspect =
-            move |answer: &Answer| inspect(Bytes::from(answer.chunks.concat()).slice(4..));
-        let answer = match outcome {
-            Outcome::Answer(answer) => answer,
-            Outcome::Later(answer) if may_lose => answer.await,
-            Outcome::Later(answer) => {
-                return Outcome::Later(answer.inspect(|it| _ = inspect(it)).boxed());
+        let inspect = move |response: &ResponseFrame| {
+            inspect(Bytes::from(response.chunks.concat()).slice(4..))
+        };
+        let response = match outcome {
+            Outcome::ResponseFrame(response) => response,
+            Outcome::Later(response) if may_lose => response.await,
+            Outcome::Later(response) => {
+                return Outcome::Later(response.inspect(|it| _ = inspect(it)).boxed());
             }
             Outcome::Nothing | Outcome::Close(_) => return outcome,
         };
-        if inspect(&answer) && may_lose {
+        if inspect(&response) && may_lose {
             return Outcome::Close("--chaos loses a response".to_owned());
         }
-        Outcome::Answer(answer)
+        Outcome::ResponseFrame(response)
     }
 }

@@ -110,9 +110,9 @@ pub(super) struct Change<'a> {
 }
 
 impl Change<'_> {
-    async fn unfold(&mut self, place: usize) -> Result<(), Error> {
-        let entry = self.manifest.entries()[place].clone();
-        self.manifest.unfold(place, &self.target.page(&entry).await?);
+    async fn unfold(&mut self, index: usize) -> Result<(), Error> {
+        let entry = self.manifest.entries()[index].clone();
+        self.manifest.unfold(index, &self.target.page(&entry).await?);
         self.garbage.push(entry);
         Ok(())
     }
@@ -142,8 +142,8 @@ impl Change<'_> {
     }
 
     pub(super) async fn truncate(&mut self, end: Offset) -> Result<(), Error> {
-        while let Some(place) = self.manifest.truncate(end) {
-            self.unfold(place).await?;
+        while let Some(index) = self.manifest.truncate(end) {
+            self.unfold(index).await?;
         }
         Ok(())
     }

@@ -111,10 +111,10 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
     // A restore stores each partition's manifest, but its head follows only in the background.
     let own = store.list(&directory("topics")).await?;
     let of_manifests = own.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());
-    let of_retired = retired.iter().map(|head| head.place.1);
+    let of_retired = retired.iter().map(|head| head.partition_id.1);
     for index in BTreeSet::of(of_manifests.map(PartitionIndex).chain(of_retired)) {
         let (objects, mut all) = (Objects { store, home, index }, Vec::new());
-        if let Some(oldest) = retired.iter().find(|head| head.place.1 == index) {
+        if let Some(oldest) = retired.iter().find(|head| head.partition_id.1 == index) {
             all.extend(inventory_of(objects, oldest).await?.map(|it| it.1));
         }
         let pointer = match heads::newest(store, home, index).await? {

@@ -44,7 +44,7 @@ enum Found {
 
 /// What this node knows of other copies that need the bucket.
 #[derive(Debug, Default)]
-pub(super) struct Rivals(Mutex<Known>);
+pub(super) struct CompetingClusters(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
@@ -58,7 +58,7 @@ struct Known {
     own: Option<u64>,
 }
 
-impl Rivals {
+impl CompetingClusters {
     /// Deletes nothing for this long.
     pub(super) fn give_notice(&self, ms: u64) {
         let mut known = self.0.lock();
@@ -104,15 +104,15 @@ impl Tiering {
     ) -> Result<u64, Error> {
         let found = store.get(&format!("{prefix}/notice")).await?;
         let found_ms = found.map_or(0, |bytes| format::unseal(&bytes).unwrap_or(NOTICE_MS_MAX));
-        self.rivals.0.lock().stated_ms = found_ms;
+        self.competitors.0.lock().stated_ms = found_ms;
         self.state_notice(store, prefix, found_ms.max(self.notice_ms())).await?;
         Ok(found_ms)
     }
 
     async fn state_notice(&self, store: &Store, prefix: ClusterId, ms: u64) -> Result<(), Error> {
-        if self.rivals.0.lock().stated_ms != ms {
+        if self.competitors.0.lock().stated_ms != ms {
             store.put(&format!("{prefix}/notice"), vec![format::seal(&ms)]).await?;
-            self.rivals.0.lock().stated_ms = ms;
+            self.competitors.0.lock().stated_ms = ms;
         }
         Ok(())
     }
@@ -125,22 +125,22 @@ impl Tiering {
 
     /// Must precede a deletion of records under `prefix`. False while another copy may need them.
     pub async fn may_delete(&self, prefix: ClusterId) -> Result<bool, Error> {
-        if self.rivals.hold_deletions() {
+        if self.competitors.hold_deletions() {
             return Ok(false);
         }
         self.fence.permit(self, prefix, Intent::Write(None)).await?;
-        let read = self.rivals.0.lock().read;
+        let read = self.competitors.0.lock().read;
         if read.is_none_or(|at| at.elapsed() >= Duration::from_millis(CLAIM_CHECK_MS)) {
             self.read_dispute(&self.store()?, prefix).await?;
         }
-        Ok(!self.rivals.hold_deletions())
+        Ok(!self.competitors.hold_deletions())
     }
 
     async fn find_dispute(&self, store: &Store, prefix: ClusterId) -> Result<Found, Error> {
         let Some(bytes) = store.get(&name(prefix)).await? else { return Ok(Found::None) };
         let Some(dispute) = format::unseal::<Dispute>(&bytes) else { return Ok(Found::Foreign) };
         let is_own = || self.metadata.image().state().bucket().made(dispute.number);
-        if !is_own() && !self.rivals.is_disputed() {
+        if !is_own() && !self.competitors.is_disputed() {
             // Another node of this cluster may have just committed the number.
             self.commits.submit(Vec::new()).await?;
         }
@@ -155,16 +155,16 @@ impl Tiering {
     ) -> Result<bool, Error> {
         let begun = Instant::now();
         let is_disputed = matches!(self.find_dispute(store, prefix).await?, Found::Foreign);
-        let stated_ms = self.rivals.0.lock().stated_ms;
-        match (self.rivals.is_disputed(), is_disputed) {
+        let stated_ms = self.competitors.0.lock().stated_ms;
+        match (self.competitors.is_disputed(), is_disputed) {
             (false, true) => purlin_base::error!(
                 "another copy of this cluster needs the bucket; see `purlin cluster health`"
             ),
             // If that copy still runs, it objects again.
-            (true, false) => self.rivals.give_notice(stated_ms.max(self.notice_ms())),
+            (true, false) => self.competitors.give_notice(stated_ms.max(self.notice_ms())),
             _ => {}
         }
-        let mut known = self.rivals.0.lock();
+        let mut known = self.competitors.0.lock();
         (known.is_disputed, known.read) = (is_disputed, Some(begun));
         Ok(is_disputed)
     }
@@ -178,7 +178,7 @@ impl Tiering {
     ) -> Result<(), Error> {
         let is_lasting = match self.find_dispute(store, prefix).await? {
             Found::Own(dispute) if dispute.is_lasting || !is_ousted => {
-                self.rivals.0.lock().own = Some(dispute.number);
+                self.competitors.0.lock().own = Some(dispute.number);
                 return Ok(());
             }
             Found::Own(_) | Found::Foreign => true,
@@ -188,11 +188,11 @@ impl Tiering {
         if image.bucket_prefix() != prefix {
             return Ok(());
         }
-        let own = self.rivals.0.lock().own.filter(|it| image.state().bucket().made(*it));
+        let own = self.competitors.0.lock().own.filter(|it| image.state().bucket().made(*it));
         let number = own.unwrap_or_else(|| self.random());
         if own.is_none() {
             self.decide(Change::Claim { found: None, new: number }).await?;
-            self.rivals.0.lock().own = Some(number);
+            self.competitors.0.lock().own = Some(number);
         }
         Ok(store.put(&name(prefix), vec![format::seal(&Dispute { number, is_lasting })]).await?)
     }
@@ -207,7 +207,7 @@ impl Tiering {
         if let Found::Own(_) = self.find_dispute(store, prefix).await? {
             store.remove(&[name(prefix)]).await?;
         }
-        self.rivals.0.lock().own = None;
+        self.competitors.0.lock().own = None;
         Ok(())
     }
 
@@ -232,7 +232,7 @@ impl Tiering {
     /// Lets the holder of a prefix that this cluster has left delete again. After a failure, the
     /// holder's health says how to go on.
     pub(super) async fn concede(&self, store: &Store, left: ClusterId) {
-        let Some(own) = self.rivals.0.lock().own else { return };
+        let Some(own) = self.competitors.0.lock().own else { return };
         let removal = async {
             let found = store.get(&name(left)).await?.and_then(|bytes| format::unseal(&bytes));
             if found.is_some_and(|it: Dispute| it.number == own && !it.is_lasting) {
@@ -251,7 +251,7 @@ impl Tiering {
         loop {
             sleep(Duration::from_millis(if has_failed { BACKOFF_MS_MAX } else { LOOK_MS })).await;
             let is_keeper = self.metadata.image().bucket_keeper() == Some(self.host.node);
-            let is_disputed = self.rivals.is_disputed();
+            let is_disputed = self.competitors.is_disputed();
             // The end of a dispute should show in every node's health soon.
             let is_due = has_failed
                 || ((is_keeper || is_disputed) && self.is_watch_due(last))
@@ -264,7 +264,7 @@ impl Tiering {
                 self.fence.permit(self, prefix, Intent::Watch).await?;
                 self.read_dispute(store, prefix).await?;
                 // Nodes of this cluster that start later owe the earlier notice too.
-                if self.rivals.hold_deletions() {
+                if self.competitors.hold_deletions() {
                     return Ok(());
                 }
                 self.state_notice(store, prefix, self.notice_ms()).await

@@ -80,7 +80,7 @@ impl Fence {
         let has_records = !image.state().bucket().deleted().is_empty()
             || image.topics().any(|it| it.has_tier() || image.has_snapshots(it));
         if has_records {
-            tiering.rivals.give_notice(notice_ms);
+            tiering.competitors.give_notice(notice_ms);
         }
         Ok(())
     }
@@ -92,7 +92,7 @@ impl Fence {
         prefix: ClusterId,
         intent: Intent,
     ) -> Result<(), Error> {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let mut proof = self.0.lock().await;
         let store = tiering.store()?;
         let proof = proof
@@ -111,7 +111,7 @@ impl Fence {
         };
         let is_current = match intent {
             Intent::Wait => true,
-            Intent::Evict | Intent::Watch | Intent::Probe => proof.checked > asked,
+            Intent::Evict | Intent::Watch | Intent::Probe => proof.checked > requested_at,
             Intent::Read | Intent::Write(_) => !is_older(proof.checked, CLAIM_CHECK_MS),
         };
         if !renews && is_current {
@@ -194,7 +194,8 @@ pub async fn resolve(
     let found = read_claim(&store, prefix).await?;
     tiering.commits.submit(Vec::new()).await?;
     let image = tiering.metadata.image();
-    let pointers = Vec::from_iter(heads.iter().map(|(place, head)| (*place, head.pointer)));
+    let pointers =
+        Vec::from_iter(heads.iter().map(|(partition_id, head)| (*partition_id, head.pointer)));
     let Comparison { adoptions, mut effects, unknown, unfit } =
         Comparison::of(image.state(), heads);
     let is_disputed = tiering.read_dispute(&store, prefix).await?;
@@ -206,14 +207,14 @@ pub async fn resolve(
     }
     if choice == Resolution::Leave {
         let objection = tiering.describe_concession(&store, prefix).await?;
-        let mut place = "a new prefix".to_owned();
+        let mut partition_id = "a new prefix".to_owned();
         if !is_dry_run {
             let new = ClusterId(tiering.metadata.random_id());
             tiering.decide(Change::Leave(new)).await?;
-            place = format!("{url}/{new}");
+            partition_id = format!("{url}/{new}");
         }
         let mut sentences = vec![
-            format!("this cluster writes under {place}"),
+            format!("this cluster writes under {partition_id}"),
             format!(
                 "it reads its older records from {url}/{prefix}, until their owner deletes them"
             ),
@@ -237,8 +238,9 @@ pub async fn resolve(
              change that with `purlin topic alter`"
         )));
     }
-    let checks = stream::iter(pointers)
-        .map(|(place, pointer)| check_replacement(tiering, &store, &image, place, pointer));
+    let checks = stream::iter(pointers).map(|(partition_id, pointer)| {
+        check_replacement(tiering, &store, &image, partition_id, pointer)
+    });
     checks.buffer_unordered(LOOKUPS_MAX).try_collect::<()>().await?;
     effects.sentences.extend(unknown.values().map(|name| Comparison::advice(&url, prefix, name)));
     if image.topics().any(|it| image.has_snapshots(it)) {

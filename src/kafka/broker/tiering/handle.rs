@@ -31,7 +31,7 @@ pub(super) struct Report {
 /// A request to upload without waiting for the interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flush {
-    Asked,
+    Requested,
     /// It ends once the head covers this offset.
     Upto(Offset),
 }
@@ -62,7 +62,7 @@ impl Handle {
 
     pub(super) fn flush(&self) {
         if self.shared.orders.lock().config.is_some_and(|it| !it.copy_disabled) {
-            *self.shared.flush.lock() = Some(Flush::Asked);
+            *self.shared.flush.lock() = Some(Flush::Requested);
             self.shared.wake.notify_one();
         }
     }

@@ -179,7 +179,7 @@ impl Leader {
             self.deletes_attached =
                 REMOTE_DELETE_ATTACHED.get(&own) && !image.state().bucket().has_left();
             // Any grace period leaves deletions to the sweeps, which can put them off.
-            let grace_ms_min = u64::from(tiering.rivals.hold_deletions());
+            let grace_ms_min = u64::from(tiering.competitors.hold_deletions());
             self.orders.grace_ms = tiering.settings(&image).grace_ms.max(grace_ms_min);
             let is_copy = image.state().mirrors().is_mirrored(topic.id);
             (topic.bounds(index), image.retention_pauses(topic, index), is_copy)
@@ -187,8 +187,7 @@ impl Leader {
         let Some(config) = self.orders.config else {
             return self.turn_off(tiering, partition, bounds).await;
         };
-        let (local, upload) =
-            self.survey(tiering, partition, config, pauses.clone(), bounds).await?;
+        let (local, upload) = self.scan(tiering, partition, config, pauses.clone(), bounds).await?;
         let _round = tiering.begin_round(partition.topic_id()).await;
         let target = Target::new(tiering, partition, epoch, bounds)?;
         if let Some(pointer) = bounds.pointer()
@@ -236,7 +235,7 @@ impl Leader {
         swept.map(|()| false)
     }
 
-    async fn survey(
+    async fn scan(
         &mut self,
         tiering: &Tiering,
         partition: &Arc<Partition>,
@@ -250,8 +249,8 @@ impl Leader {
         let follows_points =
             config.copy_lag.is_none() && tiering.metadata.image().state().bucket().point() != 0;
         config.copy_lag.take_if(|_| *self.shared.doomed_upto.lock() > uploaded);
-        let is_asked = *self.shared.flush.lock() == Some(Flush::Asked);
-        let survey = move || {
+        let is_requested = *self.shared.flush.lock() == Some(Flush::Requested);
+        let scan = move || {
             partition.tiered().retry_unreadable();
             partition
                 .uploads(epoch)
@@ -259,10 +258,10 @@ impl Leader {
                 .map(|it| (it, position))
         };
         let (local, position) =
-            spawn::blocking("tiering", survey).await.ok_or(Error::Superseded)??;
+            spawn::blocking("tiering", scan).await.ok_or(Error::Superseded)??;
         self.position = position;
         let now_ms = tiering.host.clock.monotonic_ms();
-        if is_asked {
+        if is_requested {
             *self.shared.flush.lock() = Some(Flush::Upto(local.copy_upto));
         }
         let interval_ms = match *self.shared.flush.lock() {
@@ -512,7 +511,7 @@ impl Leader {
     /// Sweeps if that is due, and returns the lost blocks.
     async fn sweep(&mut self, target: &Target<'_>) -> Result<Vec<Entry>, Error> {
         let corrupt = self.shared.lost.lock().take();
-        let is_released = self.is_sweep_held && !target.tiering.rivals.hold_deletions();
+        let is_released = self.is_sweep_held && !target.tiering.competitors.hold_deletions();
         if !self.until_sweep().is_zero() && corrupt.is_none() && !is_released {
             return Ok(Vec::new());
         }

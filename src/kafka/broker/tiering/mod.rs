@@ -34,7 +34,7 @@ mod verify;
 
 pub use fence::resolve;
 pub use jobs::Outcome;
-pub use point::{Copied, Led, Order, Points, Surveyed};
+pub use point::{Copied, Led, Order, Points, PolledOffsets};
 pub use quorum::{Proposal, Quorum};
 pub use removal::{Removal, Saver, Saving};
 pub use verify::verify;
@@ -156,7 +156,7 @@ pub struct Tiering {
     leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), handle::Handle>>,
     commits: commit::Commits,
     fence: fence::Fence,
-    rivals: dispute::Rivals,
+    competitors: dispute::CompetingClusters,
     points: Points,
     rounds: Semaphore,
     round_turns: turns::Turns,
@@ -178,7 +178,7 @@ impl Tiering {
             leaders: Mutex::default(),
             commits: commit::Commits::default(),
             fence: fence::Fence::default(),
-            rivals: dispute::Rivals::default(),
+            competitors: dispute::CompetingClusters::default(),
             points: Points::default(),
             rounds: Semaphore::new(ROUNDS_MAX),
             round_turns: turns::Turns::default(),
@@ -279,7 +279,7 @@ impl Tiering {
         let (partitions, counts) = (partitions.collect(), self.host.table.remote().counts());
         let Access { url, problem, fenced, unwatched, uncollected, .. } =
             self.access.lock().clone();
-        let is_disputed = self.rivals.is_disputed();
+        let is_disputed = self.competitors.is_disputed();
         Status { url, problem, fenced, is_disputed, unwatched, uncollected, partitions, counts }
     }
 }

@@ -8,7 +8,7 @@ use super::{Error, Tiering, snapshot};
 use crate::limits::remote::{FLUSH_MS_MAX, LOOK_MS, POINT_ABANDONED_MS};
 use futures::future::try_join_all;
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::point::{Cut, Saved, Snapshot};
+use purlin_base::types::point::{OffsetSnapshot, Saved, Snapshot};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use purlin_metadata::Image;
 use purlin_replication::partition::{Hold, Partition};
@@ -35,8 +35,8 @@ pub struct Led {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Surveyed {
-    pub cut: Cut,
+pub struct PolledOffsets {
+    pub cut: OffsetSnapshot,
     /// Saving this cut would write nothing.
     pub is_saved: bool,
     /// Its snapshot is due for a check.
@@ -46,7 +46,7 @@ pub struct Surveyed {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Order {
     pub led: Led,
-    pub cut: Cut,
+    pub cut: OffsetSnapshot,
     pub previous: Option<Snapshot>,
 }
 
@@ -79,7 +79,7 @@ pub struct Points {
 #[derive(Debug)]
 struct Current {
     id: u64,
-    asked: Instant,
+    requested_at: Instant,
     /// `None` once the uploads have begun.
     holds: Option<BTreeMap<Led, Hold>>,
 }
@@ -88,7 +88,7 @@ struct Current {
 struct Known {
     saved: Saved,
     checked: Instant,
-    is_damaged: bool,
+    is_corrupt: bool,
 }
 
 /// How a partition's records get into a restore point.
@@ -120,7 +120,7 @@ fn explain(tiering: &Tiering, led: Led, error: &Error) -> String {
 }
 
 impl Points {
-    /// The topic that an error of [`Self::survey`] or [`Self::save`] names. Their released RPCs carry
+    /// The topic that an error of [`Self::poll_offsets`] or [`Self::save`] names. Their released RPCs carry
     /// only the text.
     pub fn topic_at_fault(error: &str) -> Option<&str> {
         let (topic, index) = error.split_once(": ")?.0.rsplit_once('-')?;
@@ -146,7 +146,9 @@ impl Points {
 
     /// Forgets an abandoned point, and former leaderships.
     pub(super) fn maintain(&self, image: &Image, node: NodeId) {
-        self.end_if(|current| current.asked.elapsed() > Duration::from_millis(POINT_ABANDONED_MS));
+        self.end_if(|current| {
+            current.requested_at.elapsed() > Duration::from_millis(POINT_ABANDONED_MS)
+        });
         self.snapshots.lock().retain(|led, _| {
             let topic = image.topic_by_id(led.topic).filter(|it| image.has_snapshots(it));
             topic
@@ -160,26 +162,26 @@ impl Points {
     }
 
     /// Makes the next point take a new snapshot.
-    pub(super) fn note_damage(&self, led: Led) {
-        self.snapshots.lock().entry(led).and_modify(|it| it.is_damaged = true);
+    pub(super) fn note_corruption(&self, led: Led) {
+        self.snapshots.lock().entry(led).and_modify(|it| it.is_corrupt = true);
     }
 
     /// What is known of a snapshot, unless it is due for a check.
     fn checked(&self, led: Led, interval_ms: u64) -> Option<Known> {
         let known = self.snapshots.lock().get(&led).copied();
         known.filter(|it| {
-            !it.is_damaged && it.checked.elapsed() < Duration::from_millis(interval_ms)
+            !it.is_corrupt && it.checked.elapsed() < Duration::from_millis(interval_ms)
         })
     }
 
     /// The offsets now. With the id of a point, they stay available for [`Self::save`]. May wait for
     /// the disk.
-    pub fn survey(
+    pub fn poll_offsets(
         &self,
         tiering: &Tiering,
         point: Option<u64>,
         all: &[Led],
-    ) -> Result<Vec<Surveyed>, String> {
+    ) -> Result<Vec<PolledOffsets>, String> {
         let image = tiering.metadata.image();
         let (interval_ms, mut holds) =
             (tiering.settings(&image).sweep_interval_ms, BTreeMap::new());
@@ -196,7 +198,11 @@ impl Points {
                     Way::Tier => pointer.is_some_and(|it| it.end >= cut.end),
                     Way::Delayed => true,
                 };
-            Ok(Surveyed { cut, is_saved, wants_check: way == Way::Snapshot && known.is_none() })
+            Ok(PolledOffsets {
+                cut,
+                is_saved,
+                wants_check: way == Way::Snapshot && known.is_none(),
+            })
         };
         let found = all
             .iter()
@@ -204,7 +210,7 @@ impl Points {
             .collect::<Result<_, _>>()?;
         if let Some(id) = point {
             let mut current = self.current.lock();
-            *current = Some(Current { id, asked: Instant::now(), holds: Some(holds) });
+            *current = Some(Current { id, requested_at: Instant::now(), holds: Some(holds) });
             self.jobs.retain(Some(id));
         }
         Ok(found)
@@ -234,7 +240,7 @@ impl Points {
             let mut current = self.current.lock();
             let current =
                 current.as_mut().filter(|it| it.id == point).ok_or("a leader has given it up")?;
-            current.asked = Instant::now();
+            current.requested_at = Instant::now();
             if let Some(mut holds) = current.holds.take() {
                 let _inside = runtime.enter();
                 let saver = Arc::new(PointSaver::new(Arc::clone(tiering)));
@@ -341,12 +347,12 @@ async fn copy(
                 target.home.cluster,
                 previous.filter(|_| !follows_loss),
             );
-            let is_damaged = points.snapshots.lock().get(&led).is_some_and(|it| it.is_damaged);
+            let is_corrupt = points.snapshots.lock().get(&led).is_some_and(|it| it.is_corrupt);
             let known = points.checked(led, sweep_ms).filter(|it| it.saved.snapshot == previous);
             let taken = snapshot::take(
                 &target,
                 cut.start..cut.end,
-                previous.filter(|_| !is_damaged),
+                previous.filter(|_| !is_corrupt),
                 known.is_none(),
             )
             .await?;
@@ -357,7 +363,7 @@ async fn copy(
                 Saved { cut, snapshot, follows_loss },
                 known.map_or_else(Instant::now, |it| it.checked),
             );
-            points.snapshots.lock().insert(led, Known { saved, checked, is_damaged: false });
+            points.snapshots.lock().insert(led, Known { saved, checked, is_corrupt: false });
             Ok((Copied { saved, has_gaps: taken.is_some_and(|it| it.has_gaps) }, None))
         }
         Way::Tier => {

@@ -224,7 +224,7 @@ impl Tiering {
                 if let Some(left) = tried.replace(prefix) {
                     self.concede(store, left).await;
                 }
-                self.rivals.forget();
+                self.competitors.forget();
             }
             let proven = async {
                 self.find_marker(store).await?;

@@ -24,9 +24,9 @@ impl Tiering {
         let (current, decided) = current.zip(decided).ok_or(Error::Superseded)?;
 
         let mut manifest = store.page(&home, index, &Entry::root(&current)).await?;
-        while let Some(place) = manifest.truncate(end) {
-            let page = store.page(&home, index, &manifest.entries()[place]).await?;
-            manifest.unfold(place, &page);
+        while let Some(page_index) = manifest.truncate(end) {
+            let page = store.page(&home, index, &manifest.entries()[page_index]).await?;
+            manifest.unfold(page_index, &page);
         }
         self.fence.permit(self, home.cluster, Intent::Write(Some(id))).await?;
         if self.settings(&image).grace_ms > 0

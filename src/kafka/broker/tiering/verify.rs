@@ -45,7 +45,7 @@ pub async fn verify(
         {
             return Err(purlin_remote::Error::Missing(directory).into());
         }
-        lost = damaged(objects, &blocks(objects, &current).await?, check, pacer).await?;
+        lost = find_corruption(objects, &blocks(objects, &current).await?, check, pacer).await?;
         if !lost.is_empty() {
             // Expiry may have deleted them meanwhile.
             let needed = blocks(objects, &current).await?;
@@ -68,7 +68,7 @@ pub async fn verify(
         Err(error) if error.is_loss() => error.to_string(),
         Err(error) => return Some((TierStatus::Incomplete, Some(error.to_string()))),
     };
-    tiering.points.note_damage(led);
+    tiering.points.note_corruption(led);
     tiering.leaders.lock().get(&(topic, index)).filter(|_| is_tiered).inspect(|it| it.repair(lost));
     Some((TierStatus::Damaged, Some(cause)))
 }
@@ -91,7 +91,7 @@ async fn blocks(
     Err(Error::Superseded)
 }
 
-async fn damaged(
+async fn find_corruption(
     objects: Objects<'_>,
     blocks: &[Entry],
     check: TierCheck,

@@ -4,7 +4,7 @@ use super::{Admin, check, left_out};
 use crate::Error;
 use crate::cluster::Purpose;
 use crate::group::coordinator::Coordinator;
-use crate::group::offsets::{self, Committed, Place};
+use crate::group::offsets::{self, Committed, TopicIdPartition};
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::consumer_group_describe::{
@@ -85,8 +85,8 @@ impl Admin {
         loop {
             self.cluster.refresh(Some(&[])).await?;
             let nodes: Vec<NodeId> = self.cluster.snapshot().brokers.keys().copied().collect();
-            let asked = nodes.iter().map(|node| self.groups_of(*node));
-            match futures::future::try_join_all(asked).await {
+            let requests = nodes.iter().map(|node| self.groups_of(*node));
+            match futures::future::try_join_all(requests).await {
                 Ok(lists) => {
                     let listed = lists.into_iter().flatten();
                     // A group that moves while it is asked for is told by two brokers.
@@ -103,14 +103,14 @@ impl Admin {
     #[doc(hidden)]
     pub async fn groups_of(&self, node: NodeId) -> Result<Vec<GroupListing>, Error> {
         let connection = self.cluster.connection(node, Purpose::Control).await?;
-        let answer = connection.call(&ListGroupsRequest::default()).await?;
-        check(format!("listing the groups of broker {node}"), answer.error_code, None)?;
-        let told = |text: &Str| (!text.is_empty()).then(|| text.to_string());
-        let listing = answer.groups.iter().map(|group| GroupListing {
+        let response = connection.call(&ListGroupsRequest::default()).await?;
+        check(format!("listing the groups of broker {node}"), response.error_code, None)?;
+        let reported = |text: &Str| (!text.is_empty()).then(|| text.to_string());
+        let listing = response.groups.iter().map(|group| GroupListing {
             group: group.group_id.to_string(),
-            kind: told(&group.group_type),
+            kind: reported(&group.group_type),
             protocol: group.protocol_type.to_string(),
-            state: told(&group.group_state),
+            state: reported(&group.group_state),
             coordinator: node,
         });
         Ok(listing.collect())
@@ -153,13 +153,13 @@ impl Admin {
             group_ids: vec![coordinator.group.clone()],
             ..ConsumerGroupDescribeRequest::default()
         };
-        let answer = coordinator
-            .call("the description", &request, 0..=i16::MAX, |answer| {
-                answer.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+        let response = coordinator
+            .call("the description", &request, 0..=i16::MAX, |response| {
+                response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
             })
             .await?;
         let what = format!("group '{}'", coordinator.group);
-        let Some(group) = answer.groups.first() else { return Err(left_out(what)) };
+        let Some(group) = response.groups.first() else { return Err(left_out(what)) };
         check(what, group.error_code, group.error_message.as_deref())?;
         Ok(consumer_group(group, coordinator.node().await?))
     }
@@ -169,13 +169,13 @@ impl Admin {
             groups: vec![coordinator.group.clone()],
             ..DescribeGroupsRequest::default()
         };
-        let answer = coordinator
-            .call("the description", &request, 0..=i16::MAX, |answer| {
-                answer.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+        let response = coordinator
+            .call("the description", &request, 0..=i16::MAX, |response| {
+                response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
             })
             .await?;
         let what = format!("group '{}'", coordinator.group);
-        let Some(group) = answer.groups.first() else { return Err(left_out(what)) };
+        let Some(group) = response.groups.first() else { return Err(left_out(what)) };
         check(what.clone(), group.error_code, group.error_message.as_deref())?;
         if *group.group_state == *"Dead" {
             // Up to version 5 that is how a group looks that does not exist.
@@ -194,8 +194,8 @@ impl Admin {
     ) -> Result<BTreeMap<TopicPartition, Committed>, Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
         let found = offsets::fetch(&coordinator, None, None).await?;
-        let known = found.into_iter().filter_map(|(place, committed)| {
-            Some(((place.topic.to_string(), place.partition), committed.ok()??))
+        let known = found.into_iter().filter_map(|(topic_partition, committed)| {
+            Some(((topic_partition.topic.to_string(), topic_partition.partition), committed.ok()??))
         });
         Ok(known.collect_tree())
     }
@@ -211,16 +211,17 @@ impl Admin {
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
-        let place = |((topic, partition), offset): (&TopicPartition, &Offset)| {
+        let topic_partition = |((topic, partition), offset): (&TopicPartition, &Offset)| {
             let topic = Arc::from(topic.as_str());
-            let place = Place { topic, topic_id: TopicId::ZERO, partition: *partition };
-            (place, *offset, LeaderEpoch::NONE)
+            let topic_partition =
+                TopicIdPartition { topic, topic_id: TopicId::ZERO, partition: *partition };
+            (topic_partition, *offset, LeaderEpoch::NONE)
         };
-        let wanted: Vec<_> = offsets.iter().map(place).collect();
-        let patience = Duration::from_millis(self.cluster.options().request_timeout_ms);
+        let wanted: Vec<_> = offsets.iter().map(topic_partition).collect();
+        let timeout = Duration::from_millis(self.cluster.options().request_timeout_ms);
         let attempt = || async {
-            let answers = offsets::commit(&coordinator, None, &wanted, patience).await?;
-            answers.iter().try_for_each(|(Place { topic, partition, .. }, code)| {
+            let responses = offsets::commit(&coordinator, None, &wanted, timeout).await?;
+            responses.iter().try_for_each(|(TopicIdPartition { topic, partition, .. }, code)| {
                 check(format!("committing {topic}-{partition} for group '{group}'"), *code, None)
             })
         };
@@ -237,13 +238,13 @@ impl Admin {
             groups_names: vec![coordinator.group.clone()],
             ..DeleteGroupsRequest::default()
         };
-        let answer = coordinator
-            .call("the deletion", &request, 0..=i16::MAX, |answer| {
-                answer.results.first().map_or(ErrorCode::None, |group| group.error_code)
+        let response = coordinator
+            .call("the deletion", &request, 0..=i16::MAX, |response| {
+                response.results.first().map_or(ErrorCode::None, |group| group.error_code)
             })
             .await?;
         let what = format!("deleting group '{group}'");
-        let Some(result) = answer.results.first() else { return Err(left_out(what)) };
+        let Some(result) = response.results.first() else { return Err(left_out(what)) };
         check(what, result.error_code, None)
     }
 
@@ -273,11 +274,11 @@ impl Admin {
             topics: topics.into_iter().map(topic).collect(),
             ..OffsetDeleteRequest::default()
         };
-        let answer = coordinator
-            .call("deleting offsets", &request, 0..=i16::MAX, |answer| answer.error_code)
+        let response = coordinator
+            .call("deleting offsets", &request, 0..=i16::MAX, |response| response.error_code)
             .await?;
-        check(format!("deleting offsets of group '{group}'"), answer.error_code, None)?;
-        for topic in &answer.topics {
+        check(format!("deleting offsets of group '{group}'"), response.error_code, None)?;
+        for topic in &response.topics {
             for one in &topic.partitions {
                 let partition = one.partition_index;
                 let what =
@@ -381,8 +382,8 @@ mod tests {
         let read = assigned(Bytes::from_static(bytes)).expect("valid");
         assert_eq!(read, [("ab".to_owned(), 3), ("ab".to_owned(), 5)]);
         assert_eq!(assigned(Bytes::new()), Some(vec![]));
-        for cut in 1..bytes.len() - 4 {
-            assert_eq!(assigned(Bytes::copy_from_slice(&bytes[..cut])), None, "{cut}");
+        for length in 1..bytes.len() - 4 {
+            assert_eq!(assigned(Bytes::copy_from_slice(&bytes[..length])), None, "{length}");
         }
         assert_eq!(assigned(Bytes::from_static(b"\0\0\x7f\xff\xff\xff")), None);
     }

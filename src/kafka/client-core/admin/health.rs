@@ -31,7 +31,7 @@ const NAMED_MAX: usize = 5;
 const REPLICAS_ADVISED: usize = 3;
 
 /// How long one node, or the controller, may take over its answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The whole verdict.
 #[derive(Default, Serialize)]
@@ -171,12 +171,13 @@ impl Admin {
         // A principal without Describe on the cluster gets neither, which is no outage.
         if facts.quorum.is_none()
             && facts.reports.is_empty()
-            && let Ok(Err(error)) = tokio::time::timeout(ANSWER_MAX, self.describe_quorum()).await
+            && let Ok(Err(error)) =
+                tokio::time::timeout(RESPONSE_TIMEOUT, self.describe_quorum()).await
             && error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
         {
             return Err(error);
         }
-        Ok(judge(&facts))
+        Ok(evaluate(&facts))
     }
 
     #[doc(hidden)]
@@ -184,14 +185,14 @@ impl Admin {
         // First, because it moves the client from a read-only node to the majority, if there is one.
         let (topics, moves) = self.topics_and_moves().await?;
         let cluster = self.describe_cluster().await?;
-        let asked = cluster.brokers.iter().filter(|one| !is_superseded(one, &cluster.brokers));
-        let reports = self.reports(&asked.cloned().collect::<Vec<_>>()).await;
+        let requested = cluster.brokers.iter().filter(|one| !is_superseded(one, &cluster.brokers));
+        let reports = self.reports(&requested.cloned().collect::<Vec<_>>()).await;
         let ids = cluster.brokers.iter().map(|broker| broker.id);
         let unreachable: BTreeSet<NodeId> =
             ids.filter(|id| !reports.contains_key(id)).collect_tree();
         let reports = reports.into_iter().filter_map(|(id, one)| Some((id, one?))).collect_tree();
         let min_isr = self.min_isr(&topics, &unreachable).await;
-        let quorum = tokio::time::timeout(ANSWER_MAX, self.describe_quorum());
+        let quorum = tokio::time::timeout(RESPONSE_TIMEOUT, self.describe_quorum());
         let (quorum, healing) = tokio::join!(quorum, self.healing());
         let quorum = quorum.ok().and_then(Result::ok);
         Ok(Facts { cluster, topics, moves, unreachable, quorum, min_isr, reports, healing })
@@ -200,7 +201,7 @@ impl Admin {
     /// Empty if no broker tells in time.
     #[doc(hidden)]
     pub async fn healing(&self) -> HealingStatus {
-        let status = tokio::time::timeout(ANSWER_MAX, self.rebalance_status()).await;
+        let status = tokio::time::timeout(RESPONSE_TIMEOUT, self.rebalance_status()).await;
         status.ok().and_then(Result::ok).map(|status| status.healing).unwrap_or_default()
     }
 
@@ -218,7 +219,7 @@ impl Admin {
         let mut found = BTreeMap::new();
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let request = describe_configs(TOPIC_RESOURCE, names, Some(&["min.insync.replicas"]));
-            let Ok(response) = self.cluster.ask_any(&request).await else { break };
+            let Ok(response) = self.cluster.call_any(&request).await else { break };
             found.extend(response.results.iter().filter_map(|result| {
                 let minimum: usize = result.configs.first()?.value.as_ref()?.parse().ok()?;
                 Some((result.resource_name.to_string(), minimum))
@@ -275,7 +276,7 @@ fn access(
     Access::All
 }
 
-pub fn judge(facts: &Facts) -> Health {
+pub fn evaluate(facts: &Facts) -> Health {
     let Facts { cluster, topics, moves, unreachable, quorum, min_isr, reports, healing } = facts;
     let mut findings = Vec::new();
     for (&node, report) in reports {

@@ -42,9 +42,9 @@ impl<'a> PositionReader<'a> {
     pub async fn range(&self, (topic, partition): &TopicPartition) -> Option<(Offset, Offset)> {
         let mut topics = self.topics.lock().await;
         if !topics.contains_key(topic) {
-            let asked =
+            let result =
                 tokio::time::timeout(LEADERS_WAIT_MAX, self.admin.known_offsets(topic)).await;
-            topics.insert(topic.clone(), asked.ok().and_then(Result::ok).unwrap_or_default());
+            topics.insert(topic.clone(), result.ok().and_then(Result::ok).unwrap_or_default());
         }
         topics.get(topic)?.get(partition).copied()
     }
@@ -56,10 +56,10 @@ impl<'a> PositionReader<'a> {
     ) -> Result<BTreeMap<TopicPartition, PartitionPosition>, Error> {
         let coordinator = Coordinator::new(self.admin.cluster.clone(), group);
         let mut found = BTreeMap::new();
-        for (place, committed, detail) in offsets::fetch_details(&coordinator).await? {
-            let range = self.range(&place).await;
+        for (topic_partition, committed, detail) in offsets::fetch_details(&coordinator).await? {
+            let range = self.range(&topic_partition).await;
             let position = GroupPosition::new(committed, range, detail);
-            found.insert(place, PartitionPosition { committed, range, position });
+            found.insert(topic_partition, PartitionPosition { committed, range, position });
         }
         Ok(found)
     }

@@ -129,10 +129,10 @@ impl Admin {
             }],
             ..DescribeQuorumRequest::default()
         };
-        let answer = self.cluster.ask_any(&request).await?;
+        let response = self.cluster.call_any(&request).await?;
         let what = || "the metadata quorum".to_owned();
-        check(what(), answer.error_code, answer.error_message.as_deref())?;
-        let found = answer.topics.first().and_then(|topic| topic.partitions.first());
+        check(what(), response.error_code, response.error_message.as_deref())?;
+        let found = response.topics.first().and_then(|topic| topic.partitions.first());
         let Some(found) = found else { return Err(left_out(what())) };
         check(what(), found.error_code, found.error_message.as_deref())?;
         Ok(QuorumInfo {
@@ -158,10 +158,10 @@ impl Admin {
         node: NodeId,
     ) -> Result<BTreeMap<(String, i32), ReplicaUsage>, Error> {
         let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-        let answer = self.cluster.broker(node).await?.call(&request).await?;
-        check(format!("the data directories of broker {node}"), answer.error_code, None)?;
+        let response = self.cluster.broker(node).await?.call(&request).await?;
+        check(format!("the data directories of broker {node}"), response.error_code, None)?;
         let mut usage: BTreeMap<(String, i32), ReplicaUsage> = BTreeMap::new();
-        for topic in answer.results.iter().flat_map(|directory| &directory.topics) {
+        for topic in response.results.iter().flat_map(|directory| &directory.topics) {
             for partition in &topic.partitions {
                 let key = (topic.name.to_string(), partition.partition_index.0);
                 let entry = usage.entry(key).or_default();
@@ -207,12 +207,12 @@ impl Admin {
                 cursor,
                 ..DescribeTopicPartitionsRequest::default()
             };
-            let answer = self.cluster.ask_any(&request).await?;
-            for one in &answer.topics {
+            let response = self.cluster.call_any(&request).await?;
+            for one in &response.topics {
                 check(format!("topic '{topic}'"), one.error_code, None)?;
                 found.extend(one.partitions.iter().map(partition_state));
             }
-            let Some(next) = answer.next_cursor else { return Ok(found) };
+            let Some(next) = response.next_cursor else { return Ok(found) };
             cursor = Some(next);
         }
         Err(left_out(format!("the end of topic '{topic}'")))
@@ -259,11 +259,11 @@ impl Admin {
         if let Some(tag) = tag {
             request.unknown_tagged_fields.push(tag, bytes::Bytes::new());
         }
-        let answer = self.to_controller(&request, |answer| moved(answer.error_code)).await?;
+        let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
         let what = "moving partitions".to_owned();
-        check(what, answer.error_code, answer.error_message.as_deref())?;
+        check(what, response.error_code, response.error_message.as_deref())?;
         let mut outcomes: BTreeMap<(String, i32), Result<(), Error>> = BTreeMap::new();
-        for topic in &answer.responses {
+        for topic in &response.responses {
             for one in &topic.partitions {
                 let what = format!("moving {}-{}", topic.name, one.partition_index);
                 let outcome = check(what, one.error_code, one.error_message.as_deref());
@@ -291,11 +291,11 @@ impl Admin {
             topics: None,
             ..ListPartitionReassignmentsRequest::default()
         };
-        let answer = self.cluster.ask_any(&request).await?;
+        let response = self.cluster.call_any(&request).await?;
         let what = "the reassignments in progress".to_owned();
-        check(what, answer.error_code, answer.error_message.as_deref())?;
+        check(what, response.error_code, response.error_message.as_deref())?;
         let mut found = BTreeMap::new();
-        for topic in &answer.topics {
+        for topic in &response.topics {
             for one in &topic.partitions {
                 let moving = Moving {
                     adding: one.adding_replicas.clone(),
@@ -326,15 +326,16 @@ impl Admin {
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
     pub async fn unregister(&self, node: NodeId) -> Result<(), Error> {
         let request = UnregisterBrokerRequest { broker_id: node, ..Default::default() };
-        let answer = match self.to_controller(&request, |answer| moved(answer.error_code)).await {
-            // A node that is asked to remove itself may stop before it responds.
-            Err(error) if error.is_outcome_unknown() && self.sees_removal(node).await => {
-                return Ok(());
-            }
-            answer => answer?,
-        };
+        let response =
+            match self.to_controller(&request, |response| moved(response.error_code)).await {
+                // A node that is asked to remove itself may stop before it responds.
+                Err(error) if error.is_outcome_unknown() && self.sees_removal(node).await => {
+                    return Ok(());
+                }
+                response => response?,
+            };
         let what = format!("removing node {node}");
-        check(what, answer.error_code, answer.error_message.as_deref())
+        check(what, response.error_code, response.error_message.as_deref())
     }
 
     async fn sees_removal(&self, node: NodeId) -> bool {

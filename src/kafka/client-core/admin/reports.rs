@@ -22,7 +22,7 @@ impl Admin {
     /// Whether the cluster has Purlin's metadata version, as every release but the first does.
     #[doc(hidden)]
     pub async fn is_purlin(&self) -> Result<bool, Error> {
-        let response = self.cluster.ask_any(&requests::api_versions()).await?;
+        let response = self.cluster.call_any(&requests::api_versions()).await?;
         super::check("the cluster's features".to_owned(), response.error_code, None)?;
         Ok(response.supported_features.iter().any(|it| it.name.as_str() == FEATURE_NAME))
     }
@@ -30,7 +30,7 @@ impl Admin {
     /// The finalised metadata version, as one broker knows it.
     #[doc(hidden)]
     pub async fn metadata_version(&self) -> Result<MetadataVersion, Error> {
-        let response = self.cluster.ask_any(&requests::api_versions()).await?;
+        let response = self.cluster.call_any(&requests::api_versions()).await?;
         super::check("the cluster's features".to_owned(), response.error_code, None)?;
         let found = response.finalized_features.iter().find(|it| it.name.as_str() == FEATURE_NAME);
         Ok(found.map_or(MetadataVersion::INITIAL, |it| MetadataVersion(it.max_version_level)))

@@ -93,7 +93,10 @@ impl Admin {
             lag: (one.lag >= 0 && one.error_code.is_ok()).then_some(one.lag),
         };
         let rows = self.share_partitions(group, false).await?;
-        Ok(rows.into_iter().map(|(place, one)| (place, offset(one))).collect_tree())
+        Ok(rows
+            .into_iter()
+            .map(|(topic_partition, one)| (topic_partition, offset(one)))
+            .collect_tree())
     }
 
     /// A share group's state as the broker describes it, with all finished ranges in `finished`.
@@ -130,11 +133,11 @@ impl Admin {
                     check(what.clone(), one.error_code, one.error_message.as_deref())?;
                 }
                 // Further rows of a partition continue its ranges.
-                let (place, finished) = (
+                let (topic_partition, finished) = (
                     (topic.topic_name.to_string(), one.partition_index.0),
                     std::mem::take(&mut one.finished),
                 );
-                offsets.entry(place).or_insert(one).finished.extend(finished);
+                offsets.entry(topic_partition).or_insert(one).finished.extend(finished);
             }
         }
         Ok(offsets)

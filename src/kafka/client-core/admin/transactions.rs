@@ -3,7 +3,7 @@
 use super::{Admin, check, left_out};
 use crate::Error;
 use crate::group::coordinator::Coordinator;
-use crate::group::offsets::{self, Place};
+use crate::group::offsets::{self, TopicIdPartition};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use purlin_base::protocol::messages::describe_transactions::{
@@ -285,10 +285,11 @@ impl Admin {
             });
         }
         // A transaction that completed between the two questions only looks untracked.
-        let place = |one: &OpenTransaction| (one.topic.clone(), one.partition, one.start_offset);
-        let suspects: BTreeSet<_> = suspects.iter().map(place).collect_tree();
+        let txn_start =
+            |one: &OpenTransaction| (one.topic.clone(), one.partition, one.start_offset);
+        let suspects: BTreeSet<_> = suspects.iter().map(txn_start).collect_tree();
         let mut still_open = self.open_transactions(topic).await?;
-        still_open.retain(|one| suspects.contains(&place(one)));
+        still_open.retain(|one| suspects.contains(&txn_start(one)));
         Ok(still_open)
     }
 
@@ -335,9 +336,10 @@ impl Admin {
         stable: bool,
     ) -> Result<Option<Offset>, Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
-        let places = [Place { topic: Arc::from(topic), topic_id: TopicId::ZERO, partition }];
+        let topic_partitions =
+            [TopicIdPartition { topic: Arc::from(topic), topic_id: TopicId::ZERO, partition }];
         let what = || format!("reading the offset of {topic}-{partition}");
-        match offsets::fetch_as(&coordinator, None, Some(&places), stable).await?.pop() {
+        match offsets::fetch_as(&coordinator, None, Some(&topic_partitions), stable).await?.pop() {
             Some((_, Ok(committed))) => Ok(committed.map(|one| one.offset)),
             Some((_, Err(code))) => Err(Error::refused(what(), code, None)),
             None => Err(left_out(what())),

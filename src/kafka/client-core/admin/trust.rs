@@ -9,9 +9,9 @@ use purlin_security::trust::control::{Request, Response};
 impl Admin {
     /// Any broker responds. `None` if it is Kafka, or an older release.
     #[doc(hidden)]
-    pub async fn trust(&self, what: &str, asked: Request) -> Result<Option<Response>, Error> {
+    pub async fn trust(&self, what: &str, requested: Request) -> Result<Option<Response>, Error> {
         let mut request = UpdateFeaturesRequest { validate_only: true, ..Default::default() };
-        request.unknown_tagged_fields.push(CONTROL_TAG, requests::json(&asked));
+        request.unknown_tagged_fields.push(CONTROL_TAG, requests::json(&requested));
         let response = self.cluster.any_connection().await?.call(&request).await?;
         check(what.to_owned(), response.error_code, response.error_message.as_deref())?;
         let json = response.unknown_tagged_fields.get(CONTROL_TAG);

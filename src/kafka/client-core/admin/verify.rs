@@ -24,7 +24,7 @@ impl Admin {
     #[doc(hidden)]
     pub async fn verify_targets(&self, topic: Option<&str>) -> Result<Vec<Target>, Error> {
         let request = request_for(&Request::List { topic: topic.map(str::to_owned) });
-        match reply_of(SUBJECT, &self.cluster.ask_any(&request).await?)? {
+        match reply_of(SUBJECT, &self.cluster.call_any(&request).await?)? {
             Reply::Partitions(targets) => Ok(targets),
             _ => Err(unexpected(SUBJECT)),
         }
@@ -47,7 +47,7 @@ impl Admin {
         let (mut backoff, mut heard) = (self.cluster.backoff(), Instant::now());
         loop {
             let Some(node) = leader else { return incomplete("it has no leader".to_owned()) };
-            let why = match self.ask_node(SUBJECT, node, &request).await {
+            let why = match self.query_node(SUBJECT, node, &request).await {
                 Ok(Reply::Done(outcome)) => return Ok(outcome),
                 Ok(Reply::Running { bytes }) => {
                     progress(bytes);
@@ -81,13 +81,13 @@ impl Admin {
     ) -> Result<Vec<(String, i32)>, Error> {
         const SUBJECT: &str = "acknowledging a loss";
         let request = request_for(&Request::AcknowledgeLoss { partitions });
-        match self.ask_node(SUBJECT, node, &request).await? {
+        match self.query_node(SUBJECT, node, &request).await? {
             Reply::Acknowledged(cleared) => Ok(cleared),
             _ => Err(unexpected(SUBJECT)),
         }
     }
 
-    async fn ask_node(
+    async fn query_node(
         &self,
         subject: &str,
         node: NodeId,
@@ -97,8 +97,8 @@ impl Admin {
     }
 }
 
-fn request_for(asked: &Request) -> DescribeClusterRequest {
-    requests::command(VERIFY_TAG, asked)
+fn request_for(request: &Request) -> DescribeClusterRequest {
+    requests::command(VERIFY_TAG, request)
 }
 
 fn reply_of(subject: &str, response: &DescribeClusterResponse) -> Result<Reply, Error> {

@@ -125,8 +125,8 @@ impl Bulk {
         let mut all = BTreeMap::new();
         for names in names.chunks(RESOURCES_PER_REQUEST) {
             let request = resource.request(names, keys);
-            let ask = async || described(resource, self.cluster.ask_any(&request).await?);
-            let found = self.retrying(Some(&[]), ask).await?;
+            let query = async || described(resource, self.cluster.call_any(&request).await?);
+            let found = self.retrying(Some(&[]), query).await?;
             all.extend(found.into_iter().map(|(name, configs)| (name, reduce(configs))));
         }
         Ok(all)
@@ -157,7 +157,7 @@ impl Bulk {
         if connection.version_of::<ListConfigResourcesRequest>(i16::MAX) < Some(1) {
             return Ok(Vec::new());
         }
-        let response = self.cluster.ask_any(&request).await?;
+        let response = self.cluster.call_any(&request).await?;
         check(response.error_code, None, || "listing config resources".to_owned())?;
         Ok(response.config_resources.iter().map(|row| row.resource_name.to_string()).collect())
     }
@@ -168,8 +168,8 @@ impl Bulk {
             let resources = changes.iter().map(Change::on_wire).collect();
             let request =
                 IncrementalAlterConfigsRequest { resources, validate_only, ..Default::default() };
-            let ask = async || {
-                let responses = self.cluster.ask_any(&request).await?.responses;
+            let query = async || {
+                let responses = self.cluster.call_any(&request).await?.responses;
                 if responses.len() != changes.len() {
                     return Err(omitted("setting configs".to_owned()));
                 }
@@ -180,7 +180,7 @@ impl Bulk {
                     check(row.error_code, row.error_message.as_deref(), what)
                 })
             };
-            self.retrying(Some(&[]), ask).await?;
+            self.retrying(Some(&[]), query).await?;
         }
         Ok(())
     }

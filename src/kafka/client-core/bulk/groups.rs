@@ -92,7 +92,7 @@ impl Bulk {
     /// Every group.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
         let list = async |_| self.admin.list_groups().await;
-        self.retrying(Some(&[]), async || self.ask_coordinators(OFFSETS_TOPIC, &list).await).await
+        self.retrying(Some(&[]), async || self.query_coordinators(OFFSETS_TOPIC, &list).await).await
     }
 
     /// The committed offsets of the consumer groups among `listed`, by name.
@@ -132,8 +132,8 @@ impl Bulk {
         };
         let parts =
             by_node.iter().flat_map(|(node, names)| names.chunks(size).map(|it| (*node, it)));
-        let asked = stream::iter(parts).map(|(node, names)| batch(node, names));
-        let responses: Vec<_> = asked.buffer_unordered(in_flight).collect().await;
+        let requests = stream::iter(parts).map(|(node, names)| batch(node, names));
+        let responses: Vec<_> = requests.buffer_unordered(in_flight).collect().await;
         let mut all: Outcomes<T> = responses.into_iter().flatten().flatten().collect_tree();
         let is_final = |error: &Error| error.code() == Some(ErrorCode::GroupAuthorizationFailed);
         all.retain(|_, outcome| outcome.as_ref().err().is_none_or(is_final));

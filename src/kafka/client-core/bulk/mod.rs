@@ -136,7 +136,7 @@ impl Bulk {
         let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
         let transactional_ids = vec![name.as_str().into()];
         let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
-        let states = self.cluster.ask_any(&request).await.map(|it| it.transaction_states);
+        let states = self.cluster.call_any(&request).await.map(|it| it.transaction_states);
         let topic = self.admin.describe_configs(&admin::Resource::Topic(name), false).await;
         let mut codes = states.iter().flatten().map(|state| state.error_code);
         codes.any(|code| code == ErrorCode::TransactionalIdAuthorizationFailed)
@@ -156,12 +156,12 @@ impl Bulk {
         self.cluster.unless_gone(&connection, Vec::new, connection.call(request)).await
     }
 
-    /// Runs `ask` with the leaders of a coordinators' topic. Each lists only what it coordinates,
+    /// Runs `query` with the leaders of a coordinators' topic. Each lists only what it coordinates,
     /// so this fails unless every partition kept its leader throughout.
-    pub async fn ask_coordinators<T>(
+    pub async fn query_coordinators<T>(
         &self,
         topic: &str,
-        ask: impl AsyncFnOnce(Vec<NodeId>) -> Result<T, Error>,
+        query: impl AsyncFnOnce(Vec<NodeId>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         self.cluster.refresh(Some(&[topic])).await?;
         let count = self.cluster.topic(topic).map_or(0, |topic| topic.partitions.len());
@@ -169,7 +169,7 @@ impl Bulk {
         let leaders = partitions().map(|(_, index)| self.leader(topic, index).map(|it| it.0));
         let leaders: BTreeSet<NodeId> = leaders.collect::<Result<_, _>>()?;
         self.offsets(partitions(), Bound::Start).await?;
-        let result = ask(leaders.into_iter().collect()).await?;
+        let result = query(leaders.into_iter().collect()).await?;
         self.offsets(partitions(), Bound::Start).await?;
         Ok(result)
     }
@@ -181,7 +181,10 @@ impl Bulk {
         bound: Bound,
     ) -> Result<Offsets, Error> {
         let rows = self.offset_rows(partitions, bound).await?;
-        Ok(rows.into_iter().map(|(place, row)| (place, row.offset)).collect_tree())
+        Ok(rows
+            .into_iter()
+            .map(|(topic_partition, row)| (topic_partition, row.offset))
+            .collect_tree())
     }
 
     /// As [`Self::offsets`], with retries.

@@ -122,9 +122,11 @@ impl Bulk {
 
     /// Replaces the group's progress in one partition, whose ranges alone can fill a request.
     pub async fn restore_share(&self, group: &str, saved: &SharePartition) -> Result<(), Error> {
-        let place = (saved.topic.as_str(), saved.partition);
+        let topic_partition = (saved.topic.as_str(), saved.partition);
         let alter = async || {
-            self.admin.set_share_progress(group, place, saved.start, &saved.finished, false).await
+            self.admin
+                .set_share_progress(group, topic_partition, saved.start, &saved.finished, false)
+                .await
         };
         self.retrying(Some(&[]), alter).await
     }

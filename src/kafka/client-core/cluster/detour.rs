@@ -91,9 +91,9 @@ pub(super) async fn open_own(
     let connection = Connection::open(address, options, &cluster.security).await?;
     let expected = {
         let state = cluster.lock();
-        let is_doubtful =
+        let is_uncertain =
             state.snapshot.brokers.len() == 1 && !cluster.options.bootstrap.contains(address);
-        state.snapshot.cluster_id.clone().filter(|_| is_doubtful)
+        state.snapshot.cluster_id.clone().filter(|_| is_uncertain)
     };
     let Some(expected) = expected else { return Ok(connection) };
     let (request, waited_ms) = (

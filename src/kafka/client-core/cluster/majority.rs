@@ -61,7 +61,7 @@ impl Cluster {
         }
         // Never empty: `connect` refuses an empty bootstrap list.
         let attempts =
-            addresses.iter().map(|address| Box::pin(self.ask_if_current(address, request)));
+            addresses.iter().map(|address| Box::pin(self.query_if_current(address, request)));
         match timeout(Duration::from_millis(CLIENT_SEARCH_MS), select_ok(attempts)).await {
             Ok(Ok(((connection, current), _))) if current.cluster_id == response.cluster_id => {
                 self.lock().any = Some(connection);
@@ -74,7 +74,7 @@ impl Cluster {
         }
     }
 
-    async fn ask_if_current(
+    async fn query_if_current(
         &self,
         address: &Address,
         request: &MetadataRequest,

@@ -102,14 +102,15 @@ impl Snapshot {
         brokers.find(|(_, broker)| broker.address == *address).map(|(node, _)| *node)
     }
 
-    /// Takes an answer in. `asked` are the topics of the question; `None` means all.
-    pub(super) fn absorb(&mut self, answer: &MetadataResponse, asked: Option<&[&str]>) {
-        if let Some(id) = &answer.cluster_id {
+    /// Takes an answer in. `requested` are the topics of the question; `None` means all.
+    pub(super) fn absorb(&mut self, response: &MetadataResponse, requested: Option<&[&str]>) {
+        if let Some(id) = &response.cluster_id {
             self.cluster_id = Some(id.to_string());
         }
-        self.controller = (answer.controller_id != NodeId::NONE).then_some(answer.controller_id);
+        self.controller =
+            (response.controller_id != NodeId::NONE).then_some(response.controller_id);
         // An answer without brokers comes from a broker that has only just started.
-        if !answer.brokers.is_empty() {
+        if !response.brokers.is_empty() {
             let broker =
                 |broker: &purlin_base::protocol::messages::metadata::MetadataResponseBroker| {
                     let port = u16::try_from(broker.port).ok()?;
@@ -117,14 +118,14 @@ impl Snapshot {
                     let rack = broker.rack.as_ref().map(ToString::to_string);
                     Some((broker.node_id, BrokerInfo { address, rack }))
                 };
-            let brokers = answer.brokers.iter().filter_map(broker);
+            let brokers = response.brokers.iter().filter_map(broker);
             self.brokers = brokers.take(limits::CLIENT_BROKERS_MAX).collect_tree();
         }
         // Outdated metadata is no evidence that a topic was deleted or replaced.
-        let is_outdated = lacks_quorum(answer);
-        let asked = if is_outdated { Some(&[][..]) } else { asked };
+        let is_outdated = lacks_quorum(response);
+        let requested = if is_outdated { Some(&[][..]) } else { requested };
         let mut before = std::mem::take(&mut self.topics);
-        for topic in &answer.topics {
+        for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
             let known = before.remove(name.as_str());
             // A topic without a leader everywhere is still a topic; one that is in trouble for a
@@ -141,10 +142,10 @@ impl Snapshot {
                 self.topics.insert(name.to_string(), info);
             }
         }
-        if asked.is_some() {
+        if requested.is_some() {
             // Topics that were not asked for stay as they were.
             for (name, info) in before {
-                if !asked.is_some_and(|asked| asked.contains(&name.as_str())) {
+                if !requested.is_some_and(|requested| requested.contains(&name.as_str())) {
                     self.topics.insert(name, info);
                 }
             }
@@ -163,8 +164,8 @@ impl Snapshot {
         address: Option<Address>,
     ) -> bool {
         let Some(info) = self.topics.get_mut(topic) else { return false };
-        let place = usize::try_from(partition).unwrap_or(usize::MAX);
-        let Some(old) = info.partitions.get(place) else { return false };
+        let index = usize::try_from(partition).unwrap_or(usize::MAX);
+        let Some(old) = info.partitions.get(index) else { return false };
         if old.leader_epoch == epoch && old.leader == Some(leader) {
             // Another batch of the same time has brought it.
             return self.brokers.contains_key(&leader);
@@ -182,7 +183,7 @@ impl Snapshot {
             (_, false) => return false,
         }
         let mut changed = TopicInfo::clone(info);
-        if let Some(partition) = changed.partitions.get_mut(place) {
+        if let Some(partition) = changed.partitions.get_mut(index) {
             (partition.leader, partition.leader_epoch) = (Some(leader), epoch);
             partition.offline.retain(|node| *node != leader);
         }
@@ -200,11 +201,11 @@ fn topic_info(topic: &MetadataResponseTopic, known: Option<&TopicInfo>) -> Topic
     let usable = sorted
         .iter()
         .enumerate()
-        .take_while(|(place, partition)| partition.partition_index.0 as usize == *place)
-        .map(|(place, partition)| {
+        .take_while(|(index, partition)| partition.partition_index.0 as usize == *index)
+        .map(|(index, partition)| {
             let fresh = partition_info(partition);
             // A broker that lags may name a leader that was replaced: the newer epoch stays.
-            match known.and_then(|known| known.partitions.get(place)) {
+            match known.and_then(|known| known.partitions.get(index)) {
                 Some(old) if old.leader_epoch > fresh.leader_epoch && old.leader.is_some() => {
                     let PartitionInfo { leader, leader_epoch, offline, .. } = old.clone();
                     PartitionInfo { leader, leader_epoch, offline, ..fresh }
@@ -233,7 +234,7 @@ mod tests {
     use purlin_base::protocol::messages::metadata::MetadataResponseBroker;
     use purlin_base::types::PartitionIndex;
 
-    fn answer(leader: i32, epoch: i32, error_code: ErrorCode) -> MetadataResponse {
+    fn response(leader: i32, epoch: i32, error_code: ErrorCode) -> MetadataResponse {
         MetadataResponse {
             brokers: vec![MetadataResponseBroker {
                 node_id: NodeId(leader),
@@ -265,7 +266,7 @@ mod tests {
     #[test]
     fn a_hint_counts_when_it_is_newer_and_says_where_to_go() {
         let mut snapshot = Snapshot::default();
-        snapshot.absorb(&answer(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
         let hint = |epoch| (NodeId(9), LeaderEpoch(epoch));
         let there = || Some(Address::new("h", 1));
         assert!(!snapshot.learn_leader("t", 0, hint(5), there()), "as old as what is known");
@@ -275,24 +276,24 @@ mod tests {
         assert!(snapshot.learn_leader("t", 0, hint(6), there()));
         assert!(snapshot.learn_leader("t", 0, hint(6), there()), "known already");
         assert_eq!(leader(&snapshot), Some(9));
-        snapshot.absorb(&answer(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
         assert_eq!(leader(&snapshot), Some(9), "a broker that lags does not take it back");
     }
 
     #[test]
     fn trap_2_epoch_an_older_leader_epoch_does_not_bring_an_old_leader_back() {
         let mut snapshot = Snapshot::default();
-        snapshot.absorb(&answer(1, 5, ErrorCode::None), Some(&["t"]));
-        snapshot.absorb(&answer(2, 4, ErrorCode::None), Some(&["t"]));
+        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.absorb(&response(2, 4, ErrorCode::None), Some(&["t"]));
         assert_eq!(leader(&snapshot), Some(1));
-        snapshot.absorb(&answer(3, 6, ErrorCode::None), Some(&["t"]));
+        snapshot.absorb(&response(3, 6, ErrorCode::None), Some(&["t"]));
         assert_eq!(leader(&snapshot), Some(3));
     }
 
     #[test]
     fn trap_2_brokers_an_empty_broker_list_does_not_empty_the_clients() {
         let mut snapshot = Snapshot::default();
-        snapshot.absorb(&answer(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
         snapshot.absorb(&MetadataResponse::default(), Some(&[]));
         assert_eq!(snapshot.brokers.len(), 1);
         assert_eq!(leader(&snapshot), Some(1), "topics that were not asked for stay");
@@ -301,14 +302,14 @@ mod tests {
     #[test]
     fn a_topic_that_is_gone_is_forgotten_and_one_in_trouble_is_not() {
         let mut snapshot = Snapshot::default();
-        snapshot.absorb(&answer(1, 5, ErrorCode::None), Some(&["t"]));
-        snapshot.absorb(&answer(1, 5, ErrorCode::LeaderNotAvailable), Some(&["t"]));
+        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.absorb(&response(1, 5, ErrorCode::LeaderNotAvailable), Some(&["t"]));
         assert_eq!(leader(&snapshot), Some(1));
-        snapshot.absorb(&answer(1, 5, ErrorCode::UnknownTopicOrPartition), Some(&["t"]));
+        snapshot.absorb(&response(1, 5, ErrorCode::UnknownTopicOrPartition), Some(&["t"]));
         assert_eq!(leader(&snapshot), None);
-        snapshot.absorb(&answer(1, 5, ErrorCode::None), Some(&["t"]));
+        snapshot.absorb(&response(1, 5, ErrorCode::None), Some(&["t"]));
         snapshot
-            .absorb(&MetadataResponse { topics: vec![], ..answer(1, 5, ErrorCode::None) }, None);
+            .absorb(&MetadataResponse { topics: vec![], ..response(1, 5, ErrorCode::None) }, None);
         assert_eq!(leader(&snapshot), None);
     }
 }

@@ -238,8 +238,8 @@ impl Cluster {
         let attempts = if create { 50 } else { 3 };
         let mut backoff = self.backoff();
         for _ in 0..attempts {
-            let answer = self.request_metadata(Some(&[name]), create).await?;
-            let topic = answer.topics.iter().find(|topic| topic.name.as_deref() == Some(name));
+            let response = self.request_metadata(Some(&[name]), create).await?;
+            let topic = response.topics.iter().find(|topic| topic.name.as_deref() == Some(name));
             match topic.map(|topic| topic.error_code) {
                 Some(ErrorCode::None) => {
                     if let Some(topic) = self.topic(name)
@@ -270,12 +270,12 @@ impl Cluster {
     ) -> Result<MetadataResponse, Error> {
         let mut request = requests::metadata(topics, create);
         request.unknown_tagged_fields.push(NO_QUORUM_TAG, bytes::Bytes::new());
-        let answer = self.ask_any(&request).await?;
-        let answer = self.prefer_majority(&request, answer).await;
+        let response = self.call_any(&request).await?;
+        let response = self.prefer_majority(&request, response).await;
         let mut state = self.lock();
-        state.snapshot.absorb(&answer, topics);
+        state.snapshot.absorb(&response, topics);
         state.refreshed = Some(Instant::now());
-        Ok(answer)
+        Ok(response)
     }
 
     /// Asks any broker a question that may be repeated, until one answers or time is up.
@@ -283,7 +283,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Unreachable`], and what asking again cannot help.
     #[doc(hidden)]
-    pub async fn ask_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
+    pub async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
         let mut last = None;
         for attempt in 0..3 {
             let connection = self.any_connection().await?;
@@ -297,7 +297,7 @@ impl Cluster {
                     self.avoid(connection.address());
                     last = Some(error);
                 }
-                answer => return answer,
+                response => return response,
             }
         }
         Err(last.unwrap_or(Error::Closed))

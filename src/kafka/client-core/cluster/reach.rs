@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// Milliseconds without an answer after which the client asks other brokers whether the cluster still
 /// counts on the one that it waits for. It then asks again, more often at first.
-pub(crate) const CLIENT_DOUBT_MS: u64 = 1_000;
+pub(crate) const CLIENT_SUSPICION_MS: u64 = 1_000;
 
 /// How long an address is tried alone before the next is tried beside it. A stalled broker accepts
 /// connections and never responds, and must not use up the whole timeout.
@@ -99,11 +99,11 @@ impl Cluster {
         &self,
         connection: &Connection,
         topics: impl Fn() -> Vec<&'a str>,
-        answer: impl Future<Output = Result<T, Error>>,
+        response: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         tokio::select! {
             biased;
-            answer = answer => answer,
+            response = response => response,
             () = self.until_gone(connection, topics) => {
                 Err(connection.give_up("it is unresponsive, and the cluster has replaced it"))
             }
@@ -116,11 +116,11 @@ impl Cluster {
             // Reached by another name than it advertises: nobody can say that it is gone.
             return std::future::pending().await;
         }
-        let doubt = Duration::from_millis(CLIENT_DOUBT_MS);
+        let suspect_after = Duration::from_millis(CLIENT_SUSPICION_MS);
         // Fencing usually comes just after the first check.
-        let mut pauses = [doubt].into_iter().chain([doubt / 8; QUICK_CHECKS]);
+        let mut pauses = [suspect_after].into_iter().chain([suspect_after / 8; QUICK_CHECKS]);
         loop {
-            tokio::time::sleep(pauses.next().unwrap_or(doubt)).await;
+            tokio::time::sleep(pauses.next().unwrap_or(suspect_after)).await;
             if self.is_gone(connection.address(), topics()).await {
                 return;
             }
@@ -195,7 +195,7 @@ impl Cluster {
         let silent = self.lock().silent.clone();
         // Rotated, so that two brokers of a minority cannot pass a client back and forth.
         let after = all.iter().position(|address| Some(address) == silent.as_ref());
-        all.rotate_left(after.map_or(0, |place| place + 1));
+        all.rotate_left(after.map_or(0, |index| index + 1));
         all
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The writer task does both, so that no other request comes between the messages of a login.
 
-use super::{Error, Shared, decode_answer, words};
+use super::{Error, Shared, parse_response, words};
 use bytes::Bytes;
 use purlin_base::limits::login::LOGIN_REQUESTS_MAX;
 use purlin_base::protocol::header::encode_request;
@@ -128,6 +128,6 @@ impl Session {
         let (response, reader) =
             self.responses.recv().await.ok_or_else(|| shared.disconnected())?;
         self.reader = Some(reader);
-        decode_answer::<R>(&shared.address, response, version)
+        parse_response::<R>(&shared.address, response, version)
     }
 }

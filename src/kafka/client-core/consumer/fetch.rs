@@ -1,7 +1,7 @@
 //! One fetch, and the batches of its answer.
 
 use super::partition::Position;
-use super::{Asked, Batch, ConsumerOptions, Isolation};
+use super::{Batch, ConsumerOptions, Isolation, PartitionRequest};
 use crate::cluster::{Cluster, Purpose};
 use crate::requests::{self, FETCH_BY_NAME};
 use crate::{Error, limits};
@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) struct Answer {
+pub(super) struct FetchResult {
     pub(super) throttle_ms: u64,
     pub(super) parts: Vec<Part>,
 }
@@ -75,30 +75,34 @@ pub(super) fn is_out_of_range(error: &Error) -> bool {
 pub(super) async fn fetch(
     cluster: &Cluster,
     node: NodeId,
-    asked: &[Asked],
+    requested: &[PartitionRequest],
     options: &ConsumerOptions,
-) -> Result<Answer, Error> {
+) -> Result<FetchResult, Error> {
     let connection = cluster.connection(node, Purpose::Fetch).await?;
-    let by_name = asked.iter().any(|one| one.topic_id.is_zero());
+    let by_name = requested.iter().any(|one| one.topic_id.is_zero());
     let version_max = if by_name { FETCH_BY_NAME } else { i16::MAX };
-    let request = request(cluster, asked, options);
+    let request = request(cluster, requested, options);
     let slack = cluster.options().request_timeout_ms;
     let timeout = Duration::from_millis(options.fetch_wait_ms_max.saturating_add(slack));
-    let answer = connection.call_within(&request, timeout, version_max);
-    let topics = || asked.iter().map(|one| &*one.topic).collect();
-    let answer = cluster.unless_gone(&connection, topics, answer).await?;
-    if answer.error_code != ErrorCode::None {
+    let response = connection.call_within(&request, timeout, version_max);
+    let topics = || requested.iter().map(|one| &*one.topic).collect();
+    let response = cluster.unless_gone(&connection, topics, response).await?;
+    if response.error_code != ErrorCode::None {
         return Err(Error::refused(
             format!("fetching from broker {node}"),
-            answer.error_code,
+            response.error_code,
             None,
         ));
     }
-    Ok(parts(asked, answer, options))
+    Ok(parts(requested, response, options))
 }
 
-fn request(cluster: &Cluster, asked: &[Asked], options: &ConsumerOptions) -> FetchRequest {
-    let rows = asked.iter().map(|one| {
+fn request(
+    cluster: &Cluster,
+    requested: &[PartitionRequest],
+    options: &ConsumerOptions,
+) -> FetchRequest {
+    let rows = requested.iter().map(|one| {
         let epoch = cluster.leader(&one.topic, one.partition).map(|(_, epoch)| epoch);
         // Such a jump is a cut-over or a forced recovery, which may have replaced records (KIP-320).
         let has_jumped =
@@ -116,19 +120,23 @@ fn request(cluster: &Cluster, asked: &[Asked], options: &ConsumerOptions) -> Fet
     request
 }
 
-fn parts(asked: &[Asked], answer: FetchResponse, options: &ConsumerOptions) -> Answer {
+fn parts(
+    requested: &[PartitionRequest],
+    response: FetchResponse,
+    options: &ConsumerOptions,
+) -> FetchResult {
     // Later versions have ids in the place of names.
-    let by_id = answer.responses.iter().any(|topic| topic.topic.is_empty());
-    let asked: HashMap<_, _> = asked
+    let by_id = response.responses.iter().any(|topic| topic.topic.is_empty());
+    let requested: HashMap<_, _> = requested
         .iter()
         .map(|one| ((topic_key(by_id, &one.topic, one.topic_id), one.partition), one))
         .collect();
     let mut parts = Vec::new();
-    for topic in answer.responses {
+    for topic in response.responses {
         let key = topic_key(by_id, &topic.topic, topic.topic_id);
         for data in topic.partitions {
             // What was not asked for is not read.
-            if let Some(one) = asked.get(&(key, data.partition_index.0)) {
+            if let Some(one) = requested.get(&(key, data.partition_index.0)) {
                 parts.push(Part {
                     topic: one.topic.clone(),
                     partition: one.partition,
@@ -138,8 +146,8 @@ fn parts(asked: &[Asked], answer: FetchResponse, options: &ConsumerOptions) -> A
             }
         }
     }
-    let throttle_ms = u64::try_from(answer.throttle_time_ms).unwrap_or(0);
-    Answer { throttle_ms, parts }
+    let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
+    FetchResult { throttle_ms, parts }
 }
 
 /// What tells the topics of an answer apart.
@@ -148,7 +156,7 @@ fn topic_key(by_id: bool, name: &str, id: TopicId) -> (&str, TopicId) {
 }
 
 pub(super) fn fetched(
-    one: &Asked,
+    one: &PartitionRequest,
     data: PartitionData,
     isolation: Isolation,
 ) -> Result<Fetched, Error> {
@@ -168,7 +176,7 @@ pub(super) fn fetched(
     // Where to go on is in the headers; the records are unpacked when they are wanted.
     let (mut next_offset, mut last_epoch) = (None, LeaderEpoch::NONE);
     let mut iter = BatchIter::new(&records);
-    let mut cut = false;
+    let mut is_truncated = false;
     for batch in &mut iter {
         match batch {
             Ok((header, _)) => {
@@ -176,7 +184,7 @@ pub(super) fn fetched(
                     (Some(header.next_offset().max(one.offset)), header.leader_epoch)
             }
             // Brokers may cut the last batch short.
-            Err(BatchError::Truncated { .. }) if next_offset.is_some() => cut = true,
+            Err(BatchError::Truncated { .. }) if next_offset.is_some() => is_truncated = true,
             Err(cause) => {
                 // With batches before it, the error comes when they have been read.
                 if next_offset.is_none() {
@@ -186,7 +194,7 @@ pub(super) fn fetched(
         }
     }
     let whole = iter.position();
-    let rest = if cut { records.slice(..whole) } else { records };
+    let rest = if is_truncated { records.slice(..whole) } else { records };
     Ok(Fetched {
         topic: one.topic.clone(),
         partition: one.partition,
@@ -202,7 +210,7 @@ pub(super) fn fetched(
     })
 }
 
-fn corrupt(one: &Asked, cause: BatchError) -> Error {
+fn corrupt(one: &PartitionRequest, cause: BatchError) -> Error {
     Error::Corrupt {
         topic: one.topic.to_string(),
         partition: one.partition,

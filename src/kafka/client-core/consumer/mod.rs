@@ -236,13 +236,17 @@ impl std::fmt::Debug for Consumer {
 }
 
 enum Event {
-    Fetched { node: NodeId, asked: Vec<Asked>, answer: Result<fetch::Answer, Error> },
+    Fetched {
+        node: NodeId,
+        requested: Vec<PartitionRequest>,
+        response: Result<fetch::FetchResult, Error>,
+    },
     Refreshed(Result<(), Error>),
 }
 
 /// What a fetch asked of one partition.
 #[derive(Debug, Clone)]
-pub(super) struct Asked {
+pub(super) struct PartitionRequest {
     topic: Arc<str>,
     topic_id: TopicId,
     partition: i32,
@@ -466,7 +470,7 @@ impl Consumer {
         if self.ready_bytes >= CLIENT_FETCHED_BYTES_MAX || now < self.not_before {
             return Ok(());
         }
-        let mut by_leader: BTreeMap<NodeId, Vec<Asked>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<NodeId, Vec<PartitionRequest>> = BTreeMap::new();
         // Brokers fill an answer in the order of the request, so who was served last goes to its end (KIP-74).
         let mut positions: Vec<_> = self.positions.iter_mut().collect();
         positions.retain(|(_, position)| !position.is_fetched() && !position.fetching);
@@ -492,7 +496,7 @@ impl Consumer {
             if self.fetching.contains(&leader) {
                 continue;
             }
-            by_leader.entry(leader).or_default().push(Asked {
+            by_leader.entry(leader).or_default().push(PartitionRequest {
                 topic: topic.clone(),
                 topic_id: info.id,
                 partition: *partition,
@@ -500,8 +504,8 @@ impl Consumer {
                 last_epoch: position.fetched_epoch,
             });
         }
-        for (node, asked) in by_leader {
-            for one in &asked {
+        for (node, requested) in by_leader {
+            for one in &requested {
                 if let Some(at) = self.positions.get_mut(&(one.topic.clone(), one.partition)) {
                     at.fetching = true;
                 }
@@ -509,8 +513,8 @@ impl Consumer {
             self.fetching.insert(node);
             let (cluster, options) = (self.cluster.clone(), self.options.clone());
             self.events.push(Box::pin(async move {
-                let answer = fetch::fetch(&cluster, node, &asked, &options).await;
-                Event::Fetched { node, asked, answer }
+                let response = fetch::fetch(&cluster, node, &requested, &options).await;
+                Event::Fetched { node, requested, response }
             }));
         }
         Ok(())
@@ -523,8 +527,8 @@ impl Consumer {
         let topics: HashSet<Arc<str>> =
             self.positions.keys().map(|(topic, _)| topic.clone()).collect();
         self.events.push(Box::pin(async move {
-            let asked: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
-            Event::Refreshed(cluster.refresh(Some(&asked)).await)
+            let requested: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
+            Event::Refreshed(cluster.refresh(Some(&requested)).await)
         }));
     }
 
@@ -537,16 +541,16 @@ impl Consumer {
                 }
                 Ok(())
             }
-            Event::Fetched { node, asked, answer } => {
+            Event::Fetched { node, requested, response } => {
                 self.fetching.remove(&node);
-                for one in &asked {
+                for one in &requested {
                     if let Some(at) = self.positions.get_mut(&(one.topic.clone(), one.partition)) {
                         at.fetching = false;
                     }
                 }
-                match answer {
-                    Ok(answer) => self.take(&asked, answer)?,
-                    Err(error) => self.bear(Some(&asked), &error)?,
+                match response {
+                    Ok(response) => self.take(&requested, response)?,
+                    Err(error) => self.bear(Some(&requested), &error)?,
                 }
                 // The next fetch goes out before what came is read: it is sent once it is polled, by a
                 // task that may wait for this very thread.
@@ -559,37 +563,41 @@ impl Consumer {
     }
 
     /// Goes on after an error that may pass, while patience lasts.
-    fn bear(&mut self, asked: Option<&[Asked]>, error: &Error) -> Result<(), Error> {
+    fn bear(&mut self, requested: Option<&[PartitionRequest]>, error: &Error) -> Result<(), Error> {
         if !error.is_retriable() && !matches!(error.code(), Some(code) if fetch::may_pass(code)) {
             return Err(error.clone());
         }
-        let asked = asked.unwrap_or_default().iter();
-        self.wait_out(asked.map(|one| (one.topic.clone(), one.partition)), error)
+        let requested = requested.unwrap_or_default().iter();
+        self.wait_out(requested.map(|one| (one.topic.clone(), one.partition)), error)
     }
 
     /// Asks again after a while, and who leads; for each of these partitions while patience lasts.
     fn wait_out(
         &mut self,
-        places: impl IntoIterator<Item = (Arc<str>, i32)>,
+        topic_partitions: impl IntoIterator<Item = (Arc<str>, i32)>,
         error: &Error,
     ) -> Result<(), Error> {
         self.refresh_wanted = true;
         self.not_before = Instant::now() + self.backoff.step();
         let patience_ms = self.options.patience_ms;
-        for place in places {
-            if let Some(at) = self.positions.get_mut(&place) {
+        for topic_partition in topic_partitions {
+            if let Some(at) = self.positions.get_mut(&topic_partition) {
                 at.trouble(error, patience_ms)?;
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, asked: &[Asked], answer: fetch::Answer) -> Result<(), Error> {
-        if answer.throttle_ms > 0 {
-            self.not_before = Instant::now() + Duration::from_millis(answer.throttle_ms);
+    fn take(
+        &mut self,
+        requested: &[PartitionRequest],
+        response: fetch::FetchResult,
+    ) -> Result<(), Error> {
+        if response.throttle_ms > 0 {
+            self.not_before = Instant::now() + Duration::from_millis(response.throttle_ms);
         }
         let mut fine = true;
-        for part in answer.parts {
+        for part in response.parts {
             let key = (part.topic.clone(), part.partition);
             let Some(position) = self.positions.get_mut(&key) else { continue };
             if part.offset != position.fetch_from {
@@ -632,8 +640,8 @@ impl Consumer {
                             key.1
                         );
                     }
-                    let alone: Vec<Asked> =
-                        asked.iter().filter(|one| one.is_of(&key)).cloned().collect();
+                    let alone: Vec<PartitionRequest> =
+                        requested.iter().filter(|one| one.is_of(&key)).cloned().collect();
                     self.bear(Some(&alone), &error)?;
                 }
             }
@@ -648,24 +656,28 @@ impl Consumer {
     async fn finish_reset(&mut self) -> Result<(), Error> {
         let Some(reset) = self.resets.front_mut() else { return Ok(()) };
         let outcome = reset.lookup.as_mut().await;
-        let (place, refused) = (reset.place.clone(), reset.refused);
+        let (topic_partition, refused) = (reset.place.clone(), reset.refused);
         self.resets.pop_front();
-        if self.positions.get(&place).is_none_or(|position| position.fetch_from != refused) {
+        if self
+            .positions
+            .get(&topic_partition)
+            .is_none_or(|position| position.fetch_from != refused)
+        {
             // The partition was assigned again meanwhile.
             return Ok(());
         }
         match outcome? {
-            Outcome::Retry(error) => self.wait_out([place], &error),
+            Outcome::Retry(error) => self.wait_out([topic_partition], &error),
             Outcome::Seek(offset, error) => {
                 purlin_base::warn!("{error}; reading goes on at {offset}");
-                self.seek(&place.0, place.1, offset);
+                self.seek(&topic_partition.0, topic_partition.1, offset);
                 Ok(())
             }
         }
     }
 }
 
-impl Asked {
+impl PartitionRequest {
     fn is_of(&self, (topic, partition): &(Arc<str>, i32)) -> bool {
         self.topic == *topic && self.partition == *partition
     }

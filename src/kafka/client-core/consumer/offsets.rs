@@ -1,6 +1,6 @@
 //! Offsets by place or time (ListOffsets), asked of the leaders.
 
-use super::{Asked, ConsumerOptions, Isolation, StartAt, fetch, tail};
+use super::{ConsumerOptions, Isolation, PartitionRequest, StartAt, fetch, tail};
 use crate::cluster::{Cluster, Purpose};
 use crate::requests::{self, Led};
 use crate::{Error, bulk};
@@ -94,14 +94,14 @@ impl Lookup<'_> {
                     }
                 }
             }
-            let asked = by_leader
-                .iter()
-                .map(|(node, wanted)| ask(cluster, *node, topic, wanted, query, isolation));
-            for response in join_all(asked).await {
+            let requests = by_leader.iter().map(|(node, wanted)| {
+                query_leader(cluster, *node, topic, wanted, query, isolation)
+            });
+            for response in join_all(requests).await {
                 match response {
-                    Ok(answers) => {
-                        for (partition, answer) in answers {
-                            match answer {
+                    Ok(responses) => {
+                        for (partition, result) in responses {
+                            match result {
                                 Ok(offset) => drop(found.insert(partition, offset)),
                                 Err(error) if is_unknowable(partition, &error) => {
                                     found.insert(partition, Offset::NONE);
@@ -150,7 +150,7 @@ impl Lookup<'_> {
     ) -> Result<Vec<(i32, Result<Offset, Error>)>, Error> {
         let wanted =
             Vec::from_iter(partitions.iter().map(|&(index, epoch)| (self.topic, index, epoch)));
-        ask(self.cluster, node, self.topic, &wanted, query, self.isolation).await
+        query_leader(self.cluster, node, self.topic, &wanted, query, self.isolation).await
     }
 
     /// The end of each partition.
@@ -193,7 +193,7 @@ impl Lookup<'_> {
         let offset = starts.get(&partition).copied().ok_or_else(unavailable)?;
         let topic_id = cluster.topic(topic).ok_or_else(unavailable)?.id;
         let (node, _) = cluster.leader(topic, partition).ok_or_else(unavailable)?;
-        let asked = [Asked {
+        let requested = [PartitionRequest {
             topic: Arc::from(topic),
             topic_id,
             partition,
@@ -206,7 +206,7 @@ impl Lookup<'_> {
             fetch_wait_ms_max: 0,
             ..ConsumerOptions::default()
         };
-        let mut response = fetch::fetch(cluster, node, &asked, &options).await?;
+        let mut response = fetch::fetch(cluster, node, &requested, &options).await?;
         Ok(response.parts.pop().ok_or_else(unavailable)?.outcome?.end)
     }
 
@@ -269,7 +269,7 @@ impl Lookup<'_> {
     }
 }
 
-async fn ask(
+async fn query_leader(
     cluster: &Cluster,
     node: NodeId,
     topic: &str,
@@ -281,14 +281,14 @@ async fn ask(
     let mut request = requests::list_offsets(wanted, query.timestamp(), timeout_ms);
     request.isolation_level = isolation.to_i8();
     let connection = cluster.connection(node, Purpose::Control).await?;
-    let answer =
+    let result =
         cluster.unless_gone(&connection, || vec![topic], connection.call(&request)).await?;
-    let all = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+    let all = result.topics.into_iter().flat_map(|topic| topic.partitions);
     Ok(all
-        .map(|answer| {
-            let partition = answer.partition_index.0;
+        .map(|result| {
+            let partition = result.partition_index.0;
             let what = || format!("looking up offsets of {topic}-{partition}");
-            (partition, bulk::check(answer.error_code, None, what).map(|()| answer.offset))
+            (partition, bulk::check(result.error_code, None, what).map(|()| result.offset))
         })
         .collect())
 }

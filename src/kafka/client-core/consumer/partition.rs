@@ -63,9 +63,9 @@ impl Position {
 
     /// Notes that something keeps the partition from being read, and gives up after a while.
     pub(super) fn trouble(&mut self, what: &dyn Display, patience_ms: u64) -> Result<(), Error> {
-        let patience = Duration::from_millis(patience_ms);
+        let timeout = Duration::from_millis(patience_ms);
         let since = *self.troubled_since.get_or_insert_with(Instant::now);
-        if since.elapsed() < patience {
+        if since.elapsed() < timeout {
             return Ok(());
         }
         Err(Error::Stalled {

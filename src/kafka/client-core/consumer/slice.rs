@@ -2,7 +2,7 @@
 
 use super::fetch::{Fetched, fetched};
 use super::partition::Position;
-use super::{Asked, Batch, Isolation};
+use super::{Batch, Isolation, PartitionRequest};
 use crate::Error;
 use purlin_base::protocol::messages::fetch::PartitionData;
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
@@ -19,9 +19,14 @@ impl Slice {
     /// `data` is the response to a `read_committed` fetch at `offset`. Fails with its error code.
     pub fn new(topic: Arc<str>, offset: Offset, data: PartitionData) -> Result<Self, Error> {
         let (topic_id, last_epoch) = (TopicId::ZERO, LeaderEpoch::NONE);
-        let asked =
-            Asked { topic, topic_id, partition: data.partition_index.0, offset, last_epoch };
-        let fetched = fetched(&asked, data, Isolation::ReadCommitted)?;
+        let requested = PartitionRequest {
+            topic,
+            topic_id,
+            partition: data.partition_index.0,
+            offset,
+            last_epoch,
+        };
+        let fetched = fetched(&requested, data, Isolation::ReadCommitted)?;
         Ok(Self { fetched, position: Position::new(offset) })
     }
 

@@ -45,7 +45,7 @@ impl Assignee {
                 if this.follow()? || this.held.len() != count {
                     continue;
                 }
-                let may_begin = !this.shared.lock().member.is_telling();
+                let may_begin = !this.shared.lock().member.is_reporting();
                 tokio::select! {
                     biased;
                     () = this.shared.changed.notified() => {}

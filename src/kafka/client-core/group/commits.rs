@@ -33,9 +33,9 @@ pub(super) struct Commits {
     /// What the open commit has yet to tell it.
     open: Marks,
     /// Whether something was given up that the open commit was to have.
-    was_cut: bool,
+    is_partial: bool,
     /// Commits are numbered: up to which they were asked for, begun, and ended.
-    asked: u64,
+    requested: u64,
     begun: u64,
     ended: u64,
     /// What the last one came to.
@@ -72,14 +72,14 @@ impl Commits {
     pub(super) fn forget(&mut self, partitions: &BTreeSet<(TopicId, i32)>) {
         self.pending.retain(|partition, _| !partitions.contains(partition));
         self.committed.retain(|partition, _| !partitions.contains(partition));
-        self.was_cut |= self.open.keys().any(|partition| partitions.contains(partition));
+        self.is_partial |= self.open.keys().any(|partition| partitions.contains(partition));
         self.open.retain(|partition, _| !partitions.contains(partition));
     }
 
     /// Asks for a commit of all that is marked by now; gives its number.
-    pub(super) fn ask(&mut self) -> u64 {
-        self.asked = self.begun + 1;
-        self.asked
+    pub(super) fn request(&mut self) -> u64 {
+        self.requested = self.begun + 1;
+        self.requested
     }
 
     /// What the commit of this number came to, once it has ended.
@@ -93,7 +93,7 @@ impl Commits {
         if self.begun > self.ended {
             return None;
         }
-        if self.asked > self.begun {
+        if self.requested > self.begun {
             return Some(0);
         }
         interval_ms.filter(|_| !self.pending.is_empty()).map(|_| self.next_ms)
@@ -107,7 +107,7 @@ impl Commits {
         self.begun += 1;
         self.next_ms = now_ms + interval_ms.unwrap_or(0);
         self.open.clone_from(&self.pending);
-        self.was_cut = false;
+        self.is_partial = false;
         true
     }
 
@@ -117,8 +117,8 @@ impl Commits {
     }
 
     /// Whether the open commit told less than it was to: others have the rest by now.
-    pub(super) fn was_cut(&self) -> bool {
-        self.was_cut
+    pub(super) fn is_partial(&self) -> bool {
+        self.is_partial
     }
 
     /// Notes that the coordinator has a partition of the open commit.
@@ -161,15 +161,15 @@ mod tests {
         assert_eq!(commits.due_ms(None), None, "only when asked");
         assert!(commits.begin(100, every), "due");
         commits.mark(P, mark(8));
-        let asked = commits.ask();
+        let requested = commits.request();
         assert!(!commits.begin(9_000, every), "one is open");
         commits.taken(P);
         commits.end(Ok(()));
-        assert_eq!(commits.outcome(asked), None, "that one did not have the newer mark");
+        assert_eq!(commits.outcome(requested), None, "that one did not have the newer mark");
         assert!(commits.begin(101, every), "asked for");
         assert_eq!(commits.open()[&P].offset, Offset(8));
         commits.end(Err(Error::Closed));
-        assert_eq!(commits.outcome(asked), Some(Err(Error::Closed)));
+        assert_eq!(commits.outcome(requested), Some(Err(Error::Closed)));
         assert_eq!(commits.due_ms(every), Some(5_101), "it is tried again");
         commits.forget(&BTreeSet::from([P]));
         assert_eq!(commits.due_ms(every), None);
@@ -186,7 +186,7 @@ mod tests {
         assert!(commits.begin(0, Some(0)));
         commits.forget(&BTreeSet::from([P]));
         assert_eq!(commits.open().keys().copied().collect::<Vec<_>>(), [Q]);
-        assert!(commits.was_cut());
+        assert!(commits.is_partial());
         commits.take_on(P, Some(Offset(9)));
         // The answer to what was sent before.
         commits.taken(P);

@@ -70,11 +70,11 @@ impl Coordinator {
     }
 
     async fn find(&self) -> Result<NodeId, Error> {
-        let answer = self.cluster.ask_any(&find_coordinator(&self.group, self.key_type)).await?;
+        let response = self.cluster.call_any(&find_coordinator(&self.group, self.key_type)).await?;
         // One up to version 3, a list after it.
-        let (code, message, node) = match answer.coordinators.first() {
+        let (code, message, node) = match response.coordinators.first() {
             Some(one) => (one.error_code, &one.error_message, one.node_id),
-            None => (answer.error_code, &answer.error_message, answer.node_id),
+            None => (response.error_code, &response.error_message, response.node_id),
         };
         if code.is_err() {
             let what = format!("looking for the coordinator of {}", self.subject());
@@ -97,28 +97,28 @@ impl Coordinator {
 
     /// Asks once. `code` is what the answer says of the coordinator; after an error, or when the
     /// coordinator has moved, the next call looks for it anew.
-    pub(crate) async fn ask<R: Request>(
+    pub(crate) async fn send_request<R: Request>(
         &self,
         request: &R,
         versions: RangeInclusive<i16>,
         timeout: Duration,
         code: impl Fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
-        let asking = async {
+        let sending = async {
             let connection = self.connection().await?;
             let version = connection.version_of::<R>(*versions.end());
             if version.is_none_or(|version| version < *versions.start()) {
                 let address = connection.address().clone();
                 return Err(Error::Unsupported { address, what: R::KEY.name() });
             }
-            let answer = connection.call_within(request, timeout, *versions.end());
-            self.cluster.unless_gone(&connection, Vec::new, answer).await
+            let response = connection.call_within(request, timeout, *versions.end());
+            self.cluster.unless_gone(&connection, Vec::new, response).await
         };
-        let answer = asking.await;
-        if answer.as_ref().map_or(true, |answer| has_moved(code(answer))) {
+        let response = sending.await;
+        if response.as_ref().map_or(true, |response| has_moved(code(response))) {
             self.set(None);
         }
-        answer
+        response
     }
 
     /// Asks until there is an answer without an error that may pass, for as long as one request may
@@ -130,11 +130,11 @@ impl Coordinator {
         versions: RangeInclusive<i16>,
         code: impl Fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
-        self.call_noting_doubt(what, request, versions, code, &mut false).await
+        self.call_noting_in_doubt(what, request, versions, code, &mut false).await
     }
 
     /// As [`Self::call`]. Sets `is_in_doubt` when an attempt fails that may still take effect.
-    pub(crate) async fn call_noting_doubt<R: Request>(
+    pub(crate) async fn call_noting_in_doubt<R: Request>(
         &self,
         what: &str,
         request: &R,
@@ -143,13 +143,13 @@ impl Coordinator {
         is_in_doubt: &mut bool,
     ) -> Result<R::Response, Error> {
         let mut busy = Backoff::new(BUSY_BACKOFF_MS);
-        let patience = Duration::from_millis(self.cluster.options().request_timeout_ms);
+        let timeout = Duration::from_millis(self.cluster.options().request_timeout_ms);
         let mut retry = self.cluster.retry();
         loop {
-            let error = match self.ask(request, versions.clone(), patience, &code).await {
-                Ok(answer) => match code(&answer) {
+            let error = match self.send_request(request, versions.clone(), timeout, &code).await {
+                Ok(response) => match code(&response) {
                     code if code.is_retriable() => self.refusal(what, code),
-                    _ => return Ok(answer),
+                    _ => return Ok(response),
                 },
                 Err(error) if error.is_retriable() => error,
                 Err(error) => return Err(error),

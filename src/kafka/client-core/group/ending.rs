@@ -5,7 +5,7 @@
 
 use super::GroupOptions;
 use super::coordinator::Coordinator;
-use super::offsets::{self, Place};
+use super::offsets::{self, TopicIdPartition};
 use crate::consumer::{Consumer, OffsetQuery, list_offsets};
 use crate::error::Unread;
 use crate::{Cluster, Error, limits};
@@ -69,8 +69,8 @@ impl Ending {
     }
 
     /// Where to stop in a partition. One that is not known was made since: none of it is wanted.
-    pub(super) fn end_of(&self, place: &Place) -> Option<Offset> {
-        let reach = self.open.get(&(place.topic.clone(), place.partition));
+    pub(super) fn end_of(&self, topic_partition: &TopicIdPartition) -> Option<Offset> {
+        let reach = self.open.get(&(topic_partition.topic.clone(), topic_partition.partition));
         Some(reach.map_or(Offset::ZERO, |reach| reach.end))
     }
 
@@ -107,17 +107,19 @@ impl Ending {
             return Ok(false);
         }
         self.looked = Some(Instant::now());
-        let places: Vec<Place> = self
+        let topic_partitions: Vec<TopicIdPartition> = self
             .unread()
-            .map(|((topic, partition), reach)| Place {
+            .map(|((topic, partition), reach)| TopicIdPartition {
                 topic: topic.clone(),
                 topic_id: reach.topic_id,
                 partition: *partition,
             })
             .collect();
-        for (place, committed) in offsets::fetch(coordinator, None, Some(&places)).await? {
+        for (topic_partition, committed) in
+            offsets::fetch(coordinator, None, Some(&topic_partitions)).await?
+        {
             if let Ok(Some(committed)) = committed {
-                self.has_read(&place.topic, place.partition, committed.offset);
+                self.has_read(&topic_partition.topic, topic_partition.partition, committed.offset);
             }
         }
         if self.unread().next().is_none() {

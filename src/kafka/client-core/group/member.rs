@@ -35,7 +35,7 @@ const EPOCH_LEAVE: i32 = -1;
 
 /// What a member wants of its group.
 #[derive(Debug, Clone)]
-pub(super) struct Wishes {
+pub(super) struct MemberConfig {
     pub(super) group: Str,
     /// Topics by name.
     pub(super) topics: Vec<String>,
@@ -50,7 +50,7 @@ pub(super) struct Wishes {
 
 /// Where the member stands, for its application.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum MemberStatus {
     /// Nothing to change.
     Waiting,
     /// These partitions are to be held, and no others.
@@ -77,13 +77,13 @@ enum Stage {
 #[derive(Debug)]
 struct Open {
     /// What it tells of what the application holds.
-    tells: Assignment,
+    reports: Assignment,
     leaves: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct Member {
-    wishes: Wishes,
+    config: MemberConfig,
     id: Str,
     epoch: i32,
     stage: Stage,
@@ -94,7 +94,7 @@ pub(super) struct Member {
     /// The application has to drop all that it holds.
     lost: bool,
     /// What the coordinator knows of `held`; none when everything has to be said again.
-    told: Option<Assignment>,
+    reported: Option<Assignment>,
     open: Option<Open>,
     interval_ms: u64,
     next_ms: u64,
@@ -107,16 +107,16 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn new(wishes: Wishes, id: Str, now_ms: u64) -> Self {
+    pub(super) fn new(config: MemberConfig, id: Str, now_ms: u64) -> Self {
         Self {
-            wishes,
+            config,
             id,
             epoch: EPOCH_JOIN,
             stage: Stage::Joining,
             target: None,
             held: Assignment::new(),
             lost: false,
-            told: None,
+            reported: None,
             open: None,
             interval_ms: INTERVAL_MS_DEFAULT,
             next_ms: now_ms,
@@ -132,12 +132,12 @@ impl Member {
         (self.stage == Stage::Joined).then(|| (self.id.clone(), self.epoch))
     }
 
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn status(&self) -> MemberStatus {
         match (&self.stage, &self.target) {
-            (Stage::Refused(error), _) => Standing::Refused(error.clone()),
-            _ if self.lost => Standing::Lost,
-            (Stage::Joined, Some(target)) => Standing::Wanted(target.clone()),
-            _ => Standing::Waiting,
+            (Stage::Refused(error), _) => MemberStatus::Refused(error.clone()),
+            _ if self.lost => MemberStatus::Lost,
+            (Stage::Joined, Some(target)) => MemberStatus::Wanted(target.clone()),
+            _ => MemberStatus::Waiting,
         }
     }
 
@@ -148,7 +148,7 @@ impl Member {
 
     /// Whether the coordinator is being told what the application held a moment ago. By that it may give
     /// others what the application does not hold yet.
-    pub(super) fn is_telling(&self) -> bool {
+    pub(super) fn is_reporting(&self) -> bool {
         self.open.is_some()
     }
 
@@ -194,11 +194,11 @@ impl Member {
 
     fn silence_ends_ms(&self) -> u64 {
         let since = self.silent_since_ms;
-        since.map_or(u64::MAX, |since| since.saturating_add(self.wishes.poll_interval_ms_max))
+        since.map_or(u64::MAX, |since| since.saturating_add(self.config.poll_interval_ms_max))
     }
 
     fn has_news(&self) -> bool {
-        self.told.as_ref() != Some(&self.held)
+        self.reported.as_ref() != Some(&self.held)
     }
 
     /// The heartbeat that is due, if one is; its answer, or that there is none, must follow.
@@ -217,7 +217,7 @@ impl Member {
             return None;
         }
         let mut request = ConsumerGroupHeartbeatRequest {
-            group_id: self.wishes.group.clone(),
+            group_id: self.config.group.clone(),
             member_id: self.id.clone(),
             member_epoch: self.epoch,
             ..ConsumerGroupHeartbeatRequest::default()
@@ -226,31 +226,31 @@ impl Member {
         if leaves {
             request.member_epoch = EPOCH_LEAVE;
         } else {
-            if self.told.is_none() {
-                self.say_wishes(&mut request);
+            if self.reported.is_none() {
+                self.fill_subscription(&mut request);
             }
             if self.has_news() {
                 request.topic_partitions = Some(on_wire(&self.held));
             }
         }
-        self.open = Some(Open { tells: self.held.clone(), leaves });
+        self.open = Some(Open { reports: self.held.clone(), leaves });
         Some(request)
     }
 
-    fn say_wishes(&self, request: &mut ConsumerGroupHeartbeatRequest) {
-        let ms = self.wishes.poll_interval_ms_max;
+    fn fill_subscription(&self, request: &mut ConsumerGroupHeartbeatRequest) {
+        let ms = self.config.poll_interval_ms_max;
         request.rebalance_timeout_ms = i32::try_from(ms).unwrap_or(i32::MAX);
-        let topics = self.wishes.topics.iter().map(Str::from).collect();
+        let topics = self.config.topics.iter().map(Str::from).collect();
         request.subscribed_topic_names = Some(topics);
-        request.subscribed_topic_regex = self.wishes.pattern.as_ref().map(Str::from);
+        request.subscribed_topic_regex = self.config.pattern.as_ref().map(Str::from);
     }
 
     /// Takes the coordinator's answer to the open heartbeat.
-    pub(super) fn answered(&mut self, now_ms: u64, answer: &ConsumerGroupHeartbeatResponse) {
+    pub(super) fn on_response(&mut self, now_ms: u64, response: &ConsumerGroupHeartbeatResponse) {
         let Some(open) = self.open.take() else { return };
-        let code = answer.error_code;
-        let what = format!("joining group '{}'", self.wishes.group);
-        let error = Error::refused(what, code, answer.error_message.as_deref());
+        let code = response.error_code;
+        let what = format!("joining group '{}'", self.config.group);
+        let error = Error::refused(what, code, response.error_message.as_deref());
         match (&self.stage, code) {
             (Stage::Left | Stage::Refused(_), _) => {}
             // The answer to what was said before the good-bye counts no more.
@@ -260,7 +260,7 @@ impl Member {
             (Stage::Leaving { for_good: false }, _) => self.join_again(),
             // A join creates the group, unless the name belongs to one of another kind.
             (Stage::Joining, ErrorCode::GroupIdNotFound) => self.stage = Stage::Refused(error),
-            (_, ErrorCode::None) => self.accepted(now_ms, open.tells, answer),
+            (_, ErrorCode::None) => self.accepted(now_ms, open.reports, response),
             (
                 _,
                 ErrorCode::FencedMemberEpoch
@@ -280,10 +280,10 @@ impl Member {
     pub(super) fn failed(&mut self, now_ms: u64, error: Error) {
         self.open = None;
         // Whether it was heard is unknown.
-        self.told = None;
+        self.reported = None;
         self.not_before_ms = now_ms + self.backoff.step().as_millis() as u64;
         let since = *self.failing_since_ms.get_or_insert(now_ms);
-        if now_ms >= since.saturating_add(self.wishes.patience_ms) {
+        if now_ms >= since.saturating_add(self.config.patience_ms) {
             self.stage = Stage::Refused(error);
         }
     }
@@ -301,22 +301,27 @@ impl Member {
         self.stage = Stage::Joining;
         self.epoch = EPOCH_JOIN;
         self.target = None;
-        self.told = None;
+        self.reported = None;
     }
 
-    fn accepted(&mut self, now_ms: u64, told: Assignment, answer: &ConsumerGroupHeartbeatResponse) {
+    fn accepted(
+        &mut self,
+        now_ms: u64,
+        reported: Assignment,
+        response: &ConsumerGroupHeartbeatResponse,
+    ) {
         self.stage = Stage::Joined;
-        self.epoch = answer.member_epoch;
-        self.told = Some(told);
+        self.epoch = response.member_epoch;
+        self.reported = Some(reported);
         self.failing_since_ms = None;
         self.backoff.reset();
-        if let Ok(interval_ms @ 1..) = u64::try_from(answer.heartbeat_interval_ms) {
+        if let Ok(interval_ms @ 1..) = u64::try_from(response.heartbeat_interval_ms) {
             self.interval_ms = interval_ms;
         }
-        let throttle_ms = u64::try_from(answer.throttle_time_ms).unwrap_or(0);
+        let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
         self.not_before_ms = now_ms + throttle_ms;
         self.next_ms = now_ms + self.interval_ms;
-        if let Some(assignment) = &answer.assignment {
+        if let Some(assignment) = &response.assignment {
             let all = assignment.topic_partitions.iter();
             let each = all.flat_map(|topic| {
                 topic.partitions.iter().map(|partition| (topic.topic_id, partition.0))
@@ -348,21 +353,21 @@ mod tests {
     const POLL_MAX: u64 = 300_000;
 
     fn member() -> Member {
-        let wishes = Wishes {
+        let config = MemberConfig {
             group: Str::from("g"),
             topics: vec!["t".to_owned()],
             pattern: None,
             poll_interval_ms_max: POLL_MAX,
             patience_ms: 60_000,
         };
-        Member::new(wishes, Str::from("m"), 0)
+        Member::new(config, Str::from("m"), 0)
     }
 
     fn some(partitions: &[i32]) -> Assignment {
         partitions.iter().map(|partition| (T, *partition)).collect()
     }
 
-    fn answer(epoch: i32, partitions: Option<&[i32]>) -> ConsumerGroupHeartbeatResponse {
+    fn response(epoch: i32, partitions: Option<&[i32]>) -> ConsumerGroupHeartbeatResponse {
         let assignment = partitions.map(|partitions| MemberAssignment {
             topic_partitions: on_wire(&some(partitions)),
             ..MemberAssignment::default()
@@ -376,7 +381,7 @@ mod tests {
     }
 
     fn refusal(error_code: ErrorCode) -> ConsumerGroupHeartbeatResponse {
-        ConsumerGroupHeartbeatResponse { error_code, ..answer(0, None) }
+        ConsumerGroupHeartbeatResponse { error_code, ..response(0, None) }
     }
 
     fn joined(partitions: &[i32]) -> Member {
@@ -385,8 +390,8 @@ mod tests {
         assert_eq!((join.member_epoch, join.topic_partitions), (0, Some(vec![])));
         assert!(join.rebalance_timeout_ms > 0 && join.subscribed_topic_names.is_some());
         assert_eq!(member.heartbeat(10_000), None, "one at a time");
-        member.answered(10, &answer(1, Some(partitions)));
-        assert_eq!(member.standing(), Standing::Wanted(some(partitions)));
+        member.on_response(10, &response(1, Some(partitions)));
+        assert_eq!(member.status(), MemberStatus::Wanted(some(partitions)));
         member.silent_since(None);
         member
     }
@@ -396,15 +401,18 @@ mod tests {
         let mut member = joined(&[0, 1]);
         assert_eq!(member.heartbeat(20), None, "nothing to say yet");
         member.holds(some(&[0, 1]));
-        let told = member.heartbeat(20).expect("news");
-        assert_eq!((told.member_epoch, told.topic_partitions), (1, Some(on_wire(&some(&[0, 1])))));
-        assert_eq!(told.subscribed_topic_names, None, "said before");
-        member.answered(30, &answer(2, None));
+        let reported = member.heartbeat(20).expect("news");
+        assert_eq!(
+            (reported.member_epoch, reported.topic_partitions),
+            (1, Some(on_wire(&some(&[0, 1]))))
+        );
+        assert_eq!(reported.subscribed_topic_names, None, "said before");
+        member.on_response(30, &response(2, None));
         assert_eq!(member.due_ms(), Some(5_030));
         let lives = member.heartbeat(5_030).expect("due");
         assert_eq!((lives.member_epoch, lives.topic_partitions), (2, None));
-        member.answered(5_040, &answer(3, Some(&[1])));
-        assert_eq!(member.standing(), Standing::Wanted(some(&[1])));
+        member.on_response(5_040, &response(3, Some(&[1])));
+        assert_eq!(member.status(), MemberStatus::Wanted(some(&[1])));
         assert_eq!(member.heartbeat(5_050), None, "partition 0 is still held");
         member.holds(some(&[1]));
         assert!(member.heartbeat(5_050).is_some_and(|one| one.topic_partitions.is_some()));
@@ -420,14 +428,14 @@ mod tests {
         let again = member.heartbeat(30 + RETRY_MS).expect("soon");
         assert_eq!((again.member_epoch, again.topic_partitions), (1, Some(on_wire(&some(&[0])))));
         assert!(again.rebalance_timeout_ms > 0 && again.subscribed_topic_names.is_some());
-        member.answered(100, &refusal(ErrorCode::NotCoordinator));
-        assert_eq!(member.standing(), Standing::Wanted(some(&[0])), "it reads on meanwhile");
+        member.on_response(100, &refusal(ErrorCode::NotCoordinator));
+        assert_eq!(member.status(), MemberStatus::Wanted(some(&[0])), "it reads on meanwhile");
         for at in 1..=70 {
             if member.heartbeat(at * 1_000).is_some() {
                 member.failed(at * 1_000, Error::Closed);
             }
         }
-        assert_eq!(member.standing(), Standing::Refused(Error::Closed), "patience has an end");
+        assert_eq!(member.status(), MemberStatus::Refused(Error::Closed), "patience has an end");
     }
 
     #[test]
@@ -436,8 +444,8 @@ mod tests {
             let mut member = joined(&[0]);
             member.holds(some(&[0]));
             assert!(member.heartbeat(20).is_some());
-            member.answered(30, &refusal(code));
-            assert_eq!(member.standing(), Standing::Lost);
+            member.on_response(30, &refusal(code));
+            assert_eq!(member.status(), MemberStatus::Lost);
             assert_eq!(member.identity(), None, "nothing can be committed");
             assert_eq!(member.heartbeat(60_000), None, "not before it was dropped");
             member.dropped();
@@ -451,16 +459,16 @@ mod tests {
         let mut member = joined(&[0]);
         member.holds(some(&[0]));
         assert!(member.heartbeat(20).is_some());
-        member.answered(30, &answer(1, None));
+        member.on_response(30, &response(1, None));
         member.silent_since(Some(40));
         let last = 40 + POLL_MAX;
         assert!(member.heartbeat(last - 1).is_some_and(|one| one.member_epoch == 1));
-        member.answered(last - 1, &answer(1, None));
+        member.on_response(last - 1, &response(1, None));
         assert_eq!(member.due_ms(), Some(last));
         assert!(member.heartbeat(last).is_some_and(|one| one.member_epoch == EPOCH_LEAVE));
-        member.answered(last, &answer(EPOCH_LEAVE, None));
+        member.on_response(last, &response(EPOCH_LEAVE, None));
         assert_eq!(member.due_ms(), None, "away until it is asked for");
-        assert_eq!(member.standing(), Standing::Lost);
+        assert_eq!(member.status(), MemberStatus::Lost);
         member.dropped();
         assert!(member.heartbeat(last + 1).is_some_and(|one| one.member_epoch == EPOCH_JOIN));
     }
@@ -471,12 +479,12 @@ mod tests {
         assert!(member.heartbeat(0).is_some());
         member.leave(5);
         assert_eq!(member.heartbeat(5), None);
-        member.answered(10, &answer(1, Some(&[0])));
+        member.on_response(10, &response(1, Some(&[0])));
         assert!(member.heartbeat(10).is_some_and(|one| one.member_epoch == EPOCH_LEAVE));
-        member.answered(20, &refusal(ErrorCode::CoordinatorLoadInProgress));
+        member.on_response(20, &refusal(ErrorCode::CoordinatorLoadInProgress));
         assert!(!member.is_out());
         assert!(member.heartbeat(200).is_some_and(|one| one.member_epoch == EPOCH_LEAVE));
-        member.answered(210, &refusal(ErrorCode::UnknownMemberId));
+        member.on_response(210, &refusal(ErrorCode::UnknownMemberId));
         assert!(member.is_out());
     }
 
@@ -484,8 +492,8 @@ mod tests {
     fn a_refusal_for_good_names_the_group() {
         let mut member = member();
         assert!(member.heartbeat(0).is_some());
-        member.answered(1, &refusal(ErrorCode::GroupMaxSizeReached));
-        let Standing::Refused(error) = member.standing() else { panic!("refused") };
+        member.on_response(1, &refusal(ErrorCode::GroupMaxSizeReached));
+        let MemberStatus::Refused(error) = member.status() else { panic!("refused") };
         assert!(error.to_string().contains("group 'g'"), "{error}");
         assert_eq!(member.due_ms(), None);
     }

@@ -31,7 +31,7 @@ use commits::Mark;
 use coordinator::Coordinator;
 use ending::Ending;
 use futures::future::BoxFuture;
-use member::{Assignment, Member, Standing, Wishes};
+use member::{Assignment, Member, MemberConfig, MemberStatus};
 use purlin_base::env::shutdown::{self, Trigger};
 use purlin_base::env::{rng, spawn};
 use purlin_base::ordered::CollectTree as _;
@@ -208,7 +208,7 @@ impl GroupConsumer {
             true => Some(Ending::at_ends_of(&cluster, &options).await?),
             false => None,
         };
-        let wishes = Wishes {
+        let config = MemberConfig {
             group: Str::from(&options.group),
             topics: options.topics.clone(),
             pattern: options.pattern.clone(),
@@ -216,7 +216,7 @@ impl GroupConsumer {
             patience_ms: options.consumer.patience_ms,
         };
         let id = Str::from(member_id);
-        let shared = Arc::new(Shared::new(Member::new(wishes, id, 0), options.commit_interval_ms));
+        let shared = Arc::new(Shared::new(Member::new(config, id, 0), options.commit_interval_ms));
         let coordinator = Arc::new(Coordinator::new(cluster.clone(), &options.group));
         let (stop, stopped) = shutdown::channel();
         let heartbeats = tasks::heartbeats(shared.clone(), coordinator.clone(), stopped.clone());
@@ -256,7 +256,7 @@ impl GroupConsumer {
                 return Ok(Next::Revoking);
             }
             let reads = self.consumer.is_reading();
-            let may_begin = !self.shared.lock().member.is_telling();
+            let may_begin = !self.shared.lock().member.is_reporting();
             if !reads && self.is_settled() {
                 let held = &self.held;
                 if let Some(ending) = &mut self.ending
@@ -363,7 +363,7 @@ impl GroupConsumer {
     #[must_use]
     pub fn membership(&self) -> Option<Membership> {
         let state = self.shared.lock();
-        if matches!(state.member.standing(), Standing::Lost) {
+        if matches!(state.member.status(), MemberStatus::Lost) {
             return None;
         }
         let (member, epoch) = state.member.identity()?;
@@ -393,7 +393,7 @@ impl GroupConsumer {
     /// [`Error::Refused`] when the partitions belong to others by now, and those of reaching the
     /// coordinator, after `request_timeout_ms`.
     pub async fn commit(&mut self) -> Result<(), Error> {
-        let number = self.shared.lock().commits.ask();
+        let number = self.shared.lock().commits.request();
         self.shared.commits_woken.notify_one();
         loop {
             if let Some(outcome) = self.shared.lock().commits.outcome(number) {
@@ -442,8 +442,8 @@ impl GroupConsumer {
     fn is_settled(&self) -> bool {
         self.going.is_none()
             && self.starting.is_none()
-            && match self.shared.lock().member.standing() {
-                Standing::Wanted(wanted) => wanted.iter().eq(self.held.keys()),
+            && match self.shared.lock().member.status() {
+                MemberStatus::Wanted(wanted) => wanted.iter().eq(self.held.keys()),
                 _ => false,
             }
     }
@@ -451,15 +451,15 @@ impl GroupConsumer {
     /// Does what the group's coordinator wants, as far as that can be done at once. Gives whether the
     /// application has to be told first that partitions go.
     fn follow(&mut self) -> Result<bool, Error> {
-        let standing = self.shared.lock().member.standing();
-        let wanted = match standing {
-            Standing::Refused(error) => return Err(error),
-            Standing::Waiting => return Ok(false),
-            Standing::Lost => {
+        let status = self.shared.lock().member.status();
+        let wanted = match status {
+            MemberStatus::Refused(error) => return Err(error),
+            MemberStatus::Waiting => return Ok(false),
+            MemberStatus::Lost => {
                 self.drop_all();
                 return Ok(false);
             }
-            Standing::Wanted(wanted) => wanted,
+            MemberStatus::Wanted(wanted) => wanted,
         };
         self.finish_going();
         let leaving: Assignment =
@@ -521,7 +521,7 @@ impl GroupConsumer {
         self.stop_reading(&leaving);
         self.warned = false;
         let number = match self.options.commit_interval_ms {
-            Some(_) => self.shared.lock().commits.ask(),
+            Some(_) => self.shared.lock().commits.request(),
             None => 0,
         };
         self.shared.commits_woken.notify_one();
@@ -541,10 +541,10 @@ impl GroupConsumer {
         }
         self.held.retain(|partition, _| !gone.contains(partition));
         self.shared.lock().commits.forget(&gone);
-        self.tell_held();
+        self.report_held();
     }
 
-    fn tell_held(&self) {
+    fn report_held(&self) {
         self.shared.lock().member.holds(self.held.keys().copied().collect_tree());
         self.shared.member_woken.notify_one();
     }
@@ -575,17 +575,17 @@ impl GroupConsumer {
             Err(error) if !start::is_passing(&error) => return Err(error),
             other => {
                 let since = *self.troubled_since.get_or_insert_with(Instant::now);
-                let patience = Duration::from_millis(self.options.consumer.patience_ms);
+                let timeout = Duration::from_millis(self.options.consumer.patience_ms);
                 return match other {
-                    Err(error) if since.elapsed() >= patience => Err(error),
+                    Err(error) if since.elapsed() >= timeout => Err(error),
                     _ => Ok(()),
                 };
             }
         };
         self.troubled_since = None;
         let mut state = self.shared.lock();
-        let Standing::Wanted(wanted) = state.member.standing() else { return Ok(()) };
-        if state.member.is_telling() {
+        let MemberStatus::Wanted(wanted) = state.member.status() else { return Ok(()) };
+        if state.member.is_reporting() {
             drop(state);
             self.starting = Some(Box::pin(std::future::ready(Ok(starts))));
             return Ok(());

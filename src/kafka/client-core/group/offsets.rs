@@ -24,7 +24,7 @@ pub(super) type Identity = (Str, i32);
 
 /// One partition of a topic, and perhaps of one incarnation of it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct TopicIdPartition {
     pub(crate) topic: Arc<str>,
     /// All zero where only the name counts.
     pub(crate) topic_id: TopicId,
@@ -43,54 +43,56 @@ pub struct Committed {
 }
 
 /// What a group has committed of a partition, nothing if nothing, or why that is not known.
-pub(crate) type Found = (Place, Result<Option<Committed>, ErrorCode>);
+pub(crate) type Found = (TopicIdPartition, Result<Option<Committed>, ErrorCode>);
 
 /// Reads committed offsets: of these partitions, or of all that have any. `member` is who asks, if it
 /// is one of the group.
 pub(crate) async fn fetch(
     coordinator: &Coordinator,
     member: Option<Identity>,
-    places: Option<&[Place]>,
+    topic_partitions: Option<&[TopicIdPartition]>,
 ) -> Result<Vec<Found>, Error> {
     // A member that started before a pending offset would process records twice. Observers need
     // not wait for transactions.
     let require_stable = member.is_some();
-    fetch_as(coordinator, member, places, require_stable).await
+    fetch_as(coordinator, member, topic_partitions, require_stable).await
 }
 
 /// As [`fetch`]. With `require_stable`, waits while a transaction has offsets pending (KIP-447).
 pub(crate) async fn fetch_as(
     coordinator: &Coordinator,
     member: Option<Identity>,
-    places: Option<&[Place]>,
+    topic_partitions: Option<&[TopicIdPartition]>,
     require_stable: bool,
 ) -> Result<Vec<Found>, Error> {
-    let by_id = places.is_some_and(|places| places.iter().all(|one| !one.topic_id.is_zero()));
+    let by_id = topic_partitions
+        .is_some_and(|topic_partitions| topic_partitions.iter().all(|one| !one.topic_id.is_zero()));
     let mut request = requests::offset_fetch(&[&coordinator.group]);
     request.require_stable = require_stable;
     let group = &mut request.groups[0];
-    group.topics = places.map(topics_to_fetch);
+    group.topics = topic_partitions.map(topics_to_fetch);
     if let Some((id, epoch)) = member {
         (group.member_id, group.member_epoch) = (Some(id), epoch);
     }
     let versions = if by_id { FETCH } else { FETCH_BY_NAME };
     let what = "reading the offsets";
-    let answer = coordinator.call(what, &request, versions, code_of_fetch).await?;
-    coordinator.check(what, code_of_fetch(&answer))?;
+    let response = coordinator.call(what, &request, versions, code_of_fetch).await?;
+    coordinator.check(what, code_of_fetch(&response))?;
     let mut found = Vec::new();
-    for topic in answer.groups.into_iter().flat_map(|group| group.topics) {
+    for topic in response.groups.into_iter().flat_map(|group| group.topics) {
         for one in topic.partitions {
             let partition = one.partition_index.0;
-            let asked = places.unwrap_or_default().iter().find(|place| {
-                place.partition == partition && is_topic(place, &topic.name, topic.topic_id)
+            let requested = topic_partitions.unwrap_or_default().iter().find(|topic_partition| {
+                topic_partition.partition == partition
+                    && is_topic(topic_partition, &topic.name, topic.topic_id)
             });
-            let place = match (asked, places) {
-                (Some(place), _) => place.clone(),
+            let topic_partition = match (requested, topic_partitions) {
+                (Some(topic_partition), _) => topic_partition.clone(),
                 // What was not asked for is not read.
                 (None, Some(_)) => continue,
                 (None, None) => {
                     let (topic, topic_id) = (Arc::from(&*topic.name), topic.topic_id);
-                    Place { topic, topic_id, partition }
+                    TopicIdPartition { topic, topic_id, partition }
                 }
             };
             let committed = (one.committed_offset >= Offset::ZERO).then(|| Committed {
@@ -99,7 +101,7 @@ pub(crate) async fn fetch_as(
                 metadata: one.metadata.filter(|text| !text.is_empty()).map(|text| text.to_string()),
             });
             found.push((
-                place,
+                topic_partition,
                 if one.error_code.is_ok() { Ok(committed) } else { Err(one.error_code) },
             ));
         }
@@ -118,9 +120,9 @@ pub(crate) async fn fetch_details(
     let rows = topics.flat_map(|topic| {
         let known = topic.partitions.iter().filter(|row| row.committed_offset >= Offset::ZERO);
         known.map(|row| {
-            let place = (topic.name.to_string(), row.partition_index.0);
+            let topic_partition = (topic.name.to_string(), row.partition_index.0);
             (
-                place,
+                topic_partition,
                 row.committed_offset,
                 row.unknown_tagged_fields.get(POSITION_TAG).and_then(|json| Detail::decode(json)),
             )
@@ -130,8 +132,8 @@ pub(crate) async fn fetch_details(
 }
 
 /// The group's own error, or that of a partition whose offset is held back for a moment.
-fn code_of_fetch(answer: &OffsetFetchResponse) -> ErrorCode {
-    let Some(group) = answer.groups.first() else { return ErrorCode::UnknownServerError };
+fn code_of_fetch(response: &OffsetFetchResponse) -> ErrorCode {
+    let Some(group) = response.groups.first() else { return ErrorCode::UnknownServerError };
     let partitions = || group.topics.iter().flat_map(|topic| &topic.partitions);
     match group.error_code {
         ErrorCode::None
@@ -143,19 +145,21 @@ fn code_of_fetch(answer: &OffsetFetchResponse) -> ErrorCode {
     }
 }
 
-fn is_topic(place: &Place, name: &str, id: TopicId) -> bool {
-    if name.is_empty() { place.topic_id == id } else { *place.topic == *name }
+fn is_topic(topic_partition: &TopicIdPartition, name: &str, id: TopicId) -> bool {
+    if name.is_empty() { topic_partition.topic_id == id } else { *topic_partition.topic == *name }
 }
 
-fn topics_to_fetch(places: &[Place]) -> Vec<OffsetFetchGroupTopic> {
+fn topics_to_fetch(topic_partitions: &[TopicIdPartition]) -> Vec<OffsetFetchGroupTopic> {
     let mut topics: Vec<OffsetFetchGroupTopic> = Vec::new();
-    for place in places {
-        let partition = PartitionIndex(place.partition);
+    for topic_partition in topic_partitions {
+        let partition = PartitionIndex(topic_partition.partition);
         match topics.last_mut() {
-            Some(last) if *last.name == *place.topic => last.partition_indexes.push(partition),
+            Some(last) if *last.name == *topic_partition.topic => {
+                last.partition_indexes.push(partition)
+            }
             _ => topics.push(OffsetFetchGroupTopic {
-                name: Str::from(&*place.topic),
-                topic_id: place.topic_id,
+                name: Str::from(&*topic_partition.topic),
+                topic_id: topic_partition.topic_id,
                 partition_indexes: vec![partition],
                 ..OffsetFetchGroupTopic::default()
             }),
@@ -198,26 +202,34 @@ pub fn first_error(response: &OffsetCommitResponse) -> ErrorCode {
 pub(crate) async fn commit(
     coordinator: &Coordinator,
     member: Option<Identity>,
-    offsets: &[(Place, Offset, LeaderEpoch)],
+    offsets: &[(TopicIdPartition, Offset, LeaderEpoch)],
     timeout: Duration,
-) -> Result<Vec<(Place, ErrorCode)>, Error> {
-    let rows = offsets.iter().map(|(place, offset, epoch)| {
-        (&*place.topic, place.topic_id, place.partition, *offset, *epoch, "")
+) -> Result<Vec<(TopicIdPartition, ErrorCode)>, Error> {
+    let rows = offsets.iter().map(|(topic_partition, offset, epoch)| {
+        (
+            &*topic_partition.topic,
+            topic_partition.topic_id,
+            topic_partition.partition,
+            *offset,
+            *epoch,
+            "",
+        )
     });
     let mut request = commit_request(coordinator, rows);
     (request.member_id, request.generation_id_or_member_epoch) = member.unwrap_or((Str::EMPTY, -1));
-    let by_id = offsets.iter().all(|(place, _, _)| !place.topic_id.is_zero());
+    let by_id = offsets.iter().all(|(topic_partition, _, _)| !topic_partition.topic_id.is_zero());
     let version_max = if by_id { i16::MAX } else { COMMIT_BY_NAME_MAX };
-    let answer = coordinator.ask(&request, 2..=version_max, timeout, first_error).await?;
+    let response =
+        coordinator.send_request(&request, 2..=version_max, timeout, first_error).await?;
     let mut codes = Vec::new();
-    for topic in &answer.topics {
+    for topic in &response.topics {
         for one in &topic.partitions {
-            let said_of = |(place, _, _): &&(Place, Offset, LeaderEpoch)| {
-                place.partition == one.partition_index.0
-                    && is_topic(place, &topic.name, topic.topic_id)
+            let said_of = |(topic_partition, _, _): &&(TopicIdPartition, Offset, LeaderEpoch)| {
+                topic_partition.partition == one.partition_index.0
+                    && is_topic(topic_partition, &topic.name, topic.topic_id)
             };
-            if let Some((place, _, _)) = offsets.iter().find(said_of) {
-                codes.push((place.clone(), one.error_code));
+            if let Some((topic_partition, _, _)) = offsets.iter().find(said_of) {
+                codes.push((topic_partition.clone(), one.error_code));
             }
         }
     }

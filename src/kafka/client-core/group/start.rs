@@ -2,7 +2,7 @@
 
 use super::coordinator::Coordinator;
 use super::member::Assignment;
-use super::offsets::{self, Identity, Place};
+use super::offsets::{self, Identity, TopicIdPartition};
 use crate::consumer::{Isolation, StartAt, fetch};
 use crate::{Cluster, Error};
 use purlin_base::ordered::CollectTree as _;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// A partition, with the offset to begin at.
 #[derive(Debug, Clone)]
 pub(super) struct Start {
-    pub(super) place: Place,
+    pub(super) place: TopicIdPartition,
     pub(super) offset: Offset,
     /// Whether the group had committed it.
     pub(super) committed: bool,
@@ -38,9 +38,10 @@ pub(super) struct Manner {
 pub(super) type Extent = Arc<BTreeMap<TopicId, usize>>;
 
 /// Where to begin in a partition that nothing was committed of.
-fn reset_of(place: &Place, reset: StartAt, extent: &Extent) -> StartAt {
-    let count = extent.get(&place.topic_id).copied().unwrap_or(0);
-    let is_younger = usize::try_from(place.partition).is_ok_and(|partition| partition >= count);
+fn reset_of(topic_partition: &TopicIdPartition, reset: StartAt, extent: &Extent) -> StartAt {
+    let count = extent.get(&topic_partition.topic_id).copied().unwrap_or(0);
+    let is_younger =
+        usize::try_from(topic_partition.partition).is_ok_and(|partition| partition >= count);
     match reset {
         StartAt::Latest | StartAt::Tail(_) if is_younger => StartAt::Earliest,
         reset => reset,
@@ -56,13 +57,13 @@ pub(super) async fn find(
     manner: Manner,
 ) -> Result<Vec<Start>, Error> {
     let cluster = &coordinator.cluster;
-    let places = places(cluster, &partitions, manner.topics.as_deref()).await?;
-    if places.is_empty() {
+    let topic_partitions = topic_partitions(cluster, &partitions, manner.topics.as_deref()).await?;
+    if topic_partitions.is_empty() {
         return Ok(Vec::new());
     }
-    let found = offsets::fetch(&coordinator, Some(member), Some(&places)).await?;
+    let found = offsets::fetch(&coordinator, Some(member), Some(&topic_partitions)).await?;
     let mut starts = Vec::new();
-    let mut fresh: Vec<Place> = Vec::new();
+    let mut fresh: Vec<TopicIdPartition> = Vec::new();
     for (place, committed) in found {
         match committed {
             Ok(Some(committed)) => {
@@ -73,7 +74,7 @@ pub(super) async fn find(
             Err(_) => {}
         }
     }
-    let mut by_topic: BTreeMap<(Arc<str>, StartAt), Vec<Place>> = BTreeMap::new();
+    let mut by_topic: BTreeMap<(Arc<str>, StartAt), Vec<TopicIdPartition>> = BTreeMap::new();
     for place in fresh {
         let Some(reset) = manner.reset else {
             let (group, topic) = (&coordinator.group, &place.topic);
@@ -84,12 +85,12 @@ pub(super) async fn find(
         let reset = reset_of(&place, reset, &manner.extent);
         by_topic.entry((place.topic.clone(), reset)).or_default().push(place);
     }
-    for ((topic, reset), places) in by_topic {
-        let numbers: Vec<i32> = places.iter().map(|place| place.partition).collect();
+    for ((topic, reset), topic_partitions) in by_topic {
+        let numbers: Vec<i32> = topic_partitions.iter().map(|place| place.partition).collect();
         let offsets =
             crate::consumer::offsets::resolve(cluster, &topic, &numbers, reset, manner.isolation);
         let offsets = offsets.await?;
-        starts.extend(places.into_iter().filter_map(|place| {
+        starts.extend(topic_partitions.into_iter().filter_map(|place| {
             let offset = *offsets.get(&place.partition)?;
             Some(Start { place, offset, committed: false })
         }));
@@ -105,11 +106,11 @@ pub(super) fn is_passing(error: &Error) -> bool {
 }
 
 /// The names of topics by id, from metadata that is asked for anew when it lacks one.
-async fn places(
+async fn topic_partitions(
     cluster: &Cluster,
     partitions: &Assignment,
     topics: Option<&[String]>,
-) -> Result<Vec<Place>, Error> {
+) -> Result<Vec<TopicIdPartition>, Error> {
     let by_id = |cluster: &Cluster| -> BTreeMap<TopicId, Arc<str>> {
         let snapshot = cluster.snapshot();
         snapshot
@@ -120,16 +121,16 @@ async fn places(
     };
     let mut names = by_id(cluster);
     if partitions.iter().any(|(id, _)| !names.contains_key(id)) {
-        let asked: Option<Vec<&str>> =
+        let requested: Option<Vec<&str>> =
             topics.map(|topics| topics.iter().map(String::as_str).collect());
-        cluster.refresh(asked.as_deref()).await?;
+        cluster.refresh(requested.as_deref()).await?;
         names = by_id(cluster);
     }
-    let place = |(topic_id, partition): &(TopicId, i32)| {
+    let topic_partition = |(topic_id, partition): &(TopicId, i32)| {
         let topic = names.get(topic_id)?.clone();
-        Some(Place { topic, topic_id: *topic_id, partition: *partition })
+        Some(TopicIdPartition { topic, topic_id: *topic_id, partition: *partition })
     };
-    Ok(partitions.iter().filter_map(place).collect())
+    Ok(partitions.iter().filter_map(topic_partition).collect())
 }
 
 #[cfg(test)]
@@ -141,7 +142,7 @@ mod tests {
         let (old, young) = (TopicId([1; 16]), TopicId([2; 16]));
         let extent = Extent::new(BTreeMap::from([(old, 2)]));
         let begin = |topic_id, partition, reset| {
-            let place = Place { topic: Arc::from("t"), topic_id, partition };
+            let place = TopicIdPartition { topic: Arc::from("t"), topic_id, partition };
             reset_of(&place, reset, &extent)
         };
         assert_eq!(begin(old, 1, StartAt::Latest), StartAt::Latest);

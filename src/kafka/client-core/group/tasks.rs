@@ -3,7 +3,7 @@
 use super::commits::{Commits, Mark};
 use super::coordinator::Coordinator;
 use super::member::Member;
-use super::offsets::{self, Place};
+use super::offsets::{self, TopicIdPartition};
 use crate::Error;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::protocol::ErrorCode;
@@ -98,16 +98,16 @@ pub(super) async fn heartbeats(
             }
             continue;
         };
-        let answer = tokio::select! {
-            answer = coordinator.ask(&request, 0..=i16::MAX, HEARTBEAT_TIMEOUT, |answer| {
-                answer.error_code
-            }) => answer,
+        let response = tokio::select! {
+            response = coordinator.send_request(&request, 0..=i16::MAX, HEARTBEAT_TIMEOUT, |response| {
+                response.error_code
+            }) => response,
             () = stopped.wait() => return,
         };
         let now_ms = shared.now_ms();
         let mut state = shared.lock();
-        match answer {
-            Ok(answer) => state.member.answered(now_ms, &answer),
+        match response {
+            Ok(response) => state.member.on_response(now_ms, &response),
             Err(error) if error.is_retriable() => state.member.failed(now_ms, error),
             Err(error) => state.member.refused(error),
         }
@@ -158,19 +158,19 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
     };
     let mut retry = coordinator.cluster.retry();
     loop {
-        let (member, offsets, was_cut) = {
+        let (member, offsets, is_partial) = {
             let state = shared.lock();
             let open = state.commits.open().iter();
             let offsets: Vec<_> = open.map(|(partition, mark)| on_wire(*partition, mark)).collect();
-            (state.member.identity(), offsets, state.commits.was_cut())
+            (state.member.identity(), offsets, state.commits.is_partial())
         };
         if offsets.is_empty() {
-            return if was_cut { given_up() } else { Ok(()) };
+            return if is_partial { given_up() } else { Ok(()) };
         }
         let Some(member) = member else { return given_up() };
         let error = match offsets::commit(coordinator, Some(member), &offsets, COMMIT_TIMEOUT).await
         {
-            Ok(answers) => match take_answers(shared, coordinator, answers).await {
+            Ok(responses) => match take_responses(shared, coordinator, responses).await {
                 None => continue,
                 Some(code) => {
                     let error = Error::refused(what(), code, None);
@@ -193,23 +193,23 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
 fn on_wire(
     (topic_id, partition): (TopicId, i32),
     mark: &Mark,
-) -> (Place, purlin_base::types::Offset, purlin_base::types::LeaderEpoch) {
-    let place = Place { topic: mark.topic.clone(), topic_id, partition };
-    (place, mark.offset, mark.leader_epoch)
+) -> (TopicIdPartition, purlin_base::types::Offset, purlin_base::types::LeaderEpoch) {
+    let topic_partition = TopicIdPartition { topic: mark.topic.clone(), topic_id, partition };
+    (topic_partition, mark.offset, mark.leader_epoch)
 }
 
 /// Takes out what is committed, and what belongs to topics that are gone. Gives an error that is left.
-async fn take_answers(
+async fn take_responses(
     shared: &Shared,
     coordinator: &Coordinator,
-    answers: Vec<(Place, ErrorCode)>,
+    responses: Vec<(TopicIdPartition, ErrorCode)>,
 ) -> Option<ErrorCode> {
     let mut worst = None;
-    for (place, code) in answers {
+    for (topic_partition, code) in responses {
         let gone = matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
-            && is_gone(coordinator, &place).await;
+            && is_gone(coordinator, &topic_partition).await;
         if code.is_ok() || gone {
-            shared.lock().commits.taken((place.topic_id, place.partition));
+            shared.lock().commits.taken((topic_partition.topic_id, topic_partition.partition));
         } else {
             worst = Some(code);
         }
@@ -220,8 +220,10 @@ async fn take_answers(
 }
 
 /// Whether a topic was deleted, perhaps to be created anew.
-async fn is_gone(coordinator: &Coordinator, place: &Place) -> bool {
+async fn is_gone(coordinator: &Coordinator, topic_partition: &TopicIdPartition) -> bool {
     let cluster = &coordinator.cluster;
-    cluster.refresh(Some(&[&*place.topic])).await.is_ok()
-        && cluster.topic(&place.topic).is_none_or(|info| info.id != place.topic_id)
+    cluster.refresh(Some(&[&*topic_partition.topic])).await.is_ok()
+        && cluster
+            .topic(&topic_partition.topic)
+            .is_none_or(|info| info.id != topic_partition.topic_id)
 }

@@ -82,7 +82,7 @@ pub(super) struct PartitionQueue {
     pub(super) known_as: Option<Identity>,
     pub(super) sequence_next: Sequence,
     /// Size of the newest batch: the next one is likely to become as large.
-    room: usize,
+    capacity_hint: usize,
     /// Nothing is sent before this moment, after an error.
     pub(super) paused_until: Option<Instant>,
 }
@@ -163,14 +163,14 @@ impl Accumulator {
             let number = state.batch_next;
             state.batch_next += 1;
             state.unresolved.insert(number, 1);
-            let mut batch = Batch::open(number, self.options.compression, queue.room);
+            let mut batch = Batch::open(number, self.options.compression, queue.capacity_hint);
             batch.is_transactional = self.session.is_some();
             queue.waiting.push_back(batch);
         }
         let batch = queue.waiting.back_mut().expect("invariant: one was pushed if there was none");
         let index = batch.append(&record, timestamp_ms, memory);
-        queue.room = batch.bytes();
-        let full = queue.room >= self.options.batch_bytes;
+        queue.capacity_hint = batch.bytes();
+        let full = queue.capacity_hint >= self.options.batch_bytes;
         let delivery = Delivery { outcome: batch.outcome.clone(), index };
         if full {
             batch.close();
@@ -319,8 +319,8 @@ impl TopicQueue {
 impl PartitionQueue {
     /// Puts a batch back that is to be sent again, in its place.
     pub(super) fn put_back(&mut self, batch: Batch) {
-        let place = self.waiting.iter().position(|other| other.order() > batch.order());
-        self.waiting.insert(place.unwrap_or(self.waiting.len()), batch);
+        let index = self.waiting.iter().position(|other| other.order() > batch.order());
+        self.waiting.insert(index.unwrap_or(self.waiting.len()), batch);
     }
 
     /// Whether an earlier batch than this one is waiting or in flight.

@@ -52,7 +52,7 @@ enum Records {
 
 impl Batch {
     /// An empty batch, with room for so many bytes.
-    pub(super) fn open(number: u64, compression: Compression, room: usize) -> Self {
+    pub(super) fn open(number: u64, compression: Compression, capacity_hint: usize) -> Self {
         Self {
             number,
             first_index: 0,
@@ -65,7 +65,7 @@ impl Batch {
             is_transactional: false,
             compression,
             count: 0,
-            records: Records::Open(BatchBuilder::with_capacity(compression, room)),
+            records: Records::Open(BatchBuilder::with_capacity(compression, capacity_hint)),
         }
     }
 

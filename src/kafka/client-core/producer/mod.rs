@@ -8,9 +8,9 @@
 //! come after its successor; that is the protocol's nature, not a choice made here.
 
 mod accumulator;
-mod answers;
 mod batch;
 mod outcome;
+mod responses;
 pub(super) mod sender;
 mod transaction;
 

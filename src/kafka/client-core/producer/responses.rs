@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// What to do with one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Verdict {
+enum BatchOutcome {
     Stored {
         base_offset: Offset,
         append_time: Option<TimestampMs>,
@@ -35,43 +35,43 @@ enum Verdict {
 }
 
 impl Sender {
-    pub(super) fn answered(
+    pub(super) fn on_response(
         &mut self,
         node: NodeId,
         sent: Vec<Sent>,
-        answer: Result<ProduceResponse, Error>,
+        result: Result<ProduceResponse, Error>,
     ) {
-        match answer {
+        match result {
             Ok(response) => {
                 if response.throttle_time_ms > 0 {
                     let wait = Duration::from_millis(response.throttle_time_ms as u64);
                     self.quiet_until.insert(node, Instant::now() + wait);
                 }
                 for sent in sent {
-                    let verdict = self.verdict(&sent, &response);
-                    self.carry(sent, verdict);
+                    let outcome = self.outcome(&sent, &response);
+                    self.carry(sent, outcome);
                 }
             }
             Err(error) if error.is_retriable() || error == Error::Closed => {
                 self.refresh_wanted = true;
                 for sent in sent {
-                    self.carry(sent, Verdict::Again(error.to_string()));
+                    self.carry(sent, BatchOutcome::Again(error.to_string()));
                 }
             }
             Err(error) => {
                 for sent in sent {
-                    self.carry(sent, Verdict::Refused(error.clone()));
+                    self.carry(sent, BatchOutcome::Refused(error.clone()));
                 }
             }
         }
     }
 
-    fn verdict(&mut self, sent: &Sent, response: &ProduceResponse) -> Verdict {
+    fn outcome(&mut self, sent: &Sent, response: &ProduceResponse) -> BatchOutcome {
         if self.accumulator.options.acks == Acks::None {
-            return Verdict::Stored { base_offset: Offset::NONE, append_time: None };
+            return BatchOutcome::Stored { base_offset: Offset::NONE, append_time: None };
         }
         let id = self.cluster.topic(&sent.topic).map(|info| info.id);
-        let answer = response
+        let partition_response = response
             .responses
             .iter()
             .filter(|topic| {
@@ -79,12 +79,12 @@ impl Sender {
             })
             .flat_map(|topic| &topic.partition_responses)
             .find(|partition| partition.index.0 == sent.partition);
-        let Some(answer) = answer else {
-            return Verdict::Again("the broker's response omits the partition".to_owned());
+        let Some(partition_response) = partition_response else {
+            return BatchOutcome::Again("the broker's response omits the partition".to_owned());
         };
-        let verdict = judge(sent, answer);
+        let outcome = classify(sent, partition_response);
         let moved = matches!(
-            answer.error_code,
+            partition_response.error_code,
             ErrorCode::NotLeaderOrFollower
                 | ErrorCode::LeaderNotAvailable
                 | ErrorCode::UnknownTopicOrPartition
@@ -93,24 +93,27 @@ impl Sender {
                 | ErrorCode::FencedLeaderEpoch
                 | ErrorCode::KafkaStorageError
         );
-        if moved && self.learns_leader(sent, answer, response) {
-            return match verdict {
-                Verdict::Again(cause) => Verdict::Elsewhere(cause),
+        if moved && self.learns_leader(sent, partition_response, response) {
+            return match outcome {
+                BatchOutcome::Again(cause) => BatchOutcome::Elsewhere(cause),
                 other => other,
             };
         }
         self.refresh_wanted |= moved;
-        verdict
+        outcome
     }
 
     /// Whether the answer says who leads the partition by now, and how to get there.
     fn learns_leader(
         &self,
         sent: &Sent,
-        answer: &PartitionProduceResponse,
+        partition_response: &PartitionProduceResponse,
         response: &ProduceResponse,
     ) -> bool {
-        let hint = (answer.current_leader.leader_id, answer.current_leader.leader_epoch);
+        let hint = (
+            partition_response.current_leader.leader_id,
+            partition_response.current_leader.leader_epoch,
+        );
         let endpoint = response.node_endpoints.iter().find(|endpoint| endpoint.node_id == hint.0);
         let address = endpoint.and_then(|endpoint| {
             Some(Address::new(endpoint.host.to_string(), u16::try_from(endpoint.port).ok()?))
@@ -118,7 +121,7 @@ impl Sender {
         self.cluster.learn_leader(&sent.topic, sent.partition, hint, address)
     }
 
-    fn carry(&mut self, sent: Sent, verdict: Verdict) {
+    fn carry(&mut self, sent: Sent, outcome: BatchOutcome) {
         let accumulator = self.accumulator.clone();
         let mut guard = accumulator.lock();
         let state = &mut *guard;
@@ -126,41 +129,41 @@ impl Sender {
         let Some(queue) = partition_queue(state, &topic, partition as usize) else { return };
         queue.under_way.remove(&batch.order());
         queue.alone = false;
-        let backoff_ms = match verdict {
-            Verdict::Busy(_) => BUSY_BACKOFF_MS,
+        let backoff_ms = match outcome {
+            BatchOutcome::Busy(_) => BUSY_BACKOFF_MS,
             _ => self.cluster.options().retry_backoff_ms,
         };
-        match verdict {
-            Verdict::Stored { base_offset, append_time } => {
+        match outcome {
+            BatchOutcome::Stored { base_offset, append_time } => {
                 queue.paused_until = None;
                 queue.known_as = batch.stamp.map(|stamp| stamp.identity);
                 let stored = Acknowledged { partition, offset: base_offset, append_time };
                 accumulator.resolve(state, batch, Ok(stored));
             }
-            Verdict::Refused(error) => accumulator.resolve(state, batch, Err(error)),
-            Verdict::Again(cause) | Verdict::Busy(cause) => {
+            BatchOutcome::Refused(error) => accumulator.resolve(state, batch, Err(error)),
+            BatchOutcome::Again(cause) | BatchOutcome::Busy(cause) => {
                 let wait = Backoff::new(backoff_ms).after(batch.attempts);
                 queue.paused_until = Some(Instant::now() + wait);
                 batch.last_error = Some(cause.clone());
                 self.trouble = Some(cause);
                 queue.put_back(batch);
             }
-            Verdict::Elsewhere(cause) => {
+            BatchOutcome::Elsewhere(cause) => {
                 queue.paused_until = None;
                 batch.last_error = Some(cause);
                 queue.put_back(batch);
             }
             // A transaction cannot change its producer id, so it fails.
-            Verdict::OutOfSequence(error)
+            BatchOutcome::OutOfSequence(error)
                 if batch.is_transactional && !queue.has_before(&batch) =>
             {
                 accumulator.resolve(state, batch, Err(error));
             }
-            Verdict::OutOfSequence(error) => {
+            BatchOutcome::OutOfSequence(error) => {
                 batch.last_error = Some(error.to_string());
                 out_of_sequence(state, &topic, partition as usize, batch);
             }
-            Verdict::Split => match batch.split() {
+            BatchOutcome::Split => match batch.split() {
                 Ok((first, second)) => {
                     let number = first.number;
                     queue.put_back(first);
@@ -199,43 +202,47 @@ fn out_of_sequence(state: &mut State, topic: &str, partition: usize, mut batch: 
     }
 }
 
-fn judge(sent: &Sent, answer: &PartitionProduceResponse) -> Verdict {
-    let code = answer.error_code;
-    let said = || match &answer.error_message {
+fn classify(sent: &Sent, partition_response: &PartitionProduceResponse) -> BatchOutcome {
+    let code = partition_response.error_code;
+    let said = || match &partition_response.error_message {
         Some(message) if !message.is_empty() => format!("{}: {message}", code.name()),
         _ => code.name().to_owned(),
     };
     let what = || format!("writing to {}-{}", sent.topic, sent.partition);
     match code {
         ErrorCode::None => {
-            let time = answer.log_append_time_ms;
+            let time = partition_response.log_append_time_ms;
             let append_time = (time >= 0).then_some(TimestampMs(time));
-            Verdict::Stored { base_offset: answer.base_offset, append_time }
+            BatchOutcome::Stored { base_offset: partition_response.base_offset, append_time }
         }
         // Stored before, at an offset that the broker no longer knows.
         ErrorCode::DuplicateSequenceNumber => {
-            Verdict::Stored { base_offset: Offset::NONE, append_time: None }
+            BatchOutcome::Stored { base_offset: Offset::NONE, append_time: None }
         }
         ErrorCode::OutOfOrderSequenceNumber
         | ErrorCode::UnknownProducerId
         | ErrorCode::InvalidProducerEpoch
             if sent.batch.stamp.is_some() =>
         {
-            Verdict::OutOfSequence(Error::refused(what(), code, answer.error_message.as_deref()))
+            BatchOutcome::OutOfSequence(Error::refused(
+                what(),
+                code,
+                partition_response.error_message.as_deref(),
+            ))
         }
-        ErrorCode::ConcurrentTransactions => Verdict::Busy(said()),
+        ErrorCode::ConcurrentTransactions => BatchOutcome::Busy(said()),
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if sent.batch.count() > 1 => {
-            Verdict::Split
+            BatchOutcome::Split
         }
-        code if code.is_retriable() => Verdict::Again(said()),
+        code if code.is_retriable() => BatchOutcome::Again(said()),
         code => {
-            let mut message = answer.error_message.as_ref().map(ToString::to_string);
+            let mut message = partition_response.error_message.as_ref().map(ToString::to_string);
             // The first record that was refused says more than the batch.
-            let first = answer.record_errors.first();
+            let first = partition_response.record_errors.first();
             if let Some(text) = first.and_then(|error| error.batch_index_error_message.as_ref()) {
                 message = Some(text.to_string());
             }
-            Verdict::Refused(Error::Refused { what: what(), code, message })
+            BatchOutcome::Refused(Error::Refused { what: what(), code, message })
         }
     }
 }

@@ -52,7 +52,7 @@ pub(super) struct Sent {
 }
 
 enum Event {
-    Answered { node: NodeId, sent: Vec<Sent>, answer: Result<ProduceResponse, Error> },
+    Responded { node: NodeId, sent: Vec<Sent>, response: Result<ProduceResponse, Error> },
     Connected { node: NodeId, result: Result<(), Error> },
     Refreshed(Result<(), Error>),
     Identified(Result<Identity, Error>),
@@ -233,7 +233,7 @@ impl Sender {
             }
             return;
         };
-        if !self.has_room(node, front, plan, now) {
+        if !self.has_capacity(node, front, plan, now) {
             return;
         }
         let again = front.attempts > 0;
@@ -296,7 +296,7 @@ impl Sender {
     }
 
     /// Whether the broker can be sent the batch now.
-    fn has_room(&self, node: NodeId, front: &Batch, plan: &mut Plan, now: Instant) -> bool {
+    fn has_capacity(&self, node: NodeId, front: &Batch, plan: &mut Plan, now: Instant) -> bool {
         let options = &self.accumulator.options;
         if let Some(moment) = self.quiet_until.get(&node).filter(|moment| **moment > now) {
             plan.wake_at(*moment);
@@ -369,8 +369,8 @@ impl Sender {
         let (request, by_name) = self.request(&mut sent);
         let Some(connection) = self.cluster.open_connection(node, Purpose::Produce) else {
             let error = Error::Closed;
-            let answered = Event::Answered { node, sent, answer: Err(error) };
-            self.events.push(Box::pin(async move { answered }));
+            let event = Event::Responded { node, sent, response: Err(error) };
+            self.events.push(Box::pin(async move { event }));
             return;
         };
         let options = &self.accumulator.options;
@@ -388,14 +388,14 @@ impl Sender {
         let begun = connection.begin(&request, timeout, version_max);
         let cluster = self.cluster.clone();
         self.events.push(Box::pin(async move {
-            let answer = match begun {
+            let response = match begun {
                 Ok(pending) => {
                     let topics = || sent.iter().map(|one| &*one.topic).collect();
                     cluster.unless_gone(&connection, topics, pending.wait()).await
                 }
                 Err(error) => Err(error),
             };
-            Event::Answered { node, sent, answer }
+            Event::Responded { node, sent, response }
         }));
     }
 
@@ -445,11 +445,11 @@ impl Sender {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Answered { node, sent, answer } => {
+            Event::Responded { node, sent, response } => {
                 if let Some(open) = self.open_requests.get_mut(&node) {
                     *open = open.saturating_sub(1);
                 }
-                self.answered(node, sent, answer);
+                self.on_response(node, sent, response);
             }
             Event::Connected { node, result } => {
                 self.connecting.remove(&node);
@@ -504,15 +504,15 @@ async fn send_only(
     node: NodeId,
     sent: Vec<Sent>,
 ) -> Event {
-    let answer = connection.send_only(&request, VERSION_BY_NAME_MAX).await;
+    let response = connection.send_only(&request, VERSION_BY_NAME_MAX).await;
     // No answer means: as good as stored.
-    Event::Answered { node, sent, answer: answer.map(|()| ProduceResponse::default()) }
+    Event::Responded { node, sent, response: response.map(|()| ProduceResponse::default()) }
 }
 
 async fn refresh(cluster: Arc<Cluster>, accumulator: Arc<Accumulator>) -> Event {
     let names: Vec<Arc<str>> = accumulator.lock().topics.keys().cloned().collect();
-    let asked: Vec<&str> = names.iter().map(|name| &**name).collect();
-    let result = cluster.refresh(Some(&asked)).await;
+    let requested: Vec<&str> = names.iter().map(|name| &**name).collect();
+    let result = cluster.refresh(Some(&requested)).await;
     for name in names {
         if let Some(info) = cluster.topic(&name) {
             accumulator.learn(&info);
@@ -528,11 +528,13 @@ async fn identify(cluster: Arc<Cluster>) -> Result<Identity, Error> {
     };
     let mut retry = cluster.retry();
     loop {
-        let error = match cluster.ask_any(&request).await {
-            Ok(answer) if answer.error_code == ErrorCode::None => {
-                return Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch });
+        let error = match cluster.call_any(&request).await {
+            Ok(response) if response.error_code == ErrorCode::None => {
+                return Ok(Identity { id: response.producer_id, epoch: response.producer_epoch });
             }
-            Ok(answer) => Error::refused("a producer id was asked for", answer.error_code, None),
+            Ok(response) => {
+                Error::refused("a producer id was asked for", response.error_code, None)
+            }
             // A node without a quorum closes the connection, which a slow election can cause too.
             Err(Error::Disconnected { .. }) => Error::refused(
                 "a producer id was asked for",

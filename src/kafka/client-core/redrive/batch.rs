@@ -35,8 +35,8 @@ pub(super) async fn intend(
     producer: Producer,
     letters: Vec<Offset>,
 ) -> Result<Intent, Error> {
-    let floor = Log::open(cluster, target, Isolation::ReadUncommitted).await?.offsets().end;
-    Ok(Intent::new(target.clone(), producer, floor, letters))
+    let min_offset = Log::open(cluster, target, Isolation::ReadUncommitted).await?.offsets().end;
+    Ok(Intent::new(target.clone(), producer, min_offset, letters))
 }
 
 pub(super) async fn has_target(cluster: &Arc<Cluster>, intent: &Intent) -> Result<bool, Error> {
@@ -57,7 +57,7 @@ pub(super) async fn search(
     }
     let mut consumer = Log::open(cluster, &intent.target, Isolation::ReadUncommitted)
         .await?
-        .consumer(intent.floor)
+        .consumer(intent.min_offset)
         .await?;
     while let Some(batch) = consumer.next().await? {
         if batch.header.is_from(intent.producer) {

@@ -73,9 +73,14 @@ impl Ledger {
         is_stable: bool,
     ) -> Result<BTreeMap<TopicPartition, Committed>, Error> {
         let mut all = BTreeMap::new();
-        for (place, found) in or_no_group(fetch_as(&self.running, None, None, is_stable).await)? {
+        for (topic_partition, found) in
+            or_no_group(fetch_as(&self.running, None, None, is_stable).await)?
+        {
             let found = found.map_err(|code| Error::refused("the last redrive", code, None))?;
-            all.extend(found.map(|it| ((place.topic.to_string(), place.partition), it)));
+            all.extend(
+                found
+                    .map(|it| ((topic_partition.topic.to_string(), topic_partition.partition), it)),
+            );
         }
         Ok(all)
     }
@@ -152,8 +157,9 @@ impl Ledger {
         if self.producer.is_none() {
             return Ok(());
         }
-        let (place, start) = ((self.topic.as_str(), partition), done.next_open(Offset::ZERO));
-        self.admin.set_share_progress(&self.name, place, start, &done.later(), true).await
+        let (topic_partition, start) =
+            ((self.topic.as_str(), partition), done.next_open(Offset::ZERO));
+        self.admin.set_share_progress(&self.name, topic_partition, start, &done.later(), true).await
     }
 
     /// Saves the end of a partition's pass. Kafka keeps only a position, so that passes the
@@ -173,7 +179,7 @@ impl Ledger {
     pub(super) async fn close(mut self) -> Option<()> {
         self.producer.as_ref()?;
         let mut running = self.committed(true).await.ok()?;
-        running.retain(|place, _| place.0 == self.topic);
+        running.retain(|topic_partition, _| topic_partition.0 == self.topic);
         running.first_key_value()?;
         let mut position = GroupOffsets::new(self.running.group.as_str());
         for (topic, partition) in running.keys() {

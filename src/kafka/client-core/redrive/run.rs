@@ -289,9 +289,9 @@ impl Pass<'_> {
                 let Some(Refusal { cause, culprits }) = self.write(target, &batch).await? else {
                     continue;
                 };
-                let (count, mut places) = (batch.len(), 0..);
+                let (count, mut indexes) = (batch.len(), 0..);
                 for (letter, _) in batch.extract_if(.., |_| {
-                    count == 1 || places.next().is_some_and(|at| culprits.contains(&at))
+                    count == 1 || indexes.next().is_some_and(|at| culprits.contains(&at))
                 }) {
                     self.count(letter, Err(Skip::Refused));
                 }

@@ -66,7 +66,7 @@ impl Sources {
     /// The topics that `topic` was restored from, nearest first.
     async fn ancestors(&self, topic: &str) -> Result<Vec<Ancestor>, Error> {
         let request = bulk::Resource::Topic.request(&[topic], Some(&[LINEAGE_CONFIG]));
-        let all = bulk::described(bulk::Resource::Topic, self.cluster.ask_any(&request).await?)?;
+        let all = bulk::described(bulk::Resource::Topic, self.cluster.call_any(&request).await?)?;
         let lineage = all.get(topic).and_then(|it| it.effective.get(LINEAGE_CONFIG));
         Ok(lineage.map_or_else(Vec::new, |it| Ancestor::parse_all(it)))
     }
@@ -107,7 +107,7 @@ impl Sources {
                 letter.source == *target && if letter.has_copy() { is_copy } else { is_same_topic }
             };
             let found = committed.get(&at).or(uncommitted.get(&at)).filter(is_it);
-            let doubt = match found {
+            let skip_reason = match found {
                 Some(_) if committed.contains_key(&at) => None,
                 Some(_) if at >= log.offsets().end => Some(Skip::Undecided),
                 Some(_) => Some(Skip::Uncommitted),
@@ -118,7 +118,7 @@ impl Sources {
                     .unwrap_or(is_same_topic && log.offsets().contains(&at))
                     .then_some(Skip::Superseded),
             };
-            if let Some(skip) = doubt.filter(|_| !self.forces) {
+            if let Some(skip) = skip_reason.filter(|_| !self.forces) {
                 return Err(skip);
             }
             Ok(found.map_or_else(

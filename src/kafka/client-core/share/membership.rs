@@ -29,7 +29,7 @@ const EPOCH_LEAVE: i32 = -1;
 type Assignment = Arc<BTreeSet<(TopicId, i32)>>;
 
 #[derive(Debug, Default)]
-struct Standing {
+struct ShareMemberStatus {
     assignment: Assignment,
     /// For the next poll.
     error: Option<Error>,
@@ -39,12 +39,12 @@ struct Standing {
 #[derive(Debug)]
 struct Shared {
     coordinator: Coordinator,
-    standing: Mutex<Standing>,
+    status: Mutex<ShareMemberStatus>,
 }
 
 impl Shared {
-    fn standing(&self) -> MutexGuard<'_, Standing> {
-        self.standing.lock().expect("invariant: nothing panics under this lock")
+    fn status(&self) -> MutexGuard<'_, ShareMemberStatus> {
+        self.status.lock().expect("invariant: nothing panics under this lock")
     }
 }
 
@@ -61,12 +61,12 @@ impl Membership {
     pub(super) async fn join(cluster: Arc<Cluster>, options: &ShareOptions) -> Result<Self, Error> {
         let id = Str::from(TopicId(rng::id_bytes()).to_string().as_str());
         let coordinator = Coordinator::new(cluster, &options.group);
-        let shared = Arc::new(Shared { coordinator, standing: Mutex::default() });
+        let shared = Arc::new(Shared { coordinator, status: Mutex::default() });
         let mut heartbeats = Heartbeats {
             shared: shared.clone(),
             id: id.clone(),
             topics: options.topics.iter().map(Str::from).collect(),
-            patience: Duration::from_millis(options.patience_ms),
+            timeout: Duration::from_millis(options.patience_ms),
             epoch: EPOCH_JOIN,
             is_in_sync: false,
             interval: Duration::from_secs(5),
@@ -78,11 +78,11 @@ impl Membership {
     }
 
     pub(super) fn assignment(&self) -> Assignment {
-        self.shared.standing().assignment.clone()
+        self.shared.status().assignment.clone()
     }
 
     pub(super) fn take_error(&self) -> Option<Error> {
-        self.shared.standing().error.take()
+        self.shared.status().error.take()
     }
 
     pub(super) async fn leave(&self) -> Result<(), Error> {
@@ -103,7 +103,7 @@ struct Heartbeats {
     shared: Arc<Shared>,
     id: Str,
     topics: Vec<Str>,
-    patience: Duration,
+    timeout: Duration,
     epoch: i32,
     /// False after a lost response. Naming the topics then makes the coordinator repeat the assignment.
     is_in_sync: bool,
@@ -115,12 +115,12 @@ impl Heartbeats {
         let beating = async {
             let mut early = Backoff::between(UNASSIGNED_MS, u64::MAX);
             loop {
-                let is_assigned = !self.shared.standing().assignment.is_empty();
+                let is_assigned = !self.shared.status().assignment.is_empty();
                 let soon = early.step().min(self.interval);
                 tokio::time::sleep(if is_assigned { self.interval } else { soon }).await;
                 // A refusal may end too, as when an ACL is added.
                 let error = self.beat().await.err();
-                self.shared.standing().error = error;
+                self.shared.status().error = error;
             }
         };
         tokio::select! {
@@ -133,7 +133,7 @@ impl Heartbeats {
     /// One heartbeat, retried through failovers and fencing.
     async fn beat(&mut self) -> Result<(), Error> {
         use ErrorCode::{FencedMemberEpoch, GroupIdNotFound, UnknownMemberId};
-        let mut retry = Retry::new(self.shared.coordinator.cluster.backoff(), self.patience);
+        let mut retry = Retry::new(self.shared.coordinator.cluster.backoff(), self.timeout);
         loop {
             let Err(error) = self.send().await else { return Ok(()) };
             self.is_in_sync = false;
@@ -141,7 +141,7 @@ impl Heartbeats {
                 matches!(error.code(), Some(FencedMemberEpoch | UnknownMemberId | GroupIdNotFound));
             if is_removed && self.epoch != EPOCH_JOIN {
                 self.epoch = EPOCH_JOIN;
-                self.shared.standing().assignment = Assignment::default();
+                self.shared.status().assignment = Assignment::default();
             } else if !error.is_retriable() {
                 return Err(error);
             } else if !retry.has_time() {
@@ -161,8 +161,9 @@ impl Heartbeats {
             subscribed_topic_names: (!self.is_in_sync).then(|| self.topics.clone()),
             ..ShareGroupHeartbeatRequest::default()
         };
-        let response =
-            coordinator.ask(&request, 1..=i16::MAX, HEARTBEAT_TIMEOUT, |it| it.error_code).await?;
+        let response = coordinator
+            .send_request(&request, 1..=i16::MAX, HEARTBEAT_TIMEOUT, |it| it.error_code)
+            .await?;
         let what = || format!("joining share {}", coordinator.subject());
         bulk::check(response.error_code, response.error_message.as_deref(), what)?;
         (self.epoch, self.is_in_sync) = (response.member_epoch, true);
@@ -174,7 +175,7 @@ impl Heartbeats {
             let all = assignment.topic_partitions.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| (topic.topic_id, partition.0))
             });
-            self.shared.standing().assignment = Arc::new(all.collect_tree());
+            self.shared.status().assignment = Arc::new(all.collect_tree());
         }
         Ok(())
     }

@@ -124,7 +124,7 @@ struct Partition {
 }
 
 impl ShareRecord {
-    fn place(&self) -> Partition {
+    fn topic_partition(&self) -> Partition {
         Partition { topic_id: self.lock.topic_id, index: self.partition, topic: self.topic.clone() }
     }
 }
@@ -284,10 +284,10 @@ impl ShareConsumer {
     fn acknowledge(&mut self, record: &ShareRecord, kind: AckKind) {
         let session = self.sessions.get_mut(&record.lock.node);
         match session.filter(|session| session.id == record.lock.session) {
-            Some(session) => session.pending.add(record.place(), record.offset, kind),
+            Some(session) => session.pending.add(record.topic_partition(), record.offset, kind),
             None => {
                 let mut lost = Pending::default();
-                lost.add(record.place(), record.offset, kind);
+                lost.add(record.topic_partition(), record.offset, kind);
                 self.outcomes.settle(lost, |_| Err(session_lost(record.lock.node)));
             }
         }
@@ -385,7 +385,7 @@ impl ShareConsumer {
             self.ready.retain(|record| record.lock.expires > now);
             for record in &self.ready {
                 if let Some(session) = self.sessions.get_mut(&record.lock.node) {
-                    session.pending.add_prefetched(record.place(), record.offset);
+                    session.pending.add_prefetched(record.topic_partition(), record.offset);
                 }
             }
         }
@@ -457,8 +457,10 @@ impl ShareConsumer {
             None => Err(Error::refused("acknowledging", ErrorCode::UnknownServerError, None)),
         };
         for record in self.ready.iter_mut().filter(|record| record.lock.node == node) {
-            let place = record.place();
-            if sent.acks.renews(&place, record.offset) && outcome(&place).is_ok() {
+            let topic_partition = record.topic_partition();
+            if sent.acks.renews(&topic_partition, record.offset)
+                && outcome(&topic_partition).is_ok()
+            {
                 record.lock.expires = expires;
             }
         }

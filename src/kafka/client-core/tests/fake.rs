@@ -26,31 +26,35 @@ pub(super) struct Fake {
 }
 
 /// A request as it came.
-pub(super) struct Asked {
+pub(super) struct ReceivedRequest {
     pub(super) api: ApiKey,
     pub(super) version: i16,
     pub(super) correlation_id: i32,
     body: Reader,
 }
 
-impl Asked {
+impl ReceivedRequest {
     /// The request's fields.
     pub(super) fn read<R: Request>(&mut self) -> R {
         decode_request(&mut self.body, self.version).expect("the client's requests are valid")
     }
 
     /// An answer to it.
-    pub(super) fn answer<R: Request>(&self, response: &R::Response) -> Answer {
-        self.answer_as::<R>(response, self.version)
+    pub(super) fn response<R: Request>(&self, response: &R::Response) -> FakeResponse {
+        self.response_as::<R>(response, self.version)
     }
 
     /// An answer in the layout of another version.
-    pub(super) fn answer_as<R: Request>(&self, response: &R::Response, version: i16) -> Answer {
-        Answer::Frame(encode_response::<R>(response, version, self.correlation_id))
+    pub(super) fn response_as<R: Request>(
+        &self,
+        response: &R::Response,
+        version: i16,
+    ) -> FakeResponse {
+        FakeResponse::Frame(encode_response::<R>(response, version, self.correlation_id))
     }
 }
 
-pub(super) enum Answer {
+pub(super) enum FakeResponse {
     Frame(Vec<Bytes>),
     /// As a broker would.
     Usual,
@@ -70,13 +74,13 @@ pub(super) struct Usual {
 pub(super) const USUAL: Usual =
     Usual { partitions: 1, topic_id: TopicId([7; 16]), other_port: None };
 
-type Script = Arc<Mutex<dyn FnMut(&mut Asked) -> Answer + Send>>;
+type Script = Arc<Mutex<dyn FnMut(&mut ReceivedRequest) -> FakeResponse + Send>>;
 
 impl Fake {
     /// Serves until the test's process ends.
     pub(super) fn start(
         usual: Usual,
-        script: impl FnMut(&mut Asked) -> Answer + Send + 'static,
+        script: impl FnMut(&mut ReceivedRequest) -> FakeResponse + Send + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port();
@@ -113,17 +117,17 @@ fn serve(
         stream.read_exact(&mut frame)?;
         let mut body = Reader::new(Bytes::from(frame));
         let header = RequestHeader::decode(&mut body).expect("the client's headers are valid");
-        let mut asked = Asked {
+        let mut received = ReceivedRequest {
             api: header.api_key,
             version: header.api_version,
             correlation_id: header.correlation_id,
             body,
         };
-        let mut answer = script.lock().expect("no test panics here")(&mut asked);
-        if matches!(answer, Answer::Usual) {
-            answer = usual_answer(&mut asked, port, usual, next_id);
+        let mut response = script.lock().expect("no test panics here")(&mut received);
+        if matches!(response, FakeResponse::Usual) {
+            response = usual_response(&mut received, port, usual, next_id);
         }
-        if let Answer::Frame(chunks) = answer {
+        if let FakeResponse::Frame(chunks) = response {
             for chunk in chunks {
                 stream.write_all(&chunk)?;
             }
@@ -131,15 +135,20 @@ fn serve(
     }
 }
 
-fn usual_answer(asked: &mut Asked, port: u16, usual: Usual, next_id: &Mutex<i64>) -> Answer {
-    match asked.api {
-        ApiKey::ApiVersions => asked.answer::<ApiVersionsRequest>(&versions()),
-        ApiKey::Metadata => asked.answer::<MetadataRequest>(&metadata(port, usual)),
+fn usual_response(
+    received: &mut ReceivedRequest,
+    port: u16,
+    usual: Usual,
+    next_id: &Mutex<i64>,
+) -> FakeResponse {
+    match received.api {
+        ApiKey::ApiVersions => received.response::<ApiVersionsRequest>(&versions()),
+        ApiKey::Metadata => received.response::<MetadataRequest>(&metadata(port, usual)),
         ApiKey::InitProducerId => {
             let mut next_id = next_id.lock().expect("no test panics here");
             *next_id += 1;
             let producer_id = ProducerId(*next_id);
-            asked.answer::<InitProducerIdRequest>(&InitProducerIdResponse {
+            received.response::<InitProducerIdRequest>(&InitProducerIdResponse {
                 producer_id,
                 producer_epoch: ProducerEpoch(0),
                 ..Default::default()

@@ -1,7 +1,7 @@
 //! What a consumer makes of fetched bytes.
 
 use super::cluster;
-use super::fake::{Answer, Fake, USUAL, Usual};
+use super::fake::{Fake, FakeResponse, USUAL, Usual};
 use crate::{Consumer, ConsumerOptions, Error, StartAt};
 use bytes::Bytes;
 use purlin_base::protocol::messages::fetch::{
@@ -52,9 +52,9 @@ fn marker(base: i64, id: i64, kind: ControlKind) -> Vec<u8> {
 
 /// A broker that answers the fetches one after the other with these errors and bytes, and then
 /// with nothing.
-fn serving(answers: Vec<(ErrorCode, Vec<u8>)>, aborted: Vec<AbortedTransaction>) -> Fake {
-    let mut answers = answers.into_iter();
-    serving_each(USUAL, move |_| answers.next().unwrap_or((ErrorCode::None, Vec::new())), aborted)
+fn serving(responses: Vec<(ErrorCode, Vec<u8>)>, aborted: Vec<AbortedTransaction>) -> Fake {
+    let mut responses = responses.into_iter();
+    serving_each(USUAL, move |_| responses.next().unwrap_or((ErrorCode::None, Vec::new())), aborted)
 }
 
 /// A broker that asks `next` what is at an offset. Its answers have room for the first partition of a fetch only.
@@ -63,16 +63,16 @@ fn serving_each(
     mut next: impl FnMut(Offset) -> (ErrorCode, Vec<u8>) + Send + 'static,
     aborted: Vec<AbortedTransaction>,
 ) -> Fake {
-    Fake::start(usual, move |asked| match asked.api {
+    Fake::start(usual, move |received| match received.api {
         ApiKey::ListOffsets => {
-            let request: ListOffsetsRequest = asked.read();
+            let request: ListOffsetsRequest = received.read();
             let earliest = request.topics[0].partitions[0].timestamp == -2;
             let partition = |index| ListOffsetsPartitionResponse {
                 partition_index: PartitionIndex(index),
                 offset: Offset(if earliest { 0 } else { END }),
                 ..Default::default()
             };
-            asked.answer::<ListOffsetsRequest>(&ListOffsetsResponse {
+            received.response::<ListOffsetsRequest>(&ListOffsetsResponse {
                 topics: vec![ListOffsetsTopicResponse {
                     name: Str::from("t"),
                     partitions: (0..usual.partitions).map(partition).collect(),
@@ -82,9 +82,9 @@ fn serving_each(
             })
         }
         ApiKey::Fetch => {
-            let request: FetchRequest = asked.read();
+            let request: FetchRequest = received.read();
             let (error_code, bytes) = next(request.topics[0].partitions[0].fetch_offset);
-            asked.answer::<FetchRequest>(&FetchResponse {
+            received.response::<FetchRequest>(&FetchResponse {
                 responses: vec![FetchableTopicResponse {
                     topic: Str::from("t"),
                     topic_id: USUAL.topic_id,
@@ -102,7 +102,7 @@ fn serving_each(
                 ..Default::default()
             })
         }
-        _ => Answer::Usual,
+        _ => FakeResponse::Usual,
     })
 }
 
@@ -137,8 +137,8 @@ async fn trap_5_position_an_offset_inside_of_a_batch_is_read_from_there() {
 #[tokio::test]
 async fn a_batch_that_is_cut_short_is_fetched_again() {
     let whole = batch(12, &["c"]);
-    let cut = whole[..whole.len() - 3].to_vec();
-    let fake = serving(vec![ok(vec![batch(10, &["a", "b"]), cut]), ok(vec![whole])], vec![]);
+    let truncated = whole[..whole.len() - 3].to_vec();
+    let fake = serving(vec![ok(vec![batch(10, &["a", "b"]), truncated]), ok(vec![whole])], vec![]);
     let read = read(&fake, 10, 13).await.expect("read");
     assert_eq!(read.len(), 3, "{read:?}");
 }
@@ -147,12 +147,12 @@ async fn a_batch_that_is_cut_short_is_fetched_again() {
 async fn leaders_that_move_are_followed_and_damage_is_told() {
     use ErrorCode::{FencedLeaderEpoch, NotLeaderOrFollower, UnknownTopicId};
     let errors = [NotLeaderOrFollower, FencedLeaderEpoch, UnknownTopicId];
-    let mut answers: Vec<_> = errors.into_iter().map(|code| (code, Vec::new())).collect();
-    answers.push(ok(vec![batch(0, &["a"])]));
-    let mut damaged = batch(1, &["b"]);
-    *damaged.last_mut().expect("not empty") ^= 1;
-    answers.push(ok(vec![damaged]));
-    let fake = serving(answers, vec![]);
+    let mut responses: Vec<_> = errors.into_iter().map(|code| (code, Vec::new())).collect();
+    responses.push(ok(vec![batch(0, &["a"])]));
+    let mut corrupted = batch(1, &["b"]);
+    *corrupted.last_mut().expect("not empty") ^= 1;
+    responses.push(ok(vec![corrupted]));
+    let fake = serving(responses, vec![]);
     let error = read(&fake, 0, 2).await.expect_err("a flipped bit");
     assert!(matches!(error, Error::Corrupt { offset: Offset(1), .. }), "{error}");
 }
@@ -174,16 +174,17 @@ async fn the_next_fetch_goes_out_before_what_came_is_read() {
     consumer.assign("t", &[], StartAt::Offset(Offset(0))).await.expect("assigned");
     let first = consumer.next().await.expect("no error").expect("a batch");
     // The only thread is held up from here on: what has not been sent will not be.
-    let asked = || fetches.recv_timeout(std::time::Duration::from_secs(30)).expect("a fetch");
-    assert_eq!([asked(), asked()], [Offset(0), Offset(1)]);
+    let received = || fetches.recv_timeout(std::time::Duration::from_secs(30)).expect("a fetch");
+    assert_eq!([received(), received()], [Offset(0), Offset(1)]);
     drop(first);
 }
 
 /// A node that leads no more may lack what others have.
 #[tokio::test]
 async fn an_offset_that_is_there_after_all_is_asked_for_again() {
-    let answers = vec![(ErrorCode::OffsetOutOfRange, Vec::new()), ok(vec![batch(7, &["a", "b"])])];
-    let read = read(&serving(answers, vec![]), 7, 9).await.expect("read");
+    let responses =
+        vec![(ErrorCode::OffsetOutOfRange, Vec::new()), ok(vec![batch(7, &["a", "b"])])];
+    let read = read(&serving(responses, vec![]), 7, 9).await.expect("read");
     assert_eq!(read, [(7, "a".to_owned()), (8, "b".to_owned())]);
 }
 

@@ -1,7 +1,7 @@
 //! A member of a group against a coordinator that does as the test says.
 
 use super::cluster;
-use super::fake::{Answer, Asked, Fake, USUAL, Usual};
+use super::fake::{Fake, FakeResponse, ReceivedRequest, USUAL, Usual};
 use crate::group::Next;
 use crate::{Admin, Error, GroupConsumer, GroupOptions};
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
@@ -56,10 +56,10 @@ type Shared = Arc<Mutex<Group>>;
 
 impl Group {
     fn error(&mut self, api: ApiKey) -> ErrorCode {
-        let Some(place) = self.errors.iter().position(|(of, _)| *of == api) else {
+        let Some(index) = self.errors.iter().position(|(of, _)| *of == api) else {
             return ErrorCode::None;
         };
-        let code = self.errors.remove(place).1;
+        let code = self.errors.remove(index).1;
         self.said.push(code.name().to_owned());
         code
     }
@@ -190,40 +190,40 @@ fn list(start: i64, request: &ListOffsetsRequest) -> ListOffsetsResponse {
 fn coordinating(group: &Shared) -> Fake {
     let group = group.clone();
     let usual = Usual { partitions: PARTITIONS, ..USUAL };
-    Fake::start(usual, move |asked: &mut Asked| {
+    Fake::start(usual, move |received: &mut ReceivedRequest| {
         let mut group = group.lock().expect("no test panics here");
-        if group.slow.first().is_some_and(|(api, _)| *api == asked.api) {
+        if group.slow.first().is_some_and(|(api, _)| *api == received.api) {
             std::thread::sleep(Duration::from_millis(300));
             group.target = group.slow.remove(0).1;
         }
-        match asked.api {
+        match received.api {
             ApiKey::FindCoordinator => {
                 group.said.push("looks".to_owned());
                 let node = Coordinator { node_id: NodeId(1), ..Default::default() };
-                let answer =
+                let response =
                     FindCoordinatorResponse { coordinators: vec![node], ..Default::default() };
-                asked.answer::<FindCoordinatorRequest>(&answer)
+                received.response::<FindCoordinatorRequest>(&response)
             }
             ApiKey::ConsumerGroupHeartbeat => {
-                let request = asked.read();
-                let answer = group.heartbeat(&request);
-                asked.answer::<ConsumerGroupHeartbeatRequest>(&answer)
+                let request = received.read();
+                let response = group.heartbeat(&request);
+                received.response::<ConsumerGroupHeartbeatRequest>(&response)
             }
             ApiKey::OffsetCommit => {
-                let request = asked.read();
-                let answer = group.commit(&request);
-                asked.answer::<OffsetCommitRequest>(&answer)
+                let request = received.read();
+                let response = group.commit(&request);
+                received.response::<OffsetCommitRequest>(&response)
             }
-            ApiKey::OffsetFetch => asked.answer::<OffsetFetchRequest>(&group.offsets()),
+            ApiKey::OffsetFetch => received.response::<OffsetFetchRequest>(&group.offsets()),
             ApiKey::ListOffsets => {
-                let request = asked.read();
-                asked.answer::<ListOffsetsRequest>(&list(group.start, &request))
+                let request = received.read();
+                received.response::<ListOffsetsRequest>(&list(group.start, &request))
             }
             ApiKey::Fetch => {
-                let request = asked.read();
-                asked.answer::<FetchRequest>(&fetch(group.start, &request))
+                let request = received.read();
+                received.response::<FetchRequest>(&fetch(group.start, &request))
             }
-            _ => Answer::Usual,
+            _ => FakeResponse::Usual,
         }
     })
 }

@@ -1,7 +1,7 @@
 //! Order, sequences and retries of a producer.
 
 use super::cluster;
-use super::fake::{Answer, Asked, Fake, USUAL, Usual, metadata};
+use super::fake::{Fake, FakeResponse, ReceivedRequest, USUAL, Usual, metadata};
 use crate::producer::{Acks, Delivery};
 use crate::{Cluster, ClusterOptions, Error, Producer, ProducerOptions, ProducerRecord};
 use bytes::Bytes;
@@ -35,7 +35,7 @@ fn batch_of(request: &ProduceRequest) -> Bytes {
 }
 
 /// Stores the batch, and answers.
-fn store(asked: &Asked, request: &ProduceRequest, store: &Store) -> Answer {
+fn store(received: &ReceivedRequest, request: &ProduceRequest, store: &Store) -> FakeResponse {
     let batch = batch_of(request);
     let header = BatchHeader::parse_checked(&batch).expect("a whole batch");
     let mut stored = store.lock().expect("fine");
@@ -44,7 +44,7 @@ fn store(asked: &Asked, request: &ProduceRequest, store: &Store) -> Answer {
     let due = same.map(|at| stored.stamps[at].1 + stored.counts[at]);
     // Of a producer that is not known, any sequence is taken for the first.
     if header.has_producer() && due.is_some_and(|due| header.base_sequence.0 != due) {
-        return answer(asked, request, ErrorCode::OutOfOrderSequenceNumber, 0);
+        return response(received, request, ErrorCode::OutOfOrderSequenceNumber, 0);
     }
     stored.counts.push(header.record_count);
     for record in decode_records(&batch, 1 << 20).expect("records") {
@@ -52,18 +52,18 @@ fn store(asked: &Asked, request: &ProduceRequest, store: &Store) -> Answer {
         stored.values.push(String::from_utf8(value.to_vec()).expect("text"));
     }
     stored.stamps.push((header.producer_id.0, header.base_sequence.0));
-    stored.requests.push((asked.version, request.topic_data[0].name.to_string()));
-    answer(asked, request, ErrorCode::None, base)
+    stored.requests.push((received.version, request.topic_data[0].name.to_string()));
+    response(received, request, ErrorCode::None, base)
 }
 
-pub(super) fn answer(
-    asked: &Asked,
+pub(super) fn response(
+    received: &ReceivedRequest,
     request: &ProduceRequest,
     code: ErrorCode,
     base: i64,
-) -> Answer {
+) -> FakeResponse {
     let topic = &request.topic_data[0];
-    asked.answer::<ProduceRequest>(&ProduceResponse {
+    received.response::<ProduceRequest>(&ProduceResponse {
         responses: vec![TopicProduceResponse {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
@@ -84,19 +84,19 @@ fn refusing(usual: Usual, refusals: &'static [(usize, ErrorCode)]) -> (Fake, Sto
     let stored = Store::default();
     let theirs = stored.clone();
     let mut count = 0;
-    let fake = Fake::start(usual, move |asked| {
-        if asked.api != ApiKey::Produce {
-            return Answer::Usual;
+    let fake = Fake::start(usual, move |received| {
+        if received.api != ApiKey::Produce {
+            return FakeResponse::Usual;
         }
-        let request: ProduceRequest = asked.read();
+        let request: ProduceRequest = received.read();
         count += 1;
         match refusals.iter().find(|(number, _)| *number == count) {
-            Some((_, code)) => answer(asked, &request, *code, 0),
+            Some((_, code)) => response(received, &request, *code, 0),
             None if request.acks == 0 => {
-                let _ = store(asked, &request, &theirs);
-                Answer::Silence
+                let _ = store(received, &request, &theirs);
+                FakeResponse::Silence
             }
-            None => store(asked, &request, &theirs),
+            None => store(received, &request, &theirs),
         }
     });
     (fake, stored)
@@ -161,19 +161,19 @@ async fn a_first_batch_that_is_refused_is_not_overtaken() {
 async fn what_a_former_leader_refuses_goes_to_the_one_that_it_names() {
     let (successor, stored) = refusing(USUAL, &[]);
     let questions = Arc::new(Mutex::new(0));
-    let (asked_for, address) = (questions.clone(), successor.address.clone());
+    let (requested, address) = (questions.clone(), successor.address.clone());
     let mut refused = false;
-    let former = Fake::start(USUAL, move |asked| {
-        if asked.api == ApiKey::Metadata && refused {
-            *asked_for.lock().expect("fine") += 1;
+    let former = Fake::start(USUAL, move |received| {
+        if received.api == ApiKey::Metadata && refused {
+            *requested.lock().expect("fine") += 1;
         }
-        if asked.api != ApiKey::Produce {
-            return Answer::Usual;
+        if received.api != ApiKey::Produce {
+            return FakeResponse::Usual;
         }
         refused = true;
-        let request: ProduceRequest = asked.read();
+        let request: ProduceRequest = received.read();
         let topic = &request.topic_data[0];
-        asked.answer::<ProduceRequest>(&ProduceResponse {
+        received.response::<ProduceRequest>(&ProduceResponse {
             responses: vec![TopicProduceResponse {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
@@ -218,9 +218,9 @@ async fn what_a_former_leader_refuses_goes_to_the_one_that_it_names() {
 async fn what_a_leader_that_stands_still_was_sent_goes_to_its_successor() {
     let (successor, stored) = refusing(USUAL, &[]);
     let usual = Usual { other_port: Some(successor.address.port), ..USUAL };
-    let former = Fake::start(usual, |asked| match asked.api {
-        ApiKey::Produce => Answer::Silence,
-        _ => Answer::Usual,
+    let former = Fake::start(usual, |received| match received.api {
+        ApiKey::Produce => FakeResponse::Silence,
+        _ => FakeResponse::Usual,
     });
     let (producer, _) = send(&former, options(), 5).await;
     assert_eq!(stored.lock().expect("fine").values, in_order(5), "once, and in order");
@@ -231,19 +231,19 @@ async fn what_a_leader_that_stands_still_was_sent_goes_to_its_successor() {
 async fn a_producer_keeps_asking_until_a_partition_has_a_leader() {
     let (stored, port) = (Store::default(), Arc::new(std::sync::OnceLock::new()));
     let (theirs, own_port, mut leaderless) = (stored.clone(), port.clone(), 0..8);
-    let fake = Fake::start(USUAL, move |asked| match asked.api {
+    let fake = Fake::start(USUAL, move |received| match received.api {
         ApiKey::Metadata if leaderless.next().is_some() => {
             let mut response = metadata(*own_port.wait(), USUAL);
             let partition = &mut response.topics[0].partitions[0];
             (partition.leader_id, partition.error_code) =
                 (NodeId(-1), ErrorCode::LeaderNotAvailable);
-            asked.answer::<MetadataRequest>(&response)
+            received.response::<MetadataRequest>(&response)
         }
         ApiKey::Produce => {
-            let request = asked.read();
-            store(asked, &request, &theirs)
+            let request = received.read();
+            store(received, &request, &theirs)
         }
-        _ => Answer::Usual,
+        _ => FakeResponse::Usual,
     });
     port.set(fake.address.port).expect("unset");
     // The backoff must outlast a response, or the response itself triggers the next request.
@@ -340,12 +340,12 @@ async fn trap_1_framing_acks_of_nobody_wait_for_no_answer() {
 
 #[tokio::test]
 async fn a_broker_that_never_takes_it_is_given_up() {
-    let fake = Fake::start(USUAL, |asked| {
-        if asked.api != ApiKey::Produce {
-            return Answer::Usual;
+    let fake = Fake::start(USUAL, |received| {
+        if received.api != ApiKey::Produce {
+            return FakeResponse::Usual;
         }
-        let request: ProduceRequest = asked.read();
-        answer(asked, &request, ErrorCode::NotEnoughReplicas, 0)
+        let request: ProduceRequest = received.read();
+        response(received, &request, ErrorCode::NotEnoughReplicas, 0)
     });
     let hurried = ProducerOptions { delivery_timeout_ms: 300, ..options() };
     let (producer, deliveries) = send(&fake, hurried, 2).await;

@@ -1,7 +1,7 @@
 //! A transactional producer against brokers that offer less, or lose responses.
 
 use super::cluster;
-use super::fake::{Answer, Asked, Fake, USUAL, versions};
+use super::fake::{Fake, FakeResponse, ReceivedRequest, USUAL, versions};
 use crate::{Error, ProducerRecord, TransactionError, TransactionOptions, TransactionalProducer};
 use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopicResult,
@@ -23,19 +23,20 @@ fn broker(end_codes: &'static [ErrorCode]) -> (Fake, Requests) {
     let requests = Requests::default();
     let log = requests.clone();
     let mut end_codes = end_codes.iter().copied();
-    let fake = Fake::start(USUAL, move |asked: &mut Asked| {
-        if ![ApiKey::ApiVersions, ApiKey::Metadata, ApiKey::FindCoordinator].contains(&asked.api) {
-            log.lock().unwrap().push((asked.api, asked.version));
+    let fake = Fake::start(USUAL, move |received: &mut ReceivedRequest| {
+        if ![ApiKey::ApiVersions, ApiKey::Metadata, ApiKey::FindCoordinator].contains(&received.api)
+        {
+            log.lock().unwrap().push((received.api, received.version));
         }
-        match asked.api {
+        match received.api {
             ApiKey::FindCoordinator => {
                 let mut found = FindCoordinatorResponse::default();
                 found.coordinators.push(Default::default());
                 found.coordinators[0].node_id = NodeId(1);
-                asked.answer::<FindCoordinatorRequest>(&found)
+                received.response::<FindCoordinatorRequest>(&found)
             }
             ApiKey::AddPartitionsToTxn => {
-                asked.answer::<AddPartitionsToTxnRequest>(&AddPartitionsToTxnResponse {
+                received.response::<AddPartitionsToTxnRequest>(&AddPartitionsToTxnResponse {
                     results_by_topic_v3_and_below: vec![AddPartitionsToTxnTopicResult {
                         results_by_partition: vec![Default::default()],
                         ..Default::default()
@@ -44,14 +45,15 @@ fn broker(end_codes: &'static [ErrorCode]) -> (Fake, Requests) {
                 })
             }
             ApiKey::Produce => {
-                let request: ProduceRequest = asked.read();
-                super::producing::answer(asked, &request, ErrorCode::None, 0)
+                let request: ProduceRequest = received.read();
+                super::producing::response(received, &request, ErrorCode::None, 0)
             }
             ApiKey::EndTxn => {
                 let error_code = end_codes.next().unwrap_or(ErrorCode::None);
-                asked.answer::<EndTxnRequest>(&EndTxnResponse { error_code, ..Default::default() })
+                received
+                    .response::<EndTxnRequest>(&EndTxnResponse { error_code, ..Default::default() })
             }
-            _ => Answer::Usual,
+            _ => FakeResponse::Usual,
         }
     });
     (fake, requests)
@@ -109,13 +111,13 @@ async fn a_commit_that_may_have_succeeded_is_never_reported_as_aborted() {
 
 #[tokio::test]
 async fn a_cluster_without_transactions_is_an_error_at_once() {
-    let fake = Fake::start(USUAL, |asked| match asked.api {
+    let fake = Fake::start(USUAL, |received| match received.api {
         ApiKey::ApiVersions => {
             let mut offer = versions();
             offer.api_keys.retain(|api| api.api_key != ApiKey::EndTxn.to_i16());
-            asked.answer::<ApiVersionsRequest>(&offer)
+            received.response::<ApiVersionsRequest>(&offer)
         }
-        _ => Answer::Usual,
+        _ => FakeResponse::Usual,
     });
     assert!(matches!(init(&fake).await, Err(Error::Unsupported { what: "EndTxn", .. })));
 }

@@ -224,7 +224,7 @@ impl Groups {
             Request::DeleteGroup(group) => Some(self.delete_group(&mut step, &group)),
         };
         if let Some(response) = response {
-            step.answer(ticket, response);
+            step.respond(ticket, response);
         }
         step.into_effects()
     }
@@ -241,7 +241,7 @@ impl Groups {
     ) -> Effects {
         let mut step = Step::new(now, topics);
         let response = self.commit_offsets(&mut step, version, Some(producer_id), request);
-        step.answer(ticket, response);
+        step.respond(ticket, response);
         step.into_effects()
     }
 

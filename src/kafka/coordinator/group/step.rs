@@ -110,7 +110,7 @@ pub struct Effects {
     /// To be written as one batch, so that all of it happens or nothing. They are replayed already.
     pub records: Vec<Encoded>,
     /// To be sent once the records, and all before them, are committed.
-    pub answers: Vec<(Ticket, Response)>,
+    pub responses: Vec<(Ticket, Response)>,
 }
 
 /// A step under way.
@@ -131,8 +131,8 @@ impl<'a> Step<'a> {
     }
 
     /// Answers a call: this one, or one that has waited.
-    pub(super) fn answer(&mut self, ticket: Ticket, response: Response) {
-        self.effects.answers.push((ticket, response));
+    pub(super) fn respond(&mut self, ticket: Ticket, response: Response) {
+        self.effects.responses.push((ticket, response));
     }
 
     /// Adds a record, after it was replayed.

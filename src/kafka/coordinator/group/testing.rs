@@ -93,8 +93,8 @@ pub(super) struct Script {
     config: Arc<GroupConfig>,
     now: Now,
     calls: u64,
-    answers: BTreeMap<Ticket, Response>,
-    answered: BTreeSet<Ticket>,
+    responses: BTreeMap<Ticket, Response>,
+    responded: BTreeSet<Ticket>,
 }
 
 impl Default for Script {
@@ -114,8 +114,8 @@ impl Script {
             config,
             now: Now { monotonic_ms: 1_000_000, time },
             calls: 0,
-            answers: BTreeMap::new(),
-            answered: BTreeSet::new(),
+            responses: BTreeMap::new(),
+            responded: BTreeSet::new(),
         };
         script.load();
         script
@@ -130,7 +130,7 @@ impl Script {
     pub(super) fn create_topic(&mut self, name: &str, partition_count: i32) -> TopicId {
         let id = self.topics.create(name, partition_count);
         let changed = BTreeSet::from([name.into()]);
-        self.tell(&TopicsChange { changed, ..Default::default() });
+        self.notify(&TopicsChange { changed, ..Default::default() });
         id
     }
 
@@ -138,17 +138,17 @@ impl Script {
     pub(super) fn delete_topic(&mut self, name: &str) {
         let id = self.topics.delete(name);
         let deleted = BTreeSet::from([(name.into(), id)]);
-        self.tell(&TopicsChange { deleted, ..Default::default() });
+        self.notify(&TopicsChange { deleted, ..Default::default() });
     }
 
     /// Tells the groups of topics that changed.
-    pub(super) fn tell(&mut self, change: &TopicsChange) {
+    pub(super) fn notify(&mut self, change: &TopicsChange) {
         let effects = self.groups.topics_changed(self.now, &self.topics, change);
         self.carry_out(effects);
         self.advance(0);
     }
 
-    /// Calls with a request of that version. The answer is at [`Self::answer`], now or later.
+    /// Calls with a request of that version. The answer is at [`Self::response`], now or later.
     pub(super) fn send(&mut self, version: i16, request: Request) -> Ticket {
         let caller = Caller {
             version,
@@ -175,19 +175,19 @@ impl Script {
     /// Calls, and gives the answer if it is there at once.
     pub(super) fn call(&mut self, version: i16, request: Request) -> Option<Response> {
         let ticket = self.send(version, request);
-        self.answer(ticket)
+        self.response(ticket)
     }
 
     /// The answer to a call, if it was given.
-    pub(super) fn answer(&self, ticket: Ticket) -> Option<Response> {
-        self.answers.get(&ticket).cloned()
+    pub(super) fn response(&self, ticket: Ticket) -> Option<Response> {
+        self.responses.get(&ticket).cloned()
     }
 
     /// Lets time pass, does everything that becomes due at its time, and gives the answers that came
     /// of it.
     pub(super) fn advance(&mut self, by_ms: i64) -> Vec<(Ticket, Response)> {
         let end_ms = self.now.monotonic_ms + by_ms;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for step in 0.. {
             assert!(step < 1_000_000, "timers that never stop being due");
             let Some(due_ms) = self.groups.due_at_ms().filter(|due_ms| *due_ms <= end_ms) else {
@@ -195,11 +195,11 @@ impl Script {
             };
             self.move_to(due_ms.max(self.now.monotonic_ms));
             let effects = self.groups.tick(self.now, &self.topics);
-            answers.extend(effects.answers.iter().cloned());
+            responses.extend(effects.responses.iter().cloned());
             self.carry_out(effects);
         }
         self.move_to(end_ms);
-        answers
+        responses
     }
 
     fn move_to(&mut self, monotonic_ms: i64) {
@@ -213,9 +213,9 @@ impl Script {
         let bytes: usize = effects.records.iter().map(size).sum();
         assert!(bytes < GROUP_BATCH_BYTES_MAX, "a step of {bytes} bytes");
         self.log.extend(effects.records);
-        for (ticket, response) in effects.answers {
-            assert!(self.answered.insert(ticket), "{ticket:?} was answered twice");
-            self.answers.insert(ticket, response);
+        for (ticket, response) in effects.responses {
+            assert!(self.responded.insert(ticket), "{ticket:?} was answered twice");
+            self.responses.insert(ticket, response);
         }
     }
 
@@ -298,7 +298,7 @@ fn a_script_counts_its_answers_and_survives_failovers() {
     let id = script.create_topic("t", 3);
     assert_eq!(script.topics.by_id(id).map(|topic| topic.partition_count), Some(3));
     let ticket = script.send(5, Request::DescribeGroup("g".into()));
-    assert!(script.answer(ticket).is_some());
+    assert!(script.response(ticket).is_some());
     assert!(script.call(5, Request::DescribeGroup("g".into())).is_some());
     let before = script.now();
     assert!(script.advance(10).is_empty());

@@ -25,7 +25,7 @@ pub(crate) const STEP_BYTES: usize = 2 * 1024 * 1024;
 pub(crate) const RETRY_MS: u64 = 25;
 
 /// How long a listing waits for another node.
-pub(crate) const SURVEY_MS_MAX: u64 = 2_000;
+pub(crate) const LISTING_WAIT_MS_MAX: u64 = 2_000;
 
 /// Bytes of the share-partitions that one node lists for another.
 pub(crate) const LISTED_BYTES_MAX: usize = 6 * 1024 * 1024;

@@ -175,8 +175,8 @@ impl Entry {
                 return subject::check_scope(scope);
             }
         };
-        let damaged = || format!("The entry {} of the export is damaged.", self.key().text());
-        is_sound.then_some(()).ok_or_else(|| Error::new(code::INVALID_SCHEMA, damaged()))
+        let corrupted = || format!("The entry {} of the export is damaged.", self.key().text());
+        is_sound.then_some(()).ok_or_else(|| Error::new(code::INVALID_SCHEMA, corrupted()))
     }
 }
 

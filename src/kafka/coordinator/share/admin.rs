@@ -7,7 +7,7 @@ use super::Shares;
 use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError};
 use crate::group::{Caller, MemberLimits, ShareRequest, ShareResponse};
 use crate::groups::{GroupRequest, GroupResponse};
-use crate::limits::GROUP_ANSWER_BYTES_MAX;
+use crate::limits::GROUP_RESPONSE_BYTES_MAX;
 use crate::limits::share::RANGES_MAX;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
@@ -98,7 +98,11 @@ fn check_group(group: &str) -> Result<(), Refusal> {
 
 impl Shares {
     /// Calls the group's coordinator, which has to be this node.
-    async fn ask(&self, group: &str, request: ShareRequest) -> Result<ShareResponse, Refusal> {
+    async fn send_request(
+        &self,
+        group: &str,
+        request: ShareRequest,
+    ) -> Result<ShareResponse, Refusal> {
         check_group(group)?;
         let call =
             async { self.groups.shard_of(group).await?.call(GroupRequest::Share(request)).await };
@@ -130,7 +134,9 @@ impl Shares {
         };
         let request =
             ShareRequest::Heartbeat { caller, request, limits, backlogs: self.backlogs.of(&group) };
-        let ShareResponse::Heartbeat { response, topics } = self.ask(&group, request).await? else {
+        let ShareResponse::Heartbeat { response, topics } =
+            self.send_request(&group, request).await?
+        else {
             return Err(ErrorCode::NotCoordinator.into());
         };
         if !topics.is_empty() {
@@ -156,7 +162,7 @@ impl Shares {
     }
 
     pub async fn describe(&self, group: &Str) -> Result<DescribedShareGroup, Refusal> {
-        match self.ask(group, ShareRequest::Describe(group.clone())).await? {
+        match self.send_request(group, ShareRequest::Describe(group.clone())).await? {
             ShareResponse::Described(described) => Ok(described),
             _ => Err(ErrorCode::NotCoordinator.into()),
         }
@@ -176,7 +182,7 @@ impl Shares {
         let mut all: Vec<Progress> = Vec::new();
         let mut is_done = self.runtime.partition_of(group).is_none();
         while !is_done {
-            if all.iter().map(Progress::bytes).sum::<usize>() > 2 * GROUP_ANSWER_BYTES_MAX {
+            if all.iter().map(Progress::bytes).sum::<usize>() > 2 * GROUP_RESPONSE_BYTES_MAX {
                 let message = "the group's state is too large for one response";
                 return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
             }
@@ -227,7 +233,7 @@ impl Shares {
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         // A request that names only unknown topics must not leave a group behind.
         let creates = !resets.is_empty();
-        match self.ask(group, ShareRequest::Hold { group: group.clone(), creates }).await {
+        match self.send_request(group, ShareRequest::Hold { group: group.clone(), creates }).await {
             Err(refusal) if !creates && refusal.code == ErrorCode::GroupIdNotFound => {
                 return Ok(Vec::new());
             }
@@ -256,7 +262,8 @@ impl Shares {
         group: &Str,
         topics: Vec<TopicId>,
     ) -> Result<Vec<Result<bool, StateError>>, Refusal> {
-        self.ask(group, ShareRequest::Hold { group: group.clone(), creates: false }).await?;
+        self.send_request(group, ShareRequest::Hold { group: group.clone(), creates: false })
+            .await?;
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
             let result = match results.last() {
@@ -271,12 +278,13 @@ impl Shares {
 
     /// Deletes an empty group. Its state goes first, so that a failure leaves the group to retry on.
     pub(crate) async fn delete_group(self: &Arc<Self>, group: &Str) -> Result<(), Refusal> {
-        self.ask(group, ShareRequest::Hold { group: group.clone(), creates: false }).await?;
+        self.send_request(group, ShareRequest::Hold { group: group.clone(), creates: false })
+            .await?;
         if let Err(error) = self.delete_state(group, None).await {
             self.release(group).await;
             return Err(error.into());
         }
-        self.ask(group, ShareRequest::Delete(group.clone())).await.map(drop)
+        self.send_request(group, ShareRequest::Delete(group.clone())).await.map(drop)
     }
 
     /// Whether there was any.
@@ -297,6 +305,6 @@ impl Shares {
 
     async fn release(&self, group: &Str) {
         // A hold also ends by itself, and with its shard.
-        let _ = self.ask(group, ShareRequest::Release(group.clone())).await;
+        let _ = self.send_request(group, ShareRequest::Release(group.clone())).await;
     }
 }

@@ -6,7 +6,7 @@
 use super::Shares;
 use super::api::{Key, Listed, Operation, Outcome, ROW_BYTES, StateError};
 use super::machine::Outcomes;
-use crate::limits::share::{LISTED_BYTES_MAX, RETRY_MS, STEP_BYTES, SURVEY_MS_MAX};
+use crate::limits::share::{LISTED_BYTES_MAX, LISTING_WAIT_MS_MAX, RETRY_MS, STEP_BYTES};
 use crate::transactions::PeerRequest;
 use crate::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use purlin_base::env::spawn;
@@ -202,7 +202,11 @@ impl Shares {
             return self.list_here(leader);
         }
         let call = self.call(node, |reply| ShareCall::List { leader, reply });
-        timeout(Duration::from_millis(SURVEY_MS_MAX), call).await.ok().flatten().unwrap_or_default()
+        timeout(Duration::from_millis(LISTING_WAIT_MS_MAX), call)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_default()
     }
 
     fn list_here(&self, leader: NodeId) -> Vec<Listed> {
@@ -234,7 +238,11 @@ impl Shares {
             return self.bounds_here(&partitions);
         }
         let call = self.call(node, |reply| ShareCall::Bounds(partitions, reply));
-        timeout(Duration::from_millis(SURVEY_MS_MAX), call).await.ok().flatten().unwrap_or_default()
+        timeout(Duration::from_millis(LISTING_WAIT_MS_MAX), call)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_default()
     }
 
     fn bounds_here(&self, partitions: &[(TopicId, PartitionIndex)]) -> Vec<Option<Bounds>> {

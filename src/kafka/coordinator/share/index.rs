@@ -30,13 +30,13 @@ impl Indexes {
 
     /// Replaces a page, or deletes it if `bytes` is empty.
     pub(super) fn set(&mut self, key: &Key, first: Offset, bytes: &[u8]) {
-        let place = (key.clone(), first);
-        self.bytes -= self.pages.remove(&place).map_or(0, |old| old.size());
+        let page_key = (key.clone(), first);
+        self.bytes -= self.pages.remove(&page_key).map_or(0, |old| old.size());
         if !bytes.is_empty() {
             // A slice would keep a whole request or read in memory.
             let page = IndexPage { first, bytes: Bytes::copy_from_slice(bytes) };
             self.bytes += page.size();
-            self.pages.insert(place, page);
+            self.pages.insert(page_key, page);
         }
     }
 
@@ -70,7 +70,8 @@ impl Indexes {
     /// Deletes one page of the group and topic of `key`, and returns its tombstone.
     pub(super) fn delete_one(&mut self, key: &Key) -> Option<Encoded> {
         let lowest = (Key { partition: PartitionIndex(0), ..key.clone() }, Offset(i64::MIN));
-        let (found, first) = self.pages.range(lowest..).next().map(|(place, _)| place.clone())?;
+        let (found, first) =
+            self.pages.range(lowest..).next().map(|(page_key, _)| page_key.clone())?;
         if (&found.group, found.topic) != (&key.group, key.topic) {
             return None;
         }

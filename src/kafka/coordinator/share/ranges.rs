@@ -133,11 +133,12 @@ impl Ranges {
 
     /// The ranges in Archiving that end at or above `from`.
     pub(super) fn archiving(&self, from: Offset) -> impl Iterator<Item = Range> {
-        let blocks = self.blocks[self.place(from)..].iter().filter(|block| block.has_archiving);
+        let blocks =
+            self.blocks[self.block_index(from)..].iter().filter(|block| block.has_archiving);
         blocks.flat_map(Block::iter).filter(move |it| it.state.needs_letter() && it.last >= from)
     }
 
-    fn place(&self, offset: Offset) -> usize {
+    fn block_index(&self, offset: Offset) -> usize {
         self.blocks.partition_point(|block| block.last < offset)
     }
 
@@ -147,17 +148,18 @@ impl Ranges {
         for mut sorted in changes.chunk_by(|before, after| before.last < after.first) {
             while let Some(change) = sorted.first() {
                 // With the blocks of both neighbours, so that equal ranges always join.
-                let first =
-                    self.place(change.first.plus(-1)).min(self.blocks.len().saturating_sub(1));
+                let first = self
+                    .block_index(change.first.plus(-1))
+                    .min(self.blocks.len().saturating_sub(1));
                 let reach = self.blocks.get(first + 1).map_or(Offset(i64::MAX), |block| block.last);
                 let count = sorted.partition_point(|it| it.first <= reach).max(1);
                 let (these, rest) = sorted.split_at(count);
-                let last = self.place(these[count - 1].last.next());
+                let last = self.block_index(these[count - 1].last.next());
                 self.rewrite(first..last + 1, these, start);
                 sorted = rest;
             }
         }
-        for range in self.blocks[self.place(start)..].iter().flat_map(Block::iter) {
+        for range in self.blocks[self.block_index(start)..].iter().flat_map(Block::iter) {
             if range.last < start {
                 continue;
             }
@@ -167,27 +169,32 @@ impl Ranges {
             start = range.last.next();
         }
         if self.iter().next().is_some_and(|range| range.first < start) {
-            self.replace(0..self.place(start), &[]);
+            self.replace(0..self.block_index(start), &[]);
             self.rewrite(0..1, &[], start);
         }
         start
     }
 
-    fn rewrite(&mut self, mut places: std::ops::Range<usize>, changes: &[Range], start: Offset) {
+    fn rewrite(
+        &mut self,
+        mut block_indexes: std::ops::Range<usize>,
+        changes: &[Range],
+        start: Offset,
+    ) {
         // A block that has shrunk joins the next.
         let is_small =
-            self.blocks.get(places.start).is_some_and(|it| it.len < BLOCK_RANGES_MAX / 4);
-        places.end = (places.end + usize::from(is_small)).min(self.blocks.len());
-        let below = self.blocks[places.clone()].iter().flat_map(Block::iter);
-        self.replace(places, &merge(below, changes, start));
+            self.blocks.get(block_indexes.start).is_some_and(|it| it.len < BLOCK_RANGES_MAX / 4);
+        block_indexes.end = (block_indexes.end + usize::from(is_small)).min(self.blocks.len());
+        let below = self.blocks[block_indexes.clone()].iter().flat_map(Block::iter);
+        self.replace(block_indexes, &merge(below, changes, start));
     }
 
-    fn replace(&mut self, places: std::ops::Range<usize>, ranges: &[Range]) {
+    fn replace(&mut self, block_indexes: std::ops::Range<usize>, ranges: &[Range]) {
         let size = ranges.len().div_ceil(ranges.len().div_ceil(BLOCK_RANGES_MAX).max(1));
         let new: Vec<Block> = ranges.chunks(size.max(1)).map(Block::new).collect();
         self.len += ranges.len();
         self.bytes += new.iter().map(|block| block.bytes.len()).sum::<usize>();
-        for old in self.blocks.splice(places, new) {
+        for old in self.blocks.splice(block_indexes, new) {
             self.len -= old.len;
             self.bytes -= old.bytes.len();
         }

@@ -384,13 +384,13 @@ proptest! {
     }
 
     #[test]
-    fn corrupt_records_never_panic(damage in prop::collection::vec(any::<(usize, u8)>(), 1..20)) {
+    fn corrupt_records_never_panic(corruption in prop::collection::vec(any::<(usize, u8)>(), 1..20)) {
         let mut shard = Shard::default();
         shard.initialize();
         let token = shard.claim(0, 0).unwrap().token;
         shard.write(token, 1, (1..40).map(|at| accepted(2 * at, 2 * at)).collect()).unwrap();
         shard.write(token, 2, vec![accepted(3, 3)]).unwrap();
-        for (at, byte) in damage {
+        for (at, byte) in corruption {
             for Encoded { key, value } in shard.log.clone() {
                 let mut value = value.unwrap().to_vec();
                 let at = at % value.len();

@@ -235,8 +235,8 @@ impl Transactions {
         response.ok_or(ErrorCode::CoordinatorNotAvailable)?.map_err(ErrorCode::from_i16)
     }
 
-    async fn enlist_here(&self, asked: Enlistment) -> Result<Vec<TopicPartition>, ErrorCode> {
-        let Enlistment { transactional_id, producer, add, partitions } = asked;
+    async fn enlist_here(&self, requested: Enlistment) -> Result<Vec<TopicPartition>, ErrorCode> {
+        let Enlistment { transactional_id, producer, add, partitions } = requested;
         let operation = match add {
             true => Operation::Add { producer, partitions },
             false => Operation::Verify { producer, partitions },
@@ -326,8 +326,8 @@ impl Transactions {
         let this = Arc::clone(self);
         let serving = async move {
             Some(match request {
-                PeerRequest::Enlist(asked, reply) => {
-                    reply.with(&this.enlist_here(asked).await.map_err(ErrorCode::to_i16))
+                PeerRequest::Enlist(requested, reply) => {
+                    reply.with(&this.enlist_here(requested).await.map_err(ErrorCode::to_i16))
                 }
                 PeerRequest::Offsets { shard, from, reply } => {
                     reply.with(&this.markers.groups.export_page(shard, &from).await)

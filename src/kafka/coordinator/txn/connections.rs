@@ -5,7 +5,7 @@
 
 use super::Operation;
 use super::record::{State, Transaction};
-use purlin_replication::partition::late::{Doubt, Late, Moment, Newest, Sender};
+use purlin_replication::partition::late::{Late, Moment, Newest, RetryChallenge, Sender};
 
 /// What a coordinator has seen of an id's connections. None of it is stored.
 #[derive(Debug, Clone, Copy, Default)]
@@ -13,14 +13,14 @@ pub(super) struct Connections {
     /// The newest that has added to or ended a transaction in this epoch.
     newest: Newest,
     /// The producer may have left a connection for the previous coordinator.
-    failover: Doubt,
+    failover: RetryChallenge,
     /// It may have left one that is older than that of its InitProducerId.
-    init: Doubt,
+    init: RetryChallenge,
 }
 
 impl Connections {
     pub(super) fn unseen_before(moment: Moment) -> Self {
-        Self { failover: Doubt::before(moment), ..Self::default() }
+        Self { failover: RetryChallenge::before(moment), ..Self::default() }
     }
 
     /// The epoch fences all earlier requests, except an InitProducerId that names none.
@@ -29,7 +29,7 @@ impl Connections {
     }
 
     pub(super) fn note_init(&mut self, sender: Sender) {
-        self.init = Doubt::before(sender.opened);
+        self.init = RetryChallenge::before(sender.opened);
     }
 
     pub(super) fn screen(

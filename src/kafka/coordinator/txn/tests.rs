@@ -188,8 +188,8 @@ fn scenario_05_version_2_ends_by_state_and_epoch() {
         (&|| completed(false), [invalid, invalid, same, next]),
     ];
     for (script, expected) in table {
-        let asked = [(true, 4), (true, 5), (false, 4), (false, 5)];
-        let got = asked.map(|(commit, epoch)| script().end(producer(1, epoch), commit));
+        let requested = [(true, 4), (true, 5), (false, 4), (false, 5)];
+        let got = requested.map(|(commit, epoch)| script().end(producer(1, epoch), commit));
         assert_eq!(got, expected, "{:?}", script().stored().state);
         assert_eq!(script().end(producer(1, 3), false), fenced);
     }

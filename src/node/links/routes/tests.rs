@@ -101,8 +101,8 @@ impl Mesh {
             orders = orders.iter().flat_map(|one| (0..=node).map(|at| insert(one, at))).collect();
         }
         let moved = |order: &Vec<usize>| -> Vec<usize> {
-            let place = |pair| pairs.iter().position(|other| *other == pair).unwrap();
-            pairs.iter().map(|(from, to)| 1 << place((order[*from], order[*to]))).collect()
+            let index_of = |pair| pairs.iter().position(|other| *other == pair).unwrap();
+            pairs.iter().map(|(from, to)| 1 << index_of((order[*from], order[*to]))).collect()
         };
         let moves: Vec<Vec<usize>> = orders.iter().map(moved).collect();
         let (mut seen, mut patterns) = (vec![false; 1 << pairs.len()], Vec::new());

@@ -39,7 +39,7 @@ pub(crate) struct CheckArgs {
 }
 
 #[derive(Serialize)]
-struct Verdict<'a> {
+struct AccessDecision<'a> {
     allowed: bool,
     operation: &'static str,
     resource_type: &'static str,
@@ -77,9 +77,9 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
     if args.host.is_none() && rules.acls().iter().any(|acl| acl.host != WILDCARD && is_own(acl)) {
         warn("some of this user's ACLs depend on the client's address; add --host");
     }
-    let verdicts = questions.into_iter().map(|(operation, resource)| {
+    let decisions = questions.into_iter().map(|(operation, resource)| {
         let decision = decide(&policy, enforced, &session, operation, resource);
-        Verdict {
+        AccessDecision {
             allowed: decision.is_allowed(),
             operation: operation.name(),
             resource_type: resource.kind.name(),
@@ -88,10 +88,10 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
             acl: if let Decision::Acl(acl) = decision { Some(acl.into()) } else { None },
         }
     });
-    let verdicts: Vec<Verdict<'_>> = verdicts.collect();
+    let decisions: Vec<AccessDecision<'_>> = decisions.collect();
     let columns = ["allowed", "operation", "resource_type", "name", "reason"];
-    args.cluster.output.rows(&columns, &verdicts)?;
-    match verdicts.iter().find(|verdict| !verdict.allowed) {
+    args.cluster.output.rows(&columns, &decisions)?;
+    match decisions.iter().find(|access| !access.allowed) {
         None => Ok(()),
         Some(denied) => Err(Failure::new(
             format!(

@@ -9,7 +9,7 @@ use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::{ConfigChange, ConfigEntry, Resource};
 use purlin_metadata::state::configs::ConfigKind;
-use purlin_settings::Verdict;
+use purlin_settings::ChangeOutcome;
 use serde::Serialize;
 
 const ALL: &str = "purlin cluster config get --all, which lists every setting";
@@ -191,12 +191,13 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
         args.confirm.review(&assessment)?;
     }
     if let Err(error) = admin.alter_configs(&resource, &changes, args.dry_run).await {
-        let advice = changes.iter().find_map(|one| match purlin_settings::verdict(one.name())? {
-            Verdict::Refused(instead) if matches!(one, ConfigChange::Set(..)) => {
-                Some((one.name(), instead))
-            }
-            _ => None,
-        });
+        let advice =
+            changes.iter().find_map(|one| match purlin_settings::change_outcome(one.name())? {
+                ChangeOutcome::Refused(instead) if matches!(one, ConfigChange::Set(..)) => {
+                    Some((one.name(), instead))
+                }
+                _ => None,
+            });
         return Err(match (error.code(), advice) {
             (Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest), Some((key, instead))) => {
                 Failure::new(format!("{key} cannot be changed while the node runs"), instead)

@@ -3,18 +3,18 @@
 use super::{ClusterArgs, watch};
 use crate::failure::Failure;
 use crate::output::printable;
-use crate::strangers;
 use crate::text::counted;
 use purlin_admin_api::findings::{RECOVERY_THROTTLED, SEED_CONFLICT};
 use purlin_admin_api::health::Impact;
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::health::{Advice, Cause, Health, Reason, sentence};
 use purlin_client_core::{Admin, Cluster};
+use purlin_terminal::foreign_addresses;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// As long as health waits for a silent node anyway.
-const STRANGERS_WAIT: Duration = Duration::from_secs(2);
+const FOREIGN_CHECK_WAIT: Duration = Duration::from_secs(2);
 
 /// Flags of `cluster health`.
 #[derive(Debug, clap::Args)]
@@ -58,7 +58,8 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
 /// The health of the cluster and of the bootstrap list, and the next step if it is not healthy.
 pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), Failure> {
     let admin = Admin::new(Arc::clone(cluster));
-    let (health, found) = tokio::join!(admin.health(), strangers::find(cluster, STRANGERS_WAIT));
+    let (health, found) =
+        tokio::join!(admin.health(), foreign_addresses::find(cluster, FOREIGN_CHECK_WAIT));
     let mut health = health?;
     let Some(found) = found else {
         let next = next_steps(&health);
@@ -70,7 +71,7 @@ pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), F
     if health.healthy {
         (health.healthy, health.status) = (false, "degraded");
     }
-    Ok((health, strangers::ADVICE.to_owned()))
+    Ok((health, foreign_addresses::ADVICE.to_owned()))
 }
 
 /// The cures of the reasons, one on each line, and each once.

@@ -160,7 +160,7 @@ impl Nodes {
             .spawn()
     }
 
-    fn tell(&mut self, index: usize, line: &str) -> io::Result<()> {
+    fn print_line(&mut self, index: usize, line: &str) -> io::Result<()> {
         writeln!(self.children[index].stdin.as_ref().expect("invariant: it is piped"), "{line}")
     }
 
@@ -176,7 +176,7 @@ impl Nodes {
             protocols: self.protocols.clone(),
         };
         let reply = async {
-            self.tell(index, &serde_json::to_string(&order).ok()?).ok()?;
+            self.print_line(index, &serde_json::to_string(&order).ok()?).ok()?;
             let stdout =
                 pipe::Receiver::from_owned_fd(self.children[index].stdout.take()?.into()).ok()?;
             let (ready, reply) = oneshot::channel();
@@ -198,7 +198,7 @@ impl Nodes {
         is_clean: bool,
         downtime: Duration,
     ) -> Result<(), Failure> {
-        if is_clean && self.tell(index, "stop").is_ok() {
+        if is_clean && self.print_line(index, "stop").is_ok() {
             let _ = timeout(TIMEOUT, super::command::first_exit(&mut self.children[index..=index]))
                 .await;
         }

@@ -117,11 +117,11 @@ async fn committed_rows(
     let all: BTreeSet<&TopicPartition> =
         committed.keys().chain(owners.keys().copied()).collect_tree();
     let mut partitions = Vec::new();
-    for place in all {
-        let (topic, partition) = place;
-        let range = positions.range(place).await;
-        let at = committed.get(place);
-        let owner = owners.get(place);
+    for topic_partition in all {
+        let (topic, partition) = topic_partition;
+        let range = positions.range(topic_partition).await;
+        let at = committed.get(topic_partition);
+        let owner = owners.get(topic_partition);
         partitions.push(PartitionRow {
             topic: topic.clone(),
             partition: *partition,
@@ -144,12 +144,13 @@ async fn share_rows(
     info: &GroupInfo,
 ) -> Result<Vec<PartitionRow>, Failure> {
     let mut partitions = Vec::new();
-    for (place, at) in admin.share_offsets(&info.group).await? {
-        let range = positions.range(&place).await;
-        let members = info.members.iter().filter(|it| it.partitions.contains(&place)).count();
+    for (topic_partition, at) in admin.share_offsets(&info.group).await? {
+        let range = positions.range(&topic_partition).await;
+        let members =
+            info.members.iter().filter(|it| it.partitions.contains(&topic_partition)).count();
         partitions.push(PartitionRow {
-            topic: place.0,
-            partition: place.1,
+            topic: topic_partition.0,
+            partition: topic_partition.1,
             committed: None,
             log_start_offset: range.map(|(start, _)| start.0),
             log_end_offset: range.map(|(_, end)| end.0),

@@ -22,7 +22,7 @@ use purlin_client_core::{Admin, Error};
 use serde::Serialize;
 
 /// Groups whose offsets are asked for at one time.
-const ASKED_AT_ONCE: usize = 16;
+const CONCURRENT_REQUESTS: usize = 16;
 
 /// Commands about consumer groups and share groups.
 #[derive(Debug, clap::Subcommand)]
@@ -131,7 +131,7 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
             position,
         }
     };
-    let rows = futures::stream::iter(groups).map(&row).buffered(ASKED_AT_ONCE);
+    let rows = futures::stream::iter(groups).map(&row).buffered(CONCURRENT_REQUESTS);
     let rows: Vec<GroupRow> = rows.collect().await;
     let mut columns = vec!["group", "type", "state", "coordinator", "partitions"];
     columns.extend(position_columns(rows.iter().map(|row| row.position)));

@@ -114,15 +114,15 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     }
     let positions = PositionReader::new(&admin);
     let mut rows = Vec::new();
-    for (place, to) in offsets {
-        let range = positions.range(&place).await;
-        let from = committed.get(&place).copied().flatten();
+    for (topic_partition, to) in offsets {
+        let range = positions.range(&topic_partition).await;
+        let from = committed.get(&topic_partition).copied().flatten();
         rows.push(SeekRow {
             from: from.map(|from| from.0),
             to: to.0,
             lag: range.map(|(start, end)| lag(to, start, end)),
-            topic: place.0,
-            partition: place.1,
+            topic: topic_partition.0,
+            partition: topic_partition.1,
             moved: !args.dry_run && from != Some(to),
         });
     }
@@ -137,11 +137,11 @@ async fn positions(admin: &Admin, group: &str, is_share: bool) -> Result<Positio
         let committed = admin.committed(group).await?;
         return Ok(committed
             .into_iter()
-            .map(|(place, at)| (place, Some(at.offset)))
+            .map(|(topic_partition, at)| (topic_partition, Some(at.offset)))
             .collect_tree());
     }
     let found = requests::or_no_group(admin.share_offsets(group).await)?;
-    Ok(found.into_iter().map(|(place, at)| (place, at.start)).collect_tree())
+    Ok(found.into_iter().map(|(topic_partition, at)| (topic_partition, at.start)).collect_tree())
 }
 
 /// The offsets `count` past the committed ones, but within the log.
@@ -154,8 +154,8 @@ async fn skipped(
 ) -> Result<Vec<(TopicPartition, Offset)>, Failure> {
     let ranges = admin.offsets(topic).await?;
     let skip = |partition: &i32| {
-        let place = (topic.to_owned(), *partition);
-        let from = committed.get(&place).copied().flatten().ok_or_else(|| {
+        let topic_partition = (topic.to_owned(), *partition);
+        let from = committed.get(&topic_partition).copied().flatten().ok_or_else(|| {
             Failure::new(
                 format!("+{count} needs a committed offset, and {topic}:{partition} has none"),
                 "an absolute offset, or --topic TOPIC:N for the partitions that have one",
@@ -164,7 +164,7 @@ async fn skipped(
         let (start, end) = ranges.get(partition).ok_or_else(|| {
             Failure::new(format!("{topic}:{partition} has no leader"), "purlin cluster health")
         })?;
-        Ok((place, Offset(from.0.saturating_add(count).max(start.0).min(end.0))))
+        Ok((topic_partition, Offset(from.0.saturating_add(count).max(start.0).min(end.0))))
     };
     partitions.iter().map(skip).collect()
 }

@@ -7,7 +7,7 @@ use crate::failure::{Failure, warn};
 use crate::output::printable;
 use crate::progress::StatusLine;
 use crate::text::counted;
-use purlin_mirror::api::{Command, Description, Readiness, Scope, Standing, State, check_waiver};
+use purlin_mirror::api::{Command, Description, ItemState, Readiness, Scope, State, check_waiver};
 use std::time::Instant;
 
 #[derive(Debug, clap::Args)]
@@ -106,7 +106,7 @@ pub(super) async fn run(
         let scope = Scope { topics: texts(&args.topics), waivers: Vec::new() };
         list = mirror.query::<Readiness>(|| Command::Readiness(scope.clone())).await.ok().or(list);
     }
-    let noted = list.iter().flat_map(|it| it.with(Standing::Noted));
+    let noted = list.iter().flat_map(|it| it.with(ItemState::Noted));
     noted
         .filter(|it| matches!(it.kind(), "group" | "setting" | "quota" | "user"))
         .for_each(|it| warn(&printable(&it.to_string())));

@@ -266,9 +266,9 @@ fn unsaved(split: &Split, ends: &TopicOffsets) -> TopicOffsets {
     starts
 }
 
-async fn open_store(place: &Location) -> Result<Store, Failure> {
+async fn open_store(location: &Location) -> Result<Store, Failure> {
     let options = ConnectOptions { instance_credentials: false, retry_timeout: super::WAIT_MAX };
-    let mut store = Store::at(place, options)?;
+    let mut store = Store::at(location, options)?;
     store.open_for_writing().await?;
     Ok(store)
 }
@@ -390,7 +390,7 @@ impl<'a> Turn<'a> {
         Ok(())
     }
 
-    fn place(&self) -> Result<Location, Failure> {
+    fn location(&self) -> Result<Location, Failure> {
         let Description { name, source_cluster, .. } = self.mirror;
         let default = || {
             Location::parse(format!("failback-{name}-{}", source_cluster.replace('/', "_")).into())
@@ -401,7 +401,7 @@ impl<'a> Turn<'a> {
 
     /// Leaves at most an empty directory with its lock file.
     async fn check_store(&self) -> Result<(), Failure> {
-        open_store(&self.place()?).await?.close().await;
+        open_store(&self.location()?).await?.close().await;
         Ok(())
     }
 
@@ -411,7 +411,7 @@ impl<'a> Turn<'a> {
         meter: &Meter<'_>,
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
-        let place = self.place()?;
+        let location = self.location()?;
         let options = BackupOptions {
             full: true,
             keep: None,
@@ -425,12 +425,12 @@ impl<'a> Turn<'a> {
             without_schemas: self.mirror.without_schemas,
             starts,
         };
-        let store = open_store(&place).await?;
+        let store = open_store(&location).await?;
         let session = Session::new(self.old.cluster.clone(), meter, super::WAIT_MAX, None);
         let report = purlin_backup::backup(&session, &store, &options).await;
         store.close().await;
         outcome.saved_records = report?.summary.records;
-        outcome.saved_to = Some(match place {
+        outcome.saved_to = Some(match location {
             Location::Directory(path) => path.display().to_string(),
             Location::Bucket(url) => url.to_string(),
         });

@@ -6,7 +6,9 @@ use crate::output::{printable, table};
 use crate::progress::StatusLine;
 use crate::text::{bytes_for_people, counted};
 use purlin_base::ordered::Tree as _;
-use purlin_mirror::api::{self, Command, Description, Lineage, Readiness, Report, Standing, State};
+use purlin_mirror::api::{
+    self, Command, Description, ItemState, Lineage, Readiness, Report, State,
+};
 use serde_json::json;
 
 #[derive(Debug, clap::Args)]
@@ -55,12 +57,12 @@ fn readiness(args: &Named, list: &Readiness) -> String {
     } else {
         format!("; equal: {}\n", printable(&equal.join(", ")))
     };
-    let advice = api::how_to_waive(&args.name, list.with(Standing::LeftOut))
+    let advice = api::how_to_waive(&args.name, list.with(ItemState::LeftOut))
         .map(|it| args.common.connect.suggest(&it));
     text +=
-        &listed("left out", list.with(Standing::LeftOut).map(ToString::to_string).chain(advice));
+        &listed("left out", list.with(ItemState::LeftOut).map(ToString::to_string).chain(advice));
     for (title, state) in
-        [("behind", Standing::Behind), ("waived", Standing::Waived), ("noted", Standing::Noted)]
+        [("behind", ItemState::Behind), ("waived", ItemState::Waived), ("noted", ItemState::Noted)]
     {
         text += &listed(title, list.with(state));
     }
@@ -185,8 +187,8 @@ fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure>
     let list = mirror.readiness.as_ref().map(|list| match mirror.state.is_open() {
         true => {
             let is_news = |name: &str| mirror.failover_gaps.iter().all(|it| it.name != name);
-            listed("left out", list.with(Standing::LeftOut).filter(|it| is_news(&it.name)))
-                + &listed("noted", list.with(Standing::Noted))
+            listed("left out", list.with(ItemState::LeftOut).filter(|it| is_news(&it.name)))
+                + &listed("noted", list.with(ItemState::Noted))
         }
         false => readiness(&args.mirror, list),
     });

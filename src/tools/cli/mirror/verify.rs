@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::output::printable;
 use crate::progress::StatusLine;
 use crate::text::counted;
-use purlin_mirror::api::{self, Command, Item, Readiness, Scope, Standing, Verification};
+use purlin_mirror::api::{self, Command, Item, ItemState, Readiness, Scope, Verification};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -30,7 +30,7 @@ pub(crate) struct Args {
 fn gaps(list: &Readiness) -> impl Iterator<Item = &Item> {
     list.items
         .iter()
-        .filter(|it| it.state == Standing::LeftOut || (it.is_gap() && it.kind() != "topic"))
+        .filter(|it| it.state == ItemState::LeftOut || (it.is_gap() && it.kind() != "topic"))
 }
 
 /// Waits for the items that are behind, unless another one decides the outcome.
@@ -47,7 +47,7 @@ async fn settled(
         // While the registry is being read, the states of its subjects are those of an earlier round.
         let first = gaps(&list).find(|it| it.kind() != "subject").cloned();
         match first
-            .filter(|it| waits && it.state == Standing::Behind && began.elapsed() < limit(it))
+            .filter(|it| waits && it.state == ItemState::Behind && began.elapsed() < limit(it))
         {
             Some(item) => line.show(&printable(&item.to_string())),
             None => return Ok(list),
@@ -122,7 +122,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let (Verification { partitions, records, mut differences, .. }, list) = outcome?;
     differences.extend(gaps(&list).map(Item::to_string));
     let not_copied =
-        Vec::from_iter(gaps(&list).chain(list.with(Standing::Waived)).map(Item::to_string));
+        Vec::from_iter(gaps(&list).chain(list.with(ItemState::Waived)).map(Item::to_string));
     let result = json!({
         "name": name,
         "equal": differences.is_empty(),
@@ -139,8 +139,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             counted(partitions, "partition"),
             counted(records as usize, "record"),
             listed("differences", &differences),
-            listed("waived", list.with(Standing::Waived)),
-            listed("noted", list.with(Standing::Noted)),
+            listed("waived", list.with(ItemState::Waived)),
+            listed("noted", list.with(ItemState::Noted)),
         ))
     })?;
     let next = match api::how_to_waive(name, gaps(&list)) {

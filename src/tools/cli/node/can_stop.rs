@@ -12,7 +12,9 @@ use crate::units;
 use purlin_base::types::NodeId;
 use purlin_base::types::text::{printable, shell_word};
 use purlin_client_core::{Admin, Error};
-use purlin_metadata::state::stop_cost::{Absence, Answer, Question, StopCost, Target, Verdict};
+use purlin_metadata::state::stop_cost::{
+    Absence, Question, StopCheckResponse, StopCost, StopDecision, Target,
+};
 use std::time::{Duration, Instant};
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -47,26 +49,26 @@ pub(super) async fn run(args: CanStopArgs) -> Result<(), Failure> {
         Some(rack) => Target::Rack(rack.clone()),
         None => Target::Nodes(args.nodes.iter().copied().map(NodeId).collect()),
     };
-    let patience = Duration::from_secs(if args.wait { args.timeout } else { 0 });
-    let obstacle = |answer: &Answer| {
-        let verdict = answer.verdict(args.allow_unavoidable).ok()?;
-        verdict.reasons.first().filter(|_| verdict.waiting_helps).cloned()
+    let timeout = Duration::from_secs(if args.wait { args.timeout } else { 0 });
+    let obstacle = |response: &StopCheckResponse| {
+        let decision = response.decision(args.allow_unavoidable).ok()?;
+        decision.reasons.first().filter(|_| decision.waiting_helps).cloned()
     };
-    let answer = poll(&admin, &Question::new(target.clone()), patience, &obstacle).await?;
-    let verdict = answer.verdict(args.allow_unavoidable).map_err(Failure::Usage)?;
-    let shown = args.cluster.output.one(&verdict, |verdict| Ok(text(&target, verdict)));
-    if verdict.can_stop {
+    let response = poll(&admin, &Question::new(target.clone()), timeout, &obstacle).await?;
+    let decision = response.decision(args.allow_unavoidable).map_err(Failure::Usage)?;
+    let shown = args.cluster.output.one(&decision, |decision| Ok(text(&target, decision)));
+    if decision.can_stop {
         return shown;
     }
     // A closed pipe exits with 0, which must not turn a no into a yes.
     let mut cause = format!("{} cannot stop now", name(&target));
-    if args.wait && verdict.waiting_helps {
+    if args.wait && decision.waiting_helps {
         cause += &format!(", after a wait of {} s", args.timeout);
     }
     let again = format!("purlin node can-stop {}", words(&target));
-    let next = match &verdict.costs {
+    let next = match &decision.costs {
         None => "purlin cluster health".to_owned(),
-        Some(cost) if verdict.waiting_helps => {
+        Some(cost) if decision.waiting_helps => {
             let flag = if args.allow_unavoidable { " --allow-unavoidable" } else { "" };
             format!("{}{again} --wait{flag}", steps(cost))
         }
@@ -78,13 +80,13 @@ pub(super) async fn run(args: CanStopArgs) -> Result<(), Failure> {
     Err(Failure::new(cause, next))
 }
 
-fn text(target: &Target, verdict: &Verdict) -> String {
-    let mut text = match (verdict.can_stop, &verdict.costs) {
+fn text(target: &Target, decision: &StopDecision) -> String {
+    let mut text = match (decision.can_stop, &decision.costs) {
         (true, _) => format!("yes: {} can stop\n", name(target)),
         (false, Some(_)) => format!("no: {} cannot stop now\n", name(target)),
         (false, None) => format!("unknown: {} may be needed\n", name(target)),
     };
-    for reason in &verdict.reasons {
+    for reason in &decision.reasons {
         text += &format!("  {reason}\n");
     }
     text
@@ -123,12 +125,14 @@ fn steps(cost: &StopCost) -> String {
 }
 
 /// Asks once. If the node cannot answer, the command works the answer out itself.
-pub(super) async fn ask(admin: &Admin, question: &Question) -> Result<Answer, Error> {
+pub(super) async fn query(admin: &Admin, question: &Question) -> Result<StopCheckResponse, Error> {
     let Some(json) = admin.stop_check(question).await? else {
-        return older::answer(admin, question).await;
+        return older::response(admin, question).await;
     };
     Ok(serde_json::from_slice(&json).unwrap_or_else(|error| {
-        Answer::Unknown(format!("cannot read the node's answer ({error}); upgrade this tool"))
+        StopCheckResponse::Unknown(format!(
+            "cannot read the node's answer ({error}); upgrade this tool"
+        ))
     }))
 }
 
@@ -136,19 +140,19 @@ pub(super) async fn ask(admin: &Admin, question: &Question) -> Result<Answer, Er
 async fn poll(
     admin: &Admin,
     question: &Question,
-    patience: Duration,
-    obstacle: &dyn Fn(&Answer) -> Option<String>,
-) -> Result<Answer, Error> {
+    timeout: Duration,
+    obstacle: &dyn Fn(&StopCheckResponse) -> Option<String>,
+) -> Result<StopCheckResponse, Error> {
     let line = StatusLine::new();
     let begun = Instant::now();
     loop {
-        let outcome = ask(admin, question).await;
+        let outcome = query(admin, question).await;
         let found = match &outcome {
-            Ok(answer) => obstacle(answer),
+            Ok(response) => obstacle(response),
             // The node that was asked may be the one that is being restarted.
             Err(error) => error.is_retriable().then(|| error.to_string()),
         };
-        let Some(found) = found.filter(|_| begun.elapsed() < patience) else {
+        let Some(found) = found.filter(|_| begun.elapsed() < timeout) else {
             line.finish();
             return outcome;
         };

@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// How long one node may take to tell of itself: a list must not hang on a node that is down.
-const TELL_MAX: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
 pub(crate) struct NodeRow {
@@ -60,7 +60,7 @@ pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
     // First, because it moves the client from a read-only node to the majority, if there is one.
     let topics = admin.all_topics().await?;
     let cluster = admin.describe_cluster().await?;
-    let quorum = tokio::time::timeout(TELL_MAX, admin.describe_quorum());
+    let quorum = tokio::time::timeout(REPORT_TIMEOUT, admin.describe_quorum());
     let (quorum, healing) = tokio::join!(quorum, admin.healing());
     let quorum = quorum.ok().and_then(Result::ok);
     // Apache Kafka names any living broker as the controller: all of them pass changes on.
@@ -112,11 +112,12 @@ async fn row(
         let resource = Resource::Broker(Some(broker.id));
         (admin.describe_configs(&resource, false).await.ok(), admin.usage(broker.id).await.ok())
     };
-    let told = async {
-        if broker.fenced { None } else { tokio::time::timeout(TELL_MAX, about).await.ok() }
+    let reported = async {
+        if broker.fenced { None } else { tokio::time::timeout(REPORT_TIMEOUT, about).await.ok() }
     };
-    let (told, mut reports) = tokio::join!(told, admin.reports(std::slice::from_ref(broker)));
-    let (configs, usage) = told.unwrap_or_default();
+    let (reported, mut reports) =
+        tokio::join!(reported, admin.reports(std::slice::from_ref(broker)));
+    let (configs, usage) = reported.unwrap_or_default();
     let reachable = reports.contains_key(&broker.id);
     let findings =
         reports.remove(&broker.id).flatten().map_or(Vec::new(), |report| report.findings);

@@ -41,7 +41,7 @@ pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
     guard.require(&admin, &[node]).await?;
     let was_marked = admin.healing().await.maintenance.contains(&node);
     drain::mark(&admin, node, MAINTENANCE.name).await?;
-    if !was_marked && let Some(refusal) = guard.rival(&admin, node).await {
+    if !was_marked && let Some(refusal) = guard.concurrent_maintenance(&admin, node).await {
         drain::unmark(&admin, node, MAINTENANCE.name).await?;
         return Err(refusal);
     }

@@ -50,7 +50,7 @@ pub(super) fn init_or_join(
         }
         match settings::serve(StartMode::Join, flags.clone(), security.clone(), briefly) {
             // That cluster may be gone, and the other seeds would then wait for this node.
-            Err(error @ Error::NoSeedAnswers { .. }) => purlin_base::warn!(%error, "trying again"),
+            Err(error @ Error::NoSeedResponds { .. }) => purlin_base::warn!(%error, "trying again"),
             result => return result,
         }
     }

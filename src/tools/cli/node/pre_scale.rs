@@ -73,7 +73,7 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     hosts.retain(|host| surplus.has_host(host));
     let all_are_down = hosts.is_empty();
 
-    let ask = async {
+    let query = async {
         if let Some(file) = &args.cluster_secret_file {
             cluster.connect.add_setting("ssl.ca.pem", &fetch_ca(file, &args.seed).await?);
         }
@@ -83,8 +83,8 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     };
     let silent = |_| Err(Failure::plain("the cluster does not respond"));
     let response = match all_are_down {
-        true => timeout(RESPONSE_MAX, ask).await.unwrap_or_else(silent),
-        false => ask.await,
+        true => timeout(RESPONSE_MAX, query).await.unwrap_or_else(silent),
+        false => query.await,
     };
     let advise = |hosts: &[String]| {
         note(&format!(
@@ -107,7 +107,7 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let is_whole = wait_for_restarts(&admin, &surplus).await;
-    let guard = Guard::ON.with_patience(CATCH_UP_MAX);
+    let guard = Guard::ON.with_timeout(CATCH_UP_MAX);
     let choices =
         Choices { cluster: &cluster, lower_replication_factor: false, dry_run: false, guard };
     let removed = remove::remove_hosts(&admin, choices, &|host| surplus.has_host(host)).await;
@@ -168,9 +168,9 @@ async fn running(runs: impl AsyncFn(u32) -> bool) -> Vec<u32> {
     let mut found = Vec::new();
     for start in (0..u16::MAX.into()).step_by(PODS_AT_ONCE as usize) {
         let ordinals = start..start + PODS_AT_ONCE;
-        let answers = join_all(ordinals.clone().map(|ordinal| runs(ordinal))).await;
+        let responses = join_all(ordinals.clone().map(|ordinal| runs(ordinal))).await;
         let before = found.len();
-        found.extend(ordinals.zip(answers).filter_map(|(ordinal, runs)| runs.then_some(ordinal)));
+        found.extend(ordinals.zip(responses).filter_map(|(ordinal, runs)| runs.then_some(ordinal)));
         if found.len() == before {
             break;
         }

@@ -28,7 +28,7 @@ pub(super) async fn run(args: ReadyArgs) -> Result<(), Failure> {
     let address = args.admin.unwrap_or_else(image::own_admin_address);
     let client =
         client().map_err(|cause| Failure::plain(format!("cannot set up HTTP: {cause}")))?;
-    let outcome = tokio::time::timeout(WAIT_MAX, ask(&client, &address)).await;
+    let outcome = tokio::time::timeout(WAIT_MAX, query(&client, &address)).await;
     match outcome.unwrap_or_else(|_| Err("the request timed out".to_owned())) {
         Ok((200, _)) => Ok(()),
         Ok((_, reasons)) => Err(Failure::plain(format!("the node is not ready: {reasons}"))),
@@ -41,7 +41,7 @@ pub(super) async fn run(args: ReadyArgs) -> Result<(), Failure> {
 
 /// The status and the text of `/readyz`. TLS comes first, because a secure node counts a plain request
 /// as a failed handshake.
-async fn ask(client: &Client, address: &HostPort) -> Result<(u16, String), String> {
+async fn query(client: &Client, address: &HostPort) -> Result<(u16, String), String> {
     let get = |scheme: &str| client.get(format!("{scheme}://{address}/readyz?serving")).send();
     let response = match get("https").await {
         Ok(response) => response,

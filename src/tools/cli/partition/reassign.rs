@@ -249,8 +249,9 @@ async fn start_throttled(
 
 /// Waits for the started moves, and looks where they ended.
 async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
-    let place = |row: &Row| -> TopicPartition { (row.topic.clone(), row.partition) };
-    let started = rows.iter().filter(|row| row.state == "started").map(place).collect_tree();
+    let topic_partition = |row: &Row| -> TopicPartition { (row.topic.clone(), row.partition) };
+    let started =
+        rows.iter().filter(|row| row.state == "started").map(topic_partition).collect_tree();
     wait_for_moves(admin, "reassigning", started).await?;
     // The broker that describes topics may be behind the one that accepted or listed the moves.
     for _ in 0..SETTLE_ROUNDS_MAX {
@@ -262,7 +263,7 @@ async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
             }
         }
         let open: BTreeSet<_> =
-            rows.iter().filter(|row| row.state == "started").map(place).collect_tree();
+            rows.iter().filter(|row| row.state == "started").map(topic_partition).collect_tree();
         if open.is_empty() {
             return Ok(());
         }
@@ -302,11 +303,11 @@ pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
     }
     let moving = admin.moving().await?;
     let measured = measure(&admin, &moving).await;
-    let rows = moving.into_iter().map(|(place, way)| {
-        let copied = measured.get(&place);
+    let rows = moving.into_iter().map(|(topic_partition, way)| {
+        let copied = measured.get(&topic_partition);
         MovingRow {
-            topic: place.0,
-            partition: place.1,
+            topic: topic_partition.0,
+            partition: topic_partition.1,
             adding: way.adding,
             removing: way.removing,
             bytes_copied: copied.map(|copied| copied.bytes),

@@ -161,12 +161,12 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
 async fn recopy(args: RecopyArgs) -> Result<(), Failure> {
     let (name, _) = resolve(&args.pipeline)?;
     let cluster = args.cluster.connect.cluster_to_change().await?;
-    let Some(asked) = purlin_pipelines::recopy(&cluster, &name, &args.tables).await? else {
+    let Some(requested) = purlin_pipelines::recopy(&cluster, &name, &args.tables).await? else {
         return Err(unknown(&cluster, &name).await);
     };
-    let tables = counted(asked.tables.len(), "table");
+    let tables = counted(requested.tables.len(), "table");
     let text = format!("pipeline '{name}' will copy {tables} again, now or at its next run");
-    args.cluster.output.done(&asked, &text)
+    args.cluster.output.done(&requested, &text)
 }
 
 /// An argument with a slash, or that ends in `.toml`, is a file.

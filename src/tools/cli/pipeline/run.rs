@@ -6,7 +6,7 @@ use crate::interrupt::Interrupts;
 use crate::output::printable;
 use crate::progress::{StatusLine, note};
 use crate::text::{bytes_for_people, counted};
-use crate::topic::tell;
+use crate::topic::print_notice;
 use purlin_base::env::{shutdown, spawn};
 use purlin_client_core::Cluster;
 use purlin_pipelines::{Runner, State, Status};
@@ -89,7 +89,7 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
             _ = ticks.tick() => {
                 let status = report.status();
                 if let Some(ready) = ready.take_if(|_| status.state == State::Running) {
-                    line.suspend(|| tell(&ready));
+                    line.suspend(|| print_notice(&ready));
                 }
                 line.show(&printable(&progress(&status, started)));
             }
@@ -97,7 +97,7 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
     };
     line.finish();
     if let (Some(ready), true) = (ready, result.is_ok() && args.exit_at_end) {
-        tell(&ready);
+        print_notice(&ready);
     }
     if result.is_ok() {
         // The lag was measured before the last commits.

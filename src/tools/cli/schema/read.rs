@@ -148,11 +148,13 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
     let (source, mut result, heading) = match args.id {
         Some(id) => {
             let source = registry.source(id).await?;
-            let places = registry.places(id).await.unwrap_or_default();
-            let users = places.iter().map(|(name, number)| format!(", '{name}' version {number}"));
+            let subject_versions = registry.subject_versions(id).await.unwrap_or_default();
+            let users = subject_versions
+                .iter()
+                .map(|(name, number)| format!(", '{name}' version {number}"));
             let heading = format!("{id}{}", users.collect::<String>());
             let versions =
-                places.iter().map(|(name, at)| json!({ "subject": name, "version": at }));
+                subject_versions.iter().map(|(name, at)| json!({ "subject": name, "version": at }));
             let result = json!({
                 "id": id_value(id),
                 "format": source.format,

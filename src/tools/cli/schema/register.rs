@@ -98,7 +98,7 @@ pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
     let created = before.is_none();
     let version = if created { look_up().await } else { before }.map(|found| found.version);
     source.references.iter().for_each(|reference| output.step(&describe(reference)));
-    let place = version.map(|number| format!(" version {number}")).unwrap_or_default();
+    let version_text = version.map(|number| format!(" version {number}")).unwrap_or_default();
     let verb = if created { "registered" } else { "already registered as" };
     let result = json!({
         "subject": subject,
@@ -108,7 +108,7 @@ pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
         "references": source.references,
         "created": created,
     });
-    output.done(&result, &format!("{verb} '{subject}'{place}, id {id} ({})", source.format))
+    output.done(&result, &format!("{verb} '{subject}'{version_text}, id {id} ({})", source.format))
 }
 
 pub(super) async fn check(args: CheckArgs) -> Result<(), Failure> {

@@ -113,7 +113,7 @@ pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
 
 /// Says what was done: the only output of a command that changes something and shows no table. That
 /// nobody reads it is no failure of what was done.
-pub(super) fn tell(text: &str) {
+pub(super) fn print_notice(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 

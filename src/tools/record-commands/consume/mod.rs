@@ -327,9 +327,10 @@ async fn reader_gone() {
     loop {
         tokio::time::sleep(READER_LOOK).await;
         // Asked for or not, an error is told: of a pipe, that its other end is closed.
-        let mut asked = [PollFd::new(&stdout, PollFlags::empty())];
-        let is_told = poll(&mut asked, Some(&Timespec::default())).is_ok_and(|count| count > 0);
-        if is_told && asked.iter().any(|fd| fd.revents().contains(PollFlags::ERR)) {
+        let mut poll_fds = [PollFd::new(&stdout, PollFlags::empty())];
+        let is_reported =
+            poll(&mut poll_fds, Some(&Timespec::default())).is_ok_and(|count| count > 0);
+        if is_reported && poll_fds.iter().any(|fd| fd.revents().contains(PollFlags::ERR)) {
             return;
         }
     }

@@ -73,12 +73,14 @@ async fn seed(
     for topic in &args.topics {
         lookup.assign(topic, &[], start).await?;
     }
-    let places = lookup.progress().into_iter();
+    let progress = lookup.progress().into_iter();
     let mut offsets: Offsets =
-        places.map(|at| ((at.topic.to_string(), at.partition), at.position)).collect_tree();
+        progress.map(|at| ((at.topic.to_string(), at.partition), at.position)).collect_tree();
     let keep_new = async |offsets: &mut Offsets| {
         let known = or_no_group(admin.share_offsets(group).await)?;
-        offsets.retain(|place, _| known.get(place).is_none_or(|at| at.start.is_none()));
+        offsets.retain(|topic_partition, _| {
+            known.get(topic_partition).is_none_or(|at| at.start.is_none())
+        });
         Ok::<_, Error>(!offsets.is_empty())
     };
     if !keep_new(&mut offsets).await? {
@@ -228,6 +230,8 @@ impl Queue {
         let Some(ends) = &self.ends else { return Ok(false) };
         let known = or_no_group(self.admin.share_offsets(&self.group).await)?;
         let is_done = |at: &ShareOffset, end| at.lag == Some(0) || at.start >= Some(end);
-        Ok(ends.iter().all(|(place, end)| known.get(place).is_some_and(|at| is_done(at, *end))))
+        Ok(ends.iter().all(|(topic_partition, end)| {
+            known.get(topic_partition).is_some_and(|at| is_done(at, *end))
+        }))
     }
 }

@@ -46,9 +46,9 @@ pub(super) struct Sink {
     has_warned: bool,
     on_failure: OnFailure,
     /// Whether the first failure is still to be told at once, because the command may never end.
-    tells_failure: bool,
+    reports_failure: bool,
     /// The partition of the batch in progress.
-    place: Option<(Arc<str>, i32)>,
+    topic_partition: Option<(Arc<str>, i32)>,
     /// Its records before this offset are printed or filtered out.
     done_to: Offset,
 }
@@ -82,8 +82,8 @@ impl Sink {
             unselected: 0,
             has_warned: false,
             on_failure,
-            tells_failure: on_failure == OnFailure::GoOn && !has_end,
-            place: None,
+            reports_failure: on_failure == OnFailure::GoOn && !has_end,
+            topic_partition: None,
             done_to: Offset::ZERO,
         }
     }
@@ -99,12 +99,12 @@ impl Sink {
 
     /// Where to resume after [`Self::print`] failed, was cancelled or reached the count.
     pub(super) fn unfinished(&self) -> Option<(Arc<str>, i32, Offset)> {
-        self.place.clone().map(|(topic, partition)| (topic, partition, self.done_to))
+        self.topic_partition.clone().map(|(topic, partition)| (topic, partition, self.done_to))
     }
 
     /// Prints a batch, up to as many records as are left.
     pub(super) async fn print(&mut self, batch: Batch) -> Result<(), Failure> {
-        (self.place, self.done_to) = (Some(batch.place()), batch.from());
+        (self.topic_partition, self.done_to) = (Some(batch.topic_partition()), batch.from());
         for record in batch {
             let record = match record {
                 Ok(record) => record,
@@ -117,7 +117,7 @@ impl Sink {
         }
         self.print_matches().await?;
         if !self.is_full() {
-            self.place = None;
+            self.topic_partition = None;
         }
         Ok(())
     }
@@ -176,7 +176,7 @@ impl Sink {
             self.progress.line.suspend(|| warn(warning));
         }
         if let Some((_, first)) = self.filter.as_ref().and_then(Filter::failures)
-            && std::mem::take(&mut self.tells_failure)
+            && std::mem::take(&mut self.reports_failure)
         {
             self.progress.line.suspend(|| warn(&format!("the filter failed on {first}")));
         }

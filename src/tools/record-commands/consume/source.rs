@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long leaving a group may take before the user hears why.
-const TELL_AFTER: Duration = Duration::from_secs(2);
+const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 /// How long the search for open transactions may delay the first record.
 const SEARCH_MAX: Duration = Duration::from_secs(5);
@@ -145,14 +145,14 @@ impl Source {
             };
             consumer.close().await.and(committed)
         };
-        let telling = async {
-            tokio::time::sleep(TELL_AFTER).await;
+        let reporting = async {
+            tokio::time::sleep(REPORT_AFTER).await;
             let text = "telling the group how far it has come; interrupt again to end at once";
             let _ = writeln!(std::io::stderr(), "{text}");
             std::future::pending::<Infallible>().await
         };
         tokio::select! {
-            never = telling => match never {},
+            never = reporting => match never {},
             closed = closing => closed.map_err(|error| {
                 Failure::new(
                     format!("{error}; the group will read some of the printed records again"),

@@ -7,7 +7,7 @@ use purlin_base::env::owner;
 use purlin_base::types::TopicPartition;
 use purlin_base::types::text::shell_word;
 use purlin_storage::checkpoint::META_PROPERTIES;
-use purlin_storage::{DamageKind, OfflineLogs};
+use purlin_storage::{CorruptionKind, OfflineLogs};
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::output::Output;
 use purlin_terminal::progress::{StatusLine, note};
@@ -248,7 +248,7 @@ fn check_partition(
     if apply {
         logs.repair(name, Arc::new(SystemClock))?;
     }
-    if found.damage.is_empty() {
+    if found.corruption.is_empty() {
         let (detail, repair) = match found.is_missing {
             true => ("the directory is missing, but no records are", "create it again"),
             false => ("a segment has bad blocks, but no records in them", "rewrite it"),
@@ -257,12 +257,12 @@ fn check_partition(
         let row = Row::new(name, status, detail.to_owned());
         return Ok(vec![Row { repair: Some(repair.to_owned()), ..row }]);
     }
-    let rows = found.damage.iter().map(|damage| {
-        let (status, detail, repair) = match damage.kind {
-            DamageKind::Corrupt if found.is_missing => {
+    let rows = found.corruption.iter().map(|corruption| {
+        let (status, detail, repair) = match corruption.kind {
+            CorruptionKind::Corrupt if found.is_missing => {
                 (Status::Corrupt, "the directory is missing", "create it and skip the offsets")
             }
-            DamageKind::Corrupt => (
+            CorruptionKind::Corrupt => (
                 Status::Corrupt,
                 "records are corrupt or missing",
                 "quarantine the bytes and skip the offsets",
@@ -272,7 +272,7 @@ fn check_partition(
         let status = if apply { Status::Repaired } else { status };
         Row {
             repair: Some(repair.to_owned()),
-            ..row(status, detail.to_owned(), damage.from.0, damage.upto.0)
+            ..row(status, detail.to_owned(), corruption.from.0, corruption.upto.0)
         }
     });
     Ok(rows.collect())

@@ -110,7 +110,7 @@ impl<'a> Remote<'a> {
     /// The segment with the last batch that the cluster has too, and an offset that only later
     /// batches reach.
     async fn first_missing(&self, segments: &[Quarantined]) -> Result<(usize, Offset), Failure> {
-        for (place, segment) in segments.iter().enumerate().rev() {
+        for (index, segment) in segments.iter().enumerate().rev() {
             let samples = self.samples(segment)?;
             let (mut shared, mut missing) = (0, samples.len());
             while shared < missing {
@@ -121,7 +121,7 @@ impl<'a> Remote<'a> {
                 }
             }
             if let Some(last) = samples[..shared].last() {
-                return Ok((place, last.offset.next()));
+                return Ok((index, last.offset.next()));
             }
         }
         Ok((0, Offset::ZERO))

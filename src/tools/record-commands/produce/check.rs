@@ -9,7 +9,7 @@ use purlin_base::types::TimestampMs;
 use purlin_client_core::admin::Resource;
 use purlin_client_core::limits::CLIENT_RECORD_BYTES_MAX;
 use purlin_client_core::{Admin, Error, ProducerOptions, ProducerRecord};
-use purlin_schema::Allowance;
+use purlin_schema::WorkBudget;
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::limits::{CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
@@ -187,11 +187,11 @@ pub(super) fn files(
 }
 
 fn check_chunk(chunk: Chunk, shape: &Shape, acceptance: &Acceptance) -> Result<(), Failure> {
-    chunk.records.into_iter().try_for_each(|(place, mut record)| {
+    chunk.records.into_iter().try_for_each(|(origin, mut record)| {
         let encoded = shape
             .encoders
-            .apply(&mut record, shape.csv.as_ref(), &Allowance::unlimited())
+            .apply(&mut record, shape.csv.as_ref(), &WorkBudget::unlimited())
             .map_err(Failure::plain);
-        encoded.and_then(|_| acceptance.check(&record)).map_err(|failure| place.locate(failure))
+        encoded.and_then(|_| acceptance.check(&record)).map_err(|failure| origin.locate(failure))
     })
 }

@@ -13,7 +13,7 @@ use purlin_client_core::ProducerRecord;
 use purlin_records::json_record;
 use purlin_records::typed::csv::Reader;
 use purlin_records::typed::{Encoders, Part};
-use purlin_schema::Allowance;
+use purlin_schema::WorkBudget;
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::limits;
 use std::fmt;
@@ -53,13 +53,13 @@ pub(super) struct Shape {
 
 /// Where a record came from, for errors.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct InputPosition {
     input: Arc<str>,
     unit: &'static str,
     number: u64,
 }
 
-impl Place {
+impl InputPosition {
     /// Puts this place before the cause of a failure.
     pub(super) fn locate(&self, mut failure: Failure) -> Failure {
         if let Failure::Failed { cause, .. } = &mut failure {
@@ -69,7 +69,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for InputPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, {} {}", self.input, self.unit, self.number)
     }
@@ -78,7 +78,7 @@ impl fmt::Display for Place {
 /// Some records, and the bytes of input that they were.
 #[derive(Debug, Default)]
 pub(super) struct Chunk {
-    pub(super) records: Vec<(Place, ProducerRecord)>,
+    pub(super) records: Vec<(InputPosition, ProducerRecord)>,
     pub(super) bytes: u64,
 }
 
@@ -236,9 +236,11 @@ impl<'a> Pass<'a> {
                 next = frames.next_frame();
             }
             match next {
-                Ok(Some(frame)) => {
-                    self.add(&mut lines, Place { input: name.clone(), unit, number }, frame)?
-                }
+                Ok(Some(frame)) => self.add(
+                    &mut lines,
+                    InputPosition { input: name.clone(), unit, number },
+                    frame,
+                )?,
                 Ok(None) => break,
                 Err(error) => return self.refuse(format!("{name}: {error}")),
             }
@@ -254,21 +256,26 @@ impl<'a> Pass<'a> {
         is_fine
     }
 
-    fn add(&mut self, lines: &mut Lines<'_>, place: Place, frame: Frame) -> Result<(), Stop> {
+    fn add(
+        &mut self,
+        lines: &mut Lines<'_>,
+        origin: InputPosition,
+        frame: Frame,
+    ) -> Result<(), Stop> {
         let bytes =
             frame.key.as_ref().map_or(0, Bytes::len) + frame.value.as_ref().map_or(0, Bytes::len);
-        let record = match self.record(lines, place.number, frame) {
+        let record = match self.record(lines, origin.number, frame) {
             Ok(Some(record)) => record,
             Ok(None) => return Ok(()),
-            Err(cause) => return self.refuse(format!("{place}: {cause}")),
+            Err(cause) => return self.refuse(format!("{origin}: {cause}")),
         };
         if let Err(failure) = self.shape.check_expiry(record.timestamp_ms) {
-            return self.hand_over().and(Err(Some(place.locate(failure))));
+            return self.hand_over().and(Err(Some(origin.locate(failure))));
         }
         // The size of a row is that of its value.
         let row_bytes = record.value.as_ref().filter(|_| self.shape.csv.is_some()).map(Bytes::len);
         self.chunk.bytes += row_bytes.unwrap_or(bytes) as u64;
-        self.chunk.records.push((place, record));
+        self.chunk.records.push((origin, record));
         if self.chunk.is_full() { self.hand_over() } else { Ok(()) }
     }
 
@@ -297,9 +304,9 @@ impl<'a> Pass<'a> {
         lines.check_quotes(number, &record);
         if self.acceptance.is_none()
             && let Some(warning) =
-                shape.encoders.apply(&mut record, shape.csv.as_ref(), &Allowance::unlimited())?
+                shape.encoders.apply(&mut record, shape.csv.as_ref(), &WorkBudget::unlimited())?
         {
-            lines.doubts_field(number, &warning);
+            lines.warn_of_field(number, &warning);
         }
         Ok(Some(record))
     }

@@ -68,7 +68,7 @@ async fn feed(
         let Some(chunk) = chunk else { return Ok(interrupted) };
         let Chunk { records, bytes } = chunk?;
         let count = records.len() as u64;
-        for (place, record) in records {
+        for (origin, record) in records {
             // The cluster would refuse it only after later records have been stored.
             if acceptance.is_none() && record.bytes_max() > CLI_LARGE_RECORD_BYTES {
                 // In an outage the producer decides how long to wait, and the next record asks again.
@@ -77,8 +77,8 @@ async fn feed(
             acceptance
                 .iter()
                 .try_for_each(|it| it.check(&record))
-                .map_err(|it| place.locate(it))?;
-            producer.send(record).await.map_err(|error| place.locate(explain(error)))?;
+                .map_err(|it| origin.locate(it))?;
+            producer.send(record).await.map_err(|error| origin.locate(explain(error)))?;
         }
         progress.add(count, bytes);
         // Once something failed, more input would only fail too.

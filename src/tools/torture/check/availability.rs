@@ -1,7 +1,7 @@
 //! During a minority fault every partition accepts writes, and health agrees with the clients.
 
 use super::starvation::{Overdue, Starvation};
-use super::{Anomaly, Verdict};
+use super::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,14 +38,14 @@ fn time(op: &Op) -> Duration {
     Duration::from_nanos(op.time_ns)
 }
 
-pub(super) fn check(ops: &[Op], starvation: &Starvation, verdict: &mut Verdict) {
+pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResults) {
     let mut start = None;
     for (at, op) in ops.iter().enumerate() {
         match &op.action {
             Action::Fault(mark) if mark.name == SERVING && mark.begins => start = Some(at),
             Action::Fault(mark) if mark.name == SERVING => {
                 if let Some(start) = start.take() {
-                    check_window(&ops[start..=at], &mark.what, starvation, verdict);
+                    check_window(&ops[start..=at], &mark.what, starvation, results);
                 }
             }
             _ => {}
@@ -53,7 +53,7 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, verdict: &mut Verdict) 
     }
 }
 
-fn check_window(window: &[Op], fault: &str, starvation: &Starvation, verdict: &mut Verdict) {
+fn check_window(window: &[Op], fault: &str, starvation: &Starvation, results: &mut CheckResults) {
     let [first, .., last] = window else { return };
     let mut acks: BTreeMap<Key, Vec<&Op>> = BTreeMap::new();
     let mut samples: Vec<(&Op, HealthSample)> = Vec::new();
@@ -68,16 +68,16 @@ fn check_window(window: &[Op], fault: &str, starvation: &Starvation, verdict: &m
         {
             match serde_json::from_str(&entry.what) {
                 Ok(sample) => samples.push((op, sample)),
-                Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+                Err(error) => results.caveats.push(format!("entry {}: {error}", op.index)),
             }
         }
     }
     for (key, acks) in acks {
         let edges = [&[first][..], &acks, &[last]].concat();
         for gap in edges.windows(2) {
-            check_gap(key, [gap[0], gap[1]], &samples, fault, starvation, verdict);
+            check_gap(key, [gap[0], gap[1]], &samples, fault, starvation, results);
         }
-        check_false_alarms(key, &acks, &samples, starvation, verdict);
+        check_false_alarms(key, &acks, &samples, starvation, results);
     }
 }
 
@@ -87,23 +87,23 @@ fn check_gap(
     samples: &[(&Op, HealthSample)],
     fault: &str,
     starvation: &Starvation,
-    verdict: &mut Verdict,
+    results: &mut CheckResults,
 ) {
     let gap = time(to).saturating_sub(time(from));
     if gap <= STALL_MAX {
         return;
     }
     let what = format!("key {key} accepted no writes for {} ms during {fault}", gap.as_millis());
-    if starvation.excuses(&Overdue::between(from, to, STALL_MAX), &what, verdict) {
+    if starvation.excuses(&Overdue::between(from, to, STALL_MAX), &what, results) {
         return;
     }
-    verdict.found(Anomaly::Unavailable, &[from.index, to.index], || what);
+    results.found(Anomaly::Unavailable, &[from.index, to.index], || what);
     let missed = samples.iter().find(|(op, sample)| {
-        let asked = time(op).saturating_sub(Duration::from_millis(sample.took_ms));
-        sample.healthy && asked >= time(from) + REACTION && time(op) + CLIENT_LAG <= time(to)
+        let requested_at = time(op).saturating_sub(Duration::from_millis(sample.took_ms));
+        sample.healthy && requested_at >= time(from) + REACTION && time(op) + CLIENT_LAG <= time(to)
     });
     if let Some((op, _)) = missed {
-        verdict.found(Anomaly::Unavailable, &[from.index, op.index, to.index], || {
+        results.found(Anomaly::Unavailable, &[from.index, op.index, to.index], || {
             format!("cluster health reported healthy while key {key} accepted no writes")
         });
     }
@@ -115,7 +115,7 @@ fn check_false_alarms(
     acks: &[&Op],
     samples: &[(&Op, HealthSample)],
     starvation: &Starvation,
-    verdict: &mut Verdict,
+    results: &mut CheckResults,
 ) {
     for alarm in samples.split(|(_, sample)| !sample.unwritable.contains(&key.0)) {
         let [(from, _), .., (to, last)] = alarm else { continue };
@@ -126,8 +126,8 @@ fn check_false_alarms(
             let what =
                 format!("cluster health reported key {key} unwritable while it accepted writes");
             let wait = Overdue::between(from, to, CLIENT_LAG + REPORT_LAG);
-            if !starvation.excuses(&wait, &what, verdict) {
-                verdict.found(Anomaly::Unavailable, &[from.index, ack.index, to.index], || what);
+            if !starvation.excuses(&wait, &what, results) {
+                results.found(Anomaly::Unavailable, &[from.index, ack.index, to.index], || what);
             }
         }
     }
@@ -158,13 +158,13 @@ mod tests {
             let time_ns = second * 1_000_000_000;
             Op { index, time_ns, process: Process::Nemesis, kind, action, error: None }
         };
-        let mut verdict = Verdict::default();
+        let mut results = CheckResults::default();
         check(
             &entries.into_iter().zip(0..).map(op).collect::<Vec<_>>(),
             &Starvation::default(),
-            &mut verdict,
+            &mut results,
         );
-        verdict.findings.into_iter().map(|finding| finding.what).collect()
+        results.findings.into_iter().map(|finding| finding.what).collect()
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use super::graph::{Graph, short_circles};
 use super::records::Records;
-use super::{Anomaly, Verdict};
+use super::{Anomaly, CheckResults};
 use crate::history::{Action, Kind, Op, Process};
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ impl Nodes {
     fn of(ops: &[Op]) -> Self {
         let mut nodes = Self { all: Vec::new(), of: BTreeMap::new() };
         let mut open: BTreeMap<Process, usize> = BTreeMap::new();
-        for (place, op) in ops.iter().enumerate() {
+        for (index, op) in ops.iter().enumerate() {
             let is_atomic = match &op.action {
                 Action::Steps(_) => false,
                 Action::Txn(_) => true,
@@ -33,14 +33,14 @@ impl Nodes {
             let node = match open.remove(&op.process).filter(|_| op.kind != Kind::Invoke) {
                 Some(node) => node,
                 None => {
-                    nodes.all.push(Node { invoked: place, ended: None, is_atomic });
+                    nodes.all.push(Node { invoked: index, ended: None, is_atomic });
                     nodes.all.len() - 1
                 }
             };
             if op.kind == Kind::Invoke {
                 open.insert(op.process, node);
             } else {
-                nodes.all[node].ended = (op.kind == Kind::Ok).then_some(place);
+                nodes.all[node].ended = (op.kind == Kind::Ok).then_some(index);
             }
             nodes.of.insert(op.index, node);
         }
@@ -48,7 +48,7 @@ impl Nodes {
     }
 }
 
-pub(super) fn check(ops: &[Op], records: &Records, verdict: &mut Verdict) {
+pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     let nodes = Nodes::of(ops);
     let reads = reads(records, &nodes);
     let find = |edges: &[&[(usize, usize)]]| {
@@ -56,14 +56,14 @@ pub(super) fn check(ops: &[Op], records: &Records, verdict: &mut Verdict) {
         edges.iter().flat_map(|edges| edges.iter()).for_each(|(from, to)| graph.add(*from, *to));
         short_circles(&graph, nodes.all.len())
     };
-    let mut tell = |anomaly, circles: Vec<Vec<usize>>| {
+    let mut report = |anomaly, circles: Vec<Vec<usize>>| {
         for circle in circles {
             let entries: Vec<u64> = circle
                 .iter()
                 .filter_map(|node| nodes.all.get(*node))
                 .map(|node| ops[node.invoked].index)
                 .collect();
-            verdict.found(anomaly, &entries, || {
+            results.found(anomaly, &entries, || {
                 format!(
                     "{} operations each come before the next, and the last before the first",
                     entries.len()
@@ -71,18 +71,18 @@ pub(super) fn check(ops: &[Op], records: &Records, verdict: &mut Verdict) {
             });
         }
     };
-    tell(Anomaly::G1c, find(&[&reads]));
+    report(Anomaly::G1c, find(&[&reads]));
     if nodes.all.iter().any(|node| node.is_atomic) {
         let writes = writes_of_transactions(records, &nodes);
-        tell(Anomaly::G0, find(&[&writes]));
-        tell(Anomaly::G1cWithWrites, find(&[&writes, &reads]));
+        report(Anomaly::G0, find(&[&writes]));
+        report(Anomaly::G1cWithWrites, find(&[&writes, &reads]));
     }
-    tell(Anomaly::G1cRealtime, against_time(ops, &nodes, &reads));
-    check_log_against_time(records, verdict);
+    report(Anomaly::G1cRealtime, against_time(ops, &nodes, &reads));
+    check_log_against_time(records, results);
 }
 
 /// Whatever is known to be stored stands before all that is sent later.
-fn check_log_against_time(records: &Records, verdict: &mut Verdict) {
+fn check_log_against_time(records: &Records, results: &mut CheckResults) {
     for (key, versions) in &records.versions {
         // Of all offsets so far, the record that was sent last.
         let mut latest: Option<(u64, i64, u64)> = None;
@@ -96,7 +96,7 @@ fn check_log_against_time(records: &Records, verdict: &mut Verdict) {
                 if let (Some(known), Some((invoked, before, other))) = (known, latest)
                     && invoked > known
                 {
-                    verdict.found(Anomaly::G1cRealtime, &[known, invoked], || {
+                    results.found(Anomaly::G1cRealtime, &[known, invoked], || {
                         format!(
                             "value {value} of key {key} was stored at offset {offset} before value \
                              {other} was sent, which is at offset {before}"
@@ -150,12 +150,12 @@ fn against_time(ops: &[Op], nodes: &Nodes, reads: &[(usize, usize)]) -> Vec<Vec<
     let mut graph = Graph::new(count + ends);
     reads.iter().for_each(|(from, to)| graph.add(*from, *to));
     let mut moments = 0;
-    for (place, op) in ops.iter().enumerate() {
+    for (index, op) in ops.iter().enumerate() {
         let Some(node) = nodes.of.get(&op.index).copied() else { continue };
-        if nodes.all[node].invoked == place && moments > 0 {
+        if nodes.all[node].invoked == index && moments > 0 {
             graph.add(count + moments - 1, node);
         }
-        if nodes.all[node].ended == Some(place) {
+        if nodes.all[node].ended == Some(index) {
             let moment = count + moments;
             moments += 1;
             graph.add(node, moment);

@@ -14,7 +14,7 @@ pub(crate) const TIERED: &str = "tiered topic created";
 
 /// A partition of one incarnation of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct PartitionIncarnation {
     pub(crate) topic: String,
     pub(crate) incarnation: u64,
     pub(crate) index: i32,
@@ -41,7 +41,7 @@ pub(crate) enum Source {
 pub(crate) struct Reading {
     pub(crate) observer: String,
     pub(crate) source: Source,
-    pub(crate) place: Place,
+    pub(crate) place: PartitionIncarnation,
     pub(crate) began: i64,
     pub(crate) ended: i64,
     pub(crate) start: i64,
@@ -52,7 +52,7 @@ pub(crate) struct Reading {
 /// What a tiered partition's leader reported, as the model's `TierRead` defines it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TierOffsets {
-    pub(crate) place: Place,
+    pub(crate) place: PartitionIncarnation,
     pub(crate) node: i32,
     pub(crate) leader_epoch: i32,
     pub(crate) began: i64,
@@ -69,13 +69,13 @@ pub(crate) struct TierOffsets {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Event {
     Created {
-        place: Place,
+        place: PartitionIncarnation,
         /// Set if the topic is compacted.
         delete_retention_ms: Option<i64>,
         retention_ms: Option<i64>,
     },
     Sent {
-        place: Place,
+        place: PartitionIncarnation,
         id: u64,
         key: u64,
         tombstone: bool,
@@ -89,18 +89,18 @@ pub(crate) enum Event {
     Committed(u64),
     Aborted(u64),
     Deleting {
-        place: Place,
+        place: PartitionIncarnation,
         offset: i64,
     },
     /// A client was told the log start offset.
     Starts {
-        place: Place,
+        place: PartitionIncarnation,
         offset: i64,
     },
     /// The log start of a restored topic or a protected copy, as the model's `CopyStart` defines it.
     CopyStarts {
         observer: String,
-        place: Place,
+        place: PartitionIncarnation,
         offset: i64,
         follows_until: i64,
         retention_ms: Option<i64>,
@@ -109,7 +109,7 @@ pub(crate) enum Event {
     OffsetSent {
         id: u64,
         group: String,
-        place: Place,
+        place: PartitionIncarnation,
         offset: i64,
         transaction: Option<u64>,
     },
@@ -117,7 +117,7 @@ pub(crate) enum Event {
     OffsetRead {
         observer: String,
         group: String,
-        place: Place,
+        place: PartitionIncarnation,
         began: i64,
         ended: i64,
         offset: Option<i64>,
@@ -127,7 +127,7 @@ pub(crate) enum Event {
     Tier(TierOffsets),
     /// A look-up by time, with the offsets and timestamps of records to judge it by.
     Sought {
-        place: Place,
+        place: PartitionIncarnation,
         timestamp: i64,
         found: i64,
         records: Vec<(i64, i64)>,

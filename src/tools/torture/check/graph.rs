@@ -90,8 +90,8 @@ mod tests {
         assert_eq!(found.len(), 1);
         let circle = &found[0];
         assert!(circle.len() < 6, "{circle:?}");
-        for (place, from) in circle.iter().enumerate() {
-            let to = circle[(place + 1) % circle.len()];
+        for (index, from) in circle.iter().enumerate() {
+            let to = circle[(index + 1) % circle.len()];
             assert!(graph.0.contains_edge((*from).into(), to.into()), "{circle:?}");
         }
     }

@@ -2,25 +2,25 @@
 
 use super::records::Records;
 use super::rising::Rising;
-use super::{Anomaly, Verdict};
+use super::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, LogOffset, Offsets, Op, Own, Process, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A key of a group.
-type Place = (String, Key);
+type GroupPartition = (String, Key);
 
 /// What is known to be committed, and the entry that says so.
-type Known = BTreeMap<Place, (LogOffset, u64)>;
+type Known = BTreeMap<GroupPartition, (LogOffset, u64)>;
 
-pub(super) fn check(ops: &[Op], records: &Records, verdict: &mut Verdict) {
-    check_owners(ops, verdict);
-    let known = check_commits(ops, records, verdict);
-    check_handled(ops, records, &known, verdict);
+pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
+    check_owners(ops, results);
+    let known = check_commits(ops, records, results);
+    check_handled(ops, records, &known, results);
 }
 
 /// A partition belongs to one member in each epoch, and nobody else can commit what is read of it.
-fn check_owners(ops: &[Op], verdict: &mut Verdict) {
+fn check_owners(ops: &[Op], results: &mut CheckResults) {
     let mut owners: BTreeMap<(&str, i32, Key), (&str, u64)> = BTreeMap::new();
     // Who had a key in its highest epoch so far. An older owner may be late to say that it was one.
     let mut latest: BTreeMap<(&str, Key), (i32, Process, u64)> = BTreeMap::new();
@@ -34,10 +34,11 @@ fn check_owners(ops: &[Op], verdict: &mut Verdict) {
                     if last.0 <= own.epoch {
                         *last = now;
                     }
-                    let place = (own.group.as_str(), own.epoch, *key);
-                    let (owner, since) = *owners.entry(place).or_insert((&own.member, op.index));
+                    let ownership_key = (own.group.as_str(), own.epoch, *key);
+                    let (owner, since) =
+                        *owners.entry(ownership_key).or_insert((&own.member, op.index));
                     if owner != own.member {
-                        verdict.found(Anomaly::OwnedTwice, &[since, op.index], || {
+                        results.found(Anomaly::OwnedTwice, &[since, op.index], || {
                             let Own { group, epoch, member, .. } = own;
                             format!("in epoch {epoch} of group {group}, {owner} and {member} both have key {key}")
                         });
@@ -54,7 +55,7 @@ fn check_owners(ops: &[Op], verdict: &mut Verdict) {
             }
             (Action::Commit(of), kind) => {
                 if let (Some((key, since)), Kind::Ok) = (committing.remove(&op.process), kind) {
-                    verdict.found(Anomaly::OwnedTwice, &[since, op.index], || {
+                    results.found(Anomaly::OwnedTwice, &[since, op.index], || {
                         format!(
                             "a member of group {} committed key {key}, which another had by then",
                             of.group
@@ -71,24 +72,24 @@ fn check_owners(ops: &[Op], verdict: &mut Verdict) {
 #[derive(Default)]
 struct Commits {
     known: Known,
-    tried: BTreeMap<Place, Rising<LogOffset>>,
+    tried: BTreeMap<GroupPartition, Rising<LogOffset>>,
     /// Offsets of which nobody knows whether they were committed, or will be.
-    unknown: BTreeSet<(Place, LogOffset)>,
-    open: BTreeMap<Process, Vec<(Place, LogOffset)>>,
+    unknown: BTreeSet<(GroupPartition, LogOffset)>,
+    open: BTreeMap<Process, Vec<(GroupPartition, LogOffset)>>,
     /// Offsets that were told, each by the first entry.
-    told: BTreeMap<(Place, LogOffset), u64>,
+    observed: BTreeMap<(GroupPartition, LogOffset), u64>,
     /// What the owners of each epoch committed.
-    by_epoch: BTreeMap<Place, BTreeMap<i32, (LogOffset, u64)>>,
+    by_epoch: BTreeMap<GroupPartition, BTreeMap<i32, (LogOffset, u64)>>,
 }
 
-fn places(of: &Offsets) -> impl Iterator<Item = (Place, LogOffset)> {
+fn partition_offsets(of: &Offsets) -> impl Iterator<Item = (GroupPartition, LogOffset)> {
     of.offsets.iter().map(|(key, offset)| ((of.group.clone(), *key), *offset))
 }
 
 impl Commits {
     fn raise(&mut self, of: &Offsets, op: u64) {
-        for (place, offset) in places(of) {
-            let now = self.known.entry(place).or_insert((offset, op));
+        for (group_partition, offset) in partition_offsets(of) {
+            let now = self.known.entry(group_partition).or_insert((offset, op));
             if now.0 < offset {
                 *now = (offset, op);
             }
@@ -96,54 +97,60 @@ impl Commits {
     }
 
     fn try_it(&mut self, of: &Offsets, op: &Op) {
-        for (place, offset) in places(of) {
-            self.tried.entry(place).or_default().note(offset, op.index);
+        for (group_partition, offset) in partition_offsets(of) {
+            self.tried.entry(group_partition).or_default().note(offset, op.index);
         }
         if op.kind == Kind::Invoke {
-            self.open.insert(op.process, places(of).collect());
+            self.open.insert(op.process, partition_offsets(of).collect());
             return;
         }
         self.open.remove(&op.process);
         if op.kind == Kind::Info {
-            self.unknown.extend(places(of));
+            self.unknown.extend(partition_offsets(of));
         }
     }
 
     /// Notes what the owner of an epoch committed. Nobody has the key in a later one before that is over.
     fn raise_in_epoch(&mut self, of: &Offsets, owned: &Own, op: u64) {
-        for (place, offset) in places(of).filter(|(place, _)| owned.from.contains_key(&place.1)) {
-            let epochs = self.by_epoch.entry(place).or_default();
+        for (group_partition, offset) in partition_offsets(of)
+            .filter(|(group_partition, _)| owned.from.contains_key(&group_partition.1))
+        {
+            let epochs = self.by_epoch.entry(group_partition).or_default();
             let now = epochs.entry(owned.epoch).or_insert((offset, op));
             *now = (*now).max((offset, op));
         }
     }
 
     /// The most that was committed in epochs before this one.
-    fn before_epoch(&self, place: &Place, epoch: i32) -> Option<(LogOffset, u64)> {
-        self.by_epoch.get(place)?.range(..epoch).map(|(_, at)| *at).max()
+    fn before_epoch(
+        &self,
+        group_partition: &GroupPartition,
+        epoch: i32,
+    ) -> Option<(LogOffset, u64)> {
+        self.by_epoch.get(group_partition)?.range(..epoch).map(|(_, at)| *at).max()
     }
 
     /// Whether an offset may be a commit that took effect after a later one.
-    fn may_be_late(&self, place: &Place, offset: LogOffset) -> bool {
-        let it = (place.clone(), offset);
+    fn may_be_late(&self, group_partition: &GroupPartition, offset: LogOffset) -> bool {
+        let it = (group_partition.clone(), offset);
         let is_unknown =
             self.unknown.contains(&it) || self.open.values().any(|open| open.contains(&it));
-        let tried = self.tried.get(place);
+        let tried = self.tried.get(group_partition);
         is_unknown
-            && tried.is_none_or(|tried| !tried.was_before(offset, self.told.get(&it).copied()))
+            && tried.is_none_or(|tried| !tried.was_before(offset, self.observed.get(&it).copied()))
     }
 }
 
 /// What a member was told last, and what was known by then.
-type Told<'a> = (Option<&'a Own>, Known);
+type LastReport<'a> = (Option<&'a Own>, Known);
 
 /// Whoever asks is told no less than what was acknowledged, or told to others, before the question; and
 /// whoever joins, or gets a key more, reads on from no earlier than that and than what earlier owners
 /// committed, and from no later than anybody tried to. Gives what is known at the end.
-fn check_commits(ops: &[Op], records: &Records, verdict: &mut Verdict) -> Known {
+fn check_commits(ops: &[Op], records: &Records, results: &mut CheckResults) -> Known {
     let mut commits = Commits::default();
-    let mut asked: BTreeMap<Process, Known> = BTreeMap::new();
-    let mut members: BTreeMap<Process, Told<'_>> = BTreeMap::new();
+    let mut requested: BTreeMap<Process, Known> = BTreeMap::new();
+    let mut members: BTreeMap<Process, LastReport<'_>> = BTreeMap::new();
     // A question that is repeated makes no further findings.
     let mut reported = BTreeSet::new();
     for op in ops {
@@ -160,24 +167,29 @@ fn check_commits(ops: &[Op], records: &Records, verdict: &mut Verdict) -> Known 
                 }
             }
             (Action::Committed(_), Kind::Invoke) => {
-                asked.insert(op.process, commits.known.clone());
+                requested.insert(op.process, commits.known.clone());
             }
             (Action::Committed(of), Kind::Ok) => {
-                let before = asked.remove(&op.process).unwrap_or_default();
-                for (place, (least, since)) in before.iter().filter(|(at, _)| at.0 == of.group) {
-                    let told = of.offsets.get(&place.1).copied();
-                    let is_less =
-                        |told: LogOffset| told < *least && !commits.may_be_late(place, told);
-                    if told.is_none_or(is_less) && reported.insert((place.clone(), *since)) {
-                        verdict.found(Anomaly::CommitRegress, &[*since, op.index], || {
-                            let told = told.map_or_else(|| "nothing".to_owned(), |at| at.to_string());
-                            let (group, key) = place;
-                            format!("group {group} had committed {least} for key {key}, and later {told}")
+                let before = requested.remove(&op.process).unwrap_or_default();
+                for (group_partition, (least, since)) in
+                    before.iter().filter(|(at, _)| at.0 == of.group)
+                {
+                    let observed = of.offsets.get(&group_partition.1).copied();
+                    let is_less = |observed: LogOffset| {
+                        observed < *least && !commits.may_be_late(group_partition, observed)
+                    };
+                    if observed.is_none_or(is_less)
+                        && reported.insert((group_partition.clone(), *since))
+                    {
+                        results.found(Anomaly::CommitRegress, &[*since, op.index], || {
+                            let observed = observed.map_or_else(|| "nothing".to_owned(), |at| at.to_string());
+                            let (group, key) = group_partition;
+                            format!("group {group} had committed {least} for key {key}, and later {observed}")
                         });
                     }
                 }
-                for (place, offset) in places(of) {
-                    commits.told.entry((place, offset)).or_insert(op.index);
+                for (group_partition, offset) in partition_offsets(of) {
+                    commits.observed.entry((group_partition, offset)).or_insert(op.index);
                 }
                 commits.raise(of, op.index);
             }
@@ -188,15 +200,15 @@ fn check_commits(ops: &[Op], records: &Records, verdict: &mut Verdict) -> Known 
                 let (last, before) = members.remove(&op.process).unwrap_or_default();
                 let is_new = |key: &Key| last.is_none_or(|last| !last.from.contains_key(key));
                 for (key, from) in own.from.iter().filter(|(key, _)| is_new(key)) {
-                    let place = (own.group.clone(), *key);
-                    check_start(op, own, (*key, *from), &commits, records, verdict);
-                    let earlier = commits.before_epoch(&place, own.epoch);
-                    let known = before.get(&place).copied().max(earlier);
+                    let group_partition = (own.group.clone(), *key);
+                    check_start(op, own, (*key, *from), &commits, records, results);
+                    let earlier = commits.before_epoch(&group_partition, own.epoch);
+                    let known = before.get(&group_partition).copied().max(earlier);
                     let Some((least, since)) = known.filter(|(least, _)| from < least) else {
                         continue;
                     };
-                    if !commits.may_be_late(&place, *from) {
-                        verdict.found(Anomaly::CommitRegress, &[since, op.index], || {
+                    if !commits.may_be_late(&group_partition, *from) {
+                        results.found(Anomaly::CommitRegress, &[since, op.index], || {
                             format!(
                                 "group {} had committed {least} for key {key}, and a member that got it \
                                  later began at {from}",
@@ -221,14 +233,14 @@ fn check_start(
     (key, from): (Key, LogOffset),
     commits: &Commits,
     records: &Records,
-    verdict: &mut Verdict,
+    results: &mut CheckResults,
 ) {
     let tried = commits.tried.get(&(own.group.clone(), key)).and_then(Rising::most);
     let most = tried.unwrap_or_default();
     let Some(versions) = records.versions.get(&key).filter(|_| most < from) else { return };
     let mut passed = versions.at.range((most, Value::MIN)..(from, Value::MIN));
     if let Some(((offset, value), since)) = passed.next() {
-        verdict.found(Anomaly::PollSkip, &[*since, op.index], || {
+        results.found(Anomaly::PollSkip, &[*since, op.index], || {
             format!(
                 "a member of group {} that got key {key} began at {from}, and no member had committed more than {most}: value {value} at offset {offset} was passed over",
                 own.group
@@ -238,7 +250,7 @@ fn check_start(
 }
 
 /// Every record before a committed offset was shown to a member of the group.
-fn check_handled(ops: &[Op], records: &Records, known: &Known, verdict: &mut Verdict) {
+fn check_handled(ops: &[Op], records: &Records, known: &Known, results: &mut CheckResults) {
     let mut members: BTreeMap<&str, BTreeSet<Process>> = BTreeMap::new();
     for op in ops {
         if let Action::Own(own) = &op.action {
@@ -255,7 +267,7 @@ fn check_handled(ops: &[Op], records: &Records, known: &Known, verdict: &mut Ver
             for ((offset, value), op) in
                 passed.filter(|((_, value), _)| !handled.contains(&(*key, *value)))
             {
-                verdict.found(Anomaly::Unhandled, &[*op, *since], || {
+                results.found(Anomaly::Unhandled, &[*op, *since], || {
                     format!(
                         "group {group} committed {committed} for key {key}, and no member was shown \
                          value {value} at offset {offset}"

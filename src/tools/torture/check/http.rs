@@ -1,7 +1,7 @@
 //! Judges the HTTP clients of the growing topic. Its offsets have no gaps, and nothing expires.
 
 use super::state::marks;
-use super::{Anomaly, Verdict};
+use super::{Anomaly, CheckResults};
 use crate::history::Op;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,9 +45,9 @@ pub(crate) enum Event {
 
 /// Each fact has the index of the entry that first showed it.
 #[derive(Default)]
-struct Judge {
+struct HttpChecker {
     values: BTreeMap<(i32, i64), (u64, u64)>,
-    places: BTreeMap<u64, ((i32, i64), u64)>,
+    positions: BTreeMap<u64, ((i32, i64), u64)>,
     /// The next offset of each reader and partition.
     cursors: BTreeMap<(u32, i32), i64>,
     /// The first offset of each partition that the v2 consumer has not received.
@@ -56,73 +56,74 @@ struct Judge {
     covered: BTreeSet<Anomaly>,
 }
 
-impl Judge {
-    fn observe(&mut self, entry: u64, event: Event, verdict: &mut Verdict) {
+impl HttpChecker {
+    fn observe(&mut self, entry: u64, event: Event, results: &mut CheckResults) {
         match event {
             Event::Written(rows) => {
-                verdict.totals.acknowledged += rows.len() as u64;
-                rows.iter().for_each(|row| self.compare(entry, row, verdict));
+                results.totals.acknowledged += rows.len() as u64;
+                rows.iter().for_each(|row| self.compare(entry, row, results));
             }
             Event::Read { reader, rows } => {
-                verdict.totals.read += rows.len() as u64;
+                results.totals.read += rows.len() as u64;
                 for row in &rows {
-                    self.compare(entry, row, verdict);
-                    self.follow(entry, reader, row, verdict);
+                    self.compare(entry, row, results);
+                    self.follow(entry, reader, row, results);
                 }
             }
             Event::Delivered(rows) => {
-                verdict.totals.read += rows.len() as u64;
+                results.totals.read += rows.len() as u64;
                 for row in &rows {
-                    self.compare(entry, row, verdict);
+                    self.compare(entry, row, results);
                     let next = self.undelivered.entry(row.partition).or_default();
                     *next += i64::from(*next == row.offset);
                 }
             }
-            Event::Committed(offsets) => self.check_commits(entry, offsets, verdict),
+            Event::Committed(offsets) => self.check_commits(entry, offsets, results),
         }
     }
 
     /// All clients must see one value at each offset, and each value at one offset.
-    fn compare(&mut self, entry: u64, row: &Row, verdict: &mut Verdict) {
+    fn compare(&mut self, entry: u64, row: &Row, results: &mut CheckResults) {
         let Row { partition, offset, value } = *row;
         let (other, first) = *self.values.entry((partition, offset)).or_insert((value, entry));
         if first != entry {
             self.covered.extend([Anomaly::InconsistentOffsets, Anomaly::Duplicate]);
         }
         if other != value {
-            verdict.found(Anomaly::InconsistentOffsets, &[first, entry], || {
+            results.found(Anomaly::InconsistentOffsets, &[first, entry], || {
                 format!("{} had the values {other} and {value}", name(partition, offset))
             });
         }
-        let (place, first) = *self.places.entry(value).or_insert(((partition, offset), entry));
-        if place != (partition, offset) {
-            verdict.found(Anomaly::Duplicate, &[first, entry], || {
-                let other = name(place.0, place.1);
+        let (position, first) =
+            *self.positions.entry(value).or_insert(((partition, offset), entry));
+        if position != (partition, offset) {
+            results.found(Anomaly::Duplicate, &[first, entry], || {
+                let other = name(position.0, position.1);
                 format!("value {value} is at {other}, and at {}", name(partition, offset))
             });
         }
     }
 
-    fn follow(&mut self, entry: u64, reader: u32, row: &Row, verdict: &mut Verdict) {
+    fn follow(&mut self, entry: u64, reader: u32, row: &Row, results: &mut CheckResults) {
         self.covered.extend([Anomaly::PollSkip, Anomaly::NonmonotonicPoll]);
         let next = self.cursors.insert((reader, row.partition), row.offset + 1).unwrap_or(0);
         if row.offset != next {
             let anomaly =
                 if row.offset > next { Anomaly::PollSkip } else { Anomaly::NonmonotonicPoll };
-            verdict.found(anomaly, &[entry], || {
-                let place = name(row.partition, row.offset);
-                format!("reader {reader} got {place}, where its next offset was {next}")
+            results.found(anomaly, &[entry], || {
+                let position = name(row.partition, row.offset);
+                format!("reader {reader} got {position}, where its next offset was {next}")
             });
         }
     }
 
-    fn check_commits(&mut self, entry: u64, offsets: Offsets, verdict: &mut Verdict) {
+    fn check_commits(&mut self, entry: u64, offsets: Offsets, results: &mut CheckResults) {
         for (partition, committed) in offsets {
             self.covered.extend((committed > 0).then_some(Anomaly::Unhandled));
             let next = self.undelivered.entry(partition).or_default();
             if committed > *next {
                 let missed = name(partition, std::mem::replace(next, committed));
-                verdict.found(Anomaly::Unhandled, &[entry], || {
+                results.found(Anomaly::Unhandled, &[entry], || {
                     format!("the v2 consumer committed {committed}, but never got {missed}")
                 });
             }
@@ -135,16 +136,16 @@ fn name(partition: i32, offset: i64) -> String {
 }
 
 /// Judges the entries, and adds them to the totals. Returns the anomalies that it looked for.
-pub(super) fn check(ops: &[Op], verdict: &mut Verdict) -> BTreeSet<Anomaly> {
-    let mut judge = Judge::default();
+pub(super) fn check(ops: &[Op], results: &mut CheckResults) -> BTreeSet<Anomaly> {
+    let mut checker = HttpChecker::default();
     for (op, text) in marks(ops, HTTP) {
-        verdict.totals.ops += 1;
+        results.totals.ops += 1;
         match serde_json::from_str(text) {
-            Ok(event) => judge.observe(op.index, event, verdict),
-            Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+            Ok(event) => checker.observe(op.index, event, results),
+            Err(error) => results.caveats.push(format!("entry {}: {error}", op.index)),
         }
     }
-    judge.covered
+    checker.covered
 }
 
 #[cfg(test)]
@@ -157,10 +158,10 @@ mod tests {
     }
 
     fn found(events: impl IntoIterator<Item = Event>) -> Vec<Anomaly> {
-        let mut judge = Judge::default();
-        let mut verdict = Verdict::default();
-        events.into_iter().for_each(|event| judge.observe(0, event, &mut verdict));
-        verdict.counts.into_keys().collect()
+        let mut checker = HttpChecker::default();
+        let mut results = CheckResults::default();
+        events.into_iter().for_each(|event| checker.observe(0, event, &mut results));
+        results.counts.into_keys().collect()
     }
 
     #[test]

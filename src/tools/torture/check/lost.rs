@@ -1,17 +1,17 @@
 //! What was acknowledged is there; what failed is not.
 
 use super::records::Records;
-use super::{Anomaly, Verdict};
+use super::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, Op, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict) {
+pub(super) fn check(records: &Records, was_all_read: bool, results: &mut CheckResults) {
     let bounds = read_bounds(records);
     let visible = visible_transactions(records);
     for ((key, value), reader) in &records.readers {
         if !records.sent.contains_key(&(*key, *value)) {
-            verdict.found(Anomaly::PhantomRead, &[*reader], || {
+            results.found(Anomaly::PhantomRead, &[*reader], || {
                 format!("value {value} of key {key} was read, but never sent")
             });
         }
@@ -26,25 +26,24 @@ pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict
         let torn = if is_torn { "torn transaction: " } else { "" };
         match (sent.outcome, reader) {
             (Kind::Fail, Some(reader)) => {
-                verdict.found(Anomaly::AbortedRead, &[sent.ended, *reader], || {
+                results.found(Anomaly::AbortedRead, &[sent.ended, *reader], || {
                     format!("value {value} of key {key} was read, though sending it had failed")
                 });
             }
             (Kind::Ok, None) => {
-                let place = sent.offset.map(|offset| records.versions[key].rank(offset));
-                let passed =
-                    place.zip(bounds.get(key)).filter(|(place, (bound, _))| place <= bound);
+                let rank = sent.offset.map(|offset| records.versions[key].rank(offset));
+                let passed = rank.zip(bounds.get(key)).filter(|(rank, (bound, _))| rank <= bound);
                 let at =
                     sent.offset.map_or_else(String::new, |offset| format!(" at offset {offset}"));
                 if let Some((_, (_, reader))) = passed {
-                    verdict.found(Anomaly::LostWrite, &[sent.ended, *reader], || {
+                    results.found(Anomaly::LostWrite, &[sent.ended, *reader], || {
                         format!(
                             "{torn}value {value} of key {key} was acknowledged{at} and never read, though \
                              later ones were"
                         )
                     });
                 } else if was_all_read {
-                    verdict.found(Anomaly::Unseen, &[sent.ended], || {
+                    results.found(Anomaly::Unseen, &[sent.ended], || {
                         format!(
                             "{torn}value {value} of key {key} was acknowledged{at}, but never read"
                         )
@@ -53,7 +52,7 @@ pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict
             }
             // Part of a transaction of which another part is there.
             (Kind::Info, None) if was_all_read && is_torn => {
-                verdict.found(Anomaly::LostWrite, &[sent.invoked], || {
+                results.found(Anomaly::LostWrite, &[sent.invoked], || {
                     format!(
                         "{torn}value {value} of key {key} is not there, and others of its transaction are"
                     )
@@ -65,13 +64,13 @@ pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict
 }
 
 /// What anybody read is there when all is read back: by the process that `last` is of.
-pub(super) fn check_gone(records: &Records, last: &Op, verdict: &mut Verdict) {
+pub(super) fn check_gone(records: &Records, last: &Op, results: &mut CheckResults) {
     let Action::Assign(assign) = &last.action else { return };
     let seen = records.seen.iter().filter(|seen| seen.process == last.process);
     let there: BTreeSet<(Key, Value)> = seen.map(|seen| (seen.key, seen.value)).collect_tree();
     for ((key, value), reader) in &records.readers {
         if assign.keys.contains(key) && !there.contains(&(*key, *value)) {
-            verdict.found(Anomaly::LostWrite, &[*reader, last.index], || {
+            results.found(Anomaly::LostWrite, &[*reader, last.index], || {
                 format!("value {value} of key {key} was read, and is gone in the end")
             });
         }
@@ -84,7 +83,7 @@ fn read_bounds(records: &Records) -> BTreeMap<Key, (usize, u64)> {
     let mut bounds: BTreeMap<Key, (usize, u64)> = BTreeMap::new();
     for ((key, value), reader) in &records.readers {
         let versions = &records.versions[key];
-        let first = versions.places(*value).next();
+        let first = versions.value_offsets(*value).next();
         let Some(rank) = first.map(|offset| versions.rank(offset)) else { continue };
         let bound = bounds.entry(*key).or_insert((rank, *reader));
         if bound.0 < rank {

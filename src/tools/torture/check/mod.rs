@@ -32,9 +32,11 @@ mod starvation;
 mod state;
 
 pub(super) use availability::{HEALTH, HealthSample, SERVING, STALL_MAX};
-pub(super) use events::{Event, Place, REACHED, Reading, Row, STATE, Source, TIERED, TierOffsets};
+pub(super) use events::{
+    Event, PartitionIncarnation, REACHED, Reading, Row, STATE, Source, TIERED, TierOffsets,
+};
 pub(super) use service::{
-    ALL, AUDIT_ALARM, BAD_BACKUP, BAD_MIRROR, CORRUPT_READ, DOUBT, DOWN, EXPIRED, NOT_READY,
+    ALL, AUDIT_ALARM, BAD_BACKUP, BAD_MIRROR, CAVEAT, CORRUPT_READ, DOWN, EXPIRED, NOT_READY,
     NOT_STOPPED, NOTE, RESET, RUN, STRANDED, UNFENCED, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED,
     WATCHED, injection, is_done,
 };
@@ -160,7 +162,7 @@ impl Default for Bounds {
 
 /// The judgement on a history.
 #[derive(Debug, Clone, Default)]
-pub struct Verdict {
+pub struct CheckResults {
     /// How often each anomaly was found.
     pub counts: BTreeMap<Anomaly, usize>,
     /// The first few of each.
@@ -172,7 +174,7 @@ pub struct Verdict {
     /// Anomalies of which it says nothing, since nobody did what would show them.
     pub unchecked: Vec<Anomaly>,
     /// Why all this says less than it should, if it does.
-    pub doubts: Vec<String>,
+    pub caveats: Vec<String>,
 }
 
 /// What a history holds.
@@ -198,7 +200,7 @@ const FINDINGS_KEPT: usize = 5;
 /// Entries of a finding that are shown.
 const ENTRIES_SHOWN: usize = 4;
 
-impl Verdict {
+impl CheckResults {
     /// Whether nothing wrong was found.
     #[must_use]
     pub fn is_good(&self) -> bool {
@@ -224,36 +226,36 @@ impl Verdict {
 
 /// Judges a history. Entries have to stand in their order.
 #[must_use]
-pub fn check(ops: &[Op], bounds: Bounds) -> Verdict {
+pub fn check(ops: &[Op], bounds: Bounds) -> CheckResults {
     let records = Records::of(ops);
-    let mut verdict = Verdict { totals: records.totals(ops), ..Verdict::default() };
+    let mut results = CheckResults { totals: records.totals(ops), ..CheckResults::default() };
     for fault in ops.iter().filter_map(service::injection) {
-        *verdict.injected.entry(fault.name.clone()).or_default() += 1;
+        *results.injected.entry(fault.name.clone()).or_default() += 1;
     }
-    let mut covered = [state::check(ops, &mut verdict), share::check(ops, &mut verdict)].concat();
-    covered.extend(http::check(ops, &mut verdict));
-    let was_all_read = service::check_doubts(ops, &mut verdict);
-    verdict.unchecked = scope::unchecked(ops, was_all_read);
-    log::check(&records, &mut verdict);
-    lost::check(&records, was_all_read, &mut verdict);
+    let mut covered = [state::check(ops, &mut results), share::check(ops, &mut results)].concat();
+    covered.extend(http::check(ops, &mut results));
+    let was_all_read = service::check_caveats(ops, &mut results);
+    results.unchecked = scope::unchecked(ops, was_all_read);
+    log::check(&records, &mut results);
+    lost::check(&records, was_all_read, &mut results);
     if was_all_read && let Some(last) = service::last_reader(ops) {
-        lost::check_gone(&records, last, &mut verdict);
+        lost::check_gone(&records, last, &mut results);
     }
-    order::check(ops, &records, &mut verdict);
-    cycles::check(ops, &records, &mut verdict);
-    groups::check(ops, &records, &mut verdict);
-    registers::check(ops, &mut verdict);
+    order::check(ops, &records, &mut results);
+    cycles::check(ops, &records, &mut results);
+    groups::check(ops, &records, &mut results);
+    registers::check(ops, &mut results);
     let starvation = Starvation::of(ops);
-    service::check(ops, bounds, &starvation, &mut verdict);
-    availability::check(ops, &starvation, &mut verdict);
-    routine::check(ops, &starvation, &mut verdict);
+    service::check(ops, bounds, &starvation, &mut results);
+    availability::check(ops, &starvation, &mut results);
+    routine::check(ops, &starvation, &mut results);
     // What was found was looked for.
-    verdict.unchecked.retain(|it| !verdict.counts.contains_key(it) && !covered.contains(it));
-    for finding in &mut verdict.findings {
+    results.unchecked.retain(|it| !results.counts.contains_key(it) && !covered.contains(it));
+    for finding in &mut results.findings {
         // An entry is where its index says.
         let entries = finding.ops.iter().filter_map(|index| ops.get(usize::try_from(*index).ok()?));
         finding.time_ns = entries.clone().map(|op| op.time_ns).max().unwrap_or_default();
         finding.shown = entries.take(ENTRIES_SHOWN).map(Op::to_string).collect();
     }
-    verdict
+    results
 }

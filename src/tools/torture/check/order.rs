@@ -1,7 +1,7 @@
 //! Records are read and stored in order, within an operation and from one to the next.
 
 use super::records::{Records, Versions};
-use super::{Anomaly, Verdict};
+use super::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The rank that a reader should see next, and the entry that says so.
 type Next = (usize, u64);
 
-pub(super) fn check(ops: &[Op], records: &Records, verdict: &mut Verdict) {
+pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     let mut next: BTreeMap<(Process, Key), Next> = BTreeMap::new();
     let mut last_sent: BTreeMap<(Process, Key), (LogOffset, u64)> = BTreeMap::new();
     // Members of a group of whom nobody said what they have: Jepsen's `subscribe`.
@@ -39,8 +39,8 @@ pub(super) fn check(ops: &[Op], records: &Records, verdict: &mut Verdict) {
                 }
             }
             Action::Steps(steps) | Action::Txn(steps) if op.kind != Kind::Invoke => {
-                check_own_writes(op, steps, verdict);
-                check_sends(op, steps, records, &mut last_sent, verdict);
+                check_own_writes(op, steps, results);
+                check_sends(op, steps, records, &mut last_sent, results);
                 let mut within = BTreeMap::new();
                 for step in steps {
                     let Step::Poll(rows) = step else { continue };
@@ -48,7 +48,7 @@ pub(super) fn check(ops: &[Op], records: &Records, verdict: &mut Verdict) {
                         let Some(versions) = records.versions.get(key) else { continue };
                         let before = next.get(&(op.process, *key)).copied();
                         let before = before.filter(|_| !vague.contains(&op.process));
-                        check_rows(op, *key, rows, versions, before, &mut within, verdict);
+                        check_rows(op, *key, rows, versions, before, &mut within, results);
                     }
                 }
                 // Whoever failed, or does not know, asks for the same once more.
@@ -69,7 +69,7 @@ fn check_rows(
     versions: &Versions,
     before: Option<Next>,
     within: &mut BTreeMap<Key, Next>,
-    verdict: &mut Verdict,
+    results: &mut CheckResults,
 ) {
     for (offset, value) in rows {
         let rank = versions.rank(*offset);
@@ -83,7 +83,7 @@ fn check_rows(
             (std::cmp::Ordering::Less, true) => Anomaly::NonmonotonicPoll,
             (std::cmp::Ordering::Less, false) => Anomaly::IntNonmonotonicPoll,
         };
-        verdict.found(anomaly, &[since, op.index], || {
+        results.found(anomaly, &[since, op.index], || {
             let due = versions.offset(expected).map_or_else(
                 || "nothing that is known".to_owned(),
                 |offset| format!("offset {offset}"),
@@ -100,7 +100,7 @@ fn check_sends(
     steps: &[Step],
     records: &Records,
     last_sent: &mut BTreeMap<(Process, Key), (LogOffset, u64)>,
-    verdict: &mut Verdict,
+    results: &mut CheckResults,
 ) {
     // Records that were merely sent together may each come late when nobody knows of them. Those of a
     // transaction come with it, or never.
@@ -114,7 +114,7 @@ fn check_sends(
     }
     for (key, value, offset) in steps.iter().filter_map(Step::sent) {
         // Where the broker did not tell, readers may have.
-        let read = || records.versions.get(&key)?.places(value).next();
+        let read = || records.versions.get(&key)?.value_offsets(value).next();
         let Some(offset) = offset.or_else(read) else { continue };
         let before = last_sent.insert((op.process, key), (offset, op.index));
         if let Some((before, since)) = before.filter(|(before, _)| *before >= offset) {
@@ -122,7 +122,7 @@ fn check_sends(
                 true => Anomaly::IntNonmonotonicSend,
                 false => Anomaly::NonmonotonicSend,
             };
-            verdict.found(anomaly, &[since, op.index], || {
+            results.found(anomaly, &[since, op.index], || {
                 format!("value {value} of key {key} is at offset {offset}, and what the same process sent before at {before}")
             });
         }
@@ -130,7 +130,7 @@ fn check_sends(
 }
 
 /// A transaction does not see its own writes before it has committed them.
-fn check_own_writes(op: &Op, steps: &[Step], verdict: &mut Verdict) {
+fn check_own_writes(op: &Op, steps: &[Step], results: &mut CheckResults) {
     let own: BTreeSet<(Key, Value)> =
         steps.iter().filter_map(Step::sent).map(|(key, value, _)| (key, value)).collect_tree();
     if own.is_empty() {
@@ -140,7 +140,7 @@ fn check_own_writes(op: &Op, steps: &[Step], verdict: &mut Verdict) {
         let Step::Poll(rows) = step else { continue };
         let rows = rows.iter().flat_map(|(key, rows)| rows.iter().map(|(_, value)| (*key, *value)));
         for (key, value) in rows.filter(|read| own.contains(read)) {
-            verdict.found(Anomaly::PrecommittedRead, &[op.index], || {
+            results.found(Anomaly::PrecommittedRead, &[op.index], || {
                 format!("a transaction read value {value} of key {key}, which it wrote itself")
             });
         }

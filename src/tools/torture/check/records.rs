@@ -35,7 +35,7 @@ pub(super) struct Versions {
     /// What is at each offset, with an entry that says so. Two values at one offset are a fault.
     pub(super) at: BTreeMap<(LogOffset, Value), u64>,
     /// The same the other way round. Two offsets of one value are a fault.
-    pub(super) places: BTreeSet<(Value, LogOffset)>,
+    pub(super) value_offsets: BTreeSet<(Value, LogOffset)>,
     /// Every offset, in order: a place in this list is a rank. Offsets that nobody heard of, such as
     /// those of markers, have none.
     ranks: Vec<LogOffset>,
@@ -128,12 +128,14 @@ impl Records {
 impl Versions {
     fn note(&mut self, offset: LogOffset, value: Value, op: u64) {
         self.at.entry((offset, value)).or_insert(op);
-        self.places.insert((value, offset));
+        self.value_offsets.insert((value, offset));
     }
 
     /// The offsets of a value.
-    pub(super) fn places(&self, value: Value) -> impl Iterator<Item = LogOffset> {
-        self.places.range((value, LogOffset::MIN)..=(value, LogOffset::MAX)).map(|(_, at)| *at)
+    pub(super) fn value_offsets(&self, value: Value) -> impl Iterator<Item = LogOffset> {
+        self.value_offsets
+            .range((value, LogOffset::MIN)..=(value, LogOffset::MAX))
+            .map(|(_, at)| *at)
     }
 
     /// The place of an offset among those that are known, or of the next one.

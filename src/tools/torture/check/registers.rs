@@ -6,7 +6,7 @@
 //! behind is held to less: what it shows may be old, and follows what it showed before.
 
 use super::graph::{Graph, circles};
-use super::{Anomaly, Verdict};
+use super::{Anomaly, CheckResults};
 use crate::history::{Action, Key, Kind, LogOffset, Op, Process};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
@@ -17,9 +17,9 @@ const EPOCHS_KEPT: usize = 8;
 /// Values of a register that a finding names.
 const VALUES_SHOWN: usize = 5;
 
-pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
-    check_registers(ops, verdict);
-    check_watermarks(ops, verdict);
+pub(super) fn check(ops: &[Op], results: &mut CheckResults) {
+    check_registers(ops, results);
+    check_watermarks(ops, results);
 }
 
 /// A write: the entries where it begins and ends, and what became of it.
@@ -69,27 +69,27 @@ impl Story {
     }
 
     /// The graph's node of a value.
-    fn place(&self, value: Option<u64>) -> Option<usize> {
+    fn graph_node(&self, value: Option<u64>) -> Option<usize> {
         self.values.binary_search(&value).ok()
     }
 
     /// Something begins, after all that had ended by `since`.
     fn begins(&mut self, value: Option<u64>, since: Option<usize>) {
-        if let (Some(place), Some(since)) = (self.place(value), since) {
-            self.graph.add(since, place);
+        if let (Some(graph_node), Some(since)) = (self.graph_node(value), since) {
+            self.graph.add(since, graph_node);
         }
     }
 
     /// Something ends: a write, or a read of that node, if it was asked of one.
     fn ends(&mut self, value: Option<u64>, node: Option<i32>) {
-        let Some(place) = self.place(value) else { return };
+        let Some(graph_node) = self.graph_node(value) else { return };
         let moment = self.graph.node();
-        self.graph.add(place, moment);
+        self.graph.add(graph_node, moment);
         self.graph.add(self.now, moment);
         self.now = moment;
         if let Some(node) = node {
             let moment = self.graph.node();
-            self.graph.add(place, moment);
+            self.graph.add(graph_node, moment);
             if let Some(before) = self.on_node.insert(node, moment) {
                 self.graph.add(before, moment);
             }
@@ -97,7 +97,9 @@ impl Story {
     }
 
     fn show(&mut self, value: Option<u64>, op: u64) {
-        let Some(shown) = self.place(value).and_then(|place| self.shown.get_mut(place)) else {
+        let Some(shown) =
+            self.graph_node(value).and_then(|graph_node| self.shown.get_mut(graph_node))
+        else {
             return;
         };
         if shown.len() > 2 {
@@ -108,22 +110,27 @@ impl Story {
 
     /// Values that each come before the others. One alone may well come before itself: it was read after it
     /// was written.
-    fn judge(&self, name: &str, verdict: &mut Verdict) {
+    fn validate(&self, name: &str, results: &mut CheckResults) {
         for circle in circles(&self.graph) {
-            let mut places: Vec<usize> =
+            let mut graph_nodes: Vec<usize> =
                 circle.into_iter().filter(|node| *node < self.values.len()).collect();
-            if places.len() < 2 {
+            if graph_nodes.len() < 2 {
                 continue;
             }
-            places.sort_dyn_by_key(|place| std::cmp::Reverse(self.shown[*place].last()));
-            let ops: Vec<u64> =
-                places.iter().flat_map(|place| self.shown[*place].iter().rev()).copied().collect();
-            verdict.found(Anomaly::StaleRead, &ops, || {
-                let words =
-                    places.iter().take(VALUES_SHOWN).map(|place| match self.values[*place] {
+            graph_nodes
+                .sort_dyn_by_key(|graph_node| std::cmp::Reverse(self.shown[*graph_node].last()));
+            let ops: Vec<u64> = graph_nodes
+                .iter()
+                .flat_map(|graph_node| self.shown[*graph_node].iter().rev())
+                .copied()
+                .collect();
+            results.found(Anomaly::StaleRead, &ops, || {
+                let words = graph_nodes.iter().take(VALUES_SHOWN).map(|graph_node| {
+                    match self.values[*graph_node] {
                         Some(value) => value.to_string(),
                         None => "nothing".to_owned(),
-                    });
+                    }
+                });
                 match words.collect::<Vec<_>>().as_slice() {
                     [last, other] => {
                         format!("{name} was read as {last}, though {other} had followed")
@@ -138,11 +145,11 @@ impl Story {
     }
 }
 
-fn check_registers(ops: &[Op], verdict: &mut Verdict) {
+fn check_registers(ops: &[Op], results: &mut CheckResults) {
     let writes = writes(ops);
     let mut stories: BTreeMap<&str, Story> = BTreeMap::new();
     // Since which moment a question is open.
-    let mut asked: BTreeMap<Process, Option<usize>> = BTreeMap::new();
+    let mut requested: BTreeMap<Process, Option<usize>> = BTreeMap::new();
     let none = BTreeMap::new();
     for op in ops {
         let (Action::Write(register, _) | Action::Read(register, _)) = &op.action else { continue };
@@ -159,10 +166,10 @@ fn check_registers(ops: &[Op], verdict: &mut Verdict) {
                     None => Some(story.now),
                     Some(node) => story.on_node.get(&node).copied(),
                 };
-                asked.insert(op.process, since);
+                requested.insert(op.process, since);
             }
             (Action::Read(_, value), Kind::Ok) => {
-                let since = asked.remove(&op.process).flatten();
+                let since = requested.remove(&op.process).flatten();
                 if let Some(value) = value {
                     let write = writes.get(value).filter(|write| write.begun < op.index);
                     let (why, entries) = match write {
@@ -173,7 +180,7 @@ fn check_registers(ops: &[Op], verdict: &mut Verdict) {
                         Some(_) => ("", Vec::new()),
                     };
                     if !entries.is_empty() {
-                        verdict.found(Anomaly::PhantomRead, &entries, || {
+                        results.found(Anomaly::PhantomRead, &entries, || {
                             format!("{name} was read as {value}, {why}")
                         });
                         continue;
@@ -187,34 +194,34 @@ fn check_registers(ops: &[Op], verdict: &mut Verdict) {
         }
     }
     for (name, story) in stories {
-        story.judge(name, verdict);
+        story.validate(name, results);
     }
 }
 
 /// A high watermark does not go back, but for a leader that does not know yet that it is none: its epoch
 /// is lower.
-fn check_watermarks(ops: &[Op], verdict: &mut Verdict) {
+fn check_watermarks(ops: &[Op], results: &mut CheckResults) {
     // For each key, by epoch, the highest that was told.
-    let mut told: BTreeMap<Key, BTreeMap<i32, (LogOffset, u64)>> = BTreeMap::new();
-    let mut asked: BTreeMap<Process, BTreeMap<i32, (LogOffset, u64)>> = BTreeMap::new();
+    let mut reported: BTreeMap<Key, BTreeMap<i32, (LogOffset, u64)>> = BTreeMap::new();
+    let mut requested: BTreeMap<Process, BTreeMap<i32, (LogOffset, u64)>> = BTreeMap::new();
     for op in ops {
         let Action::Watermark(mark) = &op.action else { continue };
-        match (op.kind, mark.told) {
+        match (op.kind, mark.reported) {
             (Kind::Invoke, _) => {
-                asked.insert(op.process, told.get(&mark.key).cloned().unwrap_or_default());
+                requested.insert(op.process, reported.get(&mark.key).cloned().unwrap_or_default());
             }
             (Kind::Ok, Some((epoch, offset))) => {
-                let before = asked.remove(&op.process).unwrap_or_default();
+                let before = requested.remove(&op.process).unwrap_or_default();
                 let highest = before.range(..=epoch).map(|(_, at)| *at).max();
                 if let Some((before, since)) = highest.filter(|(before, _)| *before > offset) {
-                    verdict.found(Anomaly::WatermarkBack, &[since, op.index], || {
+                    results.found(Anomaly::WatermarkBack, &[since, op.index], || {
                         format!(
                             "the high watermark of key {} went back from {before} to {offset}",
                             mark.key
                         )
                     });
                 }
-                let epochs = told.entry(mark.key).or_default();
+                let epochs = reported.entry(mark.key).or_default();
                 let now = epochs.entry(epoch).or_insert((offset, op.index));
                 *now = (*now).max((offset, op.index));
                 while epochs.len() > EPOCHS_KEPT

@@ -1,7 +1,7 @@
 //! Planned work costs no error, no stall and no alarm. Lost records are found as in every history.
 
 use super::starvation::{Overdue, Starvation};
-use super::{Anomaly, FINDINGS_KEPT, Finding, Verdict, injection};
+use super::{Anomaly, CheckResults, FINDINGS_KEPT, Finding, injection};
 use crate::history::{Action, Key, Kind, Op, Step};
 use purlin_admin_api::findings::Code;
 use purlin_base::ordered::CollectTree as _;
@@ -113,7 +113,7 @@ fn alarm_in(message: &str) -> Option<String> {
 }
 
 #[derive(Default)]
-struct Judge<'a> {
+struct RoutineChecker<'a> {
     /// The latest chore.
     chore: &'a str,
     stall_max: Duration,
@@ -142,7 +142,7 @@ fn is_timed(alarm: &str) -> bool {
     ["disk_hung", "disk_slow", "the disk cannot take writes"].contains(&alarm)
 }
 
-impl<'a> Judge<'a> {
+impl<'a> RoutineChecker<'a> {
     fn report(&mut self, kind: &'static str, cause: &str, ops: &[&Op], text: &str) {
         let wait = match ops {
             _ if ["alarm", "warning"].contains(&kind) && !is_timed(cause) => None,
@@ -245,23 +245,24 @@ impl<'a> Judge<'a> {
     }
 }
 
-pub(super) fn check(ops: &[Op], starvation: &Starvation, verdict: &mut Verdict) {
-    let mut judge = Judge { chore: "the setup", ..Judge::default() };
+pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResults) {
+    let mut checker = RoutineChecker { chore: "the setup", ..RoutineChecker::default() };
     for op in ops {
         if let Some(chore) = injection(op) {
-            judge.chore = &chore.name;
+            checker.chore = &chore.name;
         } else if let Action::Fault(mark) = &op.action
             && mark.name == ROUTINE
         {
             match serde_json::from_str(&mark.what) {
-                Ok(event) => judge.observe(op, event),
-                Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+                Ok(event) => checker.observe(op, event),
+                Err(error) => results.caveats.push(format!("entry {}: {error}", op.index)),
             }
-        } else if !judge.latest.is_empty() || !judge.owed.is_empty() {
+        } else if !checker.latest.is_empty() || !checker.owed.is_empty() {
             for flow in Flow::advanced_by(op) {
-                if let Some(latest) = judge.latest.get_mut(&flow).or(judge.owed.get_mut(&flow)) {
+                if let Some(latest) = checker.latest.get_mut(&flow).or(checker.owed.get_mut(&flow))
+                {
                     let from = std::mem::replace(latest, op);
-                    judge.check_gap(flow, from, op);
+                    checker.check_gap(flow, from, op);
                 }
             }
         }
@@ -269,8 +270,8 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, verdict: &mut Verdict) 
     // Each cause is reported once for each chore, and by kind, so that many of one kind hide no other.
     let mut reported = BTreeSet::new();
     let mut by_kind: BTreeMap<&str, Vec<Finding>> = BTreeMap::new();
-    for Complaint { chore, kind, cause, ops, text: what, wait } in judge.complaints {
-        let is_excused = wait.is_some_and(|wait| starvation.excuses(&wait, &what, verdict));
+    for Complaint { chore, kind, cause, ops, text: what, wait } in checker.complaints {
+        let is_excused = wait.is_some_and(|wait| starvation.excuses(&wait, &what, results));
         if !is_excused && reported.insert((chore, kind, cause)) {
             let anomaly = Anomaly::Unavailable;
             let finding = Finding { anomaly, what, ops, shown: Vec::new(), time_ns: 0 };
@@ -278,8 +279,8 @@ pub(super) fn check(ops: &[Op], starvation: &Starvation, verdict: &mut Verdict) 
         }
     }
     for found in by_kind.into_values() {
-        *verdict.counts.entry(Anomaly::Unavailable).or_default() += found.len();
-        verdict.findings.extend(found.into_iter().take(FINDINGS_KEPT));
+        *results.counts.entry(Anomaly::Unavailable).or_default() += found.len();
+        results.findings.extend(found.into_iter().take(FINDINGS_KEPT));
     }
 }
 
@@ -316,10 +317,10 @@ mod tests {
     }
 
     fn findings(entries: Vec<(u64, Action)>) -> Vec<String> {
-        let mut verdict = Verdict::default();
-        check(&history(entries), &Starvation::default(), &mut verdict);
-        assert_eq!(verdict.is_good(), verdict.findings.is_empty());
-        verdict.findings.into_iter().map(|finding| finding.what).collect()
+        let mut results = CheckResults::default();
+        check(&history(entries), &Starvation::default(), &mut results);
+        assert_eq!(results.is_good(), results.findings.is_empty());
+        results.findings.into_iter().map(|finding| finding.what).collect()
     }
 
     fn fails(event: &Event) -> bool {

@@ -4,7 +4,7 @@ use super::http::HTTP;
 use super::routine::ROUTINE;
 use super::share::SHARE;
 use super::starvation::{Overdue, Starvation};
-use super::{Anomaly, Bounds, CPU_WAIT, HEALTH, REACHED, SERVING, STATE, Totals, Verdict};
+use super::{Anomaly, Bounds, CPU_WAIT, CheckResults, HEALTH, REACHED, SERVING, STATE, Totals};
 use crate::history::{Action, Fault, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -89,7 +89,7 @@ pub(crate) const NOTE: &str = "note";
 pub(crate) const UNREAD: &str = "unread";
 
 /// Nor this: why the run says less than it should.
-pub(crate) const DOUBT: &str = "doubt";
+pub(crate) const CAVEAT: &str = "doubt";
 
 /// The run itself, from its beginning to its end. A history that lacks the end was cut off.
 pub(crate) const RUN: &str = "run";
@@ -101,7 +101,7 @@ pub(crate) const WATCHED: &str = "watched";
 pub(crate) fn is_done(fault: &Fault) -> bool {
     observed(fault).is_none()
         && ![
-            UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED, ROUTINE, NOTE,
+            UNREAD, CAVEAT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED, ROUTINE, NOTE,
             CPU_WAIT, HTTP,
         ]
         .contains(&fault.name.as_str())
@@ -125,25 +125,25 @@ fn is_cut_off(ops: &[Op]) -> bool {
 }
 
 /// Notes why the history says little. True when everything was read back.
-pub(super) fn check_doubts(ops: &[Op], verdict: &mut Verdict) -> bool {
+pub(super) fn check_caveats(ops: &[Op], results: &mut CheckResults) -> bool {
     let mut was_all_read = true;
     let is_open = is_cut_off(ops);
     for op in ops {
         let Action::Fault(fault) = &op.action else { continue };
-        if [UNREAD, DOUBT].contains(&fault.name.as_str()) {
-            verdict.doubts.push(fault.what.clone());
+        if [UNREAD, CAVEAT].contains(&fault.name.as_str()) {
+            results.caveats.push(fault.what.clone());
         }
         was_all_read &= ![UNREAD, UNREADABLE].contains(&fault.name.as_str());
     }
     if is_open {
-        verdict.doubts.push("the history ends before the run did".to_owned());
+        results.caveats.push("the history ends before the run did".to_owned());
     }
-    if verdict.totals.ops == 0 {
-        verdict.doubts.push("nothing was done".to_owned());
+    if results.totals.ops == 0 {
+        results.caveats.push("nothing was done".to_owned());
     }
-    let Totals { acknowledged, read, unknown, .. } = verdict.totals;
+    let Totals { acknowledged, read, unknown, .. } = results.totals;
     if unknown > 0 && acknowledged + read == 0 {
-        verdict.doubts.push("no record was acknowledged, and none was read".to_owned());
+        results.caveats.push("no record was acknowledged, and none was read".to_owned());
     }
     was_all_read && !is_open
 }
@@ -158,7 +158,12 @@ pub(super) fn last_reader(ops: &[Op]) -> Option<&Op> {
     ops.iter().any(is_ended).then(|| ops.iter().rev().find(is_it)).flatten()
 }
 
-pub(super) fn check(ops: &[Op], bounds: Bounds, starvation: &Starvation, verdict: &mut Verdict) {
+pub(super) fn check(
+    ops: &[Op],
+    bounds: Bounds,
+    starvation: &Starvation,
+    results: &mut CheckResults,
+) {
     let mut mended: Option<&Op> = None;
     // Every key that was written to, with its first write after the end of all faults.
     let mut served: BTreeMap<Key, Option<&Op>> = BTreeMap::new();
@@ -171,9 +176,9 @@ pub(super) fn check(ops: &[Op], bounds: Bounds, starvation: &Starvation, verdict
             Action::Fault(fault) => {
                 if let Some(anomaly) = observed(fault)
                     && !(is_timeout(fault)
-                        && starvation.excuses(&Overdue::until(op), &fault.what, verdict))
+                        && starvation.excuses(&Overdue::until(op), &fault.what, results))
                 {
-                    verdict.found(anomaly, &[op.index], || fault.what.clone());
+                    results.found(anomaly, &[op.index], || fault.what.clone());
                 }
             }
             Action::Steps(steps) | Action::Txn(steps) => {
@@ -208,8 +213,8 @@ pub(super) fn check(ops: &[Op], bounds: Bounds, starvation: &Starvation, verdict
                 Some(first) => Overdue::between(mended, first, bound),
                 None => Overdue::after(mended, bound),
             };
-            if !starvation.excuses(&wait, &what, verdict) {
-                verdict.found(Anomaly::Unavailable, &ops, || what);
+            if !starvation.excuses(&wait, &what, results) {
+                results.found(Anomaly::Unavailable, &ops, || what);
             }
         }
     }

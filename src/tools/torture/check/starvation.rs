@@ -7,7 +7,7 @@
 //!
 //! Must never: excuse an anomaly that does not depend on time.
 
-use super::{FINDINGS_KEPT, Verdict};
+use super::{CheckResults, FINDINGS_KEPT};
 use crate::history::{Action, Op};
 use std::ops::Range;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const STARVED_WAIT_MS: u64 = 100;
 /// How far back a finding looks that does not say when its wait began.
 const LOOK_BACK: Duration = Duration::from_secs(30);
 
-const DOUBT_PREFIX: &str = "the machine was starved of CPU";
+const CAVEAT_PREFIX: &str = "the machine was starved of CPU";
 
 /// A sample that ends at the time of its entry.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
@@ -94,17 +94,18 @@ impl Starvation {
     }
 
     /// Whether starvation explains the wait. If it does, the verdict gets a doubt that says `what`.
-    pub(super) fn excuses(&self, wait: &Overdue, what: &str, verdict: &mut Verdict) -> bool {
+    pub(super) fn excuses(&self, wait: &Overdue, what: &str, results: &mut CheckResults) -> bool {
         let length = Duration::from_nanos(wait.span_ns.end.saturating_sub(wait.span_ns.start));
         let starved = self.within(&wait.span_ns);
         let unstarved = length.saturating_sub(starved);
         if starved.is_zero() || unstarved > starved.min(wait.bound) {
             return false;
         }
-        let told = verdict.doubts.iter().filter(|doubt| doubt.starts_with(DOUBT_PREFIX)).count();
-        if told < FINDINGS_KEPT {
-            verdict.doubts.push(format!(
-                "{DOUBT_PREFIX} for {:.0} of the {:.0} s before this, so repeat the run with more \
+        let reported =
+            results.caveats.iter().filter(|caveat| caveat.starts_with(CAVEAT_PREFIX)).count();
+        if reported < FINDINGS_KEPT {
+            results.caveats.push(format!(
+                "{CAVEAT_PREFIX} for {:.0} of the {:.0} s before this, so repeat the run with more \
                  CPU or a lower --rate: {}",
                 starved.as_secs_f64(),
                 length.as_secs_f64(),
@@ -154,7 +155,7 @@ mod tests {
     }
 
     /// The anomalies, and whether starvation was blamed for anything.
-    fn judge(parts: &[Vec<Entry>]) -> (Vec<Anomaly>, bool) {
+    fn check_parts(parts: &[Vec<Entry>]) -> (Vec<Anomaly>, bool) {
         let mut entries = [write(0), parts.concat()].concat();
         entries.sort_by_key(|(second, ..)| *second);
         let op = |((second, kind, action), index): (Entry, u64)| {
@@ -163,10 +164,10 @@ mod tests {
             Op { index, time_ns: second * 1_000_000_000, process, kind, action, error: None }
         };
         let ops: Vec<Op> = entries.into_iter().zip(0..).map(op).collect();
-        let verdict = check::check(&ops, Bounds::default());
-        assert_eq!(verdict.totals.faults, 0, "a sample is no fault");
-        let is_blamed = verdict.doubts.iter().any(|doubt| doubt.starts_with(DOUBT_PREFIX));
-        (verdict.counts.into_keys().collect(), is_blamed)
+        let results = check::check(&ops, Bounds::default());
+        assert_eq!(results.totals.faults, 0, "a sample is no fault");
+        let is_blamed = results.caveats.iter().any(|caveat| caveat.starts_with(CAVEAT_PREFIX));
+        (results.counts.into_keys().collect(), is_blamed)
     }
 
     /// Each way to miss a deadline, by a wait from second 100 to second 140.
@@ -189,7 +190,7 @@ mod tests {
     fn a_deadline_that_was_missed_while_starved_is_a_doubt() {
         for (_, entries) in missed_deadlines() {
             assert_eq!(
-                judge(&[entries.clone(), waits(105..140, 400)]),
+                check_parts(&[entries.clone(), waits(105..140, 400)]),
                 (vec![], true),
                 "{entries:?}"
             );
@@ -202,7 +203,7 @@ mod tests {
             let elsewhere = [waits(0..100, 900), waits(141..200, 900)].concat();
             for samples in [Vec::new(), waits(0..200, 99), waits(126..140, 900), elsewhere] {
                 assert_eq!(
-                    judge(&[entries.clone(), samples]),
+                    check_parts(&[entries.clone(), samples]),
                     (vec![anomaly], false),
                     "{entries:?}"
                 );
@@ -213,13 +214,16 @@ mod tests {
     #[test]
     fn a_stall_counts_if_its_unstarved_part_alone_exceeds_the_bound() {
         let stall = [vec![mark(100, ALL, "healed", false)], write(200)].concat();
-        assert_eq!(judge(&[stall.clone(), waits(100..170, 400)]), (vec![], true));
-        assert_eq!(judge(&[stall, waits(100..169, 400)]), (vec![Anomaly::Unavailable], false));
+        assert_eq!(check_parts(&[stall.clone(), waits(100..170, 400)]), (vec![], true));
+        assert_eq!(
+            check_parts(&[stall, waits(100..169, 400)]),
+            (vec![Anomaly::Unavailable], false)
+        );
     }
 
     #[test]
     fn starvation_alone_is_no_doubt() {
-        assert_eq!(judge(&[waits(0..200, 900)]), (vec![], false));
+        assert_eq!(check_parts(&[waits(0..200, 900)]), (vec![], false));
     }
 
     #[test]
@@ -234,7 +238,7 @@ mod tests {
             (Anomaly::Unavailable, vec![routine(140, &alarm)]),
         ] {
             let stall = vec![mark(140, UNSYNCED, "replicas are not in sync", true)];
-            assert_eq!(judge(&[entries, stall, waits(0..200, 900)]), (vec![anomaly], true));
+            assert_eq!(check_parts(&[entries, stall, waits(0..200, 900)]), (vec![anomaly], true));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Replays the entries of the workload `state` into the reference model, and counts rare states.
 
-use super::events::{Event, Place, REACHED, Reading, Row, STATE, Source, TIERED};
-use super::{Anomaly, Verdict, share};
+use super::events::{Event, PartitionIncarnation, REACHED, Reading, Row, STATE, Source, TIERED};
+use super::{Anomaly, CheckResults, share};
 use crate::history::{Action, Op};
 use crate::model::copies::CopyStart;
 use crate::model::tier::{Seek, TierRead};
@@ -100,13 +100,13 @@ pub(super) fn marks<'a>(ops: &'a [Op], name: &'a str) -> impl Iterator<Item = (&
     })
 }
 
-fn partition(place: &Place) -> Partition {
+fn partition(place: &PartitionIncarnation) -> Partition {
     Partition { topic: place.topic.clone(), incarnation: place.incarnation, index: place.index }
 }
 
 /// A write, as far as the checks beside the model need it.
 struct Written {
-    place: Place,
+    place: PartitionIncarnation,
     transaction: Option<u64>,
     offset: Option<i64>,
 }
@@ -128,21 +128,21 @@ struct Replay {
 }
 
 /// Judges the entries, and adds them to the totals. Returns the anomalies that it looked for.
-pub(super) fn check(ops: &[Op], verdict: &mut Verdict) -> &'static [Anomaly] {
+pub(super) fn check(ops: &[Op], results: &mut CheckResults) -> &'static [Anomaly] {
     let mut replay = Replay::default();
     for (op, text) in marks(ops, STATE) {
         match serde_json::from_str(text) {
             Ok(event) => replay.add(op, event),
-            Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+            Err(error) => results.caveats.push(format!("entry {}: {error}", op.index)),
         }
     }
     let acknowledged = replay.writes.values().filter(|write| write.offset.is_some()).count();
-    verdict.totals.ops += (replay.writes.len() + replay.observers.len()) as u64;
-    verdict.totals.acknowledged += acknowledged as u64;
-    verdict.totals.unknown += (replay.writes.len() - acknowledged) as u64;
-    verdict.totals.read += replay.views.iter().map(|view| view.records.len() as u64).sum::<u64>();
+    results.totals.ops += (replay.writes.len() + replay.observers.len()) as u64;
+    results.totals.acknowledged += acknowledged as u64;
+    results.totals.unknown += (replay.writes.len() - acknowledged) as u64;
+    results.totals.read += replay.views.iter().map(|view| view.records.len() as u64).sum::<u64>();
     let covered: &[Anomaly] = if replay.views.is_empty() { &[] } else { &COVERED };
-    replay.judge(verdict);
+    replay.validate(results);
     covered
 }
 
@@ -271,10 +271,10 @@ impl Replay {
         }
     }
 
-    fn judge(mut self, verdict: &mut Verdict) {
+    fn validate(mut self, results: &mut CheckResults) {
         for (entry, readings, later) in &self.atomic {
             if let Some(what) = self.torn(readings, later) {
-                verdict.found(Anomaly::LostWrite, &[*entry], || what);
+                results.found(Anomaly::LostWrite, &[*entry], || what);
             }
         }
         // The verdict judges each of these again, by all that the others showed.
@@ -284,12 +284,14 @@ impl Replay {
         for read in self.offset_reads {
             self.model.observe_offset(read);
         }
-        let mut all = self.model.verdict();
-        all.extend(self.uncommitted.iter().filter_map(|view| self.model.judge_uncommitted(view)));
-        all.extend(self.copies.iter().filter_map(|copy| self.model.judge_copy(copy)));
-        all.extend(self.seeks.iter().filter_map(Seek::judge));
+        let mut all = self.model.check_all();
+        all.extend(
+            self.uncommitted.iter().filter_map(|view| self.model.validate_uncommitted(view)),
+        );
+        all.extend(self.copies.iter().filter_map(|copy| self.model.validate_copy(copy)));
+        all.extend(self.seeks.iter().filter_map(Seek::validate));
         for (index, read) in self.tier_reads.iter().enumerate() {
-            all.extend(self.model.judge_tier(read, &self.tier_reads[..index]));
+            all.extend(self.model.validate_tier(read, &self.tier_reads[..index]));
         }
         // A wrong replica stays wrong, and is read many times.
         let mut reported = BTreeSet::new();
@@ -298,7 +300,7 @@ impl Replay {
             let is_backup = observer.is_some_and(|(_, source)| *source == Source::Backup);
             if reported.insert((found.kind, found.partition.topic.clone(), is_backup)) {
                 let entries: Vec<u64> = observer.iter().map(|(entry, _)| *entry).collect();
-                verdict.found(anomaly_of(found.kind), &entries, || found.to_string());
+                results.found(anomaly_of(found.kind), &entries, || found.to_string());
             }
         }
     }
@@ -313,7 +315,8 @@ impl Replay {
             let transaction = write.transaction.filter(|it| shown.contains(it))?;
             let reading = readings.iter().find(|reading| reading.place == write.place)?;
             let offset = write.offset.filter(|at| *at >= reading.end && !later.contains(id))?;
-            let (observer, Place { topic, index, .. }) = (&reading.observer, &write.place);
+            let (observer, PartitionIncarnation { topic, index, .. }) =
+                (&reading.observer, &write.place);
             Some(format!(
                 "TornTransaction: {observer} is atomic, and shows transaction {transaction} \
                  without its record at offset {offset} of {topic}-{index}"
@@ -349,8 +352,8 @@ mod tests {
     use crate::check::{self, Bounds};
     use crate::history::{self, Fault, Process};
 
-    fn place(index: i32) -> Place {
-        Place { topic: "t".to_owned(), incarnation: u64::MAX, index }
+    fn place(index: i32) -> PartitionIncarnation {
+        PartitionIncarnation { topic: "t".to_owned(), incarnation: u64::MAX, index }
     }
 
     /// Write `id` of key 7, acknowledged at `offset` of the partition.
@@ -374,9 +377,9 @@ mod tests {
         };
         let mut saved = Vec::new();
         history::write_json(&(0..).zip(events).map(op).collect::<Vec<_>>(), &mut saved).unwrap();
-        let verdict = check::check(&history::parse(&saved[..]).unwrap(), Bounds::default());
-        assert_eq!((verdict.totals.faults, verdict.doubts), (0, Vec::new()));
-        verdict.findings.into_iter().map(|finding| finding.what).collect()
+        let results = check::check(&history::parse(&saved[..]).unwrap(), Bounds::default());
+        assert_eq!((results.totals.faults, results.caveats), (0, Vec::new()));
+        results.findings.into_iter().map(|finding| finding.what).collect()
     }
 
     #[test]

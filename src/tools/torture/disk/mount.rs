@@ -26,7 +26,7 @@ const HANG_POLL: Duration = Duration::from_millis(10);
 const BLOCK: u64 = 4096;
 
 /// The room that a disk without a limit says it has.
-const ROOM: u64 = 1 << 40;
+const UNLIMITED_DISK_BYTES: u64 = 1 << 40;
 
 /// A volume that answers the kernel.
 pub(super) struct Served {
@@ -98,14 +98,14 @@ fn number(error: io::Error) -> Errno {
     Errno::from(error)
 }
 
-fn answer_empty(result: io::Result<()>, reply: ReplyEmpty) {
+fn reply_empty(result: io::Result<()>, reply: ReplyEmpty) {
     match result {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(number(error)),
     }
 }
 
-fn answer_entry(result: io::Result<Attributes>, reply: ReplyEntry) {
+fn reply_entry(result: io::Result<Attributes>, reply: ReplyEntry) {
     match result {
         Ok(found) => reply.entry(&KEEP, &attributes(&found), Generation(0)),
         Err(error) => reply.error(number(error)),
@@ -114,7 +114,7 @@ fn answer_entry(result: io::Result<Attributes>, reply: ReplyEntry) {
 
 impl Filesystem for Served {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        answer_entry(lock(&self.volume).lookup(parent.0, name), reply);
+        reply_entry(lock(&self.volume).lookup(parent.0, name), reply);
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
@@ -159,15 +159,15 @@ impl Filesystem for Served {
         reply: ReplyEntry,
     ) {
         let made = lock(&self.volume).make(parent.0, name, (mode - umask).bits(), true);
-        answer_entry(made, reply);
+        reply_entry(made, reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        answer_empty(lock(&self.volume).remove(parent.0, name, false), reply);
+        reply_empty(lock(&self.volume).remove(parent.0, name, false), reply);
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        answer_empty(lock(&self.volume).remove(parent.0, name, true), reply);
+        reply_empty(lock(&self.volume).remove(parent.0, name, true), reply);
     }
 
     fn rename(
@@ -185,7 +185,7 @@ impl Filesystem for Served {
             return reply.error(Errno::EINVAL);
         }
         let renamed = lock(&self.volume).rename((parent.0, name), (newparent.0, newname));
-        answer_empty(renamed, reply);
+        reply_empty(renamed, reply);
     }
 
     fn create(
@@ -287,7 +287,7 @@ impl Filesystem for Served {
         if mode.bits() != FALLOC_FL_KEEP_SIZE {
             return reply.error(Errno::EOPNOTSUPP);
         }
-        answer_empty(lock(&self.volume).reserve(ino.0, offset.saturating_add(length)), reply);
+        reply_empty(lock(&self.volume).reserve(ino.0, offset.saturating_add(length)), reply);
     }
 
     fn getxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: u32, reply: ReplyXattr) {
@@ -302,7 +302,7 @@ impl Filesystem for Served {
 
     fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         let volume = Arc::clone(&self.volume);
-        self.after_delay(move || answer_empty(lock(&volume).sync(ino.0), reply));
+        self.after_delay(move || reply_empty(lock(&volume).sync(ino.0), reply));
     }
 
     fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
@@ -346,12 +346,12 @@ impl Filesystem for Served {
 
     fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         let volume = Arc::clone(&self.volume);
-        self.after_delay(move || answer_empty(lock(&volume).sync_dir(ino.0), reply));
+        self.after_delay(move || reply_empty(lock(&volume).sync_dir(ino.0), reply));
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let volume = lock(&self.volume);
-        let total = volume.bytes_max.unwrap_or(ROOM);
+        let total = volume.bytes_max.unwrap_or(UNLIMITED_DISK_BYTES);
         let free = total.saturating_sub(volume.bytes_used());
         let block = u32::try_from(BLOCK).unwrap_or(u32::MAX);
         reply.statfs(

@@ -339,14 +339,14 @@ impl Volume {
             Kind::File(Content::new(file))
         };
         let ino = self.add_inode(kind, mode);
-        self.place(ino, parent, name);
+        self.set_parent(ino, parent, name);
         let dir = self.dir(parent)?;
         dir.now.insert(name.to_owned(), ino);
         dir.unsynced.push(Change::Add { name: name.to_owned(), ino });
         self.attributes(ino)
     }
 
-    fn place(&mut self, ino: Ino, parent: Ino, name: &OsStr) {
+    fn set_parent(&mut self, ino: Ino, parent: Ino, name: &OsStr) {
         if let Some(inode) = self.inodes.get_mut(&ino) {
             inode.parent = parent;
             inode.name = name.to_owned();
@@ -403,7 +403,7 @@ impl Volume {
             target.now.insert(to.1.to_owned(), ino);
             target.unsynced.push(Change::MoveIn { name: name_to, ino, other: from.0, id });
         }
-        self.place(ino, to.0, to.1);
+        self.set_parent(ino, to.0, to.1);
         Ok(())
     }
 
@@ -443,7 +443,7 @@ impl Volume {
             Err(error) if is_reserved && error.kind() == io::ErrorKind::StorageFull => {}
             met => met?,
         }
-        self.make_room(ino, end)?;
+        self.reserve_space(ino, end)?;
         self.content(ino)?.write(position, bytes)?;
         self.inode(ino)?.changed_ms = now_ms();
         Ok(())
@@ -455,7 +455,7 @@ impl Volume {
     /// Faults, `ENOSPC`, and as above.
     pub(super) fn set_len(&mut self, ino: Ino, length: u64) -> io::Result<()> {
         self.meet_fault(On::Write, ino)?;
-        self.make_room(ino, length)?;
+        self.reserve_space(ino, length)?;
         self.content(ino)?.set_len(length)?;
         self.inode(ino)?.reserved = 0;
         self.inode(ino)?.changed_ms = now_ms();
@@ -468,7 +468,7 @@ impl Volume {
     /// Faults, `ENOSPC`, and as above.
     pub(super) fn reserve(&mut self, ino: Ino, end: u64) -> io::Result<()> {
         self.meet_fault(On::Write, ino)?;
-        self.make_room(ino, end)?;
+        self.reserve_space(ino, end)?;
         let inode = self.inode(ino)?;
         inode.reserved = inode.reserved.max(end);
         Ok(())
@@ -483,7 +483,7 @@ impl Volume {
         Ok(())
     }
 
-    fn make_room(&mut self, ino: Ino, end: u64) -> io::Result<()> {
+    fn reserve_space(&mut self, ino: Ino, end: u64) -> io::Result<()> {
         let Some(bytes_max) = self.bytes_max else { return Ok(()) };
         let more = end.saturating_sub(self.content(ino)?.len().max(self.inode(ino)?.reserved));
         if more > 0 && self.bytes_used() + more > bytes_max { failed(errno::FULL) } else { Ok(()) }
@@ -540,8 +540,8 @@ impl Volume {
     fn finish_move(&mut self, other: Ino, wanted: u64) {
         let Ok(dir) = self.dir(other) else { return };
         let is_it = |change: &Change| matches!(change, Change::MoveOut { id, .. } | Change::MoveIn { id, .. } if *id == wanted);
-        if let Some(place) = dir.unsynced.iter().position(is_it) {
-            let change = dir.unsynced.remove(place);
+        if let Some(index) = dir.unsynced.iter().position(is_it) {
+            let change = dir.unsynced.remove(index);
             dir.apply(&change);
         }
     }
@@ -572,7 +572,7 @@ impl Volume {
             }
         }
         self.forget_unreachable()?;
-        self.settle_places();
+        self.settle_parents();
         Ok(losses)
     }
 
@@ -627,15 +627,15 @@ impl Volume {
     }
 
     /// Names and parents, after a cut took some back.
-    fn settle_places(&mut self) {
-        let mut places = Vec::new();
+    fn settle_parents(&mut self) {
+        let mut links = Vec::new();
         for (parent, inode) in &self.inodes {
             if let Kind::Dir(dir) = &inode.kind {
-                places.extend(dir.now.iter().map(|(name, ino)| (*ino, *parent, name.clone())));
+                links.extend(dir.now.iter().map(|(name, ino)| (*ino, *parent, name.clone())));
             }
         }
-        for (ino, parent, name) in places {
-            self.place(ino, parent, &name);
+        for (ino, parent, name) in links {
+            self.set_parent(ino, parent, &name);
         }
     }
 }

@@ -29,8 +29,8 @@ pub fn write(ops: &[Op], out: &mut impl Write) -> io::Result<()> {
         moved: BTreeMap::new(),
     };
     let outcomes = outcomes(ops);
-    for (place, op) in ops.iter().enumerate() {
-        writer.op(op, outcomes.get(&place).copied())?;
+    for (ordinal, op) in ops.iter().enumerate() {
+        writer.op(op, outcomes.get(&ordinal).copied())?;
     }
     Ok(())
 }
@@ -39,13 +39,13 @@ pub fn write(ops: &[Op], out: &mut impl Write) -> io::Result<()> {
 fn outcomes(ops: &[Op]) -> BTreeMap<usize, &Op> {
     let mut open: BTreeMap<Process, usize> = BTreeMap::new();
     let mut outcomes = BTreeMap::new();
-    for (place, op) in ops.iter().enumerate() {
+    for (ordinal, op) in ops.iter().enumerate() {
         if !matches!(&op.action, Action::Steps(_)) {
             continue;
         }
         match op.kind {
             Kind::Invoke => {
-                open.insert(op.process, place);
+                open.insert(op.process, ordinal);
             }
             _ => {
                 outcomes.extend(open.remove(&op.process).map(|begun| (begun, op)));
@@ -111,8 +111,8 @@ impl<Out: Write> Writer<'_, Out> {
         let all = |steps: &[Step], kind| vector(steps.iter().map(|one| step(one, kind)));
         if op.kind != Kind::Invoke {
             // What became of nothing was told at the beginning.
-            let is_told = op.kind == Kind::Info;
-            return match is_told {
+            let is_reported = op.kind == Kind::Info;
+            return match is_reported {
                 true => Ok(()),
                 false => self.line(op, op.process, op.kind, &all(steps, op.kind), ""),
             };

@@ -25,7 +25,7 @@ pub enum Error {
     },
     /// Something is missing, or in another order.
     #[error("the history is corrupt: line {line} has entry {found}, where {expected} should be")]
-    Damaged {
+    Corrupt {
         /// Counted from 1.
         line: usize,
         /// The entry that would be next.
@@ -76,7 +76,7 @@ pub fn parse(mut input: impl BufRead) -> Result<Vec<Op>, Error> {
         let op = read.map_err(|error| wrong(error.to_string()))?;
         let expected = ops.last().map_or(0, |last: &Op| last.index + 1);
         if op.index != expected {
-            return Err(Error::Damaged { line: number + 1, expected, found: op.index });
+            return Err(Error::Corrupt { line: number + 1, expected, found: op.index });
         }
         if ops.last().is_some_and(|last| last.time_ns > op.time_ns) {
             return Err(wrong("its time is before that of the line above".to_owned()));
@@ -163,8 +163,8 @@ mod tests {
             Action::Write(register(None), 3),
             Action::Read(register(Some(2)), Some(3)),
             Action::Read(register(Some(2)), None),
-            Action::Watermark(Watermark { key: Key(1), told: Some((3, 9)) }),
-            Action::Watermark(Watermark { key: Key(1), told: None }),
+            Action::Watermark(Watermark { key: Key(1), reported: Some((3, 9)) }),
+            Action::Watermark(Watermark { key: Key(1), reported: None }),
         ];
         let fault = Fault { name: "kill".to_owned(), what: "node 1".to_owned(), begins: true };
         let all = client.into_iter().map(|action| (Process::Client(4), action));

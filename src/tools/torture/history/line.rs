@@ -126,7 +126,7 @@ fn value_of(action: &Action) -> Json {
         }
         Action::Write(register, value) => json!((register.name, register.node, value)),
         Action::Read(register, value) => json!((register.name, register.node, value)),
-        Action::Watermark(mark) => json!((mark.key.0, mark.told)),
+        Action::Watermark(mark) => json!((mark.key.0, mark.reported)),
         Action::Fault(Fault { what, begins, .. }) => json!(FaultRow { what, begins }),
     }
 }
@@ -218,8 +218,8 @@ fn client_action(line: &Line) -> Result<Action, Error> {
             Action::Read(Register { name, node }, value)
         }
         "watermark" => {
-            let (key, told) = Deserialize::deserialize(value)?;
-            Action::Watermark(Watermark { key: Key(key), told })
+            let (key, reported) = Deserialize::deserialize(value)?;
+            Action::Watermark(Watermark { key: Key(key), reported })
         }
         other => return Err(Error::custom(format!("unknown `f` {other:?}"))),
     })

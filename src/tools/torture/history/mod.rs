@@ -151,7 +151,7 @@ pub struct Watermark {
     /// The key.
     pub key: Key,
     /// The leader's epoch that the answer is from, and the offset.
-    pub told: Option<(i32, LogOffset)>,
+    pub reported: Option<(i32, LogOffset)>,
 }
 
 /// Something that is done to the cluster.

@@ -46,7 +46,7 @@ pub(crate) fn words(action: &Action) -> String {
             let value = value.map_or_else(|| "nothing".to_owned(), |value| value.to_string());
             format!("read {}{node}: {value}", register.name)
         }
-        Action::Watermark(mark) => match mark.told {
+        Action::Watermark(mark) => match mark.reported {
             Some((epoch, offset)) => {
                 format!("high watermark of {}: {offset} in epoch {epoch}", mark.key)
             }

@@ -24,7 +24,7 @@ pub struct CopyStart {
 
 impl Model {
     /// Finds a committed record that the copy has deleted before it expired.
-    pub fn judge_copy(&self, copy: &CopyStart) -> Option<Anomaly> {
+    pub fn validate_copy(&self, copy: &CopyStart) -> Option<Anomaly> {
         let ledger = self.partitions.get(&copy.partition)?;
         let deleted = ledger.deleted_below(copy.follows_until).min(copy.start);
         ledger.offsets.range(deleted..copy.start).find_map(|(offset, id)| {

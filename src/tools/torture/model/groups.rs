@@ -3,7 +3,7 @@
 use super::{Anomaly, Commit, Kind, Model, OffsetRead, Outcome, Time};
 
 impl Model {
-    pub(super) fn judge_offset(&self, read: &OffsetRead) -> Option<Anomaly> {
+    pub(super) fn validate_offset(&self, read: &OffsetRead) -> Option<Anomaly> {
         let commits: Vec<&(Commit, Outcome)> = (self.commits.values())
             .filter(|(commit, _)| commit.group == read.group && commit.partition == read.partition)
             .filter(|(_, outcome)| *outcome != Outcome::Rejected)

@@ -11,10 +11,10 @@
 pub mod copies;
 mod facts;
 mod groups;
-mod judge;
 #[cfg(test)]
 mod tests;
 pub mod tier;
+mod views;
 
 pub use facts::{
     Anomaly, Commit, Kind, OffsetRead, Outcome, Partition, Policy, Reach, Seen, Time, View, Write,
@@ -147,7 +147,7 @@ impl Model {
 
     /// Records a fetch of a group's offset, and judges it by the facts so far.
     pub fn observe_offset(&mut self, read: OffsetRead) -> Vec<Anomaly> {
-        let anomalies = self.judge_offset(&read).into_iter().collect();
+        let anomalies = self.validate_offset(&read).into_iter().collect();
         self.offset_reads.push(read);
         anomalies
     }
@@ -156,22 +156,22 @@ impl Model {
     /// view ended must have been reported; responses may follow.
     pub fn observe(&mut self, view: View) -> Vec<Anomaly> {
         self.learn(&view);
-        let anomalies = self.judge(&view, &self.views);
+        let anomalies = self.validate(&view, &self.views);
         self.views.push(view);
         anomalies
     }
 
     /// Like [`Model::observe`] for the partitions of one backup, which must also hold each
     /// transaction wholly or not at all.
-    pub fn observe_cut(&mut self, views: Vec<View>) -> Vec<Anomaly> {
-        let mut anomalies = self.judge_cut(&views);
+    pub fn observe_snapshot(&mut self, views: Vec<View>) -> Vec<Anomaly> {
+        let mut anomalies = self.validate_atomicity(&views);
         anomalies.extend(views.into_iter().flat_map(|view| self.observe(view)));
         anomalies
     }
 
     /// Judges every view and offset fetch again, by all the facts. A later view can prove an
     /// earlier one wrong.
-    pub fn verdict(&self) -> Vec<Anomaly> {
+    pub fn check_all(&self) -> Vec<Anomaly> {
         let conflicts = self.partitions.iter().flat_map(|(partition, ledger)| {
             ledger.conflicts.iter().map(|detail| Anomaly {
                 kind: Kind::Diverged,
@@ -181,8 +181,9 @@ impl Model {
             })
         });
         let views = self.views.iter().enumerate();
-        let views = views.flat_map(|(index, view)| self.judge(view, self.views.split_at(index).0));
-        let reads = self.offset_reads.iter().filter_map(|read| self.judge_offset(read));
+        let views =
+            views.flat_map(|(index, view)| self.validate(view, self.views.split_at(index).0));
+        let reads = self.offset_reads.iter().filter_map(|read| self.validate_offset(read));
         conflicts.chain(views).chain(reads).collect()
     }
 

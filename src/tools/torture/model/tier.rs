@@ -42,7 +42,7 @@ fn anomaly(observer: &str, partition: &Partition, (kind, detail): (Kind, String)
 }
 
 impl Seek {
-    pub fn judge(&self) -> Option<Anomaly> {
+    pub fn validate(&self) -> Option<Anomaly> {
         let Self { timestamp, found, .. } = *self;
         let (offset, time) =
             self.records.iter().find(|&&(offset, time)| match time >= timestamp {
@@ -56,7 +56,7 @@ impl Seek {
 
 impl Model {
     /// Judges `read`, also against the `earlier` ones.
-    pub fn judge_tier(&self, read: &TierRead, earlier: &[TierRead]) -> Option<Anomaly> {
+    pub fn validate_tier(&self, read: &TierRead, earlier: &[TierRead]) -> Option<Anomaly> {
         let TierRead { log_start, local_start, pending, tiered, stable, .. } = *read;
         // A deposed leader may not know of later uploads.
         let is_ahead = |other: &&TierRead| {
@@ -90,7 +90,7 @@ impl Model {
     }
 
     /// Judges what a `read_uncommitted` reader saw of a partition that is not compacted.
-    pub fn judge_uncommitted(&self, view: &View) -> Option<Anomaly> {
+    pub fn validate_uncommitted(&self, view: &View) -> Option<Anomaly> {
         let finding = uncommitted_fault(self.partitions.get(&view.partition)?, view)?;
         Some(anomaly(&view.observer, &view.partition, finding))
     }

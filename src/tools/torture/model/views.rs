@@ -9,7 +9,7 @@ type Findings = BTreeMap<Kind, String>;
 
 impl Model {
     /// Judges `view`, also against the `earlier` views.
-    pub(super) fn judge(&self, view: &View, earlier: &[View]) -> Vec<Anomaly> {
+    pub(super) fn validate(&self, view: &View, earlier: &[View]) -> Vec<Anomaly> {
         let Some(ledger) = self.partitions.get(&view.partition) else { return Vec::new() };
         let mut findings = Findings::new();
         let all = (self.wrong_records(ledger, view).into_iter())
@@ -24,7 +24,7 @@ impl Model {
     }
 
     /// Finds transactions that one of the views shows, and that another ends before.
-    pub(super) fn judge_cut(&self, views: &[View]) -> Vec<Anomaly> {
+    pub(super) fn validate_atomicity(&self, views: &[View]) -> Vec<Anomaly> {
         let ledgers =
             || views.iter().filter_map(|view| Some((view, self.partitions.get(&view.partition)?)));
         let shown: BTreeSet<u64> = ledgers()
@@ -48,7 +48,7 @@ impl Model {
     fn wrong_records(&self, ledger: &Ledger, view: &View) -> Vec<(Kind, String)> {
         let mut next = view.start;
         let mut shown = BTreeSet::new();
-        let mut judge = |seen: &Seen| {
+        let mut validate = |seen: &Seen| {
             let ordered = (next..view.end).contains(&seen.offset);
             next = seen.offset.saturating_add(1);
             if !ordered {
@@ -79,7 +79,7 @@ impl Model {
             }
         };
         let findings = view.records.iter().filter_map(|seen| {
-            let (kind, why) = judge(seen)?;
+            let (kind, why) = validate(seen)?;
             Some((kind, format!("write {} at offset {} {why}", seen.id, seen.offset)))
         });
         findings.collect()
@@ -90,7 +90,7 @@ impl Model {
         let latest = latest_by_key(&view.records);
         let excused = self.compactable(ledger, view);
         let deleted = ledger.deleted_below(view.ended);
-        let judge = |offset: i64, entry: &Entry| {
+        let validate = |offset: i64, entry: &Entry| {
             let write = &entry.write;
             let aged_from =
                 write.timestamp.max(ledger.policy.paused_until.unwrap_or(write.timestamp));
@@ -126,7 +126,7 @@ impl Model {
         let findings = missing.filter_map(|(offset, id)| {
             let entry = ledger.writes.get(id)?;
             self.committed_since(entry.write.transaction)?;
-            let kind = judge(*offset, entry)?;
+            let kind = validate(*offset, entry)?;
             let (start, end, key) = (view.start, view.end, entry.write.key);
             let what = if entry.write.tombstone { "tombstone" } else { "write" };
             let shown = latest.get(&key).map(|seen| seen.offset);

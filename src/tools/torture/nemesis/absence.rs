@@ -9,7 +9,7 @@ use super::composed::HOLD_MIN;
 use super::death::TIMEOUT_MS;
 use super::health::Advice;
 use super::{FaultKind, Nemesis, SYNC_MAX, corrupt, rollback, take};
-use crate::check::{DOUBT, STALL_MAX};
+use crate::check::{CAVEAT, STALL_MAX};
 use crate::disk::Cut;
 use crate::site::Error;
 use crate::workload;
@@ -82,7 +82,7 @@ impl Nemesis {
         let what = match harm {
             EpochStarts => corrupt::flip_epoch_starts(&data)?,
             WalTail => corrupt::flip_wal_tails(&data)?,
-            AnyFiles => corrupt::damage_any(&data, &mut self.chance)?,
+            AnyFiles => corrupt::inject_any(&data, &mut self.chance)?,
             PartitionRollback | Rollback => {
                 if matches!(harm, PartitionRollback) {
                     rollback::replace(&copy.join("metadata"), &data.join("metadata"))?;
@@ -205,7 +205,7 @@ impl Nemesis {
         while !self.obey_health().await?.iter().any(|done| matches!(done, Advice::Remove(_))) {
             if Instant::now() >= until {
                 let what = format!("health's advice removed no node after {fault}");
-                self.recorder.fault(DOUBT, what, true);
+                self.recorder.fault(CAVEAT, what, true);
                 break;
             }
             sleep(ADVICE_EVERY).await;

@@ -78,11 +78,11 @@ impl Nemesis {
     }
 
     /// In a run with bucket faults, may start one that lasts until [`Self::heal_bucket`].
-    pub(super) fn overlap_bucket_fault(&mut self, tell: &mut impl FnMut(&str)) {
+    pub(super) fn overlap_bucket_fault(&mut self, progress: &mut impl FnMut(&str)) {
         if self.plan.scenarios.contains(&Scenario::Bucket) && self.chance.chance(OVERLAP_CHANCE) {
             let (name, what) = (Scenario::Bucket.name(), self.break_bucket());
             self.recorder.fault(name, &what, true);
-            tell(&format!("{name}, during the next fault: {what}"));
+            progress(&format!("{name}, during the next fault: {what}"));
             self.bucket.overlapping = Some(what);
         }
     }

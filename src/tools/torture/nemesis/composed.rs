@@ -7,7 +7,7 @@
 //! - Stored data is lost only if another replica was in sync when the outage began.
 
 use super::minority::Isolated;
-use super::{FaultKind, NO_ROOM, Nemesis, SYNC_MAX, Scenario, corrupt, links, rollback};
+use super::{FULL_DISK_BYTES, FaultKind, Nemesis, SYNC_MAX, Scenario, corrupt, links, rollback};
 use crate::check::{SERVING, STALL_MAX, UNHEALTHY};
 use crate::disk::{Cut, PowerDisk};
 use crate::site::Error;
@@ -28,26 +28,26 @@ impl Nemesis {
         &mut self,
         scenario: Scenario,
         until: Instant,
-        tell: &mut impl FnMut(&str),
+        progress: &mut impl FnMut(&str),
     ) -> Result<(), Error> {
         let name = scenario.name();
         if let Err(reason) = self.settle().await {
-            tell(&format!("{name}: left out: {reason}"));
+            progress(&format!("{name}: left out: {reason}"));
             return Ok(());
         }
         // The others have deadlines for reads or for health, which need the bucket.
         if scenario.is_usual() && !matches!(scenario, Scenario::Bucket | Scenario::IsolatedMinority)
         {
-            self.overlap_bucket_fault(tell);
+            self.overlap_bucket_fault(progress);
         }
         let (mut isolated, mut cut) = (None, None);
         let Some(what) = self.inject(scenario, &mut isolated, &mut cut).await? else {
-            tell(&format!("{name}: left out: replicas are missing"));
+            progress(&format!("{name}: left out: replicas are missing"));
             self.lift_all().await?;
             return self.site.all_ready().await;
         };
         self.recorder.fault(name, &what, true);
-        tell(&format!("{name}: {what}"));
+        progress(&format!("{name}: {what}"));
         let fault = format!("{name} ({what})");
         match scenario {
             Scenario::OutageCorrupt | Scenario::OutageRollback => {
@@ -61,7 +61,7 @@ impl Nemesis {
             Scenario::OutageDelete => self.boot(0).await?,
             Scenario::Links => {
                 if let Some(cut) = cut {
-                    tell(&format!("{name}: {}", self.watch_links(cut, &fault).await));
+                    progress(&format!("{name}: {}", self.watch_links(cut, &fault).await));
                 }
             }
             Scenario::TailCorrupt => {
@@ -116,7 +116,9 @@ impl Nemesis {
             _ => match isolated {
                 Some(isolated) => {
                     let served = self.watch_minority(isolated).await?;
-                    tell(&format!("{name}: it served {served} fetches while behind the majority"));
+                    progress(&format!(
+                        "{name}: it served {served} fetches while behind the majority"
+                    ));
                 }
                 None => self.expect_service(&fault).await,
             },
@@ -138,7 +140,7 @@ impl Nemesis {
             sleep(HOLD_MIN).await;
             canary.check(&self.world, &fault).await;
         }
-        workload::ask_settled(&self.world).await;
+        workload::query_settled(&self.world).await;
         Ok(())
     }
 
@@ -168,7 +170,7 @@ impl Nemesis {
                 if !self.outage().await? {
                     return Ok(None);
                 }
-                format!("node {victim}: {}", corrupt::damage_any(&data, &mut self.chance)?)
+                format!("node {victim}: {}", corrupt::inject_any(&data, &mut self.chance)?)
             }
             Scenario::OutageRollback => return self.roll_back().await,
             Scenario::BootKill => {
@@ -176,14 +178,14 @@ impl Nemesis {
                 "all nodes".to_owned()
             }
             Scenario::DiskHang => self.on_disk(|disk| disk.hang_syncs(true)),
-            Scenario::DiskFill => self.on_disk(|disk| disk.set_capacity(Some(NO_ROOM))),
+            Scenario::DiskFill => self.on_disk(|disk| disk.set_capacity(Some(FULL_DISK_BYTES))),
             Scenario::DiskCrawl => {
                 let delay = Duration::from_millis(250 << self.chance.below(4));
                 format!("{}: {delay:?} per sync", self.on_disk(|disk| disk.slow_syncs(delay)))
             }
             Scenario::LiveCorrupt => self.corrupt_live()?,
             Scenario::CompactedCorrupt => self.corrupt_compacted().await?,
-            Scenario::TailCorrupt => self.damage_tail().await?,
+            Scenario::TailCorrupt => self.corrupt_tail().await?,
             Scenario::ReadError => self.fail_reads()?,
             Scenario::LiveRollback => return self.restore_old_copy().await,
             Scenario::OutageDelete => self.delete_during_outage().await?,

@@ -2,7 +2,7 @@
 
 use super::take;
 use purlin_base::env::rng::Seeded;
-use purlin_base::limits::SEGMENT_ROOM_BYTES_MAX;
+use purlin_base::limits::SEGMENT_PREALLOCATION_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -23,7 +23,7 @@ const BLOCK_BYTES: u64 = 4096;
 const SPARED: [&str; 4] = ["lock", "meta.properties", "node.toml", "trust/ca.json"];
 
 #[derive(Debug, Clone, Copy)]
-enum Damage {
+enum Corruption {
     BitFlip,
     /// A flipped bit in the last few batches.
     TailFlip,
@@ -33,20 +33,27 @@ enum Damage {
 }
 
 /// Damages a few of the segments of the run's topics.
-pub(super) fn damage(data: &Path, chance: &mut Seeded) -> io::Result<()> {
+pub(super) fn inject(data: &Path, chance: &mut Seeded) -> io::Result<()> {
     let mut segments = segments(data)?;
     for _ in 0..FILES.min(segments.len() as u64) {
-        let how = if chance.chance(30) { Damage::Truncation } else { Damage::BitFlip };
+        let how = if chance.chance(30) { Corruption::Truncation } else { Corruption::BitFlip };
         apply(how, &data.join(take(&mut segments, chance)), chance)?;
     }
     Ok(())
 }
 
 /// Damages every segment of the run's topics, or a few files of any kind. Describes the damage.
-pub(super) fn damage_any(data: &Path, chance: &mut Seeded) -> io::Result<String> {
-    let any = || vec![Damage::BitFlip, Damage::ZeroedBlock, Damage::Truncation, Damage::Deletion];
+pub(super) fn inject_any(data: &Path, chance: &mut Seeded) -> io::Result<String> {
+    let any = || {
+        vec![
+            Corruption::BitFlip,
+            Corruption::ZeroedBlock,
+            Corruption::Truncation,
+            Corruption::Deletion,
+        ]
+    };
     if chance.chance(40) {
-        let how = if chance.chance(50) { Damage::BitFlip } else { take(&mut any(), chance) };
+        let how = if chance.chance(50) { Corruption::BitFlip } else { take(&mut any(), chance) };
         let segments = segments(data)?;
         for segment in &segments {
             apply(how, &data.join(segment), chance)?;
@@ -73,7 +80,7 @@ pub(super) fn damage_any(data: &Path, chance: &mut Seeded) -> io::Result<String>
 /// Flips a bit in each file of the run's topics that has this extension.
 pub(super) fn flip_each(data: &Path, extension: &str, chance: &mut Seeded) -> io::Result<String> {
     let files = topic_files(data, extension)?;
-    files.iter().try_for_each(|file| apply(Damage::BitFlip, &data.join(file), chance))?;
+    files.iter().try_for_each(|file| apply(Corruption::BitFlip, &data.join(file), chance))?;
     Ok(format!("BitFlip in each of {} .{extension} files", files.len()))
 }
 
@@ -81,7 +88,7 @@ pub(super) fn flip_each(data: &Path, extension: &str, chance: &mut Seeded) -> io
 pub(super) fn flip_oldest(data: &Path, chance: &mut Seeded) -> io::Result<String> {
     let mut oldest = segments(data)?;
     oldest.dedup_by(|later, earlier| later.parent() == earlier.parent());
-    oldest.iter().try_for_each(|file| apply(Damage::BitFlip, &data.join(file), chance))?;
+    oldest.iter().try_for_each(|file| apply(Corruption::BitFlip, &data.join(file), chance))?;
     Ok(format!("BitFlip in the first segment of {} partitions", oldest.len()))
 }
 
@@ -90,7 +97,7 @@ pub(super) fn flip_tails(data: &Path, chance: &mut Seeded) -> io::Result<String>
     let mut newest = segments(data)?;
     newest.reverse();
     newest.dedup_by(|earlier, later| earlier.parent() == later.parent());
-    newest.iter().try_for_each(|file| apply(Damage::TailFlip, &data.join(file), chance))?;
+    newest.iter().try_for_each(|file| apply(Corruption::TailFlip, &data.join(file), chance))?;
     Ok(format!("BitFlip in the last batches of {} partitions", newest.len()))
 }
 
@@ -195,38 +202,38 @@ fn files(data: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
 /// Bytes up to the zeros at the end, which are only room for batches to come; at least one.
 fn used(file: &File) -> io::Result<u64> {
     let length = file.metadata()?.len();
-    let from = length.saturating_sub(SEGMENT_ROOM_BYTES_MAX);
+    let from = length.saturating_sub(SEGMENT_PREALLOCATION_BYTES_MAX);
     let mut tail = vec![0; usize::try_from(length - from).unwrap_or(0)];
     file.read_exact_at(&mut tail, from)?;
     let last = tail.iter().rposition(|byte| *byte != 0).unwrap_or(0);
     Ok(from + last as u64 + 1)
 }
 
-fn apply(damage: Damage, path: &Path, chance: &mut Seeded) -> io::Result<()> {
-    unless_gone(try_apply(damage, path, chance)).map(drop)
+fn apply(corruption: Corruption, path: &Path, chance: &mut Seeded) -> io::Result<()> {
+    unless_gone(try_apply(corruption, path, chance)).map(drop)
 }
 
-fn try_apply(damage: Damage, path: &Path, chance: &mut Seeded) -> io::Result<()> {
+fn try_apply(corruption: Corruption, path: &Path, chance: &mut Seeded) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let used = used(&file)?;
-    let at = match damage {
-        Damage::TailFlip => used - 1 - chance.below(used.min(TAIL_BYTES)),
+    let at = match corruption {
+        Corruption::TailFlip => used - 1 - chance.below(used.min(TAIL_BYTES)),
         _ => chance.below(used),
     };
-    match damage {
-        Damage::BitFlip | Damage::TailFlip => {
+    match corruption {
+        Corruption::BitFlip | Corruption::TailFlip => {
             let mut byte = [0];
             file.read_exact_at(&mut byte, at)?;
             byte[0] ^= 1 << chance.below(8);
             file.write_all_at(&byte, at)?;
         }
-        Damage::ZeroedBlock => {
+        Corruption::ZeroedBlock => {
             let start = at - at % BLOCK_BYTES;
             let length = BLOCK_BYTES.min(file.metadata()?.len().saturating_sub(start));
             file.write_all_at(&vec![0; usize::try_from(length).unwrap_or_default()], start)?;
         }
-        Damage::Truncation => file.set_len(at)?,
-        Damage::Deletion => fs::remove_file(path)?,
+        Corruption::Truncation => file.set_len(at)?,
+        Corruption::Deletion => fs::remove_file(path)?,
     }
     // A later power cut must not undo it.
     file.sync_all()?;
@@ -256,7 +263,7 @@ mod tests {
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, &intact).unwrap();
             }
-            damage_any(data.path(), &mut Seeded::new(seed)).unwrap();
+            inject_any(data.path(), &mut Seeded::new(seed)).unwrap();
             let differs =
                 |name: &&str| fs::read(data.path().join(name)).unwrap_or_default() != intact;
             hit.extend(targets.into_iter().chain(SPARED).filter(differs));

@@ -29,7 +29,7 @@ impl Nemesis {
         let (victim, data) = self.victim();
         let what = match self.chance.below(3) {
             0 => corrupt::flip_each(&data, "txnindex", &mut self.chance)?,
-            _ => corrupt::damage_any(&data, &mut self.chance)?,
+            _ => corrupt::inject_any(&data, &mut self.chance)?,
         };
         Ok(format!("node {victim}: {what}"))
     }
@@ -95,7 +95,7 @@ impl Nemesis {
     }
 
     /// Leaves the victim with records that no other node has, and flips a bit in them.
-    pub(super) async fn damage_tail(&mut self) -> Result<String, Error> {
+    pub(super) async fn corrupt_tail(&mut self) -> Result<String, Error> {
         let (victim, data) = self.victim();
         let run = self.state();
         // The victim has to lead first.

@@ -124,7 +124,7 @@ impl Nemesis {
     /// Records health reports in the history until it is cancelled.
     pub(super) async fn sample_health(&self) {
         loop {
-            let asked = Instant::now();
+            let requested_at = Instant::now();
             if let Some(report) = self.health().await {
                 let key = |name: &String| {
                     let (topic, partition) = name.rsplit_once('-')?;
@@ -135,7 +135,7 @@ impl Nemesis {
                 let sample = HealthSample {
                     healthy: report.healthy,
                     unwritable: names.filter_map(key).collect(),
-                    took_ms: u64::try_from(asked.elapsed().as_millis()).unwrap_or(u64::MAX),
+                    took_ms: u64::try_from(requested_at.elapsed().as_millis()).unwrap_or(u64::MAX),
                 };
                 self.recorder.event(HEALTH, &sample);
             }
@@ -146,7 +146,7 @@ impl Nemesis {
     /// Waits for a healthy report. The error has the reasons of the last one.
     pub(super) async fn wait_healthy(&self) -> Result<(), String> {
         let until = Instant::now() + SYNC_MAX;
-        let ask =
+        let query =
             || async {
                 match self.health().await {
                     // A new cluster is healthy a moment before the nodes that joined become voters.
@@ -158,7 +158,7 @@ impl Nemesis {
                     None => Err("no report".to_owned()),
                 }
             };
-        patiently(until, SAMPLE_EVERY, ask).await.map_err(|why| format!("cluster health: {why}"))
+        patiently(until, SAMPLE_EVERY, query).await.map_err(|why| format!("cluster health: {why}"))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Isolates a minority of the nodes, while clients can reach both sides.
 
 use super::{FaultKind, Nemesis, take};
-use crate::check::DOUBT;
+use crate::check::CAVEAT;
 use crate::site::Error;
 use crate::workload::minority::{ESCAPE_MAX, Goal, Pinned, Probe, join_late};
 use futures::future::join_all;
@@ -52,7 +52,7 @@ impl Nemesis {
                 Ok(client) => clients.push(client),
                 Err(error) => {
                     let what = format!("no client could start before the isolation: {error}");
-                    self.recorder.fault(DOUBT, what, true);
+                    self.recorder.fault(CAVEAT, what, true);
                 }
             }
         }

@@ -54,7 +54,7 @@ const SYNC_MAX: Duration = Duration::from_secs(60);
 const SLOW_SYNC: Duration = Duration::from_millis(50);
 
 /// Bytes that a full disk has room for.
-const NO_ROOM: u64 = 1;
+const FULL_DISK_BYTES: u64 = 1;
 
 /// `errno` of a sync that fails: EIO.
 const IO_ERROR: i32 = 5;
@@ -146,15 +146,15 @@ impl Nemesis {
             || self.plan.routine.is_some()
     }
 
-    /// Breaks and mends until `until`. `tell` hears of each fault.
+    /// Breaks and mends until `until`. `progress` hears of each fault.
     pub(super) async fn run(
         &mut self,
         until: Instant,
-        tell: &mut impl FnMut(&str),
+        progress: &mut impl FnMut(&str),
     ) -> Result<(), Error> {
         if let Some(routine) = &self.plan.routine {
             let operator =
-                Operator::new(&mut self.site, self.world.clone(), routine, self.seed, tell);
+                Operator::new(&mut self.site, self.world.clone(), routine, self.seed, progress);
             return Box::pin(operator.run(until, &self.plan.stop)).await;
         }
         if self.plan.kinds.contains(&FaultKind::Membership) {
@@ -170,13 +170,13 @@ impl Nemesis {
             let count = if self.chance.chance(35) { 2 } else { 1 };
             self.pause(until, 30).await;
             if let Some(scenario) = self.pick_scenario(&mut deck) {
-                self.compose(scenario, until, tell).await?;
+                self.compose(scenario, until, progress).await?;
                 continue;
             }
-            self.overlap_bucket_fault(tell);
+            self.overlap_bucket_fault(progress);
             let mut broken = Vec::new();
-            for place in 0..count {
-                self.chance = self.chance_of(round, 1 + place);
+            for index in 0..count {
+                self.chance = self.chance_of(round, 1 + index);
                 let Some(kind) = self.pick(&broken) else { break };
                 if Instant::now() >= until || self.is_over() {
                     break;
@@ -186,7 +186,7 @@ impl Nemesis {
                     self.pause(until, 50).await;
                 }
                 let begun = self.begin(kind).await?;
-                tell(&format!("{}: {}", kind.name(), begun.what));
+                progress(&format!("{}: {}", kind.name(), begun.what));
                 broken.push(begun);
             }
             self.pause(until, 100).await;
@@ -203,7 +203,7 @@ impl Nemesis {
             self.site.all_ready().await?;
             self.heal_bucket();
             self.undo_drains().await?;
-            workload::ask_settled(&self.world).await;
+            workload::query_settled(&self.world).await;
             for one in ended {
                 if one.kind.is_costly() {
                     self.in_sync().await;
@@ -215,8 +215,8 @@ impl Nemesis {
     }
 
     /// What a fault follows from.
-    fn chance_of(&self, round: u64, place: u64) -> Seeded {
-        let number = 4 * round + place;
+    fn chance_of(&self, round: u64, index: u64) -> Seeded {
+        let number = 4 * round + index;
         Seeded::new(self.seed.wrapping_add(number.wrapping_mul(0xd134_2543_de82_ef95)))
     }
 
@@ -332,7 +332,7 @@ impl Nemesis {
                 nodes.iter().try_for_each(|node| self.site.links.lose_packets(*node, 20))?;
             }
             FaultKind::DiskFull => {
-                self.site.on_disks(nodes, |disk| disk.set_capacity(Some(NO_ROOM)))
+                self.site.on_disks(nodes, |disk| disk.set_capacity(Some(FULL_DISK_BYTES)))
             }
             FaultKind::DiskSlow => self.slow_disks(nodes, SLOW_SYNC),
             FaultKind::SyncError => {
@@ -368,7 +368,7 @@ impl Nemesis {
                 }
                 for number in nodes {
                     if let Some(node) = self.site.node(*number) {
-                        corrupt::damage(&node.data, &mut self.chance)?;
+                        corrupt::inject(&node.data, &mut self.chance)?;
                     }
                 }
             }

@@ -56,9 +56,9 @@ impl Nemesis {
         let who = pick(&self.plan.whom, kind, &mut self.chance);
         let up = self.site.nodes.iter().filter(|node| node.state == State::Up);
         let mut up: Vec<usize> = up.map(|node| node.number).collect();
-        for place in (1..up.len()).rev() {
-            let other = usize::try_from(self.chance.below(place as u64 + 1)).unwrap_or_default();
-            up.swap(place, other);
+        for index in (1..up.len()).rev() {
+            let other = usize::try_from(self.chance.below(index as u64 + 1)).unwrap_or_default();
+            up.swap(index, other);
         }
         let nodes = self.site.nodes.len();
         let minority = ((nodes - 1) / 2).max(1);

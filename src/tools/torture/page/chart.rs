@@ -5,7 +5,7 @@
 use super::SHORT_RUN_S;
 use super::timeline::{Ack, Injected, Lane, Span, Timeline, seconds};
 use super::words::{clipped, count, counted};
-use crate::check::Verdict;
+use crate::check::CheckResults;
 use crate::site::State;
 use purlin_base::ordered::SortDyn as _;
 
@@ -49,7 +49,7 @@ pub(super) struct Chart<'a> {
 }
 
 /// Names the colours that the charts of this run use.
-pub(super) fn legend(timeline: &Timeline, verdict: &Verdict) -> String {
+pub(super) fn legend(timeline: &Timeline, results: &CheckResults) -> String {
     let has_state = |state| {
         let mut spans = timeline.lanes.values().flat_map(|lane| lane.process.spans(timeline.end_s));
         spans.any(|(_, other)| other == state)
@@ -62,7 +62,7 @@ pub(super) fn legend(timeline: &Timeline, verdict: &Verdict) -> String {
         ("down", "Down", has_state(State::Down)),
         ("paused", "Paused", has_state(State::Paused)),
         ("starved", "Starved of CPU", !timeline.starved.is_empty()),
-        ("lost", "Finding", !verdict.is_good()),
+        ("lost", "Finding", !results.is_good()),
     ];
     let keys = keys.iter().filter(|(.., is_used)| *is_used);
     let keys = keys.map(|(class, name, _)| format!("<span><i class=\"{class}\"></i>{name}</span>"));
@@ -70,7 +70,7 @@ pub(super) fn legend(timeline: &Timeline, verdict: &Verdict) -> String {
 }
 
 impl<'a> Chart<'a> {
-    pub(super) fn draw(timeline: &'a Timeline, verdict: &Verdict, window: Span) -> String {
+    pub(super) fn draw(timeline: &'a Timeline, results: &CheckResults, window: Span) -> String {
         let mut chart = Self { timeline, window, svg: String::new(), y: 0.0 };
         chart.cluster_lane();
         for (node, lane) in &timeline.lanes {
@@ -79,10 +79,10 @@ impl<'a> Chart<'a> {
         chart.machine_lane();
         // The workloads `state` and `share` keep their writes in entries of another kind.
         let drawn: usize = timeline.acks.iter().map(|ack| ack.records).sum();
-        if drawn > 0 && drawn as u64 >= verdict.totals.acknowledged / 10 {
+        if drawn > 0 && drawn as u64 >= results.totals.acknowledged / 10 {
             chart.curves();
         }
-        chart.moments(verdict);
+        chart.moments(results);
         let axis = chart.axis();
         format!(
             "<div class=\"scroll\"><svg class=\"timeline\" viewBox=\"0 0 {WIDTH} {}\">\n{axis}{}</svg></div>",
@@ -291,7 +291,7 @@ impl<'a> Chart<'a> {
     }
 
     /// Marks the findings, and the end of the faults, across all lanes.
-    fn moments(&mut self, verdict: &Verdict) {
+    fn moments(&mut self, results: &CheckResults) {
         let window = self.window.from_s..=self.window.to_s;
         let bottom = self.y;
         if let Some(healed_s) = self.timeline.healed_s.filter(|second| window.contains(second)) {
@@ -299,7 +299,7 @@ impl<'a> Chart<'a> {
             self.svg += &format!("<path class=\"moment\" d=\"M{x:.1} 0V{bottom}\"/>");
             self.text("end", x - 4.0, bottom - PADDING - 3.0, "all faults healed");
         }
-        for finding in verdict.findings.iter().filter(|finding| finding.anomaly.is_fault()) {
+        for finding in results.findings.iter().filter(|finding| finding.anomaly.is_fault()) {
             let second = seconds(finding.time_ns);
             if window.contains(&second) {
                 self.svg += &format!(

@@ -2,7 +2,7 @@
 
 use super::words::{count, meaning, text};
 use super::{card, folded, table};
-use crate::check::{Anomaly, Verdict};
+use crate::check::{Anomaly, CheckResults};
 use crate::note::Setup;
 use crate::{Chore, FaultKind, Scenario};
 use clap::ValueEnum;
@@ -34,13 +34,13 @@ enum Reason<'a> {
     Unknown,
 }
 
-pub(super) fn faults_not_run(setup: Option<&Setup>, verdict: &Verdict) -> String {
+pub(super) fn faults_not_run(setup: Option<&Setup>, results: &CheckResults) -> String {
     const TITLE: &str = "Faults that did not run";
     if setup.is_some_and(|setup| setup.is_standing) {
         let note = "<p class=\"note\">A run with --cluster injects no faults, and does not know of yours.</p>";
         return card(TITLE, "", note);
     }
-    let was_injected = |value: &PossibleValue| verdict.injected.contains_key(value.get_name());
+    let was_injected = |value: &PossibleValue| results.injected.contains_key(value.get_name());
     let is_selected =
         |name: &str| setup.is_some_and(|it| it.selected.iter().any(|one| one == name));
     let chores: Vec<PossibleValue> = values(Chore::value_variants()).collect();
@@ -93,14 +93,14 @@ fn group(reason: &Reason, flag: &str, faults: &[PossibleValue]) -> String {
 }
 
 /// Every anomaly, with its meaning and what the run found of it.
-pub(super) fn checks(verdict: &Verdict) -> String {
+pub(super) fn checks(results: &CheckResults) -> String {
     let mut rows = String::new();
     for anomaly in Anomaly::ALL {
-        let (tone, result) = match verdict.counts.get(anomaly).map(|found| count(*found as u64)) {
+        let (tone, result) = match results.counts.get(anomaly).map(|found| count(*found as u64)) {
             Some(found) if anomaly.is_fault() => ("bad", format!("{found} found")),
             Some(found) => ("info", format!("{found}, which Kafka allows")),
-            None if verdict.unchecked.contains(anomaly) => ("plain", "Not checked".to_owned()),
-            None if verdict.doubts.is_empty() => ("good", "None".to_owned()),
+            None if results.unchecked.contains(anomaly) => ("plain", "Not checked".to_owned()),
+            None if results.caveats.is_empty() => ("good", "None".to_owned()),
             None => ("warn", "None proven".to_owned()),
         };
         rows += &format!(
@@ -111,7 +111,7 @@ pub(super) fn checks(verdict: &Verdict) -> String {
         );
     }
     let mut html = table(&["Anomaly", "Meaning", "Result"], &rows);
-    if !verdict.unchecked.is_empty() {
+    if !results.unchecked.is_empty() {
         html += "<footer>An anomaly is not checked if no operation of this run could have shown it.</footer>";
     }
     card("Checks", "", &html)

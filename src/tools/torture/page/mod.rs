@@ -18,7 +18,7 @@ mod tests;
 mod timeline;
 mod words;
 
-use super::check::{self, Anomaly, Verdict};
+use super::check::{self, Anomaly, CheckResults};
 use super::history::Op;
 use super::note::Setup;
 use chart::Chart;
@@ -37,20 +37,20 @@ const SHORT_RUN_S: f64 = 150.0;
 const PART_S: f64 = 120.0;
 const PARTS_MAX: f64 = 15.0;
 
-const DOUBTS_SHOWN: usize = 10;
+const CAVEATS_SHOWN: usize = 10;
 const FAULTS_SHOWN: usize = 500;
 
 /// The report as HTML.
 #[must_use]
-pub fn page(ops: &[Op], verdict: &Verdict) -> String {
+pub fn page(ops: &[Op], results: &CheckResults) -> String {
     let timeline = Timeline::of(ops);
-    let outcome = Outcome::of(verdict);
+    let outcome = Outcome::of(results);
     let sections = [
-        ("timeline", "Timeline", charts(&timeline, verdict)),
-        ("findings", "Findings", proof::findings(ops, &timeline, verdict)),
+        ("timeline", "Timeline", charts(&timeline, results)),
+        ("findings", "Findings", proof::findings(ops, &timeline, results)),
         ("faults", "Faults", faults(&timeline)),
-        ("not-run", "Faults not run", coverage::faults_not_run(timeline.setup.as_ref(), verdict)),
-        ("checks", "Checks", coverage::checks(verdict)),
+        ("not-run", "Faults not run", coverage::faults_not_run(timeline.setup.as_ref(), results)),
+        ("checks", "Checks", coverage::checks(results)),
         ("run", "This run", about(ops, timeline.setup.as_ref())),
     ];
     let mut links = String::from("<a href=\"#verdict\">Verdict</a>");
@@ -71,11 +71,11 @@ pub fn page(ops: &[Op], verdict: &Verdict) -> String {
          <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\
          <title>purlin torture: {title}</title>\n<style>{CONSOLE_STYLE}{STYLE}</style></head>\n<body>\
          <aside><div class=\"brand\">{LOGO}Purlin</div><nav id=\"nav\">{links}</nav></aside>\n\
-         <main id=\"verdict\"><header><h1>Torture report</h1>{command}</header>\n{verdict}\n{totals}\n{body}\
+         <main id=\"verdict\"><header><h1>Torture report</h1>{command}</header>\n{results}\n{totals}\n{body}\
          </main></body></html>\n",
         title = outcome.headline.to_lowercase(),
-        verdict = outcome.card(verdict),
-        totals = totals(&timeline, verdict),
+        results = outcome.card(results),
+        totals = totals(&timeline, results),
     )
 }
 
@@ -88,11 +88,11 @@ struct Outcome {
 }
 
 impl Outcome {
-    fn of(verdict: &Verdict) -> Self {
-        if !verdict.is_good() {
-            return Self::failed(verdict);
+    fn of(results: &CheckResults) -> Self {
+        if !results.is_good() {
+            return Self::failed(results);
         }
-        if !verdict.doubts.is_empty() {
+        if !results.caveats.is_empty() {
             let detail = "No anomaly was proven, but the run did not test all that it should have.";
             let headline = "The run could not tell";
             return Self {
@@ -107,12 +107,12 @@ impl Outcome {
             (Anomaly::Duplicate, "duplicated"),
             (Anomaly::NonmonotonicSend, "reordered"),
         ];
-        let kept = promises.iter().filter(|(anomaly, _)| !verdict.unchecked.contains(anomaly));
+        let kept = promises.iter().filter(|(anomaly, _)| !results.unchecked.contains(anomaly));
         let kept: Vec<&str> = kept.map(|(_, word)| *word).collect();
         let mut detail = format!(
             "The cluster acknowledged {} in a run with {}.",
-            counted(verdict.totals.acknowledged, "record"),
-            counted(verdict.totals.faults, "injected fault")
+            counted(results.totals.acknowledged, "record"),
+            counted(results.totals.faults, "injected fault")
         );
         match kept.as_slice() {
             [] => {}
@@ -123,14 +123,14 @@ impl Outcome {
         Self { tone: "good", icon: "M5 12.5l4.5 4.5L19 7.5", headline, detail }
     }
 
-    fn failed(verdict: &Verdict) -> Self {
-        let has = |anomaly| verdict.counts.contains_key(&anomaly);
+    fn failed(results: &CheckResults) -> Self {
+        let has = |anomaly| results.counts.contains_key(&anomaly);
         let is_safety = |anomaly: &Anomaly| {
             anomaly.is_fault() && !matches!(anomaly, Anomaly::Unavailable | Anomaly::NodeDown)
         };
         let headline = if has(Anomaly::LostWrite) || has(Anomaly::Unseen) {
             "Records were lost"
-        } else if verdict.counts.keys().any(is_safety) {
+        } else if results.counts.keys().any(is_safety) {
             "Clients saw wrong results"
         } else if has(Anomaly::NodeDown) {
             "A node went down"
@@ -139,16 +139,16 @@ impl Outcome {
         };
         let detail = format!(
             "The checks made {} in a run with {} and {}.",
-            counted(verdict.faults() as u64, "finding"),
-            counted(verdict.totals.acknowledged, "acknowledged record"),
-            counted(verdict.totals.faults, "injected fault")
+            counted(results.faults() as u64, "finding"),
+            counted(results.totals.acknowledged, "acknowledged record"),
+            counted(results.totals.faults, "injected fault")
         );
         Self { tone: "bad", icon: "M7 7l10 10M17 7L7 17", headline, detail }
     }
 
-    fn card(&self, verdict: &Verdict) -> String {
+    fn card(&self, results: &CheckResults) -> String {
         let mut reasons = String::new();
-        for (anomaly, found) in verdict.counts.iter().filter(|(anomaly, _)| anomaly.is_fault()) {
+        for (anomaly, found) in results.counts.iter().filter(|(anomaly, _)| anomaly.is_fault()) {
             reasons += &format!(
                 "<li class=\"bad\"><strong>{}</strong><a href=\"#found-{name}\">{} × {name}</a></li>",
                 meaning(*anomaly),
@@ -156,9 +156,9 @@ impl Outcome {
                 name = anomaly.name(),
             );
         }
-        for doubt in verdict.doubts.iter().take(DOUBTS_SHOWN) {
+        for caveat in results.caveats.iter().take(CAVEATS_SHOWN) {
             reasons +=
-                &format!("<li class=\"warn\"><div class=\"sentence\">{}</div></li>", text(doubt));
+                &format!("<li class=\"warn\"><div class=\"sentence\">{}</div></li>", text(caveat));
         }
         let Self { tone, icon, headline, detail } = self;
         format!(
@@ -169,8 +169,8 @@ impl Outcome {
     }
 }
 
-fn totals(timeline: &Timeline, verdict: &Verdict) -> String {
-    let totals = verdict.totals;
+fn totals(timeline: &Timeline, results: &CheckResults) -> String {
+    let totals = results.totals;
     let stats = [
         ("Acknowledged", totals.acknowledged, "records that must survive".to_owned()),
         ("Failed", totals.failed, "must not appear".to_owned()),
@@ -204,9 +204,9 @@ fn folded(summary: &str, body: &str) -> String {
     format!("<details><summary>{summary}</summary>{body}</details>\n")
 }
 
-fn charts(timeline: &Timeline, verdict: &Verdict) -> String {
+fn charts(timeline: &Timeline, results: &CheckResults) -> String {
     let whole = Span { from_s: 0.0, to_s: timeline.end_s };
-    let mut html = Chart::draw(timeline, verdict, whole);
+    let mut html = Chart::draw(timeline, results, whole);
     if timeline.end_s > SHORT_RUN_S {
         let part_s = (timeline.end_s / PARTS_MAX / PART_S).ceil() * PART_S;
         for number in 0..(timeline.end_s / part_s).ceil() as u32 {
@@ -220,10 +220,10 @@ fn charts(timeline: &Timeline, verdict: &Verdict) -> String {
                 part.to_s.min(timeline.end_s),
                 text(&names.join(", "))
             );
-            html += &folded(&summary, &Chart::draw(timeline, verdict, part));
+            html += &folded(&summary, &Chart::draw(timeline, results, part));
         }
     }
-    card("Timeline", &chart::legend(timeline, verdict), &html)
+    card("Timeline", &chart::legend(timeline, results), &html)
 }
 
 fn faults(timeline: &Timeline) -> String {

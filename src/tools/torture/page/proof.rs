@@ -3,7 +3,7 @@
 use super::timeline::{Span, Timeline, seconds};
 use super::words::{count, counted, meaning, numbers_after, text};
 use super::{card, folded, table};
-use crate::check::{Anomaly, Finding, Verdict};
+use crate::check::{Anomaly, CheckResults, Finding};
 use crate::history::{self, Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
@@ -22,10 +22,10 @@ const NOTATION: &str = "<footer>A key is one partition, and a record is shown as
 type Record = (Value, Option<LogOffset>);
 
 /// A card for each anomaly that fails the run. Its first finding is open.
-pub(super) fn findings(ops: &[Op], timeline: &Timeline, verdict: &Verdict) -> String {
+pub(super) fn findings(ops: &[Op], timeline: &Timeline, results: &CheckResults) -> String {
     let mut cards = String::new();
-    for (anomaly, found) in verdict.counts.iter().filter(|(anomaly, _)| anomaly.is_fault()) {
-        let kept = verdict.findings.iter().filter(|finding| finding.anomaly == *anomaly);
+    for (anomaly, found) in results.counts.iter().filter(|(anomaly, _)| anomaly.is_fault()) {
+        let kept = results.findings.iter().filter(|finding| finding.anomaly == *anomaly);
         let kept: Vec<String> = kept.map(|finding| prove(finding, ops, timeline)).collect();
         let Some((first, others)) = kept.split_first() else { continue };
         let mut body = first.clone();

@@ -2,7 +2,7 @@
 
 use super::timeline::targets;
 use super::*;
-use crate::check::{ALL, Bounds, DOUBT, DOWN, NOTE};
+use crate::check::{ALL, Bounds, CAVEAT, DOWN, NOTE};
 use crate::history::{Action, Fault, Key, Kind, Process, Step};
 use crate::note::Note;
 use crate::site::State;
@@ -77,9 +77,9 @@ fn assert_shows(page: &str, parts: &[&str]) {
 #[test]
 fn a_history_without_notes_gets_a_verdict_and_lanes() {
     let page = History::intact().page();
-    let verdict =
+    let results =
         "100 records in a run with 1 injected fault. None was lost, duplicated or reordered.";
-    assert_shows(&page, &["Nothing wrong was found", verdict, ">Node 2<", ">kill</text>"]);
+    assert_shows(&page, &["Nothing wrong was found", results, ">Node 2<", ">kill</text>"]);
     assert_shows(&page, &["Not in the history", "plain\">power<", "Not checked"]);
     assert!(!page.contains("plain\">kill<") && !page.contains("id=\"findings\""));
 }
@@ -87,7 +87,7 @@ fn a_history_without_notes_gets_a_verdict_and_lanes() {
 #[test]
 fn a_doubt_is_not_called_good() {
     let mut history = History::intact();
-    history.fault(9, DOUBT, "the history filled up", true);
+    history.fault(9, CAVEAT, "the history filled up", true);
     let page = history.page();
     assert_shows(&page, &["The run could not tell", "the history filled up"]);
     assert!(!page.contains("None was lost") && !page.contains("good\">None"));
@@ -183,7 +183,7 @@ fn text_from_a_history_stays_text() {
         ..Setup::default()
     };
     history.note(9, &Note::Setup(setup));
-    for name in [MARKUP, DOUBT, DOWN] {
+    for name in [MARKUP, CAVEAT, DOWN] {
         history.fault(400, name, &format!("{MARKUP}\n{MARKUP}"), true);
     }
     history.0.iter_mut().for_each(|op| op.error = Some(MARKUP.into()));

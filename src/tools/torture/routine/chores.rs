@@ -224,7 +224,7 @@ impl Operator<'_> {
         let taken = self.site.numbers();
         let free = (1..=taken.len()).find(|number| !taken.contains(number));
         let number = free.unwrap_or(taken.len() + 1);
-        (self.tell)(&format!("  join [{number}]"));
+        (self.progress)(&format!("  join [{number}]"));
         self.site.add(number).await?;
         self.site.nodes.iter().for_each(|node| self.logs.follow(node.log()));
         self.wait_healthy().await

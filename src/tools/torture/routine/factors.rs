@@ -2,7 +2,7 @@
 
 use super::{HEALTHY_MAX, Halt, LOOK_EVERY, Operator};
 use crate::check::routine::Event;
-use crate::workload::pairs::Lane;
+use crate::workload::pairs::PairPartition;
 use crate::workload::{REPLICAS, patiently};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,22 +15,27 @@ impl Operator<'_> {
     /// Reports a topic of `pairs` that does not get the number of replicas that is due. The cluster has
     /// had as few as `fewest` nodes since the operator last set the factors.
     pub(super) async fn expect_factors(&mut self, fewest: usize) -> Result<(), Halt> {
-        let due = |lane: &Lane| match self.world.is_chosen(lane.pair) {
-            true => lane.pair.factor.min(fewest),
-            false => lane.pair.factor,
+        let due = |partition: &PairPartition| match self.world.is_chosen(partition.pair) {
+            true => partition.pair.factor.min(fewest),
+            false => partition.pair.factor,
         };
         let begun = Instant::now();
         loop {
-            let replicas = self.lane_replicas().await?;
-            let count = |lane: &Lane| replicas.get(&lane.key).map_or(0, Vec::len);
-            let wrong = self.world.lanes().into_iter().find(|lane| count(lane) != due(lane));
-            let Some(lane) = wrong else { return Ok(()) };
+            let replicas = self.pair_replicas().await?;
+            let count =
+                |partition: &PairPartition| replicas.get(&partition.key).map_or(0, Vec::len);
+            let wrong = self
+                .world
+                .pair_partitions()
+                .into_iter()
+                .find(|partition| count(partition) != due(partition));
+            let Some(partition) = wrong else { return Ok(()) };
             if begun.elapsed() > SETTLED_MAX {
                 self.world.observe(&Event::Factor {
-                    topic: self.world.place(lane.key).0,
-                    is_chosen: self.world.is_chosen(lane.pair),
-                    found: count(&lane),
-                    due: due(&lane),
+                    topic: self.world.place(partition.key).0,
+                    is_chosen: self.world.is_chosen(partition.pair),
+                    found: count(&partition),
+                    due: due(&partition),
                 });
                 return Ok(());
             }
@@ -40,11 +45,11 @@ impl Operator<'_> {
 
     /// Gives each topic of `pairs` its replication factor again. Chores change it, and so does advice.
     pub(super) async fn restore_pairs(&mut self) -> Result<(), Halt> {
-        let replicas = self.lane_replicas().await?;
+        let replicas = self.pair_replicas().await?;
         let mut changed = BTreeMap::new();
-        for lane in self.world.lanes() {
-            if replicas.get(&lane.key).is_some_and(|ids| ids.len() != lane.pair.factor) {
-                changed.insert(self.world.place(lane.key).0, lane.pair.factor);
+        for partition in self.world.pair_partitions() {
+            if replicas.get(&partition.key).is_some_and(|ids| ids.len() != partition.pair.factor) {
+                changed.insert(self.world.place(partition.key).0, partition.pair.factor);
             }
         }
         for (topic, factor) in changed {

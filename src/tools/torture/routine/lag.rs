@@ -59,7 +59,7 @@ impl Operator<'_> {
     /// Slows these nodes' copying, and writes more than they can copy. Returns when that ends.
     async fn slow_down(&mut self, numbers: &[usize]) -> Result<Instant, Halt> {
         let lag = self.routine.follower_lag;
-        (self.tell)(&format!("  {numbers:?} copy slowly for {} s", lag.as_secs()));
+        (self.progress)(&format!("  {numbers:?} copy slowly for {} s", lag.as_secs()));
         self.expect(Service::Appends);
         let latest = Instant::now() + SLOW_MAX;
         self.slow_until(numbers, latest)?;

@@ -79,7 +79,7 @@ pub(super) struct Operator<'a> {
     logs: Logs,
     service: Service,
     promises: Promises,
-    tell: &'a mut dyn FnMut(&str),
+    progress: &'a mut dyn FnMut(&str),
 }
 
 /// Why the operator stops working.
@@ -101,7 +101,7 @@ impl<'a> Operator<'a> {
         world: Arc<World>,
         (routine, tools): &'a (Routine, Tools),
         seed: u64,
-        tell: &'a mut dyn FnMut(&str),
+        progress: &'a mut dyn FnMut(&str),
     ) -> Self {
         let mut logs = Logs::default();
         site.nodes.iter().for_each(|node| logs.follow(node.log()));
@@ -118,7 +118,7 @@ impl<'a> Operator<'a> {
             logs,
             service: Service::None,
             promises,
-            tell,
+            progress,
         }
     }
 
@@ -163,7 +163,7 @@ impl<'a> Operator<'a> {
             }
             let chore = take(&mut deck, &mut self.chance);
             let name = chore.name();
-            (self.tell)(&name);
+            (self.progress)(&name);
             self.world.recorder.fault(&name, "a chore", true);
             self.perform(chore, applications).await?;
             self.restore_pairs().await?;
@@ -200,8 +200,11 @@ impl<'a> Operator<'a> {
             Service::None => Vec::new(),
             Service::Appends => leader_acks_keys(&self.world),
             Service::Full => {
-                let lanes = self.world.lanes().into_iter();
-                lanes.filter(|lane| self.promises.is_owed(lane)).map(|lane| lane.key).collect()
+                let pair_partitions = self.world.pair_partitions().into_iter();
+                pair_partitions
+                    .filter(|partition| self.promises.is_owed(partition))
+                    .map(|partition| partition.key)
+                    .collect()
             }
         }
     }
@@ -230,7 +233,7 @@ impl<'a> Operator<'a> {
     async fn wait_healthy(&mut self) -> Result<(), Halt> {
         let begun = Instant::now();
         loop {
-            let why = match self.health.ask().await {
+            let why = match self.health.query().await {
                 // A node that joins becomes a voter a moment later.
                 Ok(0) if self.site.nodes.len() >= 3 => "no voter may fail".to_owned(),
                 Ok(_) => return Ok(()),
@@ -244,13 +247,13 @@ impl<'a> Operator<'a> {
     }
 
     fn stuck(&mut self, what: String) {
-        (self.tell)(&format!("  stuck: {what}"));
+        (self.progress)(&format!("  stuck: {what}"));
         self.world.observe(&Event::Stuck(what));
     }
 
     /// Runs a command once. Returns its output, or its refusal.
     async fn attempt(&mut self, command: &str) -> Result<String, String> {
-        (self.tell)(&format!("  purlin {command}"));
+        (self.progress)(&format!("  purlin {command}"));
         let words: Vec<&str> = command.split(' ').collect();
         let done = self.tools.on_cluster("command", &words, None).await;
         match done.code {
@@ -295,19 +298,19 @@ impl<'a> Operator<'a> {
     }
 
     fn say_refused(&mut self, refusal: &str) {
-        (self.tell)(&format!("    {}", one_line(refusal)));
+        (self.progress)(&format!("    {}", one_line(refusal)));
     }
 
     /// Sends SIGTERM to these nodes at once, and waits for them.
     async fn stop(&mut self, numbers: &[usize]) -> Result<(), Halt> {
         if self.promises.is_whole() {
-            let replicas = self.lane_replicas().await?;
-            self.promises.place(replicas, self.site.nodes.len());
+            let replicas = self.pair_replicas().await?;
+            self.promises.set_replicas(replicas, self.site.nodes.len());
         }
         let ids = self.ids(numbers);
         self.promises.stop(&ids);
         self.announce_owed();
-        (self.tell)(&format!("  stop {numbers:?}"));
+        (self.progress)(&format!("  stop {numbers:?}"));
         for node in self.site.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
             node.terminate()?;
         }
@@ -324,7 +327,7 @@ impl<'a> Operator<'a> {
     }
 
     async fn start(&mut self, numbers: &[usize]) -> Result<(), Error> {
-        (self.tell)(&format!("  start {numbers:?}"));
+        (self.progress)(&format!("  start {numbers:?}"));
         self.site.launch(numbers).await?;
         let ids = self.ids(numbers);
         self.promises.start(&ids);
@@ -332,9 +335,9 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
-    async fn lane_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Halt> {
+    async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Halt> {
         let until = Instant::now() + HEALTHY_MAX;
-        let replicas = patiently(until, LOOK_EVERY, || self.world.lane_replicas()).await;
+        let replicas = patiently(until, LOOK_EVERY, || self.world.pair_replicas()).await;
         replicas.map_err(|error| Halt::Unhealthy(error.to_string()))
     }
 

@@ -2,7 +2,7 @@
 //! minimum ISR.
 
 use crate::history::Key;
-use crate::workload::pairs::{Acks, Lane};
+use crate::workload::pairs::{Acks, PairPartition};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ impl Promises {
         self.away.is_empty()
     }
 
-    pub(super) fn place(&mut self, replicas: BTreeMap<Key, Vec<i32>>, node_count: usize) {
+    pub(super) fn set_replicas(&mut self, replicas: BTreeMap<Key, Vec<i32>>, node_count: usize) {
         self.replicas = replicas;
         self.node_count = node_count;
     }
@@ -39,20 +39,20 @@ impl Promises {
     }
 
     /// Whether the lane must accept writes, given that a majority of the voters runs.
-    pub(super) fn is_owed(&self, lane: &Lane) -> bool {
-        let replicas = self.replicas.get(&lane.key).map_or(&[][..], Vec::as_slice);
+    pub(super) fn is_owed(&self, partition: &PairPartition) -> bool {
+        let replicas = self.replicas.get(&partition.key).map_or(&[][..], Vec::as_slice);
         let absent: Vec<_> = replicas.iter().filter_map(|id| self.away.get(id)).collect();
-        let needed = match lane.acks {
+        let needed = match partition.acks {
             Acks::Leader => 1,
-            Acks::All => lane.pair.insync_min,
+            Acks::All => partition.pair.insync_min,
         };
         // A replica that stopped last may have acknowledged writes that the others lack. One of
         // three may do so only if it can commit alone, and if the quorum outlasts the other two.
-        let may_serve_alone =
-            lane.pair.factor == 2 || (lane.pair.insync_min == 1 && self.node_count > VOTERS);
+        let may_serve_alone = partition.pair.factor == 2
+            || (partition.pair.insync_min == 1 && self.node_count > VOTERS);
         let stopped_last =
             |earlier: &&BTreeSet<i32>| replicas.iter().all(|id| earlier.contains(id));
-        lane.pair.factor >= needed + absent.len()
+        partition.pair.factor >= needed + absent.len()
             && !(may_serve_alone && absent.iter().any(stopped_last))
     }
 }
@@ -69,11 +69,11 @@ mod tests {
     fn owed(node_count: usize, stops: &[&[i32]], starts: &[i32]) -> String {
         let of_pair = |(factor, insync_min)| {
             let mut promises = Promises::default();
-            promises.place([(Key(0), (1..).take(factor).collect())].into(), node_count);
+            promises.set_replicas([(Key(0), (1..).take(factor).collect())].into(), node_count);
             stops.iter().for_each(|ids| promises.stop(ids));
             promises.start(starts);
             let pair = Pair { factor, insync_min };
-            let is_owed = |acks| promises.is_owed(&Lane { key: Key(0), pair, acks });
+            let is_owed = |acks| promises.is_owed(&PairPartition { key: Key(0), pair, acks });
             match (is_owed(Acks::All), is_owed(Acks::Leader)) {
                 (true, _) => 'a',
                 (false, true) => '1',

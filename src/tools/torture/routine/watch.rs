@@ -20,24 +20,25 @@ pub(super) struct Health {
     /// Names the files that take the command's output.
     name: &'static str,
     /// The findings of the last report. One that lasts belongs to the chore that caused it.
-    standing: BTreeSet<(i64, String)>,
+    last_findings: BTreeSet<(i64, String)>,
 }
 
 impl Health {
     pub(super) fn new(world: Arc<World>, tools: Tools, name: &'static str) -> Self {
-        Self { world, tools, name, standing: BTreeSet::new() }
+        Self { world, tools, name, last_findings: BTreeSet::new() }
     }
 
     /// Returns how many voters may fail, or why the cluster is not healthy.
-    pub(super) async fn ask(&mut self) -> Result<u64, String> {
+    pub(super) async fn query(&mut self) -> Result<u64, String> {
         let words = ["cluster", "health", "-o", "json"];
         let done = self.tools.on_cluster(self.name, &words, None).await;
         let report = done.json().ok_or_else(|| done.said())?;
-        let before = std::mem::take(&mut self.standing);
+        let before = std::mem::take(&mut self.last_findings);
         for finding in report["findings"].as_array().into_iter().flatten() {
             let text = |key: &str| finding[key].as_str().unwrap_or_default().to_owned();
             let (node, code) = (finding["node"].as_i64().unwrap_or_default(), text("code"));
-            if self.standing.insert((node, code.clone())) && !before.contains(&(node, code.clone()))
+            if self.last_findings.insert((node, code.clone()))
+                && !before.contains(&(node, code.clone()))
             {
                 self.world.observe(&Event::Finding { node, code, message: text("message") });
             }
@@ -53,7 +54,7 @@ impl Health {
         loop {
             tokio::time::sleep(SAMPLE_EVERY).await;
             // Chores degrade the cluster. Only the findings count.
-            let _ = self.ask().await;
+            let _ = self.query().await;
         }
     }
 }

@@ -16,7 +16,11 @@ pub(crate) enum Links {
 
 impl Links {
     /// A node's host, its ports (Kafka, RPC, admin, HTTP), and the host of its relay.
-    pub(super) fn place(&self, node: usize, is_direct: bool) -> (String, [u16; 4], Option<String>) {
+    pub(super) fn endpoints(
+        &self,
+        node: usize,
+        is_direct: bool,
+    ) -> (String, [u16; 4], Option<String>) {
         match self {
             Self::Apart(_) => (Network::address(node), [9092, 9192, 9644, 8082], None),
             Self::Relayed(relays) => {

@@ -125,7 +125,7 @@ impl Site {
 
     /// Makes a node with an empty disk: the first begins the cluster, the others join it.
     pub(super) async fn add(&mut self, number: usize) -> Result<(), Error> {
-        let data = self.place_of(number)?;
+        let data = self.prepare_data_dir(number)?;
         let seeds = self.seeds(number);
         let how: Vec<&str> = match seeds.as_str() {
             "" => vec!["init"],
@@ -159,7 +159,7 @@ impl Site {
         Ok(())
     }
 
-    fn place_of(&mut self, number: usize) -> Result<PathBuf, Error> {
+    fn prepare_data_dir(&mut self, number: usize) -> Result<PathBuf, Error> {
         let data = self.plan.folder.join(format!("node-{number}"));
         fs::create_dir_all(&data)?;
         if !self.plan.has_disks || number > self.plan.nodes {
@@ -223,7 +223,7 @@ impl Site {
     }
 
     fn http_address(&self, number: usize) -> String {
-        let (home, [.., port], relay) = self.links.place(number, self.plan.is_direct);
+        let (home, [.., port], relay) = self.links.endpoints(number, self.plan.is_direct);
         format!("{}:{port}", relay.unwrap_or(home))
     }
 

@@ -69,8 +69,8 @@ pub(crate) struct Node {
 
 impl Node {
     pub(super) fn new(number: usize, plan: &Plan, data: PathBuf, links: &Links) -> Self {
-        let (home, ports, relay) = links.place(number, plan.is_direct);
-        let (.., peer_relay) = links.place(number, plan.are_peers_direct);
+        let (home, ports, relay) = links.endpoints(number, plan.is_direct);
+        let (.., peer_relay) = links.endpoints(number, plan.are_peers_direct);
         let [kafka, rpc, ..] = ports;
         let client_host = relay.as_ref().unwrap_or(&home);
         Self {

@@ -6,7 +6,7 @@
 use super::idempotent::{outcome, request};
 use super::pairs::Acks;
 use super::{REST, World, groups};
-use crate::check::DOUBT;
+use crate::check::CAVEAT;
 use crate::check::routine::Event;
 use crate::history::{Action, Key, Kind, LogOffset, Process, Step, Value};
 use futures::future::join_all;
@@ -31,7 +31,7 @@ const REQUESTS_MAX: u64 = 100;
 const TRANSACT_EVERY: Duration = Duration::from_millis(500);
 
 /// The share of the rate that goes to each half of the topics of `pairs`.
-const LANES_PERCENT: u64 = 10;
+const PAIR_WRITER_PERCENT: u64 = 10;
 
 /// The size of each record of a [`burst`].
 const BURST_RECORD_BYTES: usize = 25_000;
@@ -43,7 +43,7 @@ pub(super) enum Role {
     Transactional,
     Member,
     /// Writes the lanes that have these acks.
-    Lanes(Acks),
+    PairWriter(Acks),
 }
 
 impl Role {
@@ -53,15 +53,15 @@ impl Role {
         Self::Idempotent,
         Self::Transactional,
         Self::Member,
-        Self::Lanes(Acks::Leader),
-        Self::Lanes(Acks::All),
+        Self::PairWriter(Acks::Leader),
+        Self::PairWriter(Acks::All),
     ];
 
     /// Records an error for the judge of a routine run, and returns its text.
     pub(super) fn met(self, world: &World, error: &Error) -> String {
         let role = match self {
-            Self::LeaderAcks | Self::Lanes(Acks::Leader) => "acks=1 producer",
-            Self::Lanes(Acks::All) => "acks=all producer",
+            Self::LeaderAcks | Self::PairWriter(Acks::Leader) => "acks=1 producer",
+            Self::PairWriter(Acks::All) => "acks=all producer",
             Self::Idempotent => "idempotent producer",
             Self::Transactional => "transactional producer",
             Self::Member => "consumer",
@@ -70,7 +70,7 @@ impl Role {
         if world.load.is_routine {
             let (role, retriable, text) = (role.to_owned(), error.is_retriable(), text.clone());
             // Timeouts are judged as stalls, and without idempotence the application retries.
-            let is_for_client = !matches!(self, Self::LeaderAcks | Self::Lanes(_))
+            let is_for_client = !matches!(self, Self::LeaderAcks | Self::PairWriter(_))
                 && matches!(error, Error::Refused { .. } | Error::Disconnected { .. });
             world.observe(&match retriable && is_for_client {
                 true => Event::PassedOn { role, text },
@@ -128,7 +128,7 @@ impl Applications {
         let Instance { role, stop, task } = self.instances.pop_front()?;
         stop.begin();
         if !matches!(task.await, Ok(Some(()))) {
-            self.world.recorder.fault(DOUBT, "an application panicked", true);
+            self.world.recorder.fault(CAVEAT, "an application panicked", true);
         }
         Some(role)
     }
@@ -159,7 +159,9 @@ async fn work(world: &Arc<World>, role: Role, stop: &Shutdown) -> Result<(), Err
         Role::Member => return groups::serve(world.clone(), cluster, stop).await,
         Role::Transactional => return transact(world, cluster, second, stop).await,
         Role::LeaderAcks => (Writer::once(cluster, Acks::Leader), first.to_vec(), 90),
-        Role::Lanes(acks) => (Writer::once(cluster, acks), world.lane_keys(acks), LANES_PERCENT),
+        Role::PairWriter(acks) => {
+            (Writer::once(cluster, acks), world.pair_keys(acks), PAIR_WRITER_PERCENT)
+        }
         Role::Idempotent => {
             let producer = Producer::start(cluster, ProducerOptions::default()).await?;
             (Writer::Idempotent(producer), second.to_vec(), 10)
@@ -178,7 +180,7 @@ async fn work(world: &Arc<World>, role: Role, stop: &Shutdown) -> Result<(), Err
 pub(crate) fn leader_acks_keys(world: &World) -> Vec<Key> {
     let mut keys = world.keys();
     keys.truncate(keys.len() / 2);
-    keys.extend(world.lane_keys(Acks::Leader));
+    keys.extend(world.pair_keys(Acks::Leader));
     keys
 }
 
@@ -189,7 +191,7 @@ pub(crate) async fn burst(world: &World, bytes: u64) {
         Ok(cluster) => cluster,
         Err(error) => {
             let what = format!("a burst was not written: {}", role.met(world, &error));
-            return world.recorder.fault(DOUBT, what, true);
+            return world.recorder.fault(CAVEAT, what, true);
         }
     };
     let writer = &Writer::Once(Sender { cluster, acks: Acks::Leader, width: BURST_RECORD_BYTES });

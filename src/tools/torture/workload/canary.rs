@@ -2,7 +2,7 @@
 //!
 //! The other topics cannot show that: retention stops at their first segment that is not due.
 
-use super::idempotent::ask;
+use super::idempotent::send_request;
 use super::{REST, World, patiently};
 use crate::check::{EXPIRED, UNHEALTHY};
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -61,7 +61,7 @@ impl Canary {
         let cluster = world.cluster("torture-canary").await?;
         let mut batch = BatchBuilder::new(Compression::None);
         batch.append(TimestampMs(SystemClock.now().0 - AGE_MS), None, Some(b"1".as_slice()), &[]);
-        let (code, _) = ask(&cluster, &self.topic, partition, batch.build()).await?;
+        let (code, _) = send_request(&cluster, &self.topic, partition, batch.build()).await?;
         if code == ErrorCode::None { Ok(()) } else { Err(Error::refused("a record", code, None)) }
     }
 

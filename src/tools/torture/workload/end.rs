@@ -17,9 +17,9 @@ const STALL_MAX: Duration = Duration::from_secs(30);
 /// How long every node may take to learn the last value of a setting, or of a topic.
 pub(super) const LEARN_MAX: Duration = Duration::from_secs(30);
 
-/// Writes to every key until each has taken something, for as long as `patience`. True if all did.
-pub(crate) async fn write_all(world: &Arc<World>, patience: Duration) -> bool {
-    let until = Instant::now() + patience;
+/// Writes to every key until each has taken something, for as long as `timeout`. True if all did.
+pub(crate) async fn write_all(world: &Arc<World>, timeout: Duration) -> bool {
+    let until = Instant::now() + timeout;
     let all = world.all_keys().into_iter().map(|key| write_one(world, key, until));
     let beside = async {
         match state::Run::of(world) {
@@ -36,7 +36,9 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
     for attempt in (key.0 as usize..).take_while(|_| Instant::now() < until) {
         let process = world.new_process();
         let sender = match world.cluster_via(attempt, "torture-end").await {
-            Ok(cluster) => Producer::start(cluster, producer_options(super::PATIENCE_MS)).await,
+            Ok(cluster) => {
+                Producer::start(cluster, producer_options(super::CLIENT_TIMEOUT_MS)).await
+            }
             Err(error) => Err(error),
         };
         let value = world.next_value(key);
@@ -56,12 +58,12 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
     false
 }
 
-/// Reads every key from its first offset to its end, again and again for as long as `patience`.
+/// Reads every key from its first offset to its end, again and again for as long as `timeout`.
 ///
 /// # Errors
 /// When that cannot be done.
-pub(crate) async fn read_all(world: &Arc<World>, patience: Duration) -> Result<(), Error> {
-    patiently(Instant::now() + patience, REST, || read_all_once(world)).await
+pub(crate) async fn read_all(world: &Arc<World>, timeout: Duration) -> Result<(), Error> {
+    patiently(Instant::now() + timeout, REST, || read_all_once(world)).await
 }
 
 async fn read_all_once(world: &Arc<World>) -> Result<(), Error> {
@@ -134,14 +136,14 @@ async fn read_some(
 ///
 /// # Errors
 /// When that cannot be done.
-pub(crate) async fn last_values(world: &Arc<World>, patience: Duration) -> Result<(), Error> {
+pub(crate) async fn last_values(world: &Arc<World>, timeout: Duration) -> Result<(), Error> {
     let process = world.new_process();
     if world.load.workloads.contains(&Workload::Compact) {
-        patiently(Instant::now() + patience, REST, || read_compacted(world, process)).await?;
+        patiently(Instant::now() + timeout, REST, || read_compacted(world, process)).await?;
     }
     if world.load.workloads.contains(&Workload::Metadata) {
-        patiently(Instant::now() + patience, REST, || metadata::read_back(world, process)).await?;
-        patiently(Instant::now() + patience, REST, || topics::read_back(world, process)).await?;
+        patiently(Instant::now() + timeout, REST, || metadata::read_back(world, process)).await?;
+        patiently(Instant::now() + timeout, REST, || topics::read_back(world, process)).await?;
     }
     Ok(())
 }

@@ -91,14 +91,14 @@ struct Member {
     process: Process,
     consumer: GroupConsumer,
     /// What the history says that it has: epoch and keys.
-    told: Option<(i32, Vec<Key>)>,
+    reported: Option<(i32, Vec<Key>)>,
     /// Where its keys stood when it was told, or committed last.
     committed: BTreeMap<Key, LogOffset>,
 }
 
 impl Member {
     fn new(world: Arc<World>, process: Process, consumer: GroupConsumer) -> Self {
-        Self { world, process, consumer, told: None, committed: BTreeMap::new() }
+        Self { world, process, consumer, reported: None, committed: BTreeMap::new() }
     }
 
     /// Gives what the member had when it crashed, if it does not know that.
@@ -115,7 +115,7 @@ impl Member {
                     let held = self.consumer.membership().filter(|_| chance.chance(50));
                     if let Some(held) = held.clone() {
                         // It may come back while this is still its own, and have read nothing of it.
-                        self.tell(held, None);
+                        self.report(held, None);
                     }
                     self.leave(false).await;
                     return held;
@@ -160,7 +160,7 @@ impl Member {
             Next::Records(batch) => {
                 let (topic, partition) = batch.place();
                 let from = self.world.key(&topic, partition).map(|key| (key, batch.from().0));
-                self.tell_owned(from);
+                self.report_owned(from);
                 self.note(Kind::Invoke, empty, None);
                 let mut seen = BTreeMap::new();
                 let taken = take(&self.world, batch, &mut seen);
@@ -179,21 +179,22 @@ impl Member {
 
     /// Takes down what the member has, if that has changed. `from` is where a key stood before the
     /// records that were handed out last.
-    fn tell_owned(&mut self, from: Option<(Key, LogOffset)>) {
+    fn report_owned(&mut self, from: Option<(Key, LogOffset)>) {
         if let Some(held) = self.consumer.membership() {
-            self.tell(held, from);
+            self.report(held, from);
         }
     }
 
-    fn tell(&mut self, held: Membership, from: Option<(Key, LogOffset)>) {
-        let places = held.positions.into_iter().map(|(place, offset)| (place, offset.0));
-        let mut positions = by_key(&self.world, places);
+    fn report(&mut self, held: Membership, from: Option<(Key, LogOffset)>) {
+        let partition_offsets =
+            held.positions.into_iter().map(|(topic_partition, offset)| (topic_partition, offset.0));
+        let mut positions = by_key(&self.world, partition_offsets);
         positions.extend(from);
         let now = (held.epoch, positions.keys().copied().collect());
-        if self.told.as_ref() == Some(&now) {
+        if self.reported.as_ref() == Some(&now) {
             return;
         }
-        self.told = Some(now);
+        self.reported = Some(now);
         self.committed.clone_from(&positions);
         let own = Own {
             group: self.world.group(),
@@ -207,10 +208,11 @@ impl Member {
     /// Commits all that was read.
     async fn commit(&mut self) {
         // Whoever had a key meanwhile must not seem to have it still.
-        self.tell_owned(None);
+        self.report_owned(None);
         let Some(held) = self.consumer.membership() else { return };
-        let places = held.positions.into_iter().map(|(place, offset)| (place, offset.0));
-        let offsets = by_key(&self.world, places);
+        let partition_offsets =
+            held.positions.into_iter().map(|(topic_partition, offset)| (topic_partition, offset.0));
+        let offsets = by_key(&self.world, partition_offsets);
         // With nothing new nobody would be asked, and an answer of ours is no fact about the cluster.
         if offsets == self.committed {
             return;

@@ -118,16 +118,16 @@ impl Client {
             if let Some(leader) = leader
                 && self.leaders.insert(key, leader).is_some_and(|before| before != leader)
             {
-                for place in 0..self.stored.get(&key).map_or(0, Vec::len) {
-                    self.repeat(key, place).await;
+                for batch_index in 0..self.stored.get(&key).map_or(0, Vec::len) {
+                    self.repeat(key, batch_index).await;
                 }
             }
             // Perhaps of another key, and long ago.
             let index = usize::try_from(self.chance.below(keys.len() as u64)).unwrap_or_default();
             if let Some(key) = keys.get(index).copied().filter(|_| self.chance.chance(50)) {
                 let stored = self.stored.get(&key).map_or(0, Vec::len) as u64;
-                let place = usize::try_from(self.chance.below(stored)).unwrap_or_default();
-                self.repeat(key, place).await;
+                let batch_index = usize::try_from(self.chance.below(stored)).unwrap_or_default();
+                self.repeat(key, batch_index).await;
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -225,7 +225,7 @@ impl Client {
     /// Hands a batch to the leader, once.
     async fn produce(&self, key: Key, batch: Bytes) -> Fate {
         let (topic, partition) = self.world.place(key);
-        match ask(&self.cluster, &topic, partition, batch).await {
+        match send_request(&self.cluster, &topic, partition, batch).await {
             Ok((ErrorCode::None, base)) => Fate::Stored(Some(base)),
             Ok((ErrorCode::DuplicateSequenceNumber, _)) => Fate::Stored(None),
             Ok((code, _)) if !code.is_retriable() => Fate::Refused(code),
@@ -240,13 +240,13 @@ impl Client {
 
 pub(super) async fn new_producer(cluster: &Cluster) -> Result<(ProducerId, ProducerEpoch), Error> {
     let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
-    let answer = cluster.ask_any(&request).await?;
-    check(answer.error_code, "a producer id")?;
-    Ok((answer.producer_id, answer.producer_epoch))
+    let response = cluster.call_any(&request).await?;
+    check(response.error_code, "a producer id")?;
+    Ok((response.producer_id, response.producer_epoch))
 }
 
 /// Sends a batch to the leader, once.
-pub(super) async fn ask(
+pub(super) async fn send_request(
     cluster: &Cluster,
     topic: &str,
     partition: i32,
@@ -264,7 +264,7 @@ pub(super) async fn ask(
 }
 
 pub(super) fn request(topic: &str, id: TopicId, partition: i32, batch: Bytes) -> ProduceRequest {
-    requests::produce(topic, id, partition, batch, super::PATIENCE_MS as i32)
+    requests::produce(topic, id, partition, batch, super::CLIENT_TIMEOUT_MS as i32)
 }
 
 /// The error code and the base offset in the response to a [`request`].

@@ -104,14 +104,14 @@ pub(super) async fn read(world: Arc<World>) {
         for node in cluster.snapshot().brokers.into_keys() {
             let read = |value: Option<_>| Action::Read(register(Some(node.0)), value.flatten());
             // A failed read is in the history.
-            let _ = world.recorder.ask(process, read, ask(&world, &cluster, node)).await;
+            let _ = world.recorder.query(process, read, query(&world, &cluster, node)).await;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 /// Asks every node for what was written last, while nobody writes. Call it when nothing is broken.
-pub(crate) async fn ask_settled(world: &World) {
+pub(crate) async fn query_settled(world: &World) {
     if !world.load.workloads.contains(&Workload::Metadata) {
         return;
     }
@@ -134,14 +134,14 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
     let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
     let mut most = Some(world.turns.acknowledged.load(Ordering::SeqCst)).filter(|most| *most > 0);
     for node in &nodes {
-        most = most.max(ask(world, &cluster, *node).await?);
+        most = most.max(query(world, &cluster, *node).await?);
     }
     let until = Instant::now() + LEARN_MAX;
     for node in nodes {
-        let mut value = ask(world, &cluster, node).await?;
+        let mut value = query(world, &cluster, node).await?;
         while value < most && Instant::now() < until {
             tokio::time::sleep(REST).await;
-            value = ask(world, &cluster, node).await?;
+            value = query(world, &cluster, node).await?;
         }
         world.recorder.read(process, register(None), value);
     }
@@ -149,12 +149,12 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
 }
 
 /// The value as one node has it; nothing if it was never written.
-async fn ask(world: &World, cluster: &Cluster, node: NodeId) -> Result<Option<u64>, Error> {
+async fn query(world: &World, cluster: &Cluster, node: NodeId) -> Result<Option<u64>, Error> {
     let topic = world.settings_topic();
     let request = describe_configs(TOPIC_RESOURCE, &[&topic], Some(&[SETTING, EVERY_OTHER]));
-    let answer = cluster.broker(node).await?.call(&request).await?;
+    let response = cluster.broker(node).await?.call(&request).await?;
     let none = || Error::refused("the setting", ErrorCode::UnknownServerError, None);
-    let result = answer.results.first().ok_or_else(none)?;
+    let result = response.results.first().ok_or_else(none)?;
     check(result.error_code, "the setting")?;
     let value_of = |name: &str| {
         let config = result.configs.iter().find(|config| &*config.name == name)?;

@@ -6,7 +6,7 @@
 
 use super::driver::{DELIVERY_MS_MAX, Seen, Sender};
 use super::queue::{consumer_options, send, take, value_of};
-use super::{PATIENCE_MS, REST, World, patiently, producer_options};
+use super::{CLIENT_TIMEOUT_MS, REST, World, patiently, producer_options};
 use crate::check::{RESET, STRANDED};
 use crate::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};
 use purlin_base::limits;
@@ -253,8 +253,8 @@ impl Probe {
     async fn round(&mut self, world: &World) -> Result<(), Error> {
         let options = purlin_client_core::connection::ConnectionOptions {
             client_id: "torture-minority".to_owned(),
-            connect_timeout_ms: PATIENCE_MS,
-            request_timeout_ms: PATIENCE_MS,
+            connect_timeout_ms: CLIENT_TIMEOUT_MS,
+            request_timeout_ms: CLIENT_TIMEOUT_MS,
         };
         let connection = Connection::open(&self.address, &options, &world.security()).await?;
         world.recorder.look(|ops| self.learn_ends(ops));
@@ -313,7 +313,7 @@ async fn fetch(
     let (topic, partition) = world.place(key);
     let row = requests::fetch_row(partition, LeaderEpoch::NONE, Offset(offset), 1 << 20);
     let request = requests::fetch([(&*topic, TopicId::ZERO, row)], 0, 0, 1 << 20);
-    let limit = Duration::from_millis(PATIENCE_MS);
+    let limit = Duration::from_millis(CLIENT_TIMEOUT_MS);
     let response = connection.call_within(&request, limit, requests::FETCH_BY_NAME).await?;
     let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     data.ok_or_else(|| Error::refused("a fetch", response.error_code, None))

@@ -53,7 +53,7 @@ mod watch;
 mod zombie;
 
 pub(super) use end::{last_values, read_all, write_all};
-pub(super) use metadata::ask_settled;
+pub(super) use metadata::query_settled;
 pub(super) use probe::{probe, unwritable};
 pub(super) use recorder::Recorder;
 
@@ -77,7 +77,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// How long a client may look for a broker, or wait for an answer: much less than a fault lasts.
-const PATIENCE_MS: u64 = 3_000;
+const CLIENT_TIMEOUT_MS: u64 = 3_000;
 
 /// After an error that came at once.
 const REST: Duration = Duration::from_millis(100);
@@ -123,7 +123,7 @@ pub(super) struct Load {
     /// Whether one of them has a replication factor that nobody chose, and that follows the cluster.
     pub(super) has_unchosen_factor: bool,
     /// Whether a fault damages the node that was in sync last.
-    pub(super) damages_last_replica: bool,
+    pub(super) corrupts_last_replica: bool,
     /// Set if the workload `state` runs too.
     pub(super) state: Option<Arc<state::State>>,
     /// Set if the workload `share` runs too.
@@ -316,7 +316,7 @@ impl World {
     /// The minimum ISR of a topic. With 1 (Kafka's default) more can go wrong, but nothing that was
     /// acknowledged depends on the node that fails first, as long as it returns with its disk.
     fn min_isr(&self, topic: u32) -> usize {
-        if self.can_spare_one() && (topic.is_multiple_of(2) || self.load.damages_last_replica) {
+        if self.can_spare_one() && (topic.is_multiple_of(2) || self.load.corrupts_last_replica) {
             2
         } else {
             1
@@ -376,7 +376,7 @@ impl World {
     /// For the setup before any fault, where a timeout ends the run and only means a slow machine.
     async fn patient_cluster(&self) -> Result<Arc<Cluster>, Error> {
         let usual = cluster_options(self.bootstrap.clone(), "torture");
-        let options = ClusterOptions { request_timeout_ms: 10 * PATIENCE_MS, ..usual };
+        let options = ClusterOptions { request_timeout_ms: 10 * CLIENT_TIMEOUT_MS, ..usual };
         Cluster::connect_with(options, self.security()).await
     }
 
@@ -434,7 +434,10 @@ impl World {
 
     /// The keys of [`Self::all_topics`].
     fn all_keys(&self) -> Vec<Key> {
-        self.keys().into_iter().chain(self.lanes().iter().map(|lane| lane.key)).collect()
+        self.keys()
+            .into_iter()
+            .chain(self.pair_partitions().iter().map(|partition| partition.key))
+            .collect()
     }
 
     /// The keys of [`Self::topics`].
@@ -543,10 +546,10 @@ fn cluster_options(bootstrap: Vec<Address>, client_id: &str) -> ClusterOptions {
     ClusterOptions {
         bootstrap,
         client_id: client_id.to_owned(),
-        reach_timeout_ms: PATIENCE_MS,
-        connect_timeout_ms: PATIENCE_MS,
-        request_timeout_ms: PATIENCE_MS,
-        first_timeout_ms: PATIENCE_MS,
+        reach_timeout_ms: CLIENT_TIMEOUT_MS,
+        connect_timeout_ms: CLIENT_TIMEOUT_MS,
+        request_timeout_ms: CLIENT_TIMEOUT_MS,
+        first_timeout_ms: CLIENT_TIMEOUT_MS,
         retry_backoff_ms: 20,
         // A node that was cut off may have told old news.
         metadata_age_ms_max: 2_000,
@@ -554,7 +557,11 @@ fn cluster_options(bootstrap: Vec<Address>, client_id: &str) -> ClusterOptions {
 }
 
 fn producer_options(delivery_timeout_ms: u64) -> ProducerOptions {
-    ProducerOptions { request_timeout_ms: PATIENCE_MS, delivery_timeout_ms, ..Default::default() }
+    ProducerOptions {
+        request_timeout_ms: CLIENT_TIMEOUT_MS,
+        delivery_timeout_ms,
+        ..Default::default()
+    }
 }
 
 /// Repeats `attempt` after any error. The first error after `until` is returned.

@@ -37,7 +37,7 @@ pub(crate) enum Acks {
 
 /// One partition of such a topic.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Lane {
+pub(crate) struct PairPartition {
     pub(crate) key: Key,
     pub(crate) pair: Pair,
     pub(crate) acks: Acks,
@@ -68,10 +68,10 @@ impl World {
         Ok(all.topics.keys().map(ToString::to_string).filter(is_other).collect())
     }
 
-    pub(crate) fn lanes(&self) -> Vec<Lane> {
+    pub(crate) fn pair_partitions(&self) -> Vec<PairPartition> {
         let partitions = self.load.partitions;
         let of_topic = |(number, pair): (u32, Pair)| {
-            (0..partitions).map(move |partition| Lane {
+            (0..partitions).map(move |partition| PairPartition {
                 key: Key(number * partitions + partition),
                 pair,
                 acks: if partition % 2 == 0 { Acks::Leader } else { Acks::All },
@@ -80,8 +80,12 @@ impl World {
         self.numbered_pairs().flat_map(of_topic).collect()
     }
 
-    pub(super) fn lane_keys(&self, acks: Acks) -> Vec<Key> {
-        self.lanes().iter().filter(|lane| lane.acks == acks).map(|lane| lane.key).collect()
+    pub(super) fn pair_keys(&self, acks: Acks) -> Vec<Key> {
+        self.pair_partitions()
+            .iter()
+            .filter(|partition| partition.acks == acks)
+            .map(|partition| partition.key)
+            .collect()
     }
 
     pub(super) async fn make_pair_topics(&self, admin: &Admin) -> Result<(), Error> {
@@ -101,7 +105,7 @@ impl World {
     }
 
     /// The ids of the nodes that hold each lane.
-    pub(crate) async fn lane_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Error> {
+    pub(crate) async fn pair_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Error> {
         let admin = Admin::new(self.patient_cluster().await?);
         let mut replicas = BTreeMap::new();
         for (name, _) in self.pair_topics() {

@@ -7,7 +7,7 @@
 //! A burst is one operation, so the usual checks find its duplicated, lost and reordered records.
 
 use super::idempotent::{DELIVERY_MAX, REMEMBERED, new_producer, outcome, request};
-use super::{PATIENCE_MS, REST, World};
+use super::{CLIENT_TIMEOUT_MS, REST, World};
 use crate::history::{Action, Key, Kind, LogOffset, Step, Value};
 use crate::nemesis::take;
 use purlin_base::env::clock::{Clock as _, SystemClock};
@@ -131,7 +131,7 @@ impl Producer<'_> {
             placement.leader?
         };
         let connection = self.cluster.broker(node).await.ok()?;
-        let timeout = Duration::from_millis(PATIENCE_MS);
+        let timeout = Duration::from_millis(CLIENT_TIMEOUT_MS);
         let mut in_flight = Vec::new();
         for (sequence, (value, _)) in (self.sequence..).zip(batches) {
             let mut batch = BatchBuilder::new(Compression::None);

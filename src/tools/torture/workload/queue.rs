@@ -132,13 +132,13 @@ impl Client {
     }
 
     /// Reads what there is, waiting for it no longer than that.
-    async fn poll(&mut self, patience: Duration) {
+    async fn poll(&mut self, timeout: Duration) {
         self.note(Kind::Invoke, Action::Steps(vec![Step::Poll(Seen::new())]), None);
         let mut seen = Seen::new();
         let mut error = None;
         let mut left = POLL_RECORDS_MAX;
         while left > 0 && (seen.is_empty() || self.reader.has_ready()) {
-            match self.reader.read(&self.world, patience, &mut seen).await {
+            match self.reader.read(&self.world, timeout, &mut seen).await {
                 Ok(0) => break,
                 Ok(count) => left = left.saturating_sub(count),
                 Err(why) => {

@@ -66,16 +66,16 @@ impl Recorder {
     }
 
     /// Notes a question, and then its answer. It changes nothing, so an error is a definite failure.
-    pub(super) async fn ask<T: Clone>(
+    pub(super) async fn query<T: Clone>(
         &self,
         process: Process,
         action: impl Fn(Option<T>) -> Action,
-        asking: impl Future<Output = Result<T, Error>>,
+        querying: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         self.note(process, Kind::Invoke, action(None), None);
-        let result = asking.await;
+        let result = querying.await;
         match &result {
-            Ok(answer) => self.note(process, Kind::Ok, action(Some(answer.clone())), None),
+            Ok(response) => self.note(process, Kind::Ok, action(Some(response.clone())), None),
             Err(error) => self.note(process, Kind::Fail, action(None), Some(error.to_string())),
         }
         result

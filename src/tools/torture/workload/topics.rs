@@ -98,8 +98,8 @@ pub(super) async fn read(world: Arc<World>) {
         let numbers = newest.saturating_sub(2 * KEPT as u64) + 1..=newest;
         for (node, number) in nodes.iter().flat_map(|node| numbers.clone().map(|one| (*node, one)))
         {
-            let asking = async {
-                if ask(&world, &cluster, node, number).await? {
+            let querying = async {
+                if query(&world, &cluster, node, number).await? {
                     seen.insert((node, number));
                     return Ok(Some(MADE));
                 }
@@ -107,7 +107,7 @@ pub(super) async fn read(world: Arc<World>) {
                 Ok((may_be_deleted && seen.contains(&(node, number))).then_some(DELETED))
             };
             let read = |it: Option<_>| Action::Read(register(number, Some(node.0)), it.flatten());
-            if world.recorder.ask(process, read, asking).await.is_err() {
+            if world.recorder.query(process, read, querying).await.is_err() {
                 break;
             }
         }
@@ -116,15 +116,15 @@ pub(super) async fn read(world: Arc<World>) {
 }
 
 /// Whether a node has the topic.
-async fn ask(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> Result<bool, Error> {
+async fn query(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> Result<bool, Error> {
     let request = requests::metadata(Some(&[&name(world, number)]), false);
-    let answer = cluster.broker(node).await?.call(&request).await?;
+    let response = cluster.broker(node).await?.call(&request).await?;
     // A node without a quorum has to list the topics of its last metadata, and marks them.
-    let is_read_only = answer.topics.iter().any(|topic| {
+    let is_read_only = response.topics.iter().any(|topic| {
         (topic.error_code == ErrorCode::LeaderNotAvailable && topic.partitions.is_empty())
             || topic.partitions.iter().any(|one| one.offline_replicas.contains(&one.leader_id))
     });
-    match answer.topics.first().map(|topic| topic.error_code) {
+    match response.topics.first().map(|topic| topic.error_code) {
         _ if is_read_only => {
             Err(Error::refused("the topics of a node", ErrorCode::LeaderNotAvailable, None))
         }
@@ -187,8 +187,8 @@ fn fates(ops: &[Op]) -> BTreeMap<u64, u64> {
 
 /// The numbers of the topics that a node has.
 async fn all(world: &World, cluster: &Cluster, node: NodeId) -> Result<BTreeSet<u64>, Error> {
-    let answer = cluster.broker(node).await?.call(&requests::metadata(None, false)).await?;
+    let response = cluster.broker(node).await?.call(&requests::metadata(None, false)).await?;
     let prefix = prefix(world);
-    let names = answer.topics.iter().filter_map(|topic| topic.name.as_deref());
+    let names = response.topics.iter().filter_map(|topic| topic.name.as_deref());
     Ok(names.filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect_tree())
 }

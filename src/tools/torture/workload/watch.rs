@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Between two questions.
-const ASK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Between two looks at who leads.
 const LEADERS_EVERY: Duration = Duration::from_millis(250);
@@ -23,7 +23,7 @@ pub(super) async fn leaders(world: Arc<World>, with_controller: bool) {
     let mut newest = BTreeMap::new();
     let mut noted = None;
     while !world.is_over() {
-        let note = match ask_leaders(&world, &mut client, &mut newest).await {
+        let note = match query_leaders(&world, &mut client, &mut newest).await {
             Ok(controller) => Note::Leaders {
                 controller: controller.filter(|_| with_controller).map(|id| id.0),
                 leaders: newest.values().filter_map(|(_, leader)| Some((*leader)?.0)).collect(),
@@ -38,7 +38,7 @@ pub(super) async fn leaders(world: Arc<World>, with_controller: bool) {
 }
 
 /// Updates each key's leader, and returns the controller. A client that fails is dropped.
-async fn ask_leaders(
+async fn query_leaders(
     world: &World,
     client: &mut Option<Arc<Cluster>>,
     newest: &mut BTreeMap<Key, (LeaderEpoch, Option<NodeId>)>,
@@ -82,25 +82,25 @@ pub(super) async fn watermarks(world: Arc<World>) {
                 }
             },
         };
-        let action = |told| Action::Watermark(Watermark { key: *key, told });
-        if world.recorder.ask(process, action, ask(&world, &client, *key)).await.is_err() {
+        let action = |reported| Action::Watermark(Watermark { key: *key, reported });
+        if world.recorder.query(process, action, query(&world, &client, *key)).await.is_err() {
             let (topic, _) = world.place(*key);
             // The next question goes to whoever leads by then.
             let _ = client.refresh(Some(&[&topic])).await;
         }
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn ask(world: &World, cluster: &Cluster, key: Key) -> Result<(i32, LogOffset), Error> {
+async fn query(world: &World, cluster: &Cluster, key: Key) -> Result<(i32, LogOffset), Error> {
     let (topic, partition) = world.place(key);
     cluster.require_topic(&topic).await?;
     let closed = || Error::refused("the leader", ErrorCode::LeaderNotAvailable, None);
     let (leader, _) = cluster.leader(&topic, partition).ok_or_else(closed)?;
     let request = requests::list_offsets(&[(&topic, partition, LeaderEpoch::NONE)], LATEST, 0);
-    let answer = cluster.broker(leader).await?.call(&request).await?;
+    let response = cluster.broker(leader).await?.call(&request).await?;
     let row =
-        answer.topics.first().and_then(|topic| topic.partitions.first()).ok_or_else(closed)?;
+        response.topics.first().and_then(|topic| topic.partitions.first()).ok_or_else(closed)?;
     requests::check(row.error_code, "the high watermark")?;
     Ok((row.leader_epoch.0, row.offset.0))
 }
@@ -110,13 +110,16 @@ pub(super) async fn committed(world: Arc<World>) {
     let process = world.new_process();
     let group = world.group();
     while !world.is_over() {
-        tokio::time::sleep(10 * ASK_EVERY).await;
+        tokio::time::sleep(10 * POLL_INTERVAL).await;
         let Ok(admin) = world.admin("torture-watch").await else { continue };
         // Anew for each connection, so that every node gets asked.
         for _ in 0..20 {
-            let asking = async {
+            let querying = async {
                 let rows = admin.committed(&group).await?.into_iter();
-                Ok(by_key(&world, rows.map(|(place, row)| (place, row.offset.0))))
+                Ok(by_key(
+                    &world,
+                    rows.map(|(topic_partition, row)| (topic_partition, row.offset.0)),
+                ))
             };
             let action = |all: Option<_>| {
                 Action::Committed(Offsets {
@@ -124,13 +127,13 @@ pub(super) async fn committed(world: Arc<World>) {
                     offsets: all.unwrap_or_default(),
                 })
             };
-            if world.recorder.ask(process, action, asking).await.is_err() {
+            if world.recorder.query(process, action, querying).await.is_err() {
                 break;
             }
             if world.is_over() {
                 return;
             }
-            tokio::time::sleep(10 * ASK_EVERY).await;
+            tokio::time::sleep(10 * POLL_INTERVAL).await;
         }
     }
 }

@@ -28,12 +28,13 @@ pub(super) async fn commit(world: &World, process: Process, held: Membership) {
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    let places = held.positions.iter().map(|(place, offset)| (place.clone(), offset.0));
-    let offsets: BTreeMap<Key, LogOffset> = super::by_key(world, places);
+    let partition_offsets =
+        held.positions.iter().map(|(topic_partition, offset)| (topic_partition.clone(), offset.0));
+    let offsets: BTreeMap<Key, LogOffset> = super::by_key(world, partition_offsets);
     let Ok(cluster) = world.cluster("torture-zombie").await else { return };
     let action = Action::Commit(Offsets { group: world.group(), offsets });
     world.recorder.note(process, Kind::Invoke, action.clone(), None);
-    let (kind, error) = match ask(world, &cluster, &held).await {
+    let (kind, error) = match query(world, &cluster, &held).await {
         Ok(ErrorCode::None) => (Kind::Ok, None),
         Ok(code) => (Kind::Fail, Some(code.name().to_owned())),
         Err(error) => (Kind::Info, Some(error.to_string())),
@@ -41,9 +42,9 @@ pub(super) async fn commit(world: &World, process: Process, held: Membership) {
     world.recorder.note(process, kind, action, error);
 }
 
-async fn ask(world: &World, cluster: &Cluster, held: &Membership) -> Result<ErrorCode, Error> {
+async fn query(world: &World, cluster: &Cluster, held: &Membership) -> Result<ErrorCode, Error> {
     let group = Str::from(world.group());
-    let found = cluster.ask_any(&requests::find_coordinator(&group, requests::GROUP_KEY)).await?;
+    let found = cluster.call_any(&requests::find_coordinator(&group, requests::GROUP_KEY)).await?;
     let node = found.coordinators.first().map_or(found.node_id, |one| one.node_id);
     let mut topics: Vec<OffsetCommitTopic> = Vec::new();
     for ((topic, partition), offset) in &held.positions {
@@ -69,7 +70,7 @@ async fn ask(world: &World, cluster: &Cluster, held: &Membership) -> Result<Erro
         topics,
         ..Default::default()
     };
-    let answer = cluster.broker(node).await?.call(&request).await?;
-    let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let response = cluster.broker(node).await?.call(&request).await?;
+    let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(codes.find(|one| one.error_code.is_err()).map_or(ErrorCode::None, |one| one.error_code))
 }

@@ -9,7 +9,7 @@ use crate::common::pki::{Authority, TokenIssuer, replace};
 use crate::common::ports::Ports;
 use crate::common::shell::run_well;
 use crate::common::wait::eventually;
-use crate::common::{Node, Place, purlin, scratch, tools};
+use crate::common::{Node, NodeLocation, purlin, scratch, tools};
 use std::process::Command;
 
 const ACLS: &str = "org.apache.kafka.tools.AclCommand";
@@ -55,7 +55,7 @@ impl Site {
                 "offsets.topic.num.partitions=3".to_owned(),
             ];
             let extra = settings.into_iter().flat_map(|one| ["--set".to_owned(), one]).collect();
-            Node::start_at(Place::loopback(&path(&format!("d{index}"))), how, extra)
+            Node::start_at(NodeLocation::loopback(&path(&format!("d{index}"))), how, extra)
         };
         let mut nodes = vec![start(0, &["init", "--secure"])];
         let admin = path("d0/admin.properties").display().to_string();
@@ -191,10 +191,10 @@ fn java_clients(site: &Site) {
     );
     let topic = site.topic("java");
     let mutual = site.for_java("mutual", &certificate);
-    let place = ["--bootstrap-server", &site.mutual, "--topic", &topic];
+    let target_args = ["--bootstrap-server", &site.mutual, "--topic", &topic];
     tool_well(
         PRODUCER,
-        &[&place[..], &["--command-config", &mutual, "<", &site.numbers()]].concat(),
+        &[&target_args[..], &["--command-config", &mutual, "<", &site.numbers()]].concat(),
     );
     // The URL of the token has to be allowed for the whole JVM.
     let mut consumer = had(java(CONSUMER));

@@ -56,7 +56,7 @@ pub fn anomalies(
         for one in &written {
             let is_excused = is_named_missing(report, one)
                 || (one.write.sent > moment.at && is_left_in_topic(report, one));
-            tell(&mut model, &partition, one, is_excused);
+            record_outcome(&mut model, &partition, one, is_excused);
         }
         let given = rows(&report["offsets"]).find(|it| it["partition"] == index);
         let [start, end] =
@@ -79,7 +79,7 @@ pub fn anomalies(
             records,
         });
     }
-    model.observe_cut(views)
+    model.observe_snapshot(views)
 }
 
 fn rows(list: &Value) -> impl Iterator<Item = &Value> {
@@ -87,7 +87,7 @@ fn rows(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// A write that stays indeterminate may be absent, but must be right if it is there.
-fn tell(model: &mut Model, partition: &Partition, one: &Written, is_indeterminate: bool) {
+fn record_outcome(model: &mut Model, partition: &Partition, one: &Written, is_indeterminate: bool) {
     model.sent(partition, one.write);
     if !is_indeterminate {
         model.acknowledged(one.write.id, one.offset, one.done);

@@ -3,7 +3,7 @@
 //!
 //! `PURLIN_TEST_MISTAKES_SECONDS` goes on with further seeds for that long.
 
-mod judge;
+mod checker;
 
 use super::deletions::delete_within;
 use super::s3::Action;
@@ -11,7 +11,7 @@ use super::site::{EARLIEST, Site, TIERED_TOPIC, is_put};
 use super::undo::{SNAPSHOTS_UNSET, TIER_OFF};
 use crate::audit::{self, Transactional};
 use crate::common::now_ms;
-use judge::{Moment, Written};
+use checker::{Moment, Written};
 use purlin_base::env::rng::Seeded;
 use purlin_torture::model::Write;
 use std::collections::BTreeSet;
@@ -272,17 +272,17 @@ impl Run {
             }
         };
         assert!(strict.is_err() || report["tier"]["missing"][0].is_null(), "{report}");
-        let is_complete = !report["warnings"].to_string().contains(judge::LEFT_IN_TOPIC);
+        let is_complete = !report["warnings"].to_string().contains(checker::LEFT_IN_TOPIC);
         assert!(is_complete || self.lossy.contains(&moment.incarnation), "{report}");
         let read = format!(
             "consume {name} --from-beginning -e -q -o jsonl --isolation-level read_committed"
         );
         let (records, written) =
             (self.site.cluster.output(&read), &self.incarnations[moment.incarnation]);
-        let anomalies = judge::anomalies(self.kind, moment, written, &report, &records);
+        let anomalies = checker::anomalies(self.kind, moment, written, &report, &records);
         // A policy that no restore point has seen, and that has removed nothing, leaves no trace.
         let is_whole_log = self.were_logs.contains(&moment.incarnation)
-            && judge::anomalies(Kind::SavedLog, moment, written, &report, &records).is_empty();
+            && checker::anomalies(Kind::SavedLog, moment, written, &report, &records).is_empty();
         assert!(anomalies.is_empty() || is_whole_log, "{anomalies:#?}\n{report}");
     }
 }

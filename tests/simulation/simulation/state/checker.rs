@@ -7,7 +7,7 @@
 use super::super::node::DATA;
 use super::super::storage::files_below;
 use super::super::{Event, Sim};
-use super::port::Place;
+use super::port::SimPartitionId;
 use super::rare::Rare;
 use super::records::{fetch, seen};
 use super::reference::{Reach, View};
@@ -52,22 +52,26 @@ struct Contents {
 }
 
 impl Sim {
-    pub(super) fn decided(&self, place: Place) -> Option<&Decided> {
-        self.group.newest().topic_by_id(place.id())?.partition(place.index)
+    pub(super) fn decided(&self, partition_id: SimPartitionId) -> Option<&Decided> {
+        self.group.newest().topic_by_id(partition_id.id())?.partition(partition_id.index)
     }
 
-    pub(super) fn replica(&self, id: NodeId, place: Place) -> Option<Arc<Partition>> {
-        self.node(id).table.by_id(place.id(), place.index)
+    pub(super) fn replica(
+        &self,
+        id: NodeId,
+        partition_id: SimPartitionId,
+    ) -> Option<Arc<Partition>> {
+        self.node(id).table.by_id(partition_id.id(), partition_id.index)
     }
 
-    fn all_places(&self) -> Vec<Place> {
+    fn all_partitions(&self) -> Vec<SimPartitionId> {
         let world = self.world();
-        (0..world.swarm.topics.len()).flat_map(|topic| world.places_of(topic)).collect()
+        (0..world.swarm.topics.len()).flat_map(|topic| world.partitions_of(topic)).collect()
     }
 
     /// Reads a replica as a consumer would, without any other event in between.
-    fn contents(&self, id: NodeId, place: Place) -> Result<Contents, String> {
-        let partition = self.replica(id, place).ok_or("it is not open")?;
+    fn contents(&self, id: NodeId, partition_id: SimPartitionId) -> Result<Contents, String> {
+        let partition = self.replica(id, partition_id).ok_or("it is not open")?;
         let runtime = &self.node(id).process.as_ref().ok_or("the node is starting")?.runtime;
         let offsets = partition.offsets().map_err(|error| error.to_string())?;
         let (start, stable) = (offsets.log_start.0, offsets.last_stable.0);
@@ -75,7 +79,8 @@ impl Sim {
         while contents.end < stable {
             let is_remote = partition.tiered().is_remote(Offset(contents.end));
             // A follower sends its readers to the leader for those.
-            let leader = self.decided(place).and_then(|it| self.replica(it.leader?, place));
+            let leader =
+                self.decided(partition_id).and_then(|it| self.replica(it.leader?, partition_id));
             let leader = leader.filter(|_| is_remote && !partition.is_leader());
             let (source, bytes_max) = leader.as_ref().map_or((&partition, 1_000), |it| (it, 1));
             let fetched = runtime.block_on(fetch(source, contents.end, bytes_max));
@@ -98,13 +103,19 @@ impl Sim {
         Ok(contents)
     }
 
-    fn present_to_model(&self, id: NodeId, place: Place, reach: Reach, contents: &Contents) {
+    fn present_to_model(
+        &self,
+        id: NodeId,
+        partition_id: SimPartitionId,
+        reach: Reach,
+        contents: &Contents,
+    ) {
         let world = self.world();
-        let leads = self.replica(id, place).is_some_and(|replica| replica.is_leader());
+        let leads = self.replica(id, partition_id).is_some_and(|replica| replica.is_leader());
         world.count(if leads { Rare::LeaderView } else { Rare::FollowerView });
         let view = View {
             observer: format!("node {id} ({})", if leads { "leader" } else { "follower" }),
-            partition: world.named(place),
+            partition: world.named(partition_id),
             began: world.now(),
             ended: world.now(),
             start: contents.start,
@@ -128,14 +139,15 @@ impl Sim {
         if !self.rng.chance(world.swarm.inspect_percent / rarity) {
             return;
         }
-        let (place, id) =
-            (world.any_place(), NodeId(1 + self.below(self.nodes.len() as u64) as i32));
-        self.inspect_replica(id, place);
+        let (partition_id, id) =
+            (world.any_partition(), NodeId(1 + self.below(self.nodes.len() as u64) as i32));
+        self.inspect_replica(id, partition_id);
     }
 
-    pub(super) fn inspect_replica(&mut self, id: NodeId, place: Place) {
+    pub(super) fn inspect_replica(&mut self, id: NodeId, partition_id: SimPartitionId) {
         let world = self.world();
-        let Some(replica) = self.replica(id, place).filter(|_| self.workload().copy.is_none())
+        let Some(replica) =
+            self.replica(id, partition_id).filter(|_| self.workload().copy.is_none())
         else {
             return;
         };
@@ -144,10 +156,9 @@ impl Sim {
         else {
             return;
         };
-        let leads_now =
-            replica.leadership().zip(self.decided(place)).is_some_and(|((epoch, _), decided)| {
-                decided.leader == Some(id) && decided.leader_epoch == epoch
-            });
+        let leads_now = replica.leadership().zip(self.decided(partition_id)).is_some_and(
+            |((epoch, _), decided)| decided.leader == Some(id) && decided.leader_epoch == epoch,
+        );
         let latest =
             replica.list_offset(OffsetSpec::Latest, Isolation::ReadCommitted, LeaderEpoch::NONE);
         let reach = match (leads_now, process.runtime.block_on(latest)) {
@@ -166,20 +177,22 @@ impl Sim {
         }
         // Any client can ask the leader for its log start.
         if let Some(offsets) = replica.offsets().ok().filter(|_| leads_now) {
-            let (name, start) = (world.named(place), offsets.log_start.0);
+            let (name, start) = (world.named(partition_id), offsets.log_start.0);
             world.model.borrow_mut().start_reported(&name, start, world.now());
         }
-        match self.contents(id, place) {
-            Ok(contents) => self.present_to_model(id, place, reach, &contents),
-            Err(why) => self.tell(|| format!("  node {id} does not serve {place:?}: {why}")),
+        match self.contents(id, partition_id) {
+            Ok(contents) => self.present_to_model(id, partition_id, reach, &contents),
+            Err(why) => {
+                self.trace(|| format!("  node {id} does not serve {partition_id:?}: {why}"))
+            }
         }
         self.settle(id);
     }
 
     fn count_replica_states(&self) {
         let world = self.world();
-        for place in world.data_places() {
-            let replicas = self.nodes.iter().filter_map(|node| self.replica(node.id, place));
+        for partition_id in world.data_partitions() {
+            let replicas = self.nodes.iter().filter_map(|node| self.replica(node.id, partition_id));
             let replicas: Vec<_> = replicas.collect();
             let compacted = || replicas.iter().filter_map(|replica| replica.compacted_offset());
             if compacted().min() != compacted().max() {
@@ -222,7 +235,7 @@ impl Sim {
             (
                 self.converged()
                     .and_then(|()| self.uploaded())
-                    .and_then(|()| self.judge_replicas()),
+                    .and_then(|()| self.check_replicas()),
                 HEALED_MS,
             )
         };
@@ -272,16 +285,17 @@ impl Sim {
         if self.nodes.iter().any(|node| node.leave.is_some()) {
             return Err("NotHealed: a node is still stopping".to_owned());
         }
-        for place in self.all_places() {
-            let name = self.world().named(place);
-            let decided = self.decided(place).ok_or("NotHealed: a topic is missing")?;
+        for partition_id in self.all_partitions() {
+            let name = self.world().named(partition_id);
+            let decided = self.decided(partition_id).ok_or("NotHealed: a topic is missing")?;
             let replicas = self.present(&decided.replicas);
             let is_full = replicas.iter().all(|id| decided.isr.contains(id));
             let Some(leader) = decided.leader.filter(|_| is_full && !decided.is_reassigning())
             else {
                 return Err(format!("NotHealed: {name:?} is {decided:?}"));
             };
-            let offsets = |id| self.replica(id, place).and_then(|replica| replica.offsets().ok());
+            let offsets =
+                |id| self.replica(id, partition_id).and_then(|replica| replica.offsets().ok());
             let wanted = offsets(leader).ok_or("NotHealed: a leader's log is not open")?;
             if wanted.last_stable < wanted.high_watermark {
                 return Err(format!("HangingTransaction: {name:?} has {wanted:?}"));
@@ -319,23 +333,23 @@ impl Sim {
     }
 
     /// Reads every replica of a converged cluster. A read may still find damage, which must heal.
-    fn judge_replicas(&mut self) -> Result<(), String> {
+    fn check_replicas(&mut self) -> Result<(), String> {
         let mut read = Vec::new();
-        for place in self.all_places() {
-            for id in self.present(&self.decided(place).expect("converged").replicas) {
-                let contents = self.contents(id, place);
+        for partition_id in self.all_partitions() {
+            for id in self.present(&self.decided(partition_id).expect("converged").replicas) {
+                let contents = self.contents(id, partition_id);
                 self.settle(id);
                 read.push((
                     id,
-                    place,
+                    partition_id,
                     contents.map_err(|why| format!("Unreadable: node {id}: {why}"))?,
                 ));
             }
         }
         let mut states = BTreeMap::new();
-        for (id, place, contents) in read {
-            if !self.world().swarm.topics[place.topic].is_internal() {
-                self.present_to_model(id, place, Reach::Final, &contents);
+        for (id, partition_id, contents) in read {
+            if !self.world().swarm.topics[partition_id.topic].is_internal() {
+                self.present_to_model(id, partition_id, Reach::Final, &contents);
                 continue;
             }
             // Clients cannot tell the model what coordinators write, but replicas must agree on it.
@@ -345,9 +359,9 @@ impl Sim {
                 .map(|(_, record)| (record.key, record.value))
                 .collect();
             state.retain(|_, value| value.is_some());
-            let (other, known) = states.entry(place).or_insert_with(|| (id, state.clone()));
+            let (other, known) = states.entry(partition_id).or_insert_with(|| (id, state.clone()));
             if *known != state {
-                let name = self.world().named(place).topic;
+                let name = self.world().named(partition_id).topic;
                 let what = format!("InternalDiverged: {name} differs on nodes {other} and {id}");
                 self.fail(Invariant::LogMatching, what);
             }
@@ -357,8 +371,8 @@ impl Sim {
 
     fn healed(&mut self) {
         let world = self.world();
-        let verdict = world.model.borrow().verdict();
-        world.anomalies.borrow_mut().extend(verdict);
+        let check_all = world.model.borrow().check_all();
+        world.anomalies.borrow_mut().extend(check_all);
         self.nodes
             .iter_mut()
             .for_each(|node| node.late_until_ms = node.late_until_ms.min(self.now_ms));
@@ -396,11 +410,11 @@ impl Sim {
     /// The metadata, files and batches of every replica, for the trace of a failed run.
     pub fn describe_replicas(&self) -> String {
         let mut text = String::new();
-        for place in self.all_places() {
-            let name = self.world().named(place);
-            let _ = writeln!(text, "\n{name:?}: {:?}", self.decided(place));
+        for partition_id in self.all_partitions() {
+            let name = self.world().named(partition_id);
+            let _ = writeln!(text, "\n{name:?}: {:?}", self.decided(partition_id));
             for node in &self.nodes {
-                let replica = self.replica(node.id, place);
+                let replica = self.replica(node.id, partition_id);
                 let state = replica.map(|it| (it.offsets().ok(), it.log_summary(), it.failure()));
                 let _ = writeln!(text, " node {}: {state:?} {:?}", node.id, self.symptoms(node.id));
                 let dir = Path::new(DATA).join(format!("{}-{}", name.topic, name.index));

@@ -2,7 +2,7 @@
 //! own, so the other faults of a run interleave with them, and shrinking can drop any.
 
 use super::super::plan::FaultKind::{self, *};
-use super::super::storage::{Damage, Harm, Moment, Target};
+use super::super::storage::{FileFault, Harm, Moment, Target};
 use super::swarm::{Feature, Nemesis, between, pick};
 
 /// Every sequence acts on this partition, which has each feature of the run.
@@ -24,7 +24,7 @@ impl Nemesis<'_> {
         type Draw<'a> = fn(&mut Nemesis<'a>, i64);
         let all: [([Feature; 2], Draw<'_>); 4] = [
             ([Failovers, Corruption], Self::split_flush),
-            ([Outages, Corruption], Self::damaged_tail),
+            ([Outages, Corruption], Self::corrupt_tail),
             ([Outages, DeleteRecords], Self::missed_deletion),
             ([Compaction, Corruption], Self::uneven_cleaners),
         ];
@@ -47,8 +47,8 @@ impl Nemesis<'_> {
     }
 
     fn harm(&mut self, at_ms: i64, target: Target, harm: Harm, moment: Moment) {
-        let damage = Damage { node: self.bad, target, harm, moment };
-        self.add(at_ms, DamageIn { log: format!("{TOPIC}-{PARTITION}"), damage });
+        let file_fault = FileFault { node: self.bad, target, harm, moment };
+        self.add(at_ms, FileFaultIn { log: format!("{TOPIC}-{PARTITION}"), file_fault });
     }
 
     /// The bad node flushes several batches at once, and a failover keeps only the first of them.
@@ -80,7 +80,7 @@ impl Nemesis<'_> {
     }
 
     /// The followers crash one by one, while the bad node appends on. It stops with a damaged tail.
-    fn damaged_tail(&mut self, at_ms: i64) {
+    fn corrupt_tail(&mut self, at_ms: i64) {
         let [_, first, second] = self.assign(at_ms, 0);
         for (steps, node) in [(0, first), (2, second)] {
             let back_after_ms = between(self.rng, 8 * STEP_MS, 700);

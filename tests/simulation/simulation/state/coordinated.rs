@@ -1,8 +1,8 @@
 //! The clients of the coordinators: transactional producers, and groups that commit offsets.
 
 use super::clients::{Produced, RETRY_MS, acknowledge, draw_writes, label};
-use super::late::{Connections, Lane};
-use super::port::{Place, Route, World};
+use super::late::{ConnectionKind, Connections};
+use super::port::{Route, SimPartitionId, World};
 use super::process::Server;
 use super::rare::Rare;
 use super::records::encode;
@@ -51,9 +51,9 @@ pub fn of_run(world: &Rc<World>) -> Vec<super::Client> {
     all
 }
 
-fn name_of(world: &World, place: Place) -> TopicPartition {
-    let topic = TopicName::new(world.swarm.topics[place.topic].name).expect("a valid name");
-    TopicPartition::new(topic, place.index)
+fn name_of(world: &World, partition_id: SimPartitionId) -> TopicPartition {
+    let topic = TopicName::new(world.swarm.topics[partition_id.topic].name).expect("a valid name");
+    TopicPartition::new(topic, partition_id.index)
 }
 
 /// How a write ended, if the producer can go on in its epoch.
@@ -68,7 +68,7 @@ struct Producer {
     world: Rc<World>,
     transactor: Transactor,
     connections: Connections,
-    sequences: BTreeMap<Place, i32>,
+    sequences: BTreeMap<SimPartitionId, i32>,
     /// When the current transaction began.
     began_ms: i64,
     /// When the coordinator last confirmed the producer.
@@ -120,7 +120,10 @@ impl Producer {
         for _ in 0..self.limits().1 {
             let (request, transactor) = (request.clone(), self.transactor.clone());
             let line = format!("{label} {transactor:?}");
-            match self.connections.ask((Lane::Coordinator, route), line, transactor, request).await
+            match self
+                .connections
+                .send_request((ConnectionKind::Coordinator, route), line, transactor, request)
+                .await
             {
                 Some(Ok(next)) => return Some(next),
                 Some(Err(code)) if !is_transient(code) => {
@@ -163,17 +166,17 @@ impl Producer {
         let (id, deploys) = (world.fresh_id(), world.deploys.get());
         self.began_ms = world.now();
         for _ in 0..=world.below(3) {
-            if self.write(id, world.any_place()).await? == Written::GivenUp {
+            if self.write(id, world.any_partition()).await? == Written::GivenUp {
                 return self.abort_early(id).await;
             }
         }
-        let place = world.any_place();
+        let partition_id = world.any_partition();
         // TxnOffsetCommit names the topic, so it could reach a later incarnation.
-        let is_stable = !world.swarm.topics[place.topic].is_recreated;
+        let is_stable = !world.swarm.topics[partition_id.topic].is_recreated;
         if world.swarm.has(Feature::GroupOffsets)
             && is_stable
             && world.chance(50)
-            && self.commit_offset(id, place).await? == Written::GivenUp
+            && self.commit_offset(id, partition_id).await? == Written::GivenUp
         {
             return self.abort_early(id).await;
         }
@@ -224,22 +227,22 @@ impl Producer {
     }
 
     /// Under transaction version 1, the client adds each partition itself.
-    async fn add(&self, place: Place) -> Option<()> {
+    async fn add(&self, partition_id: SimPartitionId) -> Option<()> {
         if self.transactor.is_version_2 {
             return Some(());
         }
-        let name = name_of(&self.world, place);
+        let name = name_of(&self.world, partition_id);
         let add = async move |server: Server, transactor: Transactor| {
             server.services.add(&transactor, name.clone()).await
         };
         self.call("add", add).await.map(drop)
     }
 
-    async fn write(&mut self, transaction: u64, place: Place) -> Option<Written> {
-        self.add(place).await?;
+    async fn write(&mut self, transaction: u64, partition_id: SimPartitionId) -> Option<Written> {
+        self.add(partition_id).await?;
         let world = &self.world;
-        let writes = draw_writes(world, place, Some(transaction));
-        let next = self.sequences.entry(place).or_default();
+        let writes = draw_writes(world, partition_id, Some(transaction));
+        let next = self.sequences.entry(partition_id).or_default();
         let sequence = Sequence(*next);
         *next += writes.len() as i32;
         let Transactor { producer_id, epoch, .. } = self.transactor;
@@ -248,7 +251,7 @@ impl Producer {
         for attempt in 0..self.limits().1 {
             let (transactor, batch) = (self.transactor.clone(), batch.clone());
             let handle = async move |server: Server, transactor: Transactor| {
-                let partition = server.partition(place)?;
+                let partition = server.partition(partition_id)?;
                 let appended = server.services.append(&transactor, &partition, batch, sequence);
                 Some(match appended.await {
                     Ok(appended) => Ok(server.committed(&partition, appended).await),
@@ -256,20 +259,20 @@ impl Producer {
                     Err(Refusal::Partition(error)) => Err(partition_code(&error)),
                 })
             };
-            let label = label(&format!("produce in {transaction}"), place, &writes);
+            let label = label(&format!("produce in {transaction}"), partition_id, &writes);
             let is_routine = world.swarm.has(Feature::Routine);
-            let way = (Lane::Writes, Route::Leader(place));
-            match self.connections.ask(way, label, transactor, handle).await.flatten() {
+            let way = (ConnectionKind::Writes, Route::Leader(partition_id));
+            match self.connections.send_request(way, label, transactor, handle).await.flatten() {
                 Some(Ok(Produced::At(base))) => {
                     acknowledge(world, &writes, base);
                     return Some(Written::Acknowledged);
                 }
                 None if attempt == 0 && self.gives_up() => {
                     // librdkafka gives the sequence to its next batch.
-                    self.sequences.insert(place, sequence.0);
+                    self.sequences.insert(partition_id, sequence.0);
                     return Some(Written::GivenUp);
                 }
-                _ if is_routine && !world.exists(place) => return None,
+                _ if is_routine && !world.exists(partition_id) => return None,
                 Some(Err(code)) if is_routine && !code.is_retriable() => {
                     self.complain(code, "produce");
                     return None;
@@ -281,10 +284,14 @@ impl Producer {
         None
     }
 
-    async fn commit_offset(&self, transaction: u64, place: Place) -> Option<Written> {
+    async fn commit_offset(
+        &self,
+        transaction: u64,
+        partition_id: SimPartitionId,
+    ) -> Option<Written> {
         let (world, offsets) = (&self.world, self.world.internal(OFFSETS_TOPIC));
         self.add(offsets).await?;
-        let (id, request) = draw_commit(world, place, Some(transaction));
+        let (id, request) = draw_commit(world, partition_id, Some(transaction));
         let handle = async move |server: Server, transactor: Transactor| {
             let response = server.services.commit_offsets(&transactor, request).await;
             response.map_or_else(|code| code, |it| code_of(&it))
@@ -293,9 +300,13 @@ impl Producer {
         let mut attempts = if self.connections.are_modelled() { ATTEMPTS } else { 1 };
         let code = loop {
             let (way, transactor) =
-                ((Lane::Writes, Route::Leader(offsets)), self.transactor.clone());
+                ((ConnectionKind::Writes, Route::Leader(offsets)), self.transactor.clone());
             attempts -= 1;
-            match self.connections.ask(way, label.clone(), transactor, handle.clone()).await {
+            match self
+                .connections
+                .send_request(way, label.clone(), transactor, handle.clone())
+                .await
+            {
                 None if self.gives_up() => return Some(Written::GivenUp),
                 code if attempts > 0 && code.is_none_or(is_transient) => {
                     world.sleep(RETRY_MS).await
@@ -331,22 +342,22 @@ fn code_of(response: &OffsetCommitResponse) -> ErrorCode {
 /// Draws a commit, whose id is also its offset, and reports it as sent.
 fn draw_commit(
     world: &World,
-    place: Place,
+    partition_id: SimPartitionId,
     transaction: Option<u64>,
 ) -> (u64, OffsetCommitRequest) {
     let (id, group) = (world.fresh_id(), GROUPS[world.below(2) as usize]);
-    let (partition, offset) = (world.named(place), id as i64);
+    let (partition, offset) = (world.named(partition_id), id as i64);
     let commit =
         Commit { group: group.to_owned(), partition, offset, transaction, sent: world.now() };
     world.model.borrow_mut().offset_sent(id, commit);
     let row = OffsetCommitPartition {
-        partition_index: place.index,
+        partition_index: partition_id.index,
         committed_offset: Offset(offset),
         ..Default::default()
     };
     let topic = OffsetCommitTopic {
-        name: world.swarm.topics[place.topic].name.into(),
-        topic_id: place.id(),
+        name: world.swarm.topics[partition_id.topic].name.into(),
+        topic_id: partition_id.id(),
         partitions: vec![row],
         ..Default::default()
     };
@@ -359,38 +370,38 @@ async fn call_group(world: &World, group: String, request: Request) -> Option<Re
         let caller = Caller { version: BY_ID, ..Caller::default() };
         server.services.coordinators().call(&group, caller, request).await.ok()
     };
-    world.ask(Route::Leader(world.internal(OFFSETS_TOPIC)), label, handle).await?
+    world.send_request(Route::Leader(world.internal(OFFSETS_TOPIC)), label, handle).await?
 }
 
 /// Commits and fetches offsets, and in the calm fetches them all.
 async fn committer(world: Rc<World>) {
     while !world.is_calm.get() {
-        let place = world.any_place();
+        let partition_id = world.any_partition();
         if world.chance(50) {
-            read_offset(&world, GROUPS[world.below(2) as usize], place, true).await;
+            read_offset(&world, GROUPS[world.below(2) as usize], partition_id, true).await;
         } else {
-            commit_once(&world, place).await;
+            commit_once(&world, partition_id).await;
         }
         world.pause(1).await;
     }
     for group in GROUPS {
-        for at in 0..world.data_places().len() {
-            while read_offset(&world, group, world.data_places()[at], true).await.is_none() {
+        for at in 0..world.data_partitions().len() {
+            while read_offset(&world, group, world.data_partitions()[at], true).await.is_none() {
                 world.sleep(100).await;
             }
         }
     }
 }
 
-async fn commit_once(world: &World, place: Place) {
-    let (id, request) = draw_commit(world, place, None);
+async fn commit_once(world: &World, partition_id: SimPartitionId) {
+    let (id, request) = draw_commit(world, partition_id, None);
     let (group, sent_ms) = (request.group_id.to_string(), world.now());
     let response = call_group(world, group.clone(), Request::OffsetCommit(request)).await;
     let Some(Response::OffsetCommit(response)) = response else { return };
     world.complaints.refused(code_of(&response), &"OffsetCommit");
     if code_of(&response) == ErrorCode::None {
         world.count(Rare::OffsetCommitted);
-        world.committed_ms.borrow_mut().insert((group, place), sent_ms);
+        world.committed_ms.borrow_mut().insert((group, partition_id), sent_ms);
         world.model.borrow_mut().offset_outcome(id, Outcome::Acknowledged(world.now()));
     }
 }
@@ -399,30 +410,30 @@ async fn commit_once(world: &World, place: Place) {
 pub async fn read_offset(
     world: &World,
     group: &str,
-    place: Place,
+    partition_id: SimPartitionId,
     require_stable: bool,
 ) -> Option<()> {
     let began = world.now();
     let topic = OffsetFetchGroupTopic {
-        topic_id: place.id(),
-        partition_indexes: vec![place.index],
+        topic_id: partition_id.id(),
+        partition_indexes: vec![partition_id.index],
         ..Default::default()
     };
-    let asked = OffsetFetchGroup {
+    let requested = OffsetFetchGroup {
         group_id: group.into(),
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    let request = Request::OffsetFetch(FetchOffsets { group: asked, require_stable });
+    let request = Request::OffsetFetch(FetchOffsets { group: requested, require_stable });
     let Response::OffsetFetch(response) = call_group(world, group.to_owned(), request).await?
     else {
         return None;
     };
     let row = response.topics.first()?.partitions.first()?;
-    if row.error_code != ErrorCode::None || !world.exists(place) {
+    if row.error_code != ErrorCode::None || !world.exists(partition_id) {
         return None;
     }
-    let committed_ms = world.committed_ms.borrow().get(&(group.to_owned(), place)).copied();
+    let committed_ms = world.committed_ms.borrow().get(&(group.to_owned(), partition_id)).copied();
     let may_expire = world.now() - committed_ms.unwrap_or(0) >= EXPIRY_MS;
     if !require_stable || (may_expire && row.committed_offset.0 < 0) {
         return Some(());
@@ -431,7 +442,7 @@ pub async fn read_offset(
     let anomalies = world.model.borrow_mut().observe_offset(OffsetRead {
         observer: "a group member".to_owned(),
         group: group.to_owned(),
-        partition: world.named(place),
+        partition: world.named(partition_id),
         began,
         ended: world.now(),
         offset: Some(row.committed_offset.0).filter(|offset| *offset >= 0),

@@ -83,7 +83,7 @@ impl Sim {
             && self.workload().older.is_none()
             && self.rng.below(70) == 0
         {
-            self.tell(|| "  the cluster is copied".to_owned());
+            self.trace(|| "  the cluster is copied".to_owned());
             self.workload_mut().older = Some(self.directories());
         }
     }
@@ -116,7 +116,7 @@ impl Sim {
         let adopts =
             is_tiered && older.incarnations == original.incarnations && self.rng.chance(60);
         let choice = if adopts { Resolution::Adopt } else { Resolution::Leave };
-        self.tell(|| format!("  the copy starts, and will {choice:?}"));
+        self.trace(|| format!("  the copy starts, and will {choice:?}"));
         self.start_on(older);
         self.workload_mut().copy = Some(Copy {
             original,
@@ -138,8 +138,9 @@ impl Sim {
             sent: self.now_ms,
             timestamp: self.now_ms,
         };
-        for place in self.world().data_places() {
-            if let Some(leader) = self.decided(place).and_then(|it| self.replica(it.leader?, place))
+        for partition_id in self.world().data_partitions() {
+            if let Some(leader) =
+                self.decided(partition_id).and_then(|it| self.replica(it.leader?, partition_id))
             {
                 let _ = leader.append(encode(&[write], None), Acks::None);
             }
@@ -207,10 +208,13 @@ impl Sim {
     /// Whether the copy has records beyond the original's uploads. An adoption keeps those, so it
     /// would join two histories, and the model knows only the original's.
     fn outruns(&self, original: &Directories) -> bool {
-        self.world().data_places().into_iter().any(|place| {
-            let topic = original.metadata.topic_by_id(place.id());
-            let uploaded = topic.and_then(|topic| Some(topic.bounds(place.index).pointer()?.end));
-            let leader = self.decided(place).and_then(|state| self.replica(state.leader?, place));
+        self.world().data_partitions().into_iter().any(|partition_id| {
+            let topic = original.metadata.topic_by_id(partition_id.id());
+            let uploaded =
+                topic.and_then(|topic| Some(topic.bounds(partition_id.index).pointer()?.end));
+            let leader = self
+                .decided(partition_id)
+                .and_then(|state| self.replica(state.leader?, partition_id));
             let end = leader.and_then(|leader| Some(leader.offsets().ok()?.log_end));
             uploaded.zip(end).is_some_and(|(uploaded, end)| end > uploaded)
         })

@@ -18,7 +18,7 @@ const HELD_PERCENT: u64 = 15;
 const RELEASED_PERCENT: u64 = 20;
 
 #[derive(Clone, Copy)]
-pub enum Lane {
+pub enum ConnectionKind {
     Coordinator,
     Writes,
 }
@@ -53,15 +53,15 @@ impl Connections {
         self.was_held.get()
     }
 
-    /// As [`World::ask`]. `handle` gets the producer as the request names it.
-    pub async fn ask<T: 'static>(
+    /// As [`World::send_request`]. `handle` gets the producer as the request names it.
+    pub async fn send_request<T: 'static>(
         &self,
-        (lane, route): (Lane, Route),
+        (kind, route): (ConnectionKind, Route),
         label: String,
         mut transactor: Transactor,
         handle: impl AsyncFnOnce(Server, Transactor) -> T + 'static,
     ) -> Option<T> {
-        let (world, open) = (&self.world, &self.open[lane as usize]);
+        let (world, open) = (&self.world, &self.open[kind as usize]);
         if self.are_modelled() {
             transactor.connection = Some(Arc::clone(open.borrow_mut().get_or_insert_default()));
         }
@@ -81,7 +81,7 @@ impl Connections {
             }));
             None
         } else {
-            world.ask(route, label, handle).await
+            world.send_request(route, label, handle).await
         };
         let is_closed = connection.is_some_and(|it| it.is_superseded());
         assert!(!is_closed, "a connection that its client still uses was closed");

@@ -1,11 +1,11 @@
 //! The `State` mode: keys, tombstones, transactions, group offsets and deletions, under the real
 //! cleaner, retention, scrub, repair and coordinators. The reference model judges every replica.
 
+mod checker;
 mod clients;
 mod composed;
 mod coordinated;
 mod copies;
-mod judge;
 mod late;
 mod port;
 mod process;
@@ -22,7 +22,7 @@ use super::plan::FaultKind;
 use super::{Event, Sim};
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
-use port::{Handler, Place, Route, Want, World};
+use port::{Handler, Route, SimPartitionId, Want, World};
 use purlin_base::types::invariant::{Invariant, check};
 use purlin_base::types::{NodeId, PartitionIndex, TimestampMs};
 use purlin_metadata::state::configs::ConfigResource;
@@ -70,7 +70,7 @@ pub enum Step {
     /// Judges a replica that has just begun to lead.
     Elected {
         node: NodeId,
-        place: Place,
+        partition_id: SimPartitionId,
     },
     CommitTier {
         controller: NodeId,
@@ -98,7 +98,7 @@ pub struct Workload {
     handlers: BTreeMap<u64, Handler>,
     callers: BTreeMap<u64, Caller>,
     /// Each replica that ever was on a node, and whether it still is.
-    hosted: BTreeMap<(NodeId, Place), bool>,
+    hosted: BTreeMap<(NodeId, SimPartitionId), bool>,
     /// Until when each node's cleaner stands still.
     cleaner_stalls: BTreeMap<NodeId, i64>,
     proposals: BTreeMap<u64, tiers::Proposed>,
@@ -107,7 +107,7 @@ pub struct Workload {
     /// While it runs, the model sees nothing.
     copy: Option<copies::Copy>,
     operator: Operator,
-    pub ending: judge::Ending,
+    pub ending: checker::Ending,
 }
 
 impl Workload {
@@ -123,7 +123,7 @@ impl Workload {
             older: None,
             copy: None,
             operator: Operator::default(),
-            ending: judge::Ending::default(),
+            ending: checker::Ending::default(),
         }
     }
 
@@ -170,25 +170,28 @@ impl Sim {
     pub fn creation(&self, at: usize) -> Command {
         let world = self.world();
         let topic = &world.swarm.topics[at];
-        let places: Vec<Place> = world.places_of(at).collect();
+        let partition_ids: Vec<SimPartitionId> = world.partitions_of(at).collect();
         let members = self.members();
-        let assign = |place: &Place| {
+        let assign = |partition_id: &SimPartitionId| {
             if self.workload().copy.is_none() {
-                world.model.borrow_mut().create(&world.named(*place), topic.policy);
+                world.model.borrow_mut().create(&world.named(*partition_id), topic.policy);
             }
-            let first = at + place.index.0 as usize + usize::from(place.incarnation);
+            let first = at + partition_id.index.0 as usize + usize::from(partition_id.incarnation);
             let ranks = 0..topic.replication.factor;
-            (place.index, ranks.map(|rank| members[(first + rank) % members.len()]).collect())
+            (
+                partition_id.index,
+                ranks.map(|rank| members[(first + rank) % members.len()]).collect(),
+            )
         };
         let configs =
             topic.configs.iter().map(|(name, value)| ((*name).into(), Some(value.clone())));
         Command::CreateTopics(CreateTopics {
             topics: vec![NewTopic {
                 name: topic.name.into(),
-                id: places[0].id(),
+                id: partition_ids[0].id(),
                 partitions: -1,
                 replication_factor: -1,
-                assignments: places.iter().map(assign).collect(),
+                assignments: partition_ids.iter().map(assign).collect(),
                 configs: configs.collect(),
             }],
             partitions_default: 1,
@@ -202,7 +205,8 @@ impl Sim {
     pub fn note_topics(&mut self, deleted: impl Iterator<Item = purlin_base::types::TopicId>) {
         for id in deleted {
             self.count(Rare::TopicRecreated);
-            self.world().incarnations.borrow_mut()[Place::of(id, PartitionIndex(0)).topic] += 1;
+            self.world().incarnations.borrow_mut()
+                [SimPartitionId::of(id, PartitionIndex(0)).topic] += 1;
         }
     }
 
@@ -214,9 +218,9 @@ impl Sim {
         index: PartitionIndex,
     ) {
         let Some(swarm) = self.state.as_ref().map(|workload| &workload.world.swarm) else { return };
-        let place = Place::of(topic, index);
-        if swarm.inspect_percent > 0 && place.topic < swarm.data_topics() {
-            self.after(1, Event::State(Step::Elected { node, place }));
+        let partition_id = SimPartitionId::of(topic, index);
+        if swarm.inspect_percent > 0 && partition_id.topic < swarm.data_topics() {
+            self.after(1, Event::State(Step::Elected { node, partition_id }));
         }
     }
 
@@ -245,7 +249,7 @@ impl Sim {
                 match target.process.as_mut().filter(|_| target.boot == boot) {
                     Some(process) => process.accept(call, handler),
                     None => {
-                        self.tell(|| format!("  refused: {label}"));
+                        self.trace(|| format!("  refused: {label}"));
                         self.after(
                             REFUSED_MS,
                             Event::State(Step::Response { call, arrived: false }),
@@ -268,7 +272,7 @@ impl Sim {
                 None => {}
             },
             Step::Pulse => self.pulse(),
-            Step::Elected { node, place } => self.inspect_replica(node, place),
+            Step::Elected { node, partition_id } => self.inspect_replica(node, partition_id),
             Step::Operate => self.do_chores(),
             Step::Review => self.review(),
             Step::CommitTier { controller, term, call } => self.commit_tier(controller, term, call),
@@ -291,9 +295,9 @@ impl Sim {
         if world.swarm.has(Feature::CachedDefault) {
             self.configure(ConfigResource::BrokerDefault, "write.caching", "true");
         }
-        for place in world.data_places() {
+        for partition_id in world.data_partitions() {
             for id in (1..=self.plan.nodes).map(NodeId) {
-                self.note_replica(id, place);
+                self.note_replica(id, partition_id);
             }
         }
         self.trouble_bucket();
@@ -305,16 +309,16 @@ impl Sim {
     }
 
     /// Counts a replica that is open on a node from which it had been moved.
-    fn note_replica(&mut self, id: NodeId, place: Place) {
-        let is_open = self.replica(id, place).is_some();
-        let is_assigned = self.decided(place).is_some_and(|it| it.replicas.contains(&id));
+    fn note_replica(&mut self, id: NodeId, partition_id: SimPartitionId) {
+        let is_open = self.replica(id, partition_id).is_some();
+        let is_assigned = self.decided(partition_id).is_some_and(|it| it.replicas.contains(&id));
         let workload = self.workload_mut();
-        let is_here = workload.hosted.get(&(id, place)).copied();
+        let is_here = workload.hosted.get(&(id, partition_id)).copied();
         if is_open && is_here == Some(false) {
             workload.world.count(Rare::ReplicaReturned);
         }
         if is_open || (is_here.is_some() && !is_assigned) {
-            workload.hosted.insert((id, place), is_open);
+            workload.hosted.insert((id, partition_id), is_open);
         }
     }
 
@@ -330,7 +334,9 @@ impl Sim {
                 Want::Call { route, label, handler, delivered } => {
                     let node = match route {
                         Route::Node(node) => Some(node),
-                        Route::Leader(place) => self.leader_seen(place.id(), place.index),
+                        Route::Leader(partition_id) => {
+                            self.leader_seen(partition_id.id(), partition_id.index)
+                        }
                     };
                     let caller = delivered.map(|delivered| Caller::Client(client, delivered));
                     self.dispatch(caller, node, 0, label, handler);
@@ -457,13 +463,17 @@ impl Sim {
                 self.fail_over_unevenly(topic, PartitionIndex(partition), after_ms);
             }
             FaultKind::Writes { topic, partition, batches } => {
-                if let Some(place) = self.place_named(topic, partition) {
-                    self.start_client(Box::pin(clients::burst(self.world(), place, batches)));
+                if let Some(partition_id) = self.partition_named(topic, partition) {
+                    self.start_client(Box::pin(clients::burst(
+                        self.world(),
+                        partition_id,
+                        batches,
+                    )));
                 }
             }
             FaultKind::DeleteRecords { topic, partition } => {
-                if let Some(place) = self.place_named(topic, partition) {
-                    self.start_client(Box::pin(clients::delete_soon(self.world(), place)));
+                if let Some(partition_id) = self.partition_named(topic, partition) {
+                    self.start_client(Box::pin(clients::delete_soon(self.world(), partition_id)));
                 }
             }
             FaultKind::Chore(chore) => self.workload_mut().operator.schedule(chore),
@@ -476,21 +486,24 @@ impl Sim {
         }
     }
 
-    fn place_named(&self, topic: &str, partition: i32) -> Option<Place> {
-        Some(Place::of(self.group.newest().topic_by_name(topic)?.id, PartitionIndex(partition)))
+    fn partition_named(&self, topic: &str, partition: i32) -> Option<SimPartitionId> {
+        Some(SimPartitionId::of(
+            self.group.newest().topic_by_name(topic)?.id,
+            PartitionIndex(partition),
+        ))
     }
 
     /// During a burst of writes, the leader's successor stops hearing it. Then the leader crashes.
     fn fail_over_unevenly(&mut self, name: &str, index: PartitionIndex, after_ms: i64) {
         let Some(topic) = self.group.newest().topic_by_name(name) else { return };
-        let (place, decided) =
-            (Place::of(topic.id, index), topic.partition(index).expect("planned"));
+        let (partition_id, decided) =
+            (SimPartitionId::of(topic.id, index), topic.partition(index).expect("planned"));
         let Some(leader) = decided.leader else { return };
         let Some(next) = decided.replicas.iter().find(|id| **id != leader) else { return };
         let cut = FaultKind::Cut { from: leader.0, to: next.0, for_ms: 60 };
         let world = self.world();
-        if !world.swarm.topics[place.topic].is_internal() {
-            self.start_client(Box::pin(clients::burst(world, place, 6)));
+        if !world.swarm.topics[partition_id.topic].is_internal() {
+            self.start_client(Box::pin(clients::burst(world, partition_id, 6)));
         }
         self.after(after_ms, Event::Inject(Box::new(cut)));
         let kill = FaultKind::Kill { node: leader.0, back_after_ms: 100 + self.below(900) };

@@ -24,14 +24,14 @@ pub type Handler = Box<dyn FnOnce(Server) -> LocalBoxFuture<'static, ()>>;
 
 /// A partition of one incarnation of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct SimPartitionId {
     /// Its index in [`Swarm::topics`].
     pub topic: usize,
     pub incarnation: u8,
     pub index: PartitionIndex,
 }
 
-impl Place {
+impl SimPartitionId {
     pub fn id(self) -> TopicId {
         // A node takes an id that differs in only a few bytes for a corrupt copy of its own.
         let mut bytes = [self.incarnation.wrapping_mul(4).wrapping_add(self.topic as u8 + 1); 16];
@@ -48,7 +48,7 @@ impl Place {
 #[derive(Debug, Clone, Copy)]
 pub enum Route {
     /// The leader, according to the metadata of a random node.
-    Leader(Place),
+    Leader(SimPartitionId),
     Node(NodeId),
 }
 
@@ -75,7 +75,7 @@ pub struct World {
     pub complaints: Complaints,
     pub lag: Lag,
     /// When each group last sent a commit that was acknowledged.
-    pub committed_ms: RefCell<BTreeMap<(String, Place), i64>>,
+    pub committed_ms: RefCell<BTreeMap<(String, SimPartitionId), i64>>,
     /// Faults are over: each client completes one more operation, and ends.
     pub is_calm: Cell<bool>,
     /// Clients pause until then, as in the idle period.
@@ -146,41 +146,41 @@ impl World {
     }
 
     /// The current partitions of one topic.
-    pub fn places_of(&self, topic: usize) -> impl Iterator<Item = Place> + use<> {
+    pub fn partitions_of(&self, topic: usize) -> impl Iterator<Item = SimPartitionId> + use<> {
         let incarnation = self.incarnations.borrow()[topic];
         let indexes = (0..self.swarm.topics[topic].partitions).map(PartitionIndex);
-        indexes.map(move |index| Place { topic, incarnation, index })
+        indexes.map(move |index| SimPartitionId { topic, incarnation, index })
     }
 
-    pub fn data_places(&self) -> Vec<Place> {
-        (0..self.swarm.data_topics()).flat_map(|topic| self.places_of(topic)).collect()
+    pub fn data_partitions(&self) -> Vec<SimPartitionId> {
+        (0..self.swarm.data_topics()).flat_map(|topic| self.partitions_of(topic)).collect()
     }
 
-    pub fn any_place(&self) -> Place {
-        let places = self.data_places();
-        places[self.below(places.len() as u64) as usize]
+    pub fn any_partition(&self) -> SimPartitionId {
+        let partition_ids = self.data_partitions();
+        partition_ids[self.below(partition_ids.len() as u64) as usize]
     }
 
     /// The only partition of an internal topic.
-    pub fn internal(&self, name: &str) -> Place {
+    pub fn internal(&self, name: &str) -> SimPartitionId {
         let topic = self.swarm.topics.iter().position(|topic| topic.name == name);
-        Place {
+        SimPartitionId {
             topic: topic.expect("a topic of the run"),
             incarnation: 0,
             index: PartitionIndex(0),
         }
     }
 
-    pub fn exists(&self, place: Place) -> bool {
-        self.incarnations.borrow()[place.topic] == place.incarnation
+    pub fn exists(&self, partition_id: SimPartitionId) -> bool {
+        self.incarnations.borrow()[partition_id.topic] == partition_id.incarnation
     }
 
     /// The model's name for a partition.
-    pub fn named(&self, place: Place) -> reference::Partition {
+    pub fn named(&self, partition_id: SimPartitionId) -> reference::Partition {
         reference::Partition {
-            topic: self.swarm.topics[place.topic].name.to_owned(),
-            incarnation: u64::from(place.incarnation),
-            index: place.index.0,
+            topic: self.swarm.topics[partition_id.topic].name.to_owned(),
+            incarnation: u64::from(partition_id.incarnation),
+            index: partition_id.index.0,
         }
     }
 
@@ -208,7 +208,7 @@ impl World {
     }
 
     /// Sends a request, and waits for its response. After `None`, the outcome is indeterminate.
-    pub async fn ask<T: 'static>(
+    pub async fn send_request<T: 'static>(
         &self,
         route: Route,
         label: String,

@@ -4,7 +4,7 @@
 //! so. A crash drops the runtime, and with it every task.
 
 use super::clients::Produced;
-use super::port::{Handler, Place, World};
+use super::port::{Handler, SimPartitionId, World};
 use super::rare::Rare;
 use super::swarm::Feature;
 use super::tiers::Link;
@@ -41,8 +41,8 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn partition(&self, place: Place) -> Option<Arc<Partition>> {
-        self.table.by_id(place.id(), place.index)
+    pub fn partition(&self, partition_id: SimPartitionId) -> Option<Arc<Partition>> {
+        self.table.by_id(partition_id.id(), partition_id.index)
     }
 
     /// Notes the code that a client gets for this error.
@@ -84,13 +84,17 @@ impl Server {
     }
 
     /// DeleteRecords: responds once every live replica has the new log start.
-    pub async fn delete_records(&self, place: Place, upto: Offset) -> Option<Offset> {
-        let partition = self.partition(place)?;
+    pub async fn delete_records(
+        &self,
+        partition_id: SimPartitionId,
+        upto: Offset,
+    ) -> Option<Offset> {
+        let partition = self.partition(partition_id)?;
         let (wanted, commands) = self.services.delete_records(&partition, upto).ok()?;
         self.world.advances.borrow_mut().extend(commands);
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         while Instant::now() < deadline {
-            let (alive, replicas) = self.live_replicas(place)?;
+            let (alive, replicas) = self.live_replicas(partition_id)?;
             let low_watermark = partition.low_watermark(&alive).ok()?;
             if low_watermark >= wanted {
                 if alive.len() < replicas {
@@ -104,9 +108,9 @@ impl Server {
     }
 
     /// The replicas that are alive, and the number of all.
-    fn live_replicas(&self, place: Place) -> Option<(Vec<NodeId>, usize)> {
+    fn live_replicas(&self, partition_id: SimPartitionId) -> Option<(Vec<NodeId>, usize)> {
         let state = self.metadata.borrow();
-        let decided = state.topic_by_id(place.id())?.partition(place.index)?;
+        let decided = state.topic_by_id(partition_id.id())?.partition(partition_id.index)?;
         let alive = decided.replicas.iter().copied().filter(|id| {
             state.broker(*id).is_some_and(|broker| !broker.fenced) && !decided.offline.contains(id)
         });

@@ -55,22 +55,22 @@ pub struct Fetched {
 
 /// One `read_committed` fetch from a leader or a follower.
 pub async fn fetch(partition: &Partition, from: i64, bytes_max: usize) -> Result<Fetched, Error> {
-    let answer = partition.read_from_any(ReadRequest {
+    let response = partition.read_from_any(ReadRequest {
         offset: Offset(from),
         bytes_max,
         at_least_one: true,
         isolation: Isolation::ReadCommitted,
         current_leader_epoch: LeaderEpoch::NONE,
     })?;
-    let stable = answer.last_stable_offset.0;
+    let stable = response.last_stable_offset.0;
     let mut fetched = Fetched { next: from, stable, ..Fetched::default() };
     let is_cold =
-        matches!(answer.records, Records::Cold(_)) || partition.tiered().is_remote(Offset(from));
-    let bytes = partition.load(answer.records).await?;
+        matches!(response.records, Records::Cold(_)) || partition.tiered().is_remote(Offset(from));
+    let bytes = partition.load(response.records).await?;
     if bytes.is_empty() && !is_cold {
         fetched.next = from.max(stable);
     }
-    let mut listed = answer.aborted.unwrap_or_default();
+    let mut listed = response.aborted.unwrap_or_default();
     let mut aborted = BTreeSet::new();
     for (header, raw) in BatchIter::new(&bytes).map_while(Result::ok) {
         fetched.next = fetched.next.max(header.next_offset().0);

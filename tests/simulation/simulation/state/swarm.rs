@@ -3,7 +3,7 @@
 
 use super::super::node::WALL_MS;
 use super::super::plan::{Fault, FaultKind, Plan, running_version};
-use super::super::storage::{Damage, Harm, Moment, Target};
+use super::super::storage::{FileFault, Harm, Moment, Target};
 use super::reference::Policy;
 use super::routine::chores::DAY_MS;
 use super::routine::promise::Replication;
@@ -500,10 +500,10 @@ impl Nemesis<'_> {
         (topic.name, self.rng.below(topic.partitions as u64) as i32)
     }
 
-    fn damage(&mut self, at_ms: i64, target: Target, harm: Harm, moment: Moment) {
+    fn add_file_fault(&mut self, at_ms: i64, target: Target, harm: Harm, moment: Moment) {
         let (topic, partition) = self.partition();
-        let damage = Damage { node: self.bad, target, harm, moment };
-        self.add(at_ms, FaultKind::DamageIn { log: format!("{topic}-{partition}"), damage });
+        let file_fault = FileFault { node: self.bad, target, harm, moment };
+        self.add(at_ms, FaultKind::FileFaultIn { log: format!("{topic}-{partition}"), file_fault });
     }
 
     fn stopped(&mut self) -> Moment {
@@ -533,7 +533,7 @@ impl Nemesis<'_> {
         if self.swarm.has(Feature::Corruption) && self.rng.chance(60) {
             let harm = pick(self.rng, &[Harm::BitFlip, Harm::ZeroedBlock, Harm::Truncation]);
             let moment = pick(self.rng, &[Moment::CleanStop, Moment::KillAll]);
-            self.damage(at_ms + gap_ms, Target::Tail, harm, moment);
+            self.add_file_fault(at_ms + gap_ms, Target::Tail, harm, moment);
         } else {
             self.add(at_ms + gap_ms, FaultKind::PowerCutAll { back_after_ms: 100 });
         }
@@ -547,7 +547,7 @@ impl Nemesis<'_> {
         let later_ms = at_ms + between(self.rng, 150, 900);
         if self.swarm.has(Feature::Corruption) && self.rng.chance(50) {
             let moment = pick(self.rng, &[Moment::QuickRestart, Moment::KillAll]);
-            self.damage(later_ms, Target::Files(".wal"), Harm::Truncation, moment);
+            self.add_file_fault(later_ms, Target::Files(".wal"), Harm::Truncation, moment);
         } else if self.rng.chance(50) {
             self.add(later_ms, FaultKind::PreferredLeaders);
         }
@@ -580,13 +580,13 @@ impl Nemesis<'_> {
         let target = self.target();
         let harm = pick(self.rng, &[BitFlip, BitFlip, ZeroedBlock, Truncation, Deletion]);
         let moment = if self.rng.chance(45) { Moment::Running } else { self.stopped() };
-        self.damage(at_ms, target, harm, moment);
+        self.add_file_fault(at_ms, target, harm, moment);
     }
 
     fn read_error(&mut self, at_ms: i64) {
         let target = self.target();
         let moment = if self.rng.chance(70) { Moment::Running } else { self.stopped() };
-        self.damage(at_ms, target, Harm::BadSector, moment);
+        self.add_file_fault(at_ms, target, Harm::BadSector, moment);
     }
 
     fn old_copy(&mut self, at_ms: i64) {
@@ -597,7 +597,7 @@ impl Nemesis<'_> {
             pick(self.rng, &[Everything, Everything, PartitionDirectory, AnyKind, AnyFile]);
         let moment = self.stopped();
         let at_ms = between(self.rng, at_ms, self.plan.calm_from_ms);
-        self.damage(at_ms, target, Harm::OlderVersion, moment);
+        self.add_file_fault(at_ms, target, Harm::OlderVersion, moment);
     }
 
     fn disk_trouble(&mut self, at_ms: i64) {

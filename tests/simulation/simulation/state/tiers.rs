@@ -3,7 +3,7 @@
 use super::super::group::Entry;
 use super::super::{Event, Sim};
 use super::Step;
-use super::port::Place;
+use super::port::SimPartitionId;
 use super::rare::Rare;
 use super::swarm::{Feature, pick};
 use futures::future::BoxFuture;
@@ -64,15 +64,15 @@ impl Store {
     }
 
     /// Whether the newest head has this pointer, and all that it lists exists.
-    fn has_all(&self, place: Place, pointer: &Pointer) -> bool {
+    fn has_all(&self, partition_id: SimPartitionId, pointer: &Pointer) -> bool {
         let options = ConnectOptions { instance_credentials: false, retry_timeout: Duration::ZERO };
         let (store, home) = (
             &purlin_remote::Store::standalone(self.server.client(Fault::None), options),
-            &Home::new(pointer.cluster, place.id()),
+            &Home::new(pointer.cluster, partition_id.id()),
         );
-        let objects = Objects { store, home, index: place.index };
+        let objects = Objects { store, home, index: partition_id.index };
         let check = async {
-            let head = heads::newest(store, home, place.index).await?;
+            let head = heads::newest(store, home, partition_id.index).await?;
             let lost =
                 objects.lost(&objects.inventory(pointer).await?.blocks, &BTreeMap::new()).await?;
             Ok::<_, purlin_remote::Error>(
@@ -180,7 +180,7 @@ impl Sim {
             let delay_ms_max = if self.is_lost() { 2_000 } else { self.plan.delay_ms_max * 2 };
             let (delay, term, call) =
                 (2 + self.below(delay_ms_max), self.group.term, self.world().fresh_id());
-            self.tell(|| format!("  node {id} proposes {call}: {:?}", proposed.0));
+            self.trace(|| format!("  node {id} proposes {call}: {:?}", proposed.0));
             self.workload_mut().proposals.insert(call, proposed);
             self.after(delay, Event::State(Step::CommitTier { controller, term, call }));
         }
@@ -224,7 +224,7 @@ impl Sim {
                 let name = if rng.chance(50) { names[names.len() - 1] } else { pick(rng, &names) };
                 world.store.remove(name);
                 world.count(Rare::IndexLost);
-                self.tell(|| format!("  the bucket loses {name}"));
+                self.trace(|| format!("  the bucket loses {name}"));
             }
         }
     }
@@ -246,22 +246,25 @@ impl Sim {
                 .map_or(Ok(()), |it| Err(format!("Unhealthy: {it}")))?;
         }
         let prefix = self.group.newest().bucket().prefix(CLUSTER);
-        for place in
-            world.data_places().into_iter().filter(|it| world.swarm.topics[it.topic].is_tiered)
+        for partition_id in
+            world.data_partitions().into_iter().filter(|it| world.swarm.topics[it.topic].is_tiered)
         {
             let bounds = self
                 .group
                 .newest()
-                .topic_by_id(place.id())
+                .topic_by_id(partition_id.id())
                 .ok_or("a topic is missing")?
-                .bounds(place.index);
-            let leader = self.decided(place).and_then(|it| self.replica(it.leader?, place));
+                .bounds(partition_id.index);
+            let leader =
+                self.decided(partition_id).and_then(|it| self.replica(it.leader?, partition_id));
             let end = leader.and_then(|it| it.offsets().ok()).ok_or("a leader is missing")?.log_end;
             let pointer = bounds
                 .pointer()
                 .filter(|it| it.first.0 >= bounds.start() && it.end >= end && it.cluster == prefix);
-            if !pointer.is_some_and(|it| world.store.has_all(place, &it)) {
-                return Err(format!("NotUploaded: {place:?} ends at {end}, and has {bounds:?}"));
+            if !pointer.is_some_and(|it| world.store.has_all(partition_id, &it)) {
+                return Err(format!(
+                    "NotUploaded: {partition_id:?} ends at {end}, and has {bounds:?}"
+                ));
             }
         }
         Ok(())

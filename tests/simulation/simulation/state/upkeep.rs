@@ -5,7 +5,7 @@ use super::super::node::{DATA, WALL_MS};
 use super::super::storage::files_below;
 use super::super::{Event, Sim};
 use super::Step;
-use super::port::Place;
+use super::port::SimPartitionId;
 use super::rare::Rare;
 use super::swarm::Work;
 use purlin_base::types::NodeId;
@@ -61,7 +61,7 @@ impl Sim {
         }
         if self.rng.chance(30) {
             let synced = upkeep.sync_evidence();
-            self.tell(|| format!("  durable offsets: {synced:?}"));
+            self.trace(|| format!("  durable offsets: {synced:?}"));
         }
         if self.rng.chance(swarm.checkpoint_percent) {
             self.node(id).host.iter().for_each(|host| host.checkpoint());
@@ -138,7 +138,7 @@ impl Sim {
         let done = self.interruptible(id, Work::Compaction, |sim| {
             upkeep.compact(partition, keys_bytes, &mut |_| sim.overlap(id))
         });
-        self.tell(|| format!("  node {id} compacts {}: {done:?}", partition.topic_partition()));
+        self.trace(|| format!("  node {id} compacts {}: {done:?}", partition.topic_partition()));
         if done.is_ok_and(|done| done.is_some_and(|done| done.records_removed > 0)) {
             self.world().count(Rare::Compacted);
         }
@@ -146,9 +146,9 @@ impl Sim {
 
     /// After a whole pass, health must report a segment that cannot be read.
     pub(super) fn scrub(&mut self, id: NodeId, upkeep: &Upkeep, partition: &Partition) {
-        let (name, was_intact) = (partition.topic_partition(), partition.damaged_from().is_none());
+        let (name, was_intact) = (partition.topic_partition(), partition.corrupt_from().is_none());
         let scrubbed = partition.scrub(&mut |_| self.overlap(id));
-        if was_intact && partition.damaged_from().is_some() {
+        if was_intact && partition.corrupt_from().is_some() {
             self.world().count(Rare::ScrubFound);
         }
         let node = self.node(id);
@@ -169,7 +169,7 @@ impl Sim {
     }
 
     fn repair(&mut self, id: NodeId, upkeep: &Upkeep, partition: &Partition) {
-        if partition.damaged_from().is_none() {
+        if partition.corrupt_from().is_none() {
             // An index may have to be rebuilt.
             drop(partition.repair(&mut |_| None));
             return;
@@ -181,7 +181,8 @@ impl Sim {
         if upkeep.symptoms().iter().any(is_about_storage) {
             world.count(Rare::HealthReported);
         }
-        let place = Place::of(partition.topic_id(), partition.topic_partition().partition);
+        let partition_id =
+            SimPartitionId::of(partition.topic_id(), partition.topic_partition().partition);
         let first_peer = self.rng.below(self.nodes.len() as u64) as usize;
         let repaired = self.interruptible(id, Work::Repair, |sim| {
             partition.repair(&mut |request| {
@@ -190,14 +191,15 @@ impl Sim {
                     sim.nodes.iter().filter(|peer| sim.reaches(id, peer.id)).collect();
                 let count = peers.len().max(1);
                 peers.rotate_left(first_peer % count);
-                let replicas =
-                    peers.iter().filter_map(|peer| peer.table.by_id(place.id(), place.index));
+                let replicas = peers
+                    .iter()
+                    .filter_map(|peer| peer.table.by_id(partition_id.id(), partition_id.index));
                 let mut replicas: Vec<_> = replicas.collect();
                 replicas.sort_by_key(|replica| replica.is_leader());
                 replicas.iter().find_map(|replica| replica.read_range(request).ok())
             })
         });
-        self.tell(|| format!("  node {id} repairs {}: {repaired:?}", partition.topic_partition()));
+        self.trace(|| format!("  node {id} repairs {}: {repaired:?}", partition.topic_partition()));
         if repaired.is_ok_and(|ranges| ranges > 0) {
             let is_compacted = partition.compacted_offset().is_some_and(|offset| offset.0 > 0);
             world.count(if is_compacted { Rare::RepairedCompacted } else { Rare::Repaired });

@@ -156,7 +156,7 @@ fn parts(path: &Path) -> impl Iterator<Item = &str> {
 }
 
 /// What is to become of a change, once faults and power were asked.
-enum Verdict {
+enum FaultOutcome {
     Go,
     /// Do it, but leave it unsynced and say that the power went.
     GoDark,
@@ -197,26 +197,26 @@ impl State {
         Some(io::Error::new(fault.error, format!("injected fault at {}", path.display())))
     }
 
-    fn judge(&mut self, kind: OpKind, path: &Path) -> io::Result<Verdict> {
+    fn fault_outcome(&mut self, kind: OpKind, path: &Path) -> io::Result<FaultOutcome> {
         self.check_power()?;
         let number = self.changes;
         self.changes += 1;
         if self.cut_at.is_some_and(|cut| number >= cut) {
             self.power_off = true;
-            return Ok(Verdict::GoDark);
+            return Ok(FaultOutcome::GoDark);
         }
         Ok(match self.take_fault(kind, path) {
-            Some(error) => Verdict::Fail(error),
-            None => Verdict::Go,
+            Some(error) => FaultOutcome::Fail(error),
+            None => FaultOutcome::Go,
         })
     }
 
     /// For changes of names: an injected fault leaves everything as it was.
-    fn judge_name(&mut self, kind: OpKind, path: &Path) -> io::Result<bool> {
-        match self.judge(kind, path)? {
-            Verdict::Go => Ok(true),
-            Verdict::GoDark => Ok(false),
-            Verdict::Fail(error) => Err(error),
+    fn check_name_change(&mut self, kind: OpKind, path: &Path) -> io::Result<bool> {
+        match self.fault_outcome(kind, path)? {
+            FaultOutcome::Go => Ok(true),
+            FaultOutcome::GoDark => Ok(false),
+            FaultOutcome::Fail(error) => Err(error),
         }
     }
 
@@ -279,7 +279,7 @@ impl State {
             (None, OpenMode::Read | OpenMode::Write) => Err(not_found(path)),
             (None, _) => {
                 let name = name.to_owned();
-                let lit = self.judge_name(OpKind::CreateFile, path)?;
+                let lit = self.check_name_change(OpKind::CreateFile, path)?;
                 let inode = self.new_id();
                 self.files.insert(inode, Content::default());
                 self.change_names(parent, NameChange::Set(name, Entry::File(inode)));
@@ -296,7 +296,7 @@ impl State {
                 Some(Entry::Dir(id)) => at = id,
                 Some(Entry::File(_)) => return Err(io::ErrorKind::NotADirectory.into()),
                 None => {
-                    let lit = self.judge_name(OpKind::CreateDir, path)?;
+                    let lit = self.check_name_change(OpKind::CreateDir, path)?;
                     let id = self.new_id();
                     self.dirs.insert(id, Directory::default());
                     self.change_names(at, NameChange::Set(name.to_owned(), Entry::Dir(id)));
@@ -351,7 +351,7 @@ impl State {
         {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        let lit = self.judge_name(OpKind::Rename, from)?;
+        let lit = self.check_name_change(OpKind::Rename, from)?;
         if from_dir == to_dir {
             self.change_names(from_dir, NameChange::Move(from_name, to_name, entry));
         } else {
@@ -366,7 +366,7 @@ impl State {
         self.file_at(path)?;
         let (parent, name) = self.parent_and_name(path)?;
         let name = name.to_owned();
-        let lit = self.judge_name(OpKind::Remove, path)?;
+        let lit = self.check_name_change(OpKind::Remove, path)?;
         self.change_names(parent, NameChange::Unset(name));
         if lit { Ok(()) } else { Err(power_cut()) }
     }
@@ -384,7 +384,7 @@ impl State {
         }
         let (parent, name) = self.parent_and_name(path)?;
         let name = name.to_owned();
-        let lit = self.judge_name(OpKind::Remove, path)?;
+        let lit = self.check_name_change(OpKind::Remove, path)?;
         self.change_names(parent, NameChange::Unset(name));
         if lit { Ok(()) } else { Err(power_cut()) }
     }
@@ -392,13 +392,13 @@ impl State {
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         self.check_power()?;
         let id = self.dir_at(path)?;
-        match self.judge(OpKind::SyncDir, path)? {
-            Verdict::Go => {
+        match self.fault_outcome(OpKind::SyncDir, path)? {
+            FaultOutcome::Go => {
                 self.dirs.entry(id).or_default().sync();
                 Ok(())
             }
-            Verdict::GoDark => Err(power_cut()),
-            Verdict::Fail(error) => {
+            FaultOutcome::GoDark => Err(power_cut()),
+            FaultOutcome::Fail(error) => {
                 self.dirs.entry(id).or_default().pending.clear();
                 Err(error)
             }
@@ -471,26 +471,27 @@ impl State {
         bytes: &[u8],
         position: u64,
     ) -> io::Result<()> {
-        let verdict = self.judge(OpKind::Write, path)?;
+        let outcome = self.fault_outcome(OpKind::Write, path)?;
         let at = usize::try_from(position).map_err(io::Error::other)?;
-        match verdict {
-            Verdict::GoDark => {
+        match outcome {
+            FaultOutcome::GoDark => {
                 self.inode(inode).write(at, bytes);
                 return Err(power_cut());
             }
-            Verdict::Fail(error) => {
+            FaultOutcome::Fail(error) => {
                 self.inode(inode).write(at, &bytes[..bytes.len() / 2]);
                 return Err(error);
             }
-            Verdict::Go => {}
+            FaultOutcome::Go => {}
         }
         if let Some(capacity) = self.capacity {
             let grows = (position + bytes.len() as u64).saturating_sub(self.allocated_bytes(inode));
-            let room = capacity.saturating_sub(self.used_bytes());
-            if grows > room {
+            let free_bytes = capacity.saturating_sub(self.used_bytes());
+            if grows > free_bytes {
                 // Nothing fits if the write begins beyond the room that is left.
-                let fits =
-                    bytes.len().saturating_sub(usize::try_from(grows - room).unwrap_or(usize::MAX));
+                let fits = bytes
+                    .len()
+                    .saturating_sub(usize::try_from(grows - free_bytes).unwrap_or(usize::MAX));
                 if fits > 0 {
                     self.inode(inode).write(at, &bytes[..fits]);
                 }
@@ -509,7 +510,7 @@ impl State {
     }
 
     pub(super) fn set_len(&mut self, inode: u64, path: &Path, length: u64) -> io::Result<()> {
-        let lit = self.judge_name(OpKind::SetLen, path)?;
+        let lit = self.check_name_change(OpKind::SetLen, path)?;
         self.inode(inode).set_len(usize::try_from(length).map_err(io::Error::other)?);
         self.reserved.remove(&inode);
         self.unreadable.retain(|(file, byte)| *file != inode || *byte < length);
@@ -524,10 +525,10 @@ impl State {
 
     /// Meets the faults of a sync, and makes nothing durable.
     pub(super) fn write_back(&mut self, inode: u64, path: &Path) -> io::Result<()> {
-        match self.judge(OpKind::SyncData, path)? {
-            Verdict::Go => Ok(()),
-            Verdict::GoDark => Err(power_cut()),
-            Verdict::Fail(error) => {
+        match self.fault_outcome(OpKind::SyncData, path)? {
+            FaultOutcome::Go => Ok(()),
+            FaultOutcome::GoDark => Err(power_cut()),
+            FaultOutcome::Fail(error) => {
                 self.inode(inode).sync_failed();
                 Err(error)
             }

@@ -14,7 +14,7 @@ enum Piece {
 }
 
 /// The longest start of `text` that the protocol can carry.
-fn cut_to_protocol(text: &str) -> &str {
+fn truncate_to_protocol(text: &str) -> &str {
     let mut end = text.len().min(i16::MAX as usize);
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -47,7 +47,7 @@ struct Deferred {
     /// How many follow each of the remaining fields of bytes.
     lengths: std::vec::IntoIter<usize>,
     /// For each field so far that has some, the number of pieces before them.
-    places: Vec<usize>,
+    positions: Vec<usize>,
 }
 
 impl Writer {
@@ -69,15 +69,15 @@ impl Writer {
     }
 
     /// Makes the message's fields of bytes longer than their values, by one of `lengths` each. The
-    /// sender adds those bytes at [`Self::deferred_places`].
+    /// sender adds those bytes at [`Self::deferred_positions`].
     pub fn defer(&mut self, lengths: Vec<usize>) {
         self.deferred =
-            Some(Box::new(Deferred { lengths: lengths.into_iter(), places: Vec::new() }));
+            Some(Box::new(Deferred { lengths: lengths.into_iter(), positions: Vec::new() }));
     }
 
     /// For each field with deferred bytes, how many of [`Self::into_chunks`] come before those.
-    pub fn deferred_places(&self) -> &[usize] {
-        self.deferred.as_ref().map_or(&[], |deferred| &deferred.places)
+    pub fn deferred_positions(&self) -> &[usize] {
+        self.deferred.as_ref().map_or(&[], |deferred| &deferred.positions)
     }
 
     /// Notes an error code that is being written.
@@ -161,7 +161,7 @@ impl Writer {
     /// A text, or null. Texts end at 32,767 bytes (at a character's edge), the most that the
     /// protocol can carry.
     pub fn put_string(&mut self, text: Option<&str>, flexible: bool) {
-        let text = text.map(cut_to_protocol);
+        let text = text.map(truncate_to_protocol);
         match (text, flexible) {
             (Some(text), true) => self.put_unsigned_varint(text.len() as u32 + 1),
             (Some(text), false) => self.put(&(text.len() as i16).to_be_bytes()),
@@ -182,7 +182,9 @@ impl Writer {
             let own = self.current.split();
             self.push_own(own);
             self.before += later;
-            self.deferred.iter_mut().for_each(|deferred| deferred.places.push(self.pieces.len()));
+            self.deferred
+                .iter_mut()
+                .for_each(|deferred| deferred.positions.push(self.pieces.len()));
         }
     }
 
@@ -287,10 +289,10 @@ mod tests {
                 whole.put_bytes(Some(&value), flexible);
                 partial.put_bytes(Some(&value.slice(..now)), flexible);
             }
-            let places = partial.deferred_places().to_vec();
+            let positions = partial.deferred_positions().to_vec();
             let mut chunks = partial.into_chunks();
-            for (place, later) in places.into_iter().zip([5, 300, 7]).rev() {
-                chunks.insert(place, Bytes::from(vec![2; later]));
+            for (position, later) in positions.into_iter().zip([5, 300, 7]).rev() {
+                chunks.insert(position, Bytes::from(vec![2; later]));
             }
             assert_eq!(chunks.concat(), whole.into_bytes());
         }

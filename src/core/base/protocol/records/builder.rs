@@ -35,8 +35,8 @@ impl BatchBuilder {
     /// The same, with room for this many bytes of records.
     #[must_use]
     pub fn with_capacity(compression: Compression, bytes: usize) -> Self {
-        let mut room = Vec::with_capacity(BatchHeader::SIZE + bytes);
-        room.resize(BatchHeader::SIZE, 0);
+        let mut buffer = Vec::with_capacity(BatchHeader::SIZE + bytes);
+        buffer.resize(BatchHeader::SIZE, 0);
         Self {
             compression,
             producer_id: ProducerId::NONE,
@@ -49,7 +49,7 @@ impl BatchBuilder {
             max_timestamp: TimestampMs::NONE,
             last_offset_delta: -1,
             count: 0,
-            bytes: room,
+            bytes: buffer,
         }
     }
 

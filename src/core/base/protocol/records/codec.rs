@@ -30,7 +30,7 @@ const SMALL_WINDOW_BYTES: usize = 8 * 1024 * 1024;
 /// decoder at a time may do either.
 static LARGE_WINDOW: Mutex<()> = Mutex::new(());
 
-const DAMAGED: BatchError = BatchError::Malformed("compressed records cannot be decompressed");
+const CORRUPT: BatchError = BatchError::Malformed("compressed records cannot be decompressed");
 
 /// Unpacks all of `packed` at once.
 ///
@@ -63,8 +63,8 @@ pub fn compress(codec: Compression, plain: &[u8]) -> Vec<u8> {
 }
 
 fn gzip(plain: &[u8]) -> io::Result<Vec<u8>> {
-    let room = Vec::with_capacity(plain.len() / 2);
-    let mut encoder = flate2::write::GzEncoder::new(room, flate2::Compression::default());
+    let buffer = Vec::with_capacity(plain.len() / 2);
+    let mut encoder = flate2::write::GzEncoder::new(buffer, flate2::Compression::default());
     encoder.write_all(plain)?;
     encoder.finish()
 }
@@ -122,7 +122,7 @@ pub(super) fn unpack_error(error: &io::Error, bytes_max: usize) -> BatchError {
     if error.get_ref().is_some_and(|inner| inner.is::<OverLimit>()) {
         BatchError::TooLarge(bytes_max)
     } else {
-        DAMAGED
+        CORRUPT
     }
 }
 
@@ -195,7 +195,7 @@ impl<'a> Unpacker<'a> {
             }
             Compression::Snappy => Codec::Snappy(Snappy::new(packed)),
             Compression::Lz4 => Codec::Lz4(Box::new(lz4::Reader::new(packed))),
-            Compression::Zstd if has_legacy_zstd_frame(packed) => return Err(DAMAGED),
+            Compression::Zstd if has_legacy_zstd_frame(packed) => return Err(CORRUPT),
             Compression::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(packed)
                     .map_err(|_| BatchError::Malformed("zstd could not be set up"))?;
@@ -215,8 +215,8 @@ impl<'a> Unpacker<'a> {
 impl Read for Unpacker<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         // One byte beyond the limit is asked for, to tell "exactly at the limit" from "over it".
-        let room = out.len().min(self.left.saturating_add(1));
-        let out = &mut out[..room];
+        let bytes_max = out.len().min(self.left.saturating_add(1));
+        let out = &mut out[..bytes_max];
         let count = match &mut self.inner {
             Codec::None(rest) => rest.read(out)?,
             Codec::Gzip(decoder) => decoder.read(out)?,
@@ -339,8 +339,8 @@ pub(super) mod tests {
         let current = compress(Compression::Zstd, b"b");
         let read = |frames: &[&[u8]]| decompress(Compression::Zstd, &frames.concat(), 10);
         assert_eq!(read(&[&current, &current]), Ok(b"bb".to_vec()));
-        assert_eq!(read(&[legacy]), Err(DAMAGED));
-        assert_eq!(read(&[&current, legacy]), Err(DAMAGED));
+        assert_eq!(read(&[legacy]), Err(CORRUPT));
+        assert_eq!(read(&[&current, legacy]), Err(CORRUPT));
     }
 
     #[test]
@@ -406,7 +406,7 @@ pub(super) mod tests {
     fn a_snappy_block_that_lies_about_its_size_takes_no_memory() {
         // A varint length of 2^31 in front of nothing.
         let bomb = [0x80, 0x80, 0x80, 0x80, 0x08, 0x00];
-        assert_eq!(decompress(Compression::Snappy, &bomb, usize::MAX), Err(DAMAGED));
+        assert_eq!(decompress(Compression::Snappy, &bomb, usize::MAX), Err(CORRUPT));
     }
 
     #[test]

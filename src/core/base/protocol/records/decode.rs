@@ -248,10 +248,10 @@ mod tests {
     fn lengths_that_do_not_fit_are_refused() {
         let batch = sample(Compression::None);
         let flipped = |at: usize, byte: u8| {
-            let mut damaged = batch.to_vec();
-            damaged[at] = byte;
-            let scanned = metas(&damaged, 1 << 20).map(|_| ());
-            let decoded = decode_records(&Bytes::from(damaged), 1 << 20)
+            let mut corrupted = batch.to_vec();
+            corrupted[at] = byte;
+            let scanned = metas(&corrupted, 1 << 20).map(|_| ());
+            let decoded = decode_records(&Bytes::from(corrupted), 1 << 20)
                 .and_then(Iterator::collect::<Result<Vec<_>, _>>);
             assert!(scanned.is_err() && decoded.is_err(), "byte {at} = {byte}");
         };

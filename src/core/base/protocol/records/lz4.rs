@@ -29,7 +29,7 @@ const GUESSES: [(u32, u8); 3] = [(8 << 10, 0x40), (32 << 10, 0x50), (512 << 10, 
 /// The literals with which a block that has a match must end.
 const LAST_LITERALS_MIN: usize = 5;
 /// The room that the reference decoder needs in its buffer where a match begins.
-const MATCH_ROOM_MIN: usize = 12;
+const MATCH_MARGIN_MIN: usize = 12;
 const MATCH_BYTES_MIN: usize = 4;
 
 /// Refuses a frame that the decoder reads, and Java's clients do not. Damage is left for the decoder.
@@ -70,7 +70,7 @@ fn has_late_match(mut block: &[u8], buffer_bytes: usize) -> Option<bool> {
         let literals = sequence_length(token >> 4, &mut block)?;
         if literals == block.len() {
             let is_late =
-                literals < LAST_LITERALS_MIN || last_match.start + MATCH_ROOM_MIN > buffer_bytes;
+                literals < LAST_LITERALS_MIN || last_match.start + MATCH_MARGIN_MIN > buffer_bytes;
             return Some(last_match.end > 0 && is_late);
         }
         // The match's offset follows the literals.

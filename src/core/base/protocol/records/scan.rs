@@ -158,7 +158,7 @@ const TIME_BYTES_MAX: usize = 128;
 /// Reads the length of a field, which must end within its record.
 fn field_length(source: &mut impl Source, end: usize) -> Result<Option<usize>, BatchError> {
     let Some(length) = read_length(source)? else { return Ok(None) };
-    if end.checked_sub(source.position()).is_none_or(|room| length > room) {
+    if end.checked_sub(source.position()).is_none_or(|remaining| length > remaining) {
         return Err(TOO_SHORT);
     }
     Ok(Some(length))

@@ -5,7 +5,7 @@
 
 use super::vote_move::Objection;
 use super::{View, cluster_view};
-use crate::controller::{ControlAnswer, ControlCall};
+use crate::controller::{ControlCall, ControlResponse};
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS,
 };
@@ -211,8 +211,8 @@ impl Handle {
             return Ok(ControllerOutcome::Failed(message));
         }
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        match self.ask(ControlCall::MoveController { order, is_dry_run }, within).await? {
-            ControlAnswer::ControllerMoved(outcome) => Ok(outcome),
+        match self.send_request(ControlCall::MoveController { order, is_dry_run }, within).await? {
+            ControlResponse::ControllerMoved(outcome) => Ok(outcome),
             other => Err(Error::Unknown(format!("an unexpected response: {other:?}"))),
         }
     }

@@ -5,7 +5,7 @@
 
 use super::succession::{Succession, Wanted};
 use super::{Change, View, carry_out, swapped};
-use crate::controller::{ControlAnswer, ControlCall};
+use crate::controller::{ControlCall, ControlResponse};
 use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::proposer::Proposer;
 use crate::raft::{node_id, raft_id};
@@ -155,8 +155,8 @@ impl Handle {
             return Ok(MoveOutcome::Refused(message));
         }
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        match self.ask(ControlCall::MoveVote { order, is_dry_run }, within).await? {
-            ControlAnswer::VoteMoved(outcome) => Ok(outcome),
+        match self.send_request(ControlCall::MoveVote { order, is_dry_run }, within).await? {
+            ControlResponse::VoteMoved(outcome) => Ok(outcome),
             other => Err(Error::Unknown(format!("an unexpected response: {other:?}"))),
         }
     }

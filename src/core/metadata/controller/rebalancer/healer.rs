@@ -49,15 +49,18 @@ impl Rebalancer {
                 healer.note_failed(now_ms(), image.state(), self.timeout_setting());
                 let setting = self.auto_setting(image.state());
                 let image = self.proposer.publisher.image();
-                let survey = move || {
+                let scan_racks = move || {
                     healer.note_racks(image.state(), image.state().rebalances_on_join(setting));
                     healer
                 };
-                healer = spawn::blocking("rack survey", survey).await.unwrap_or_default();
+                healer = spawn::blocking("rack survey", scan_racks).await.unwrap_or_default();
             }
             if !is_idle && healer.has_work(image.state()) {
                 if sizes.is_none() {
-                    sizes = self.survey().await.map(|all| (RunningInstant::now(), Arc::new(all)));
+                    sizes = self
+                        .replica_sizes()
+                        .await
+                        .map(|all| (RunningInstant::now(), Arc::new(all)));
                 }
                 let Some((_, sizes)) = sizes.clone() else { continue };
                 let (image, at_ms) = (self.proposer.publisher.image(), now_ms());
@@ -78,7 +81,7 @@ impl Rebalancer {
         }
     }
 
-    async fn survey(&self) -> Option<Sizes> {
+    async fn replica_sizes(&self) -> Option<Sizes> {
         let reports = self.size_reports().await;
         spawn::blocking("replica sizes", move || {
             let mut sizes = Sizes::default();

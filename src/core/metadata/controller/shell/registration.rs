@@ -81,10 +81,10 @@ impl Work {
         let holder = broker.incarnation;
         self.beside.push(Box::pin(async move {
             let found = match probing.await {
-                Alive::Answers(found) if (found.cluster_id, found.node_id) == registered => {
+                Alive::Responds(found) if (found.cluster_id, found.node_id) == registered => {
                     Presence::Responds(found.incarnation)
                 }
-                Alive::Answers(_) | Alive::Refused => Presence::Absent,
+                Alive::Responds(_) | Alive::Refused => Presence::Absent,
                 Alive::Unknown => Presence::Unknown,
             };
             Done::Undecided(application, Some(Probe { holder, found }))

@@ -64,43 +64,43 @@ async fn failure(handle: &super::super::super::Handle) {
     }
 }
 
-/// Starts, and proposes commands from `answered` on until the power is gone or `steps` are done.
+/// Starts, and proposes commands from `acknowledged` on until the power is gone or `steps` are done.
 /// Gives how many were answered.
-async fn live(node: &Node, mut answered: u64, steps: u64) -> u64 {
-    let Ok(handle) = node.start().await else { return answered };
+async fn live(node: &Node, mut acknowledged: u64, steps: u64) -> u64 {
+    let Ok(handle) = node.start().await else { return acknowledged };
     if prepare(&handle).await.is_ok() {
-        while answered < steps {
+        while acknowledged < steps {
             // Once the engine has ended, a proposal looks for another controller until its timeout.
-            let is_answered = tokio::select! {
+            let is_acknowledged = tokio::select! {
                 biased;
-                outcome = handle.propose(command(answered)) => outcome.is_ok(),
+                outcome = handle.propose(command(acknowledged)) => outcome.is_ok(),
                 () = failure(&handle) => false,
             };
-            if !is_answered {
+            if !is_acknowledged {
                 break;
             }
-            answered += 1;
-            if answered.is_multiple_of(5) && handle.trigger_snapshot().await.is_err() {
+            acknowledged += 1;
+            if acknowledged.is_multiple_of(5) && handle.trigger_snapshot().await.is_err() {
                 break;
             }
         }
     }
     // Writes nothing any more when the power is gone; the store's thread must let go of its files.
     let _ = handle.shutdown().await;
-    answered
+    acknowledged
 }
 
 /// Starts again, and says how many commands the state holds: all that were answered, and perhaps
 /// the one that was not answered any more.
-async fn check(node: &Node, answered: u64) -> u64 {
+async fn check(node: &Node, acknowledged: u64) -> u64 {
     let handle = node.start().await.expect("what a power cut leaves always starts");
     let found = topics(handle.image().state());
     handle.shutdown().await.expect("stops");
-    if found == model(answered) {
-        return answered;
+    if found == model(acknowledged) {
+        return acknowledged;
     }
-    assert_eq!(found, model(answered + 1), "after {answered} answers");
-    answered + 1
+    assert_eq!(found, model(acknowledged + 1), "after {acknowledged} answers");
+    acknowledged + 1
 }
 
 #[tokio::test]
@@ -119,10 +119,10 @@ async fn answered_commands_survive_power_cuts_whatever_becomes_of_the_state_stor
         while cut < changes {
             let node = Node::new();
             let old = tempfile::tempdir().expect("a directory");
-            let mut answered = 0;
+            let mut acknowledged = 0;
             for _life in 0..3 {
                 node.disk.cut_power_at(node.disk.changes() + cut % changes);
-                answered = live(&node, answered, STEPS).await;
+                acknowledged = live(&node, acknowledged, STEPS).await;
                 node.disk.crash(dice.next());
                 match dice.below(4) {
                     0 if node.state_dir.exists() => {
@@ -139,7 +139,7 @@ async fn answered_commands_survive_power_cuts_whatever_becomes_of_the_state_stor
                     }
                     _ => {}
                 }
-                answered = check(&node, answered).await;
+                acknowledged = check(&node, acknowledged).await;
                 cut += 1;
             }
         }

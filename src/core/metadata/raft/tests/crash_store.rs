@@ -4,7 +4,7 @@
 //! is found after the next boot must lie between the two, entry by entry.
 
 use super::super::types::{Entry, LogId, Membership, SnapshotMeta, Vote};
-use super::super::{LogStore, Room, Snapshots, make_dir};
+use super::super::{DiskFullRetry, LogStore, Snapshots, make_dir};
 use super::*;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::{EntryPayload, RaftLogReader as _};
@@ -131,7 +131,7 @@ fn open_store(disk: &MemoryDisk) -> Result<Store, super::super::Error> {
     let snapshots = Arc::new(snapshots);
     let clock = Arc::new(SystemClock);
     let (log, opened, _) =
-        LogStore::open(disk, dir.to_owned(), clock, Arc::clone(&snapshots), Room::new())?;
+        LogStore::open(disk, dir.to_owned(), clock, Arc::clone(&snapshots), DiskFullRetry::new())?;
     Ok(Store { log, snapshots, purged_on_disk: opened.purged })
 }
 
@@ -308,8 +308,8 @@ async fn the_log_reaches_back_to_the_oldest_snapshot_that_is_kept() {
         run(&mut store, &model, op).await.expect("runs");
         model = model.after(op);
     }
-    let told = store.log.get_log_state().await.expect("readable");
-    assert_eq!(told.last_purged_log_id, model.purged, "the engine is told what it asked for");
+    let reported = store.log.get_log_state().await.expect("readable");
+    assert_eq!(reported.last_purged_log_id, model.purged, "the engine is told what it asked for");
     drop(store);
     let mut store = open_store(&disk).expect("opens");
     let oldest = store.snapshots.oldest_log_id().expect("there are some");
@@ -333,7 +333,7 @@ async fn an_entry_that_was_durable_and_is_damaged_stops_the_node() {
     disk.fork().flip_bit(segment, 90, 3);
     assert!(open_store(&disk).is_ok());
     disk.flip_bit(segment, 90, 3);
-    assert!(matches!(open_store(&disk), Err(super::super::Error::Damaged(_))));
+    assert!(matches!(open_store(&disk), Err(super::super::Error::Corrupt(_))));
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use super::super::calls::{AppendRequest, AppendResponse, VoteRequest, VoteResponse};
 use super::super::types::{Vote, log_id, raft_id};
-use super::members::cut_the_log;
+use super::members::purge_the_log;
 use super::mesh::{Group, wait};
 use super::*;
 use crate::limits::RAFT_SNAPSHOT_PIECE_BYTES;
@@ -23,15 +23,15 @@ async fn is_granted(group: &Group, voter: NodeId, candidate: NodeId, term: u64) 
 #[tokio::test(start_paused = true)]
 async fn a_follower_votes_for_another_only_after_a_lease_of_silence() {
     let group = Group::new(3, 3).await;
-    let [_, follower, rival] = group.roles().await;
+    let [_, follower, competitor] = group.roles().await;
     let term = group.node(follower.0).handle().status().term + 1;
     let half_lease = RaftTiming::default().lease() / 2;
     sleep(20 * half_lease).await;
     group.mesh.isolate(follower, &group.ids(), true);
     sleep(half_lease).await;
-    assert!(!is_granted(&group, follower, rival, term).await);
+    assert!(!is_granted(&group, follower, competitor, term).await);
     sleep(half_lease + Duration::from_millis(5)).await;
-    assert!(is_granted(&group, follower, rival, term).await);
+    assert!(is_granted(&group, follower, competitor, term).await);
     group.stop().await;
 }
 
@@ -159,7 +159,7 @@ async fn a_snapshot_of_several_pieces_arrives_although_calls_are_lost_and_repeat
     };
     let users = (0..=RAFT_SNAPSHOT_PIECE_BYTES / NAME_BYTES).map(user).collect();
     leader.alter_access(users).await.expect("created");
-    cut_the_log(&leader).await;
+    purge_the_log(&leader).await;
     group.mesh.make_noise(1, 30);
     group.join(2).await;
     group.mesh.quiet();

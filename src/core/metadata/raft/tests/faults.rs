@@ -4,11 +4,11 @@ use super::super::calls::VoteRequest;
 use super::super::inspect::Inspection;
 use super::super::segments;
 use super::super::types::{LogId, Vote};
-use super::members::{cut_the_log, propose_on, register};
+use super::members::{propose_on, purge_the_log, register};
 use super::mesh::{DIR, Group, wait};
 use super::slow_disk::HUNG;
 use super::*;
-use crate::raft::hearing::RANDOM_TERMS_MAX;
+use crate::raft::vote_check::RANDOM_TERMS_MAX;
 use crate::raft::voter::RESTART_LEASES;
 use crate::state::{Command, UnregisterBroker};
 use crate::{RaftCall, wire};
@@ -57,8 +57,8 @@ impl Group {
     }
 
     pub(super) async fn elects_nobody(&self) -> bool {
-        let patience = RaftTiming::default().lease() * (RESTART_LEASES + 4);
-        timeout(patience, self.controller()).await.is_err()
+        let time_limit = RaftTiming::default().lease() * (RESTART_LEASES + 4);
+        timeout(time_limit, self.controller()).await.is_err()
     }
 
     /// Stops node 1, commits an entry without it, and stops the others.
@@ -137,7 +137,7 @@ async fn forked(outranks: bool) -> Group {
     fork_with(outranks, async |group| group.kill(NodeId(2), None).await).await
 }
 
-async fn fork_with(outranks: bool, silence_witness: impl AsyncFnOnce(&mut Group)) -> Group {
+async fn fork_with(outranks: bool, silence_bystander: impl AsyncFnOnce(&mut Group)) -> Group {
     let mut group = Group::with_entries_kept(3, 3, 0).await;
     group.finalize().await;
     group.agree().await;
@@ -157,7 +157,7 @@ async fn fork_with(outranks: bool, silence_witness: impl AsyncFnOnce(&mut Group)
     for _ in 0..10 {
         group.commit(NodeId(2)).await;
     }
-    silence_witness(&mut group).await;
+    silence_bystander(&mut group).await;
     group.kill(NodeId(3), None).await;
     group.restore(NodeId(3), copy);
     group.restart(NodeId(1)).await;
@@ -186,7 +186,7 @@ fn a_diverged_voter_is_recorded_although_it_has_a_later_term_or_gets_a_snapshot(
                     group.commit(NodeId(1)).await;
                 }
                 let controller = group.node(1).handle().status().controller.expect("elected");
-                cut_the_log(group.node(controller.0).handle()).await;
+                purge_the_log(group.node(controller.0).handle()).await;
             }
             group.mesh.isolate(NodeId(2), &group.ids(), false);
             let failure = wait("the divergence", async || group.node(2).handle().status().failure);
@@ -419,7 +419,7 @@ fn a_snapshot_tells_a_running_node_which_users_were_created_again() {
 
         group.mesh.isolate(away, &[leader, other], true);
         controller.alter_access(vec![set("bob").removal(), set("bob")]).await.expect("replaced");
-        cut_the_log(controller).await;
+        purge_the_log(controller).await;
         group.mesh.isolate(away, &[leader, other], false);
         group.agree().await;
         assert!(group.mesh.pieces() > 0, "no snapshot was sent");
@@ -438,7 +438,7 @@ async fn purges_before_the_snapshot_is_durable() -> bool {
     let [leader, away, _] = group.roles().await;
     super::sweep::snapshot(group.node(away.0)).await;
     group.kill(away, None).await;
-    cut_the_log(group.node(leader.0).handle()).await;
+    purge_the_log(group.node(leader.0).handle()).await;
     group.node(away.0).delay.set(".snapshot.tmp", HUNG);
     group.restart(away).await;
     let node = group.node(away.0);

@@ -277,8 +277,8 @@ async fn fill_up(
         let proposing = handle.clone();
         let mut waiting =
             spawn::spawn("test", async move { proposing.propose(topic(number)).await });
-        let patience = std::time::Duration::from_millis(500);
-        match tokio::time::timeout(patience, &mut waiting).await {
+        let timeout = std::time::Duration::from_millis(500);
+        match tokio::time::timeout(timeout, &mut waiting).await {
             Err(_) => return (waiting, number),
             Ok(created) => created.expect("ends").expect("no panic").expect("created"),
         };

@@ -1,6 +1,6 @@
 //! A group over the real thing: `rpc::Pool` and `rpc::Server` on loopback ports.
 
-use super::super::super::controller::{admission_answer, admission_call};
+use super::super::super::controller::{admission_call, admission_response};
 use super::super::super::{Admission, SnapshotOptions, StartAs, start};
 use super::members::{propose_on, register};
 use super::mesh::{Node, wait};
@@ -94,14 +94,14 @@ async fn new_node(id: i32) -> (Node, TcpListener) {
 async fn join(seed: &str, id: i32) -> Running {
     let (node, listener) = new_node(id).await;
     let rpc = node.address.clone();
-    let asked = Admission { directory: node.directory, wanted: None, rpc: rpc.clone() };
+    let requested = Admission { directory: node.directory, wanted: None, rpc: rpc.clone() };
     let incarnation = node.incarnation();
     let within = Duration::from_secs(20);
-    let (identity, answer) =
-        purlin_rpc::admit(seed, incarnation, &rpc, admission_call(&asked), within, None)
+    let (identity, response) =
+        purlin_rpc::admit(seed, incarnation, &rpc, admission_call(&requested), within, None)
             .await
             .expect("the seed answers");
-    let admitted = admission_answer(&answer).expect("answered").expect("let in");
+    let admitted = admission_response(&response).expect("answered").expect("let in");
     assert_eq!((identity.cluster_id, admitted.cluster_id), (CLUSTER, CLUSTER));
     assert_eq!(admitted.node_id, node.id, "the next free one");
     let mut running = Running::start(node, listener).await;
@@ -116,11 +116,11 @@ async fn nobody_joins_before_the_first_node_has_its_id() {
     let first = Running::start(first, listener).await;
     let (early, _) = new_node(2).await;
     let (seed, rpc) = (&first.node.address, &early.address);
-    let asked = Admission { directory: early.directory, wanted: None, rpc: rpc.clone() };
-    let (call, within) = (admission_call(&asked), Duration::from_secs(20));
-    let answer = purlin_rpc::admit(seed, early.incarnation(), rpc, call, within, None).await;
-    let (_, answer) = answer.expect("the seed answers");
-    admission_answer(&answer).expect_err("it would get the first node's id");
+    let requested = Admission { directory: early.directory, wanted: None, rpc: rpc.clone() };
+    let (call, within) = (admission_call(&requested), Duration::from_secs(20));
+    let response = purlin_rpc::admit(seed, early.incarnation(), rpc, call, within, None).await;
+    let (_, response) = response.expect("the seed answers");
+    admission_response(&response).expect_err("it would get the first node's id");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -160,15 +160,15 @@ async fn a_group_over_loopback_survives_the_death_of_its_leaders() {
         group[at].kill(round).await;
         // Only now, because the victim's state store syncs to the real disk as it ends.
         let began = Instant::now();
-        let witness = usize::from(at == 0);
-        let (witness_node, killed) = (&group[witness].node, &group[at].node);
-        let block = propose_on(witness_node, witness_node.handle()).await;
+        let bystander = usize::from(at == 0);
+        let (bystander_node, killed) = (&group[bystander].node, &group[at].node);
+        let block = propose_on(bystander_node, bystander_node.handle()).await;
         let took = began.elapsed();
         println!("another controller after {} ms", took.as_millis());
         assert!(given.insert(block), "no block twice");
         assert!(took < Duration::from_secs(3), "{took:?}");
         wait("the dead one to be fenced", async || {
-            (!witness_node.handle().image().is_alive(killed.id)).then_some(())
+            (!bystander_node.handle().image().is_alive(killed.id)).then_some(())
         })
         .await;
         let killed = group.remove(at);

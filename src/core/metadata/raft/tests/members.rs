@@ -2,7 +2,7 @@
 
 use super::super::super::state::tests::registration;
 use super::super::super::state::{AllocateProducerIds, RegisterBroker, Response, UnregisterBroker};
-use super::super::super::{Command, Error, Handle, Heartbeat, HeartbeatAnswer};
+use super::super::super::{BrokerHeartbeatResponse, Command, Error, Handle, Heartbeat};
 use super::mesh::{Group, Node, wait};
 use super::*;
 use crate::contact::confirmation_age_ms_max;
@@ -52,7 +52,7 @@ async fn heartbeats(
         };
         match handle.heartbeat(heartbeat).await {
             Err(Error::Stopped | Error::Failed(_)) => return,
-            Ok(HeartbeatAnswer::RegisterAgain) => return,
+            Ok(BrokerHeartbeatResponse::RegisterAgain) => return,
             Ok(_) | Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -145,13 +145,13 @@ async fn when_the_controller_is_killed_another_takes_over_and_every_node_goes_on
         group.kill(killed, None).await;
         let next = group.controller().await;
         assert_ne!(next, killed);
-        let witness = group.alive().next().expect("there").id;
-        propose(&group, group.node(witness.0)).await;
+        let bystander = group.alive().next().expect("there").id;
+        propose(&group, group.node(bystander.0)).await;
         let took = began.elapsed();
         println!("another controller after {} ms", took.as_millis());
         assert!(took < Duration::from_secs(3), "{took:?}");
         let fenced = || {
-            let image = group.node(witness.0).handle().image();
+            let image = group.node(bystander.0).handle().image();
             (!image.is_alive(killed)).then_some(())
         };
         wait("the dead broker to be fenced", async || fenced()).await;
@@ -191,7 +191,7 @@ async fn without_a_quorum_proposals_are_not_answered_and_with_it_they_go_on() {
     group.stop().await;
 }
 
-pub(super) async fn cut_the_log(handle: &Handle) {
+pub(super) async fn purge_the_log(handle: &Handle) {
     // Two snapshots behind those that are kept, so that the log is really cut.
     for _ in 0..=crate::limits::METADATA_SNAPSHOTS_KEPT {
         let last = handle.status().last_applied_index;
@@ -213,7 +213,7 @@ async fn a_member_that_was_away_for_long_and_a_new_one_come_up_by_snapshot() {
     group.kill(away, None).await;
     let leader = group.node(controller.0).handle().clone();
     let term = leader.status().term;
-    cut_the_log(&leader).await;
+    purge_the_log(&leader).await;
     let before = group.mesh.pieces();
     // The transfer breaks off: the member stays as it was, and alive.
     group.mesh.lose_piece_after(before);
@@ -325,8 +325,8 @@ async fn entries_that_take_longer_than_a_heartbeat_are_committed() {
     group.mesh.slow(3 * purlin_settings::limits::RAFT_HEARTBEAT_MS);
     let within = Duration::from_secs(5);
     for node in &group.nodes {
-        let answer = node.handle().propose_within(command(&group, node), within).await;
-        assert!(matches!(answer, Ok(Response::AllocateProducerIds(Ok(_)))), "{answer:?}");
+        let response = node.handle().propose_within(command(&group, node), within).await;
+        assert!(matches!(response, Ok(Response::AllocateProducerIds(Ok(_)))), "{response:?}");
     }
     group.mesh.slow(0);
     assert_eq!(group.node(1).handle().status().term, term);
@@ -345,9 +345,9 @@ async fn a_controller_that_is_cut_off_commits_nothing_and_follows_afterwards() {
     let (handle, proposal) = (zombie.handle().clone(), command(&group, zombie));
     let within = Duration::from_secs(30);
     let proposing = async move { handle.propose_within(proposal, within).await };
-    let unanswered = spawn::spawn("test", proposing);
+    let pending = spawn::spawn("test", proposing);
     tokio::time::sleep(Duration::from_millis(1_500)).await;
-    assert!(!unanswered.is_finished());
+    assert!(!pending.is_finished());
     let others: Vec<&Node> = group.nodes.iter().filter(|node| node.id != old).collect();
     for node in &others {
         propose(&group, node).await;
@@ -365,8 +365,8 @@ async fn a_controller_that_is_cut_off_commits_nothing_and_follows_afterwards() {
     group.mesh.isolate(old, &group.ids(), false);
     group.agree().await;
     // Its entry was cut off; in larger groups another member could still have it.
-    let answer = unanswered.await.expect("ends").expect("no panic");
-    assert!(matches!(answer, Err(Error::Unknown(_))), "{answer:?}");
+    let response = pending.await.expect("ends").expect("no panic");
+    assert!(matches!(response, Err(Error::Unknown(_))), "{response:?}");
     propose(&group, zombie).await;
     group.stop().await;
 }
@@ -393,13 +393,16 @@ async fn a_controller_without_a_majority_does_not_vouch_for_itself() {
         register(node).await;
     }
     let heartbeat = heartbeat_of(node);
-    let answer = node.handle().heartbeat(heartbeat.clone()).await;
-    assert!(matches!(answer, Ok(HeartbeatAnswer::Known { fenced: false, .. })), "{answer:?}");
+    let response = node.handle().heartbeat(heartbeat.clone()).await;
+    assert!(
+        matches!(response, Ok(BrokerHeartbeatResponse::Known { fenced: false, .. })),
+        "{response:?}"
+    );
     group.mesh.isolate(old, &group.ids(), true);
     // Long before it finds out from silence.
     tokio::time::advance(Duration::from_millis(1)).await;
-    let answer = node.handle().heartbeat(heartbeat).await;
-    assert!(matches!(answer, Err(Error::NotController { .. })), "{answer:?}");
+    let response = node.handle().heartbeat(heartbeat).await;
+    assert!(matches!(response, Err(Error::NotController { .. })), "{response:?}");
     group.mesh.isolate(old, &group.ids(), false);
     group.agree().await;
     group.stop().await;
@@ -413,8 +416,8 @@ async fn a_controller_without_a_majority_does_not_extend_the_session_of_a_neighb
     let neighbour = group.node(old.0).handle().status().learners[0];
     let node = group.node(neighbour.0);
     let is_extended = async || {
-        let answer = node.handle().heartbeat(heartbeat_of(node)).await;
-        matches!(answer, Ok(HeartbeatAnswer::Known { fenced: false, .. }))
+        let response = node.handle().heartbeat(heartbeat_of(node)).await;
+        matches!(response, Ok(BrokerHeartbeatResponse::Known { fenced: false, .. }))
     };
     wait("a session", async || is_extended().await.then_some(())).await;
     let mut majority = group.ids();
@@ -483,8 +486,8 @@ async fn a_voter_that_is_removed_gives_its_place_to_a_learner() {
     group.kill(removed, None).await;
     let command = Command::UnregisterBroker(UnregisterBroker { node_id: removed });
     let leader = group.node(controller.0).handle().clone();
-    let answer = leader.propose(command).await.expect("proposed");
-    assert!(matches!(answer, Response::UnregisterBroker(Ok(()))), "{answer:?}");
+    let response = leader.propose(command).await.expect("proposed");
+    assert!(matches!(response, Response::UnregisterBroker(Ok(()))), "{response:?}");
     wait("another voter", async || {
         let status = leader.status();
         let gone = !status.voters.contains(&removed) && !status.learners.contains(&removed);
@@ -605,8 +608,8 @@ async fn power_cuts_at_any_write_of_any_of_three_members_lose_nothing() {
             for step in 0..8 {
                 let node = &group.nodes[step % 3];
                 let within = Duration::from_millis(700);
-                let answer = node.handle().propose_within(command(&group, node), within).await;
-                if let Ok(Response::AllocateProducerIds(Ok(block))) = answer {
+                let response = node.handle().propose_within(command(&group, node), within).await;
+                if let Ok(Response::AllocateProducerIds(Ok(block))) = response {
                     assert!(given.insert(block.first.0), "a block was given out twice");
                 }
                 if step == 3 {

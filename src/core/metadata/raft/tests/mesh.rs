@@ -1,6 +1,6 @@
 //! Several members in one process, with a network between them that tests can break.
 
-use super::super::super::peers::{Answer, Peers, RaftCall};
+use super::super::super::peers::{Peers, RaftCall, ResponseFuture};
 use super::super::super::{
     Admission, ControllerOptions, Error, Handle, MetadataOptions, NoPeers, RaftTiming,
     SnapshotOptions, StartAs, start,
@@ -160,7 +160,7 @@ struct Fate {
     before_ms: u64,
     after_ms: u64,
     twice: bool,
-    answer_lost: bool,
+    response_lost: bool,
 }
 
 fn has_uniform_members(request: &Payload) -> bool {
@@ -196,18 +196,18 @@ impl Side {
             state.appends += 1;
             before_ms += state.slow_ms;
         }
-        let (mut twice, mut answer_lost) = (false, false);
+        let (mut twice, mut response_lost) = (false, false);
         if let Some((dice, percent)) = &mut state.noise {
             let percent = *percent;
             let mut happens = || dice.below(100) < percent;
             if happens() {
                 return Err(purlin_rpc::Error::Unknown { address, reason: "lost".to_owned() });
             }
-            (twice, answer_lost) = (happens(), happens());
+            (twice, response_lost) = (happens(), happens());
             let late = happens();
             before_ms += if late { dice.below(40) } else { 0 };
         }
-        Ok(Fate { handle, before_ms, after_ms, twice, answer_lost })
+        Ok(Fate { handle, before_ms, after_ms, twice, response_lost })
     }
 }
 
@@ -221,26 +221,26 @@ where
     F: Future<Output = Result<T, purlin_rpc::Declined>> + Send + 'static,
     T: Send + 'static,
 {
-    let answer_lost = fate.answer_lost;
+    let response_lost = fate.response_lost;
     let arriving = spawn::spawn("test", async move {
         tokio::time::sleep(Duration::from_millis(fate.before_ms)).await;
         if fate.twice {
             // The second one comes whenever it comes.
             spawn::spawn("test", serve(fate.handle.clone()));
         }
-        let answer = serve(fate.handle).await;
+        let response = serve(fate.handle).await;
         if fate.after_ms > 0 {
             tokio::time::sleep(Duration::from_millis(fate.after_ms)).await;
         }
-        answer
+        response
     });
     let unknown = |reason: &str| purlin_rpc::Error::Unknown {
         address: address.clone(),
         reason: reason.to_owned(),
     };
     match arriving.await.ok().flatten() {
-        Some(_) if answer_lost => Err(unknown("the answer was lost")),
-        Some(Ok(answer)) => Ok(answer),
+        Some(_) if response_lost => Err(unknown("the answer was lost")),
+        Some(Ok(response)) => Ok(response),
         Some(Err(declined)) => {
             Err(purlin_rpc::Error::Declined { address: address.clone(), reason: declined.0 })
         }
@@ -258,7 +258,7 @@ async fn limited<T>(
 }
 
 impl Peers for Side {
-    fn raft(&self, _: NodeId, address: &str, call: RaftCall, within: Duration) -> Answer {
+    fn raft(&self, _: NodeId, address: &str, call: RaftCall, within: Duration) -> ResponseFuture {
         let (this, address) = (self.clone(), address.to_owned());
         Box::pin(limited(within, address.clone(), async move {
             let fate = this.fate(&address, Some(&call))?;
@@ -282,7 +282,7 @@ impl Peers for Side {
         Box::pin(async { outcome })
     }
 
-    fn control(&self, _: NodeId, address: &str, call: Payload, within: Duration) -> Answer {
+    fn control(&self, _: NodeId, address: &str, call: Payload, within: Duration) -> ResponseFuture {
         let (this, address) = (self.clone(), address.to_owned());
         Box::pin(limited(within, address.clone(), async move {
             let is_release = matches!(wire::unpack(&call), Ok(ControlCall::Release(_)));
@@ -307,7 +307,7 @@ impl Peers for Side {
             match state.running.get(&address) {
                 None => Alive::Refused,
                 Some((node, ..)) if state.cut.contains(&(this.own, *node)) => Alive::Unknown,
-                Some((node_id, incarnation, _)) => Alive::Answers(Identity {
+                Some((node_id, incarnation, _)) => Alive::Responds(Identity {
                     cluster_id: CLUSTER,
                     node_id: *node_id,
                     incarnation: *incarnation,
@@ -470,17 +470,17 @@ impl Group {
     /// A node comes, is admitted, becomes a learner and says that it lives.
     pub(super) async fn join(&mut self, id: i32) {
         let mut node = Node::new(id, self.entries_kept);
-        let asked = Admission {
+        let requested = Admission {
             directory: node.directory,
             wanted: Some(node.id),
             rpc: node.address.clone(),
         };
         if let Some(first) = self.nodes.first() {
-            admit(first.handle(), asked).await;
+            admit(first.handle(), requested).await;
             node.start(&self.mesh, self.voters).await.expect("starts");
         } else {
             node.start(&self.mesh, self.voters).await.expect("starts");
-            admit(node.handle(), asked).await;
+            admit(node.handle(), requested).await;
         }
         node.handle().wait_member(Duration::from_secs(20)).await.expect("becomes a member");
         node.member = true;

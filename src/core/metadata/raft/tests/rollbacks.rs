@@ -2,7 +2,7 @@
 
 use super::super::types::Vote;
 use super::faults::grant_vote;
-use super::members::{cut_the_log, register};
+use super::members::{purge_the_log, register};
 use super::mesh::{Group, wait};
 use crate::state::{AllocateProducerIds, Command, UnregisterBroker};
 use purlin_base::types::NodeId;
@@ -11,7 +11,7 @@ use std::time::Duration;
 #[tokio::test(start_paused = true)]
 async fn a_deposed_leader_commits_nothing_with_a_voter_that_forgot_its_vote() {
     let mut group = Group::new(3, 3).await;
-    let [deposed, faulty, witness] = group.roles().await;
+    let [deposed, faulty, bystander] = group.roles().await;
     let copy = group.node(faulty.0).disk.fork();
     group.mesh.isolate(deposed, &group.ids(), true);
     let leader = group.node(deposed.0).handle().clone();
@@ -19,19 +19,19 @@ async fn a_deposed_leader_commits_nothing_with_a_voter_that_forgot_its_vote() {
     let command =
         Command::AllocateProducerIds(AllocateProducerIds { node_id: deposed, broker_epoch });
     assert!(leader.propose_within(command, Duration::from_millis(100)).await.is_err());
-    let committed = group.commit(witness).await;
+    let committed = group.commit(bystander).await;
     let applied = leader.status().last_applied_index;
     assert!(leader.status().last_log_index > applied, "it has an entry to commit");
 
     group.kill(faulty, None).await;
     group.restore(faulty, copy);
-    group.mesh.isolate(witness, &group.ids(), true);
+    group.mesh.isolate(bystander, &group.ids(), true);
     group.mesh.isolate(deposed, &[faulty], false);
     group.restart(faulty).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(leader.status().last_applied_index, applied);
-    group.mesh.isolate(witness, &group.ids(), false);
-    assert!(group.commit(witness).await > committed);
+    group.mesh.isolate(bystander, &group.ids(), false);
+    assert!(group.commit(bystander).await > committed);
     group.recovered().await;
     group.stop().await;
 }
@@ -63,7 +63,7 @@ async fn a_start_that_a_voter_knows_only_from_a_snapshot_exposes_a_rollback() {
     group.kill(NodeId(1), None).await;
     group.restart(NodeId(3)).await;
     register(group.node(3)).await;
-    cut_the_log(group.node(group.controller().await.0).handle()).await;
+    purge_the_log(group.node(group.controller().await.0).handle()).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     group.restart(NodeId(1)).await;
     group.agree().await;

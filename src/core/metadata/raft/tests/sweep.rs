@@ -26,7 +26,7 @@ const KINDS: [&str; 12] = [
 ];
 
 #[derive(Debug, Clone, Copy)]
-enum Damage {
+enum Corruption {
     BitFlip,
     ZeroedBlock,
     Truncation,
@@ -42,10 +42,10 @@ enum Moment {
     SecondKillDuringBoot,
 }
 
-fn cases() -> impl Iterator<Item = (Damage, Moment)> {
-    use {Damage::*, Moment::*};
-    [BitFlip, ZeroedBlock, Truncation, Deletion, OlderVersion].into_iter().flat_map(|damage| {
-        [Running, CleanStop, Kill, SecondKillDuringBoot].map(|moment| (damage, moment))
+fn cases() -> impl Iterator<Item = (Corruption, Moment)> {
+    use {Corruption::*, Moment::*};
+    [BitFlip, ZeroedBlock, Truncation, Deletion, OlderVersion].into_iter().flat_map(|corruption| {
+        [Running, CleanStop, Kill, SecondKillDuringBoot].map(|moment| (corruption, moment))
     })
 }
 
@@ -79,18 +79,24 @@ fn pick(files: &Files, kind: &str) -> Option<(PathBuf, Vec<u8>)> {
 }
 
 /// Damages a file durably; false if the node has none of this kind.
-fn inflict(node: &Node, kind: &str, damage: Damage, older: &Files, dice: &mut Dice) -> bool {
+fn inflict(
+    node: &Node,
+    kind: &str,
+    corruption: Corruption,
+    older: &Files,
+    dice: &mut Dice,
+) -> bool {
     let Some((path, mut bytes)) = pick(&files(node), kind) else { return false };
     let disk: &dyn Disk = if path.starts_with(DIR) { &node.disk } else { &RealDisk };
     bytes.resize(bytes.len().max(1), 0);
     let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
     let at = dice.below(written as u64 + 1) as usize;
-    match damage {
-        Damage::BitFlip => bytes[at] ^= 1 << dice.below(8),
-        Damage::ZeroedBlock => bytes.chunks_mut(4096).nth(at / 4096).expect("inside").fill(0),
-        Damage::Truncation => bytes.truncate(at),
-        Damage::OlderVersion => bytes = pick(older, kind).unwrap_or_default().1,
-        Damage::Deletion => {
+    match corruption {
+        Corruption::BitFlip => bytes[at] ^= 1 << dice.below(8),
+        Corruption::ZeroedBlock => bytes.chunks_mut(4096).nth(at / 4096).expect("inside").fill(0),
+        Corruption::Truncation => bytes.truncate(at),
+        Corruption::OlderVersion => bytes = pick(older, kind).unwrap_or_default().1,
+        Corruption::Deletion => {
             disk.remove_file(&path).expect("removed");
             disk.sync_dir(path.parent().expect("a directory")).expect("synced");
             return true;
@@ -117,7 +123,7 @@ pub(super) async fn snapshot(node: &Node) {
 async fn sweep(
     nodes: i32,
     role: usize,
-    (damage, moment): (Damage, Moment),
+    (corruption, moment): (Corruption, Moment),
     seed: u64,
 ) -> Vec<&'static str> {
     let mut dice = Dice(seed);
@@ -128,7 +134,7 @@ async fn sweep(
     let older: BTreeMap<NodeId, Files> = group.alive().map(|node| (node.id, files(node))).collect();
     let (mesh, mut present) = (group.mesh.clone(), Vec::new());
     for kind in KINDS {
-        let case = format!("{kind} {damage:?} {moment:?}, role {role} of {nodes}");
+        let case = format!("{kind} {corruption:?} {moment:?}, role {role} of {nodes}");
         let _say = SayCase(&case);
         let roles = if nodes == 1 { vec![NodeId(1)] } else { group.roles().await.to_vec() };
         let victim = roles[role];
@@ -136,7 +142,7 @@ async fn sweep(
         let mut hit = false;
         if moment == Moment::Running {
             group.commit(victim).await;
-            hit = inflict(group.node(victim.0), kind, damage, &older[&victim], &mut dice);
+            hit = inflict(group.node(victim.0), kind, corruption, &older[&victim], &mut dice);
         } else if let Some(lagging) = roles.get(2) {
             // The victim then holds one of only two copies of the last entry.
             group.node_mut(*lagging).halt(&mesh, moment == Moment::CleanStop).await;
@@ -148,7 +154,7 @@ async fn sweep(
         }
         let node = group.node_mut(victim);
         if moment != Moment::Running {
-            hit = inflict(node, kind, damage, &older[&victim], &mut dice);
+            hit = inflict(node, kind, corruption, &older[&victim], &mut dice);
         }
         present.extend(hit.then_some(kind));
         if moment == Moment::SecondKillDuringBoot {

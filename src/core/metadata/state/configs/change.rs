@@ -14,7 +14,9 @@ use purlin_settings::broker::{
     ADVERTISED_LISTENERS, CORDONED_LOG_DIRS, MAX_CONNECTIONS_PER_IP_OVERRIDES, RETAINED_DEFAULTS,
 };
 use purlin_settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS};
-use purlin_settings::{ConfigKind, Dynamic, Listed, Only, Owner, Setting, Verdict, address_limits};
+use purlin_settings::{
+    ChangeOutcome, ConfigKind, Dynamic, Listed, Only, Owner, Setting, address_limits,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -301,8 +303,8 @@ fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Re
 }
 
 fn check_changeable(resource: &ConfigResource, name: &str) -> Result<(), Refusal> {
-    match purlin_settings::verdict(name) {
-        Some(Verdict::Refused(instead)) if !matches!(resource, ConfigResource::Topic(_)) => {
+    match purlin_settings::change_outcome(name) {
+        Some(ChangeOutcome::Refused(instead)) if !matches!(resource, ConfigResource::Topic(_)) => {
             let message = format!("{name} cannot be changed while the node runs: {instead}");
             Err(Refusal::new(RefusalKind::InvalidRequest, message))
         }

@@ -1,7 +1,7 @@
 //! What a change of configs does to partitions, in the same command.
 
 use super::super::delta::Delta;
-use super::super::election::{Standings, insync_min};
+use super::super::election::{BrokerStatuses, insync_min};
 use super::super::model::{ConfigMap, Partition, State, Topic};
 use super::super::response::{Refusal, RefusalKind};
 use super::super::sweep::{self, shared_config, shared_config_of};
@@ -49,12 +49,12 @@ pub(super) fn carry_out<'a>(
         }
     }
     if drain {
-        let standings = Standings::of(state);
+        let statuses = BrokerStatuses::of(state);
         let concerned = |partition: &Partition| {
-            partition.leader.is_some_and(|leader| standings.get(leader).draining)
-                || partition.isr.iter().any(|id| standings.get(*id).slow)
+            partition.leader.is_some_and(|leader| statuses.get(leader).draining)
+                || partition.isr.iter().any(|id| statuses.get(*id).slow)
         };
-        sweep::sweep(state, delta, &standings, concerned, |election, _, partition| {
+        sweep::sweep(state, delta, &statuses, concerned, |election, _, partition| {
             let before = partition.clone();
             election.settle(partition, &before, &[])
         });
@@ -103,17 +103,17 @@ fn topic_changed(before: &State, state: &mut State, topic: &Topic, delta: &mut D
     if old == shared_config(state, &topic.name) {
         return;
     }
-    let standings = Standings::of(state);
+    let statuses = BrokerStatuses::of(state);
     sweep::sweep_topic(
         state,
         delta,
-        &standings,
+        &statuses,
         topic,
         |_| true,
         |election, new, partition| {
             let before = partition.clone();
             let synced_less = old.write_caching && !new.write_caching && partition.leader.is_some();
-            let down = |id: &NodeId| synced_less && !standings.get(*id).unfenced;
+            let down = |id: &NodeId| synced_less && !statuses.get(*id).unfenced;
             let old_min = insync_min(old.insync_replicas_min, partition);
             let new_min = insync_min(new.insync_replicas_min, partition);
             let now_suffices = (new_min..old_min).contains(&partition.isr.len());

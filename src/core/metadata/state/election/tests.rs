@@ -21,19 +21,19 @@ impl World {
         Self { insync_min: Some(insync_min), ..Self::default() }
     }
 
-    fn standings(&self) -> Standings {
-        let standing = |id: i32| Standing {
+    fn statuses(&self) -> BrokerStatuses {
+        let status = |id: i32| BrokerStatus {
             unfenced: !self.down.contains(&id),
             stopping: self.stopping.contains(&id),
             draining: self.draining.contains(&id),
             slow: false,
         };
-        let brokers = (1..=9).map(|id| (NodeId(id), standing(id))).collect();
-        Standings { brokers, ..Standings::default() }
+        let brokers = (1..=9).map(|id| (NodeId(id), status(id))).collect();
+        BrokerStatuses { brokers, ..BrokerStatuses::default() }
     }
 
     fn partition(&self, replicas: &[i32]) -> Partition {
-        new_partition(nodes(replicas), &self.standings()).expect("one is active")
+        new_partition(nodes(replicas), &self.statuses()).expect("one is active")
     }
 
     fn settle_without(&self, p: &mut Partition, excluded: &[i32]) -> bool {
@@ -45,11 +45,11 @@ impl World {
     }
 
     fn change(&self, p: &mut Partition, excluded: &[i32], by: impl FnOnce(&mut Partition)) -> bool {
-        let standings = self.standings();
+        let statuses = self.statuses();
         let before = p.clone();
         by(p);
         let (insync_min, unclean) = (self.insync_min, self.unclean);
-        let election = Election { standings: &standings, insync_min, unclean, place: None };
+        let election = Election { statuses: &statuses, insync_min, unclean, partition_id: None };
         election.settle(p, &before, &nodes(excluded))
     }
 }
@@ -76,7 +76,7 @@ fn a_new_partition_is_led_by_its_first_active_replica_at_epoch_zero() {
     assert_eq!(show(&world.partition(&[3, 1, 2])), "3,1,2 / 3,1,2 /  / 2 @ 0.0");
     world.down = vec![2];
     assert_eq!(show(&world.partition(&[3, 1, 2])), "3,1,2 / 3,1 /  / 3 @ 0.0");
-    assert_eq!(new_partition(nodes(&[2]), &world.standings()), None);
+    assert_eq!(new_partition(nodes(&[2]), &world.statuses()), None);
 }
 
 #[test]

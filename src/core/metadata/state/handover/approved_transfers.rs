@@ -1,6 +1,6 @@
 //! Keeps a running leader in place, unless its successor is known to have its records.
 //!
-//! Every entry that can change a leader carries a [`Clearance`].
+//! Every entry that can change a leader carries a [`ApprovedTransfers`].
 //! The rule is applied with the entry, so it also holds if the state changed after the rehearsal.
 //!
 //! Invariant: such an entry takes a partition from an active leader with working storage only if its
@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 /// The transfers that an entry may make. It is stored in the Raft log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Clearance(BTreeSet<Transfer>);
+pub struct ApprovedTransfers(BTreeSet<Transfer>);
 
-impl Clearance {
+impl ApprovedTransfers {
     /// Whether every running leader stays.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -40,14 +40,14 @@ impl Clearance {
         index: u64,
         delta: &mut Delta,
     ) -> Response {
-        state.clearance = (!Mutant::ClearanceIgnored.is_active()).then(|| Arc::new(self));
+        state.approved_transfers = (!Mutant::ClearanceIgnored.is_active()).then(|| Arc::new(self));
         let response = proposal.apply(state, index, delta);
-        state.clearance = None;
+        state.approved_transfers = None;
         response
     }
 }
 
-impl FromIterator<Transfer> for Clearance {
+impl FromIterator<Transfer> for ApprovedTransfers {
     fn from_iter<I: IntoIterator<Item = Transfer>>(transfers: I) -> Self {
         let mut all = BTreeSet::new();
         all.extend(transfers);
@@ -58,7 +58,7 @@ impl FromIterator<Transfer> for Clearance {
 impl Election<'_> {
     /// The election of one partition, which a clearance may name.
     pub(in crate::state) fn of(&self, topic_id: TopicId, partition: PartitionIndex) -> Self {
-        Self { place: Some((topic_id, partition)), ..*self }
+        Self { partition_id: Some((topic_id, partition)), ..*self }
     }
 
     /// The replica that must lead after this change, whatever the other rules prefer.
@@ -99,13 +99,16 @@ impl Election<'_> {
 
     /// The leader, if it can go on and the entry has a clearance.
     fn incumbent(&self, partition: &Partition, before: &Partition) -> Option<NodeId> {
-        self.standings.clearance.as_ref()?;
-        before.leader.filter(|id| self.standings.is_active(*id) && !partition.offline.contains(id))
+        self.statuses.approved_transfers.as_ref()?;
+        before.leader.filter(|id| self.statuses.is_active(*id) && !partition.offline.contains(id))
     }
 
     fn is_cleared(&self, before: &Partition, successor: NodeId) -> bool {
-        let transfer = self.place.and_then(|(id, at)| Transfer::of(id, at, before, successor));
-        let clearance = self.standings.clearance.as_ref();
-        clearance.zip(transfer).is_some_and(|(clearance, transfer)| clearance.allows(&transfer))
+        let transfer =
+            self.partition_id.and_then(|(id, at)| Transfer::of(id, at, before, successor));
+        let approved_transfers = self.statuses.approved_transfers.as_ref();
+        approved_transfers
+            .zip(transfer)
+            .is_some_and(|(approved_transfers, transfer)| approved_transfers.allows(&transfer))
     }
 }

@@ -3,17 +3,17 @@
 //! The controller applies a command to a copy of the state, and compares. So no command needs a rule
 //! of its own, and one that moves a leader only as a side effect is covered too.
 //!
-//! `preparation` decides the calls to those leaders, and `clearance` keeps the leaders whose successors
+//! `preparation` decides the calls to those leaders, and `approved_transfers` keeps the leaders whose successors
 //! are not ready. `stop` is the sequence of a node that stops.
 
-mod clearance;
+mod approved_transfers;
 pub mod preparation;
 pub mod stop;
 
-pub use clearance::Clearance;
+pub use approved_transfers::ApprovedTransfers;
 pub use stop::towards;
 
-use super::election::Standings;
+use super::election::BrokerStatuses;
 use super::links::LeaderMove;
 use super::proposal::{Extension, Proposal};
 use super::{Command, Delta, Partition, Response, State, TopicChange, sweep};
@@ -90,17 +90,17 @@ impl PlannedChange {
     #[must_use]
     pub fn postponed(state: &State, attempt: usize) -> Option<Self> {
         state.hands_over().then_some(())?;
-        let standings = Standings::of(state);
+        let statuses = BrokerStatuses::of(state);
         let mut moves = Vec::new();
         for topic in state.topics() {
             for (index, now) in topic.partitions() {
-                let is_avoided = |id: NodeId| standings.get(id).draining;
+                let is_avoided = |id: NodeId| statuses.get(id).draining;
                 if !now.leader.is_some_and(|id| is_avoided(id) || now.removing.contains(&id)) {
                     continue;
                 }
                 let mut next = now.clone();
                 let config = sweep::shared_config(state, &topic.name);
-                sweep::election(&config, &standings).settle(&mut next, now, &[]);
+                sweep::election(&config, &statuses).settle(&mut next, now, &[]);
                 let Some(best) = next.leader.filter(|_| next.leader != now.leader) else {
                     continue;
                 };
@@ -119,7 +119,7 @@ impl PlannedChange {
     /// The moves that a stopping leader asks for. It has drained them itself, so they are their own
     /// clearance.
     #[must_use]
-    pub fn passing_on(state: &State, transfers: &[Transfer]) -> (Self, Clearance) {
+    pub fn passing_on(state: &State, transfers: &[Transfer]) -> (Self, ApprovedTransfers) {
         let moves = transfers.iter().filter_map(|transfer| {
             let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
             let now = state.topic_by_id(topic_id)?.partition(partition)?;
@@ -146,17 +146,17 @@ impl PlannedChange {
     /// Applies the entry that the controller writes for this change.
     pub fn apply(
         self,
-        clearance: Clearance,
+        approved_transfers: ApprovedTransfers,
         state: &mut State,
         index: u64,
         delta: &mut Delta,
     ) -> Response {
-        self.0.cleared(state, clearance).apply(state, index, delta)
+        self.0.cleared(state, approved_transfers).apply(state, index, delta)
     }
 }
 
 impl State {
-    /// Whether leaders have anybody to drain to. Entries then carry a [`Clearance`].
+    /// Whether leaders have anybody to drain to. Entries then carry a [`ApprovedTransfers`].
     pub(crate) fn hands_over(&self) -> bool {
         self.broker_count() > 1
     }
@@ -181,14 +181,14 @@ impl Proposal {
 
     /// The entry for this proposal. Failures get a clearance too, because the elections that follow
     /// them would otherwise make the moves that were postponed.
-    pub(crate) fn cleared(self, state: &State, clearance: Clearance) -> Self {
+    pub(crate) fn cleared(self, state: &State, approved_transfers: ApprovedTransfers) -> Self {
         let elects = self.may_transfer()
             || matches!(
                 self,
                 Self::Command(Command::RegisterBroker(_) | Command::ReplicasFailed(_))
             );
         if elects && state.hands_over() {
-            Extension::Cleared(clearance, Box::new(self)).into()
+            Extension::Cleared(approved_transfers, Box::new(self)).into()
         } else {
             self
         }

@@ -9,7 +9,7 @@
 //! other's writes. A forced transfer starts at `Draining`, and happens even if it is given up.
 
 use super::super::State;
-use super::{Clearance, Due, Transfer};
+use super::{ApprovedTransfers, Due, Transfer};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::mutant::Mutant;
@@ -62,9 +62,9 @@ pub struct Inquiry {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Next {
     /// Make these calls, report the responses, and rehearse the change again.
-    Ask(Vec<Inquiry>),
+    Query(Vec<Inquiry>),
     /// Write the change with this clearance.
-    Write(Clearance),
+    Write(ApprovedTransfers),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -132,7 +132,7 @@ impl Preparation {
         });
         let calls = inquiries(Question::Approach, approaching);
         if !calls.is_empty() {
-            return Next::Ask(calls);
+            return Next::Query(calls);
         }
         let sealed_for_ms = now_ms.saturating_sub(*self.sealed_ms.get_or_insert(now_ms));
         let is_awaited = |transfer: &Transfer, ms_max: u64| match self.stages.get(transfer) {
@@ -151,7 +151,7 @@ impl Preparation {
         };
         let calls = inquiries(question, optional.chain(forced));
         if !calls.is_empty() {
-            return Next::Ask(calls);
+            return Next::Query(calls);
         }
         let is_cleared = |transfer: &&Transfer| match self.stages.get(*transfer) {
             Some(Stage::Drained { at_ms }) => now_ms.saturating_sub(*at_ms) < EVIDENCE_MS,

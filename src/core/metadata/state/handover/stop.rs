@@ -86,7 +86,7 @@ pub enum StopStep {
     /// Begin the last upload.
     Save,
     /// Ask the controller for permission to stop, in every heartbeat from now on.
-    Ask,
+    RequestStop,
     /// The last step: have other leaders drain to this node.
     Collect(Collection),
 }
@@ -111,7 +111,7 @@ enum Stage {
     Moving,
     Saving,
     /// The controller takes the node out of its ISRs, and moves what it still leads.
-    Asking,
+    RequestingStop,
     /// The permission runs ahead of the metadata.
     Leaving,
 }
@@ -122,7 +122,7 @@ pub struct StopSequence {
     node: NodeId,
     /// When the time for followers is over.
     deadline_ms: u64,
-    ask_ms_max: u64,
+    request_ms_max: u64,
     stage: Stage,
     /// When the stage began.
     since_ms: u64,
@@ -136,14 +136,14 @@ pub struct StopSequence {
 }
 
 impl StopSequence {
-    /// Gives followers `drain_ms_max` from now, and then the controller `ask_ms_max`.
+    /// Gives followers `drain_ms_max` from now, and then the controller `request_ms_max`.
     #[must_use]
-    pub fn new(node: NodeId, now_ms: u64, drain_ms_max: u64, ask_ms_max: u64) -> Self {
+    pub fn new(node: NodeId, now_ms: u64, drain_ms_max: u64, request_ms_max: u64) -> Self {
         let is_cut_short = Mutant::StopCutShort.is_active();
         Self {
             node,
             deadline_ms: now_ms + if is_cut_short { PASS_AFTER_MS } else { drain_ms_max },
-            ask_ms_max,
+            request_ms_max,
             stage: Stage::Draining,
             since_ms: now_ms,
             without_quorum_ms: None,
@@ -160,7 +160,7 @@ impl StopSequence {
         match self.stage {
             Stage::Draining => self.drain(now_ms, facts).unwrap_or_else(|| {
                 if facts.has_saved {
-                    return self.enter(Stage::Asking, now_ms, StopStep::Ask);
+                    return self.enter(Stage::RequestingStop, now_ms, StopStep::RequestStop);
                 }
                 self.enter(Stage::Moving, now_ms, StopStep::Wait)
             }),
@@ -173,10 +173,12 @@ impl StopSequence {
             Stage::Saving if !facts.has_saved && facts.state.hands_over() && may_wait(SAVE_MS) => {
                 StopStep::Wait
             }
-            Stage::Saving => self.enter(Stage::Asking, now_ms, StopStep::Ask),
-            Stage::Asking if facts.may_stop => self.enter(Stage::Leaving, now_ms, StopStep::Wait),
-            Stage::Asking if may_wait(self.ask_ms_max) => StopStep::Wait,
-            Stage::Asking => self.collect(now_ms, facts, false),
+            Stage::Saving => self.enter(Stage::RequestingStop, now_ms, StopStep::RequestStop),
+            Stage::RequestingStop if facts.may_stop => {
+                self.enter(Stage::Leaving, now_ms, StopStep::Wait)
+            }
+            Stage::RequestingStop if may_wait(self.request_ms_max) => StopStep::Wait,
+            Stage::RequestingStop => self.collect(now_ms, facts, false),
             Stage::Leaving if facts.state.is_active(self.node) && waited_ms < COMMIT_MS => {
                 StopStep::Wait
             }

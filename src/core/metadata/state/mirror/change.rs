@@ -2,7 +2,9 @@
 //! outcome from the image.
 
 use super::truncation::truncated;
-use super::{Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, Phase, Place, Settings, Sheet};
+use super::{
+    Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, PartitionId, Phase, Settings, Sheet,
+};
 use crate::state::configs::named::{self, NamedUpdate};
 use crate::state::migration::OldRule;
 use crate::state::{ConfigMap, Delta, State, Topic, sweep};
@@ -57,8 +59,8 @@ pub enum Step {
     Link(Vec<Origin>, TimestampMs),
     Access(Vec<access::Change>),
     HoldRegistry(bool),
-    Checkpoint(Vec<(Place, LeaderEpoch, Checkpoint)>),
-    CopyAfresh(Place, LeaderEpoch),
+    Checkpoint(Vec<(PartitionId, LeaderEpoch, Checkpoint)>),
+    CopyAfresh(PartitionId, LeaderEpoch),
     Returned(Vec<TopicId>),
     /// `None` stands for all topics, here and below.
     Promote(Option<Vec<TopicId>>),
@@ -69,7 +71,7 @@ pub enum Step {
         is_source_fenced: bool,
     },
     Failover(Option<Vec<TopicId>>),
-    Fork(Vec<(Place, LeaderEpoch, Fork)>),
+    Fork(Vec<(PartitionId, LeaderEpoch, Fork)>),
     Open(Vec<TopicId>),
     /// On a source: the topics move to this cluster, or stay after all.
     Move(Vec<TopicId>, Option<String>),
@@ -79,7 +81,7 @@ pub enum Step {
     GroupConfigs(Vec<(String, NamedUpdate, ConfigMap)>),
     /// As `Create`, also below log starts and within tiers, for which it has shortened manifests.
     /// It applies to all topics or to none.
-    FailBack(Box<Mirror>, Vec<Return>, BTreeMap<Place, Pointer>),
+    FailBack(Box<Mirror>, Vec<Return>, BTreeMap<PartitionId, Pointer>),
     /// What a failover decides for the sources of these topics.
     OrderFences(Vec<TopicId>, Fence),
     /// A topic, the state that its fence must still be in, and the next one.
@@ -140,21 +142,25 @@ impl Edit<'_> {
             Step::Access(changes) => self.copy_access(changes)?,
             Step::HoldRegistry(holds) => self.mirror()?.holds_registry = holds,
             Step::Checkpoint(rows) => {
-                for (place, epoch, checkpoint) in rows {
-                    if let Some(link) = self.led(place, epoch).filter(|it| it.phase.copies()) {
-                        link.checkpoints.insert(place.1, checkpoint);
+                for (partition_id, epoch, checkpoint) in rows {
+                    if let Some(link) = self.led(partition_id, epoch).filter(|it| it.phase.copies())
+                    {
+                        link.checkpoints.insert(partition_id.1, checkpoint);
                     }
                 }
             }
-            Step::CopyAfresh(place, epoch) => {
+            Step::CopyAfresh(partition_id, epoch) => {
                 self.state
-                    .topic_by_id(place.0)?
-                    .bounds(place.1)
+                    .topic_by_id(partition_id.0)?
+                    .bounds(partition_id.1)
                     .pointer()
                     .is_none()
                     .then_some(())?;
-                self.led(place, epoch).filter(|it| it.phase.copies())?.checkpoints.remove(&place.1);
-                self.rewind(place, Offset::ZERO);
+                self.led(partition_id, epoch)
+                    .filter(|it| it.phase.copies())?
+                    .checkpoints
+                    .remove(&partition_id.1);
+                self.rewind(partition_id, Offset::ZERO);
             }
             Step::Returned(topics) => drop(self.enter(Some(topics), &[Returning], Copying)),
             Step::Promote(topics) => {
@@ -187,15 +193,15 @@ impl Edit<'_> {
                 self.enter(topics, &[Returning, Copying, Promoting], Ending);
             }
             Step::Fork(rows) => {
-                for (place, epoch, fork) in rows {
+                for (partition_id, epoch, fork) in rows {
                     let end = fork.offset;
                     if let Some(link) = self
-                        .led(place, epoch)
-                        .filter(|it| it.phase == Ending && it.fork(place.1).is_none())
+                        .led(partition_id, epoch)
+                        .filter(|it| it.phase == Ending && it.fork(partition_id.1).is_none())
                     {
-                        link.forks.insert(place.1, fork);
+                        link.forks.insert(partition_id.1, fork);
                         // A later leader may have more than was committed.
-                        self.rewind(place, end);
+                        self.rewind(partition_id, end);
                     }
                 }
             }
@@ -240,7 +246,7 @@ impl Edit<'_> {
             .collect()
     }
 
-    fn places(&self, id: TopicId) -> Vec<Place> {
+    fn partition_ids(&self, id: TopicId) -> Vec<PartitionId> {
         self.state
             .topic_by_id(id)
             .into_iter()
@@ -250,7 +256,7 @@ impl Edit<'_> {
     }
 
     /// The link, unless the leader of `epoch` was deposed.
-    fn led(&mut self, (id, index): Place, epoch: LeaderEpoch) -> Option<&mut Link> {
+    fn led(&mut self, (id, index): PartitionId, epoch: LeaderEpoch) -> Option<&mut Link> {
         self.state.topic_by_id(id)?.partition(index).filter(|it| it.leader_epoch == epoch)?;
         self.own(id)
     }
@@ -261,17 +267,18 @@ impl Edit<'_> {
         topics.retain(|id| {
             self.own(*id).filter(|it| from.contains(&it.phase)).map(|it| it.phase = to).is_some()
         });
-        for place in topics.iter().flat_map(|id| self.places(*id)).collect::<Vec<_>>() {
+        for partition_id in topics.iter().flat_map(|id| self.partition_ids(*id)).collect::<Vec<_>>()
+        {
             match to {
-                Phase::Ending => drop(self.next_epoch(place)),
-                Phase::Open => self.delta.change_partitions(place.0, [place.1]),
+                Phase::Ending => drop(self.next_epoch(partition_id)),
+                Phase::Open => self.delta.change_partitions(partition_id.0, [partition_id.1]),
                 _ => {}
             }
         }
         topics
     }
 
-    fn next_epoch(&mut self, (id, index): Place) -> Option<LeaderEpoch> {
+    fn next_epoch(&mut self, (id, index): PartitionId) -> Option<LeaderEpoch> {
         let (topic, mut partition) = sweep::by_id(self.state, id, index).ok()?;
         let epoch = partition
             .leader_epoch
@@ -284,22 +291,22 @@ impl Edit<'_> {
     }
 
     fn next_epochs(&mut self, id: TopicId) {
-        for place in self.places(id) {
-            self.next_epoch(place);
+        for partition_id in self.partition_ids(id) {
+            self.next_epoch(partition_id);
         }
     }
 
-    fn rewind(&mut self, place: Place, end: Offset) -> Option<()> {
-        let leader_epoch = self.next_epoch(place)?;
-        let name = self.state.topic_by_id(place.0)?.name.clone();
+    fn rewind(&mut self, partition_id: PartitionId, end: Offset) -> Option<()> {
+        let leader_epoch = self.next_epoch(partition_id)?;
+        let name = self.state.topic_by_id(partition_id.0)?.name.clone();
         let topic = self.state.topics.get_mut(&name)?;
-        let mut bounds = topic.bounds(place.1);
+        let mut bounds = topic.bounds(partition_id.1);
         let end = end.max(bounds.log_start);
         (bounds.horizon, bounds.rewind) =
             (bounds.horizon.min(end), Some(Rewind { leader_epoch, end }));
         bounds.commit.take_if(|it| it.end > end);
         bounds.tombstones = bounds.tombstones.map(|offset| offset.min(end));
-        topic.bounds.insert_mut(place.1, bounds);
+        topic.bounds.insert_mut(partition_id.1, bounds);
         Some(())
     }
 
@@ -337,8 +344,8 @@ impl Edit<'_> {
                 (Phase::Returning, true, unused);
             self.state.mirrors.links.insert_mut(id, link);
             self.state.mirrors.fences.remove_mut(&id);
-            for (place, end) in self.places(id).into_iter().zip(ends) {
-                self.rewind(place, end);
+            for (partition_id, end) in self.partition_ids(id).into_iter().zip(ends) {
+                self.rewind(partition_id, end);
             }
         }
     }
@@ -351,7 +358,7 @@ impl Edit<'_> {
         &mut self,
         mirror: Mirror,
         returns: Vec<Return>,
-        tiers: &BTreeMap<Place, Pointer>,
+        tiers: &BTreeMap<PartitionId, Pointer>,
     ) -> Option<()> {
         self.state.mirrors.get(self.name).is_none().then_some(())?;
         let mut lowered = Vec::new();
@@ -533,12 +540,12 @@ impl Topic {
 pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &mut Delta) {
     let Some(was_deleted) = state.mirrors.link(id).map(|it| it.was_deleted) else { return };
     let mut edit = Edit { state, delta, name: "" };
-    for place in edit.places(id).into_iter().skip(first) {
+    for partition_id in edit.partition_ids(id).into_iter().skip(first) {
         // A directory of the deleted topic would pass for this one's.
         if was_deleted {
-            edit.rewind(place, Offset::ZERO);
+            edit.rewind(partition_id, Offset::ZERO);
         } else {
-            edit.next_epoch(place);
+            edit.next_epoch(partition_id);
         }
     }
 }

@@ -34,7 +34,7 @@ use std::fmt;
 use std::ops::Range;
 
 /// A partition, by its topic's id in this cluster.
-pub type Place = (TopicId, PartitionIndex);
+pub type PartitionId = (TopicId, PartitionIndex);
 
 /// Client settings for the source. They include secrets.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -266,7 +266,11 @@ impl Mirrors {
     }
 
     /// Where `epoch` ends, if it is one of the source's. Before a cut-over, more may arrive.
-    pub fn source_epoch_end(&self, (topic, index): Place, epoch: LeaderEpoch) -> Option<Offset> {
+    pub fn source_epoch_end(
+        &self,
+        (topic, index): PartitionId,
+        epoch: LeaderEpoch,
+    ) -> Option<Offset> {
         let link = self.link(topic).filter(|it| it.source_epochs.contains(&epoch.0))?;
         Some(link.fork(index).unwrap_or(Offset(i64::MAX)))
     }

@@ -305,7 +305,7 @@ fn retire(state: &mut State, run: &mut Run, delta: &mut Delta) {
     elections::elect(state, &elect, delta);
     state.retain_electable(&mut arrived);
     run.moving.retain(|one| match arrival(state, one) {
-        Some(name) if state.clearance.is_some() && arrived.contains(&name) => true,
+        Some(name) if state.approved_transfers.is_some() && arrived.contains(&name) => true,
         Some(_) => {
             run.done = run.done + one.work();
             false

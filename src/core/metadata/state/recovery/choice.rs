@@ -8,7 +8,7 @@
 //! an ineligible replica may hold a newer epoch that was never committed. So may a rolled-back
 //! one, which the recorded [`Commit`] exposes.
 
-use super::super::election::Standings;
+use super::super::election::BrokerStatuses;
 use super::super::model::Partition;
 use super::report::{LogReport, Trust};
 use super::status::Risk;
@@ -34,7 +34,7 @@ pub(super) enum Wait {
     ForAll,
     ForSecond,
     /// The sole witness looks clean, and another is absent.
-    ForWitness,
+    ForElrMember,
     /// An absent replica probably holds records that all present ones lack.
     ForOperator,
 }
@@ -53,7 +53,7 @@ pub(super) struct Choice {
 pub(super) struct Policy {
     pub(super) insync_min: usize,
     /// The cluster waits for ever for an absent witness, however the present one stopped.
-    pub(super) insists_on_witness: bool,
+    pub(super) insists_on_elr_member: bool,
 }
 
 /// `reported` is in replica order. Returns `None` if no candidate can lead.
@@ -62,10 +62,10 @@ pub(super) fn choose(
     commit: Option<Commit>,
     committed: Offset,
     policy: Policy,
-    standings: &Standings,
+    statuses: &BrokerStatuses,
     reported: &[Candidate<'_>],
 ) -> Option<Choice> {
-    let ballot = Ballot { partition, commit, committed, policy, standings, reported };
+    let ballot = Ballot { partition, commit, committed, policy, statuses, reported };
     let continuous = ballot
         .active()
         .filter(|one| one.log.trust == Trust::Continuous && partition.elr.contains(&one.node))
@@ -93,7 +93,7 @@ struct Ballot<'a> {
     /// The log start, the compaction horizon or the remote tier proves commits up to here.
     committed: Offset,
     policy: Policy,
-    standings: &'a Standings,
+    statuses: &'a BrokerStatuses,
     reported: &'a [Candidate<'a>],
 }
 
@@ -113,7 +113,7 @@ impl<'a> Ballot<'a> {
     /// reopens a replica that has stepped aside, and the metadata does not tell that from a failure.
     fn expected(&self) -> impl Iterator<Item = NodeId> {
         self.partition.replicas.iter().copied().filter(|id| {
-            self.standings.is_active(*id)
+            self.statuses.is_active(*id)
                 && !self.active().any(|one| one.node == *id)
                 && !Mutant::ReopeningNotAwaited.is_active()
         })
@@ -121,12 +121,12 @@ impl<'a> Ballot<'a> {
 
     /// The ELR members whose reports confirm a log. With a minimum of one, an absent replica that
     /// the last leader had only retained is none: it must not delay that leader's return.
-    fn witnesses(&self) -> Vec<NodeId> {
+    fn confirming_members(&self) -> Vec<NodeId> {
         let last = self.partition.leader_last_known;
         let spares_retained = self.policy.insync_min == 1
             && self.active().any(|one| Some(one.node) == last && self.is_trusted(&one))
             && !Mutant::RetainedWitnessAwaited.is_active();
-        let is_spared = |id: &NodeId| spares_retained && self.standings.get(*id).stopping;
+        let is_spared = |id: &NodeId| spares_retained && self.statuses.get(*id).stopping;
         self.partition.elr.iter().copied().filter(|id| !is_spared(id)).collect()
     }
 
@@ -218,7 +218,7 @@ impl<'a> Ballot<'a> {
     /// Elects that log, after a wait that depends on the reports which confirm it.
     fn extend(&self, base: Candidate<'a>) -> Choice {
         let leader = self.longest_covering(base);
-        let elr = self.witnesses();
+        let elr = self.confirming_members();
         let compared =
             || self.reported.iter().filter(|one| one.active || leader.log.covers(one.log));
         let from_elr = compared().filter(|one| elr.contains(&one.node)).count();
@@ -228,15 +228,15 @@ impl<'a> Ballot<'a> {
             && self.absent().any(|id| elr.contains(&id))
             && !Mutant::SoleWitnessLeads.is_active();
         // A report can confirm the end of a log, but only its replica can fill a hole.
-        let is_damaged = leader.log.corrupt > 0
+        let is_corrupt = leader.log.corrupt > 0
             || (!confirmed && (base.log.corrupt > 0 || base.log.trust == Trust::Suspect));
         let is_vouched =
-            self.is_vouched_for(leader) && !(is_sole && self.policy.insists_on_witness);
+            self.is_vouched_for(leader) && !(is_sole && self.policy.insists_on_elr_member);
         let (wait, risk) = match self.absent().next() {
             None => (Wait::None, None),
-            Some(_) if is_sole && is_damaged => (Wait::ForOperator, Some(Risk::Unconfirmed)),
+            Some(_) if is_sole && is_corrupt => (Wait::ForOperator, Some(Risk::Unconfirmed)),
             Some(_) if confirmed || is_vouched => (Wait::ForAll, None),
-            Some(_) if is_sole => (Wait::ForWitness, Some(Risk::Unconfirmed)),
+            Some(_) if is_sole => (Wait::ForElrMember, Some(Risk::Unconfirmed)),
             Some(_) => (Wait::ForSecond, Some(Risk::Unconfirmed)),
         };
         let (wait, risk) = match self.expected().next() {
@@ -244,7 +244,7 @@ impl<'a> Ballot<'a> {
             Some(_) if !confirmed && !is_vouched => {
                 (wait.max(Wait::ForSecond), Some(Risk::Unconfirmed))
             }
-            Some(_) if is_damaged => (wait.max(Wait::ForSecond), risk),
+            Some(_) if is_corrupt => (wait.max(Wait::ForSecond), risk),
             Some(_) => (wait.max(Wait::ForAll), risk),
         };
         self.choice(leader, wait, if elr.is_empty() { Some(Risk::NoEligibleLog) } else { risk })

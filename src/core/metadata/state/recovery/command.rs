@@ -3,7 +3,7 @@
 
 use super::super::brokers::registered;
 use super::super::delta::Delta;
-use super::super::election::Standings;
+use super::super::election::BrokerStatuses;
 use super::super::model::State;
 use super::super::response::ElectionResult;
 use super::super::sweep;
@@ -43,17 +43,17 @@ impl ElectRecovered {
 
 /// Applies the command and returns the elections that took effect. Outdated ones are skipped.
 pub fn elect(state: &mut State, command: ElectRecovered, delta: &mut Delta) -> Vec<ElectionResult> {
-    let standings = Standings::of(state);
-    if !standings.need_reports {
+    let statuses = BrokerStatuses::of(state);
+    if !statuses.need_reports {
         return Vec::new();
     }
-    let elect = |one| elect_one(state, &standings, one, command.at, delta);
+    let elect = |one| elect_one(state, &statuses, one, command.at, delta);
     command.elections.into_iter().filter_map(elect).collect()
 }
 
 fn elect_one(
     state: &mut State,
-    standings: &Standings,
+    statuses: &BrokerStatuses,
     chosen: Recovered,
     at: TimestampMs,
     delta: &mut Delta,
@@ -62,8 +62,7 @@ fn elect_one(
     let (topic, mut before) = sweep::by_id(state, chosen.topic_id, index).ok()?;
     let is_current = registered(state, leader, chosen.broker_epoch).is_ok()
         && before.partition_epoch == chosen.partition_epoch;
-    if !(is_current || Mutant::OutdatedElectionApplied.is_active()) || !standings.is_active(leader)
-    {
+    if !(is_current || Mutant::OutdatedElectionApplied.is_active()) || !statuses.is_active(leader) {
         return None;
     }
     let mut next = before.clone();
@@ -75,7 +74,7 @@ fn elect_one(
         next.lead_alone(leader);
     }
     let config = sweep::shared_config(state, &topic.name);
-    sweep::election(&config, standings).settle(&mut next, &before, &[]);
+    sweep::election(&config, statuses).settle(&mut next, &before, &[]);
     let leader_epoch = next.leader_epoch;
     sweep::put(state, delta, &topic, vec![(index, next)]);
     if let Some(risk) = chosen.risk {

@@ -73,7 +73,7 @@ impl Topic {
     }
 
     /// Precedes a change of the partition, so that a disproved risk does not return with the ISR.
-    pub(in crate::state) fn note_witnesses(&mut self, index: PartitionIndex) {
+    pub(in crate::state) fn note_returned_replicas(&mut self, index: PartitionIndex) {
         let Some((election, partition)) =
             self.risky_elections.get(&index).zip(self.partition(index))
         else {

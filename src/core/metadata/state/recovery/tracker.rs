@@ -2,7 +2,7 @@
 //! controller starts every wait again.
 
 use super::super::configs::ConfigResource;
-use super::super::election::Standings;
+use super::super::election::BrokerStatuses;
 use super::super::model::{Partition, State, Topic};
 use super::super::sweep;
 use super::choice::{Candidate, Choice, Policy, Wait, choose};
@@ -20,12 +20,12 @@ use purlin_settings::Only;
 use purlin_settings::broker::ELECTION_WAIT_MS;
 use std::collections::BTreeMap;
 
-type Place = (TopicId, PartitionIndex);
+type PartitionId = (TopicId, PartitionIndex);
 
 /// The recovery elections in progress. Holds at most one report per replica.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Recovery {
-    rounds: BTreeMap<Place, Round>,
+    rounds: BTreeMap<PartitionId, Round>,
     /// When each node was last seen starting.
     starting_ms: BTreeMap<NodeId, u64>,
 }
@@ -46,16 +46,18 @@ impl Recovery {
         if !registered {
             return;
         }
-        for (place, log) in logs {
-            let planted = Mutant::OutdatedReportCounts.is_active().then_some(place);
-            let current = planted.and_then(|place| state.topic_by_id(place.0)?.partition(place.1));
+        for (partition_id, log) in logs {
+            let planted = Mutant::OutdatedReportCounts.is_active().then_some(partition_id);
+            let current = planted.and_then(|partition_id| {
+                state.topic_by_id(partition_id.0)?.partition(partition_id.1)
+            });
             let leader_epoch = current.map_or(log.leader_epoch, |partition| partition.leader_epoch);
-            let found = leaderless(state, place, leader_epoch);
+            let found = leaderless(state, partition_id, leader_epoch);
             if !found.is_some_and(|(_, partition)| partition.replicas.contains(&node_id)) {
                 continue;
             }
             let fresh = || Round { leader_epoch, since_ms: now_ms, reports: BTreeMap::new() };
-            let round = self.rounds.entry(place).or_insert_with(fresh);
+            let round = self.rounds.entry(partition_id).or_insert_with(fresh);
             if round.leader_epoch != leader_epoch {
                 *round = fresh();
             }
@@ -89,9 +91,11 @@ impl Recovery {
 
     /// The elections whose wait is over. They are returned again until `state` shows a leader.
     pub fn due(&mut self, now_ms: u64, state: &State, at: TimestampMs) -> Option<ElectRecovered> {
-        self.rounds.retain(|place, round| leaderless(state, *place, round.leader_epoch).is_some());
+        self.rounds.retain(|partition_id, round| {
+            leaderless(state, *partition_id, round.leader_epoch).is_some()
+        });
         self.starting_ms.retain(|_, seen_ms| now_ms.saturating_sub(*seen_ms) < STARTING_VALID_MS);
-        let witness_ms = witness_wait_ms(state);
+        let elr_ms = elr_wait_ms(state);
         self.elections(state, at, BATCH_PARTITIONS_MAX, |topic, _, round, choice| {
             let starting = || choice.absent.iter().any(|id| self.starting_ms.contains_key(id));
             let unclean = || sweep::shared_config(state, &topic.name).unclean_leader_election;
@@ -101,8 +105,8 @@ impl Recovery {
                 _ if unclean() => WAIT_FOR_ALL_MS,
                 Wait::ForSecond if starting() => WAIT_FOR_STARTING_MS,
                 Wait::ForSecond => WAIT_FOR_SECOND_MS,
-                Wait::ForWitness if starting() => witness_ms.saturating_add(WAIT_FOR_STARTING_MS),
-                Wait::ForWitness => witness_ms,
+                Wait::ForElrMember if starting() => elr_ms.saturating_add(WAIT_FOR_STARTING_MS),
+                Wait::ForElrMember => elr_ms,
                 Wait::ForOperator => return false,
             };
             now_ms.saturating_sub(round.since_ms) >= wait_ms
@@ -127,20 +131,20 @@ impl Recovery {
         count_max: usize,
         is_due: impl Fn(&Topic, PartitionIndex, &Round, &Choice) -> bool,
     ) -> Option<ElectRecovered> {
-        let standings = Standings::of(state);
-        let insists_on_witness = witness_wait_ms(state) == u64::MAX;
-        let decide = |(place, round): (&Place, &Round)| {
-            let (topic, partition) = leaderless(state, *place, round.leader_epoch)?;
-            let candidates = round.candidates(state, &standings, partition);
+        let statuses = BrokerStatuses::of(state);
+        let insists_on_elr_member = elr_wait_ms(state) == u64::MAX;
+        let decide = |(partition_id, round): (&PartitionId, &Round)| {
+            let (topic, partition) = leaderless(state, *partition_id, round.leader_epoch)?;
+            let candidates = round.candidates(state, &statuses, partition);
             let insync_min = state.insync_replicas_min(&topic.name, partition);
-            let policy = Policy { insync_min, insists_on_witness };
-            let commit = topic.binding_commit(place.1);
-            let committed = topic.bounds(place.1).committed();
-            let choice = choose(partition, commit, committed, policy, &standings, &candidates)?;
+            let policy = Policy { insync_min, insists_on_elr_member };
+            let commit = topic.binding_commit(partition_id.1);
+            let committed = topic.bounds(partition_id.1).committed();
+            let choice = choose(partition, commit, committed, policy, &statuses, &candidates)?;
             let (broker_epoch, _) = round.reports.get(&choice.leader)?;
-            is_due(topic, place.1, round, &choice).then_some(Recovered {
-                topic_id: place.0,
-                partition: place.1,
+            is_due(topic, partition_id.1, round, &choice).then_some(Recovered {
+                topic_id: partition_id.0,
+                partition: partition_id.1,
                 partition_epoch: partition.partition_epoch,
                 leader: choice.leader,
                 broker_epoch: *broker_epoch,
@@ -157,28 +161,32 @@ impl Round {
     fn candidates(
         &self,
         state: &State,
-        standings: &Standings,
+        statuses: &BrokerStatuses,
         partition: &Partition,
     ) -> Vec<Candidate<'_>> {
         let candidate = |node: NodeId| {
             let (epoch, log) = self.reports.get(&node)?;
-            let active = standings.is_active(node)
+            let active = statuses.is_active(node)
                 && state.broker(node).is_some_and(|broker| broker.epoch == *epoch)
                 && !partition.offline.contains(&node);
-            Some(Candidate { node, log, active, draining: standings.get(node).draining })
+            Some(Candidate { node, log, active, draining: statuses.get(node).draining })
         };
         partition.replicas.iter().copied().filter_map(candidate).collect()
     }
 }
 
-fn witness_wait_ms(state: &State) -> u64 {
+fn elr_wait_ms(state: &State) -> u64 {
     let ms = ELECTION_WAIT_MS.get(&Only(state.configs(&ConfigResource::BrokerDefault)));
     // -1 waits for ever.
     u64::try_from(ms).unwrap_or(u64::MAX)
 }
 
-fn leaderless(state: &State, place: Place, epoch: LeaderEpoch) -> Option<(&Topic, &Partition)> {
-    let topic = state.topic_by_id(place.0)?;
-    let partition = topic.partition(place.1)?;
+fn leaderless(
+    state: &State,
+    partition_id: PartitionId,
+    epoch: LeaderEpoch,
+) -> Option<(&Topic, &Partition)> {
+    let topic = state.topic_by_id(partition_id.0)?;
+    let partition = topic.partition(partition_id.1)?;
     (partition.leader.is_none() && partition.leader_epoch == epoch).then_some((topic, partition))
 }

@@ -1,6 +1,6 @@
 //! The question "can I stop these nodes?", its answer, and the words for both.
 //!
-//! [`Question`] and [`Answer`] travel as JSON between the commands and a node.
+//! [`Question`] and [`StopCheckResponse`] travel as JSON between the commands and a node.
 
 use super::{Absence, Cost, Harm, Roster, StopCost};
 use purlin_base::ordered::CollectTree as _;
@@ -86,7 +86,7 @@ impl Question {
 /// What a node has found out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum StopCheckResponse {
     /// The cost, by metadata that a majority of the voters has just confirmed.
     Known {
         /// The nodes that would stop.
@@ -102,7 +102,7 @@ pub enum Answer {
 
 /// The answer as the command and the route show it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Verdict {
+pub struct StopDecision {
     /// Yes or no.
     pub can_stop: bool,
     /// Whether a no can become a yes as nodes return or catch up.
@@ -115,7 +115,7 @@ pub struct Verdict {
     pub reasons: Vec<String>,
 }
 
-impl Answer {
+impl StopCheckResponse {
     /// The answer without a confirmed controller.
     #[must_use]
     pub fn without_quorum() -> Self {
@@ -127,10 +127,10 @@ impl Answer {
     ///
     /// # Errors
     /// What is wrong with the question.
-    pub fn verdict(&self, allows_unavoidable: bool) -> Result<Verdict, String> {
+    pub fn decision(&self, allows_unavoidable: bool) -> Result<StopDecision, String> {
         match self {
             Self::Invalid(cause) => Err(cause.clone()),
-            Self::Unknown(cause) => Ok(Verdict {
+            Self::Unknown(cause) => Ok(StopDecision {
                 can_stop: false,
                 waiting_helps: true,
                 nodes: None,
@@ -140,7 +140,7 @@ impl Answer {
             Self::Known { nodes, cost } => {
                 let is_outage = |one: &Cost| !one.waiting_helps && one.harm != Harm::OneCopy;
                 let is_never = !allows_unavoidable && cost.costs.iter().any(is_outage);
-                Ok(Verdict {
+                Ok(StopDecision {
                     can_stop: !is_never && !cost.waiting_helps(),
                     waiting_helps: !is_never && cost.waiting_helps(),
                     nodes: Some(nodes.clone()),

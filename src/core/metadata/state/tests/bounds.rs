@@ -77,11 +77,16 @@ fn the_horizon_waits_for_every_replica() {
 fn the_tombstone_horizon_passes_no_markers_unless_a_leader_cannot_tell() {
     let mut script = script();
     let (id, now) = (script.state.topic_by_name("t").unwrap().id, script.partition("t", 0).clone());
-    let told = |horizon, end| Bound::Horizons(Offset(horizon), now.partition_epoch, Offset(end));
+    let reported =
+        |horizon, end| Bound::Horizons(Offset(horizon), now.partition_epoch, Offset(end));
     let untold = |horizon| Bound::Horizon(Offset(horizon), now.partition_epoch);
-    for (bound, expected) in
-        [(untold(5), 5), (told(10, 0), 5), (told(20, 12), 12), (told(30, 0), 12), (untold(40), 40)]
-    {
+    for (bound, expected) in [
+        (untold(5), 5),
+        (reported(10, 0), 5),
+        (reported(20, 12), 12),
+        (reported(30, 0), 12),
+        (untold(40), 40),
+    ] {
         script.advance(vec![Advance::new(id, FIRST, now.leader_epoch, bound)]);
         let bounds = script.state.topic_by_name("t").unwrap().bounds(FIRST);
         assert_eq!(bounds.tombstone_horizon(), Offset(expected));

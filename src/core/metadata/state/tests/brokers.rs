@@ -100,7 +100,7 @@ fn a_stopping_broker_hands_over_and_gets_nothing_new() {
 fn producer_ids_are_never_handed_out_twice() {
     let mut script = Script::with_brokers(1);
     let epoch = script.state.broker(NodeId(1)).expect("there").epoch;
-    let ask = |script: &mut Script, broker_epoch| {
+    let query = |script: &mut Script, broker_epoch| {
         let command = AllocateProducerIds { node_id: NodeId(1), broker_epoch };
         match script.apply(Command::AllocateProducerIds(command)) {
             Response::AllocateProducerIds(result) => result.map_err(|refusal| refusal.kind),
@@ -109,10 +109,10 @@ fn producer_ids_are_never_handed_out_twice() {
     };
     let block =
         |first| Ok(ProducerIdBlock { first: purlin_base::types::ProducerId(first), count: 1000 });
-    assert_eq!(ask(&mut script, epoch), block(0));
-    assert_eq!(ask(&mut script, epoch), block(1000));
-    assert_eq!(ask(&mut script, BrokerEpoch(99)), Err(RefusalKind::StaleBrokerEpoch));
-    assert_eq!(ask(&mut script, epoch), block(2000));
+    assert_eq!(query(&mut script, epoch), block(0));
+    assert_eq!(query(&mut script, epoch), block(1000));
+    assert_eq!(query(&mut script, BrokerEpoch(99)), Err(RefusalKind::StaleBrokerEpoch));
+    assert_eq!(query(&mut script, epoch), block(2000));
 }
 
 #[test]

@@ -34,8 +34,8 @@ fn trap_9_tools_elections_and_their_codes() {
     script.change(1, false, false).expect("unfences");
     script.isr("t", 0, &[1, 2]);
     script.fence(3);
-    let asked = [("t", 0), ("t", 1), ("t", 2), ("u", 0), ("t", 9), ("x", 0)];
-    let results = elect(&mut script, ElectionKind::Preferred, Some(&asked));
+    let requested = [("t", 0), ("t", 1), ("t", 2), ("u", 0), ("t", 9), ("x", 0)];
+    let results = elect(&mut script, ElectionKind::Preferred, Some(&requested));
     let outcomes: Vec<_> = results.into_iter().map(|(_, _, outcome)| outcome).collect();
     assert_eq!(
         outcomes,
@@ -79,7 +79,7 @@ fn an_unclean_election_that_is_asked_for_takes_whom_it_finds_and_says_so() {
         recovery: LeaderRecoveryState::Recovering,
         ..script.isr_change("t", 0, &[1, 2])
     };
-    assert_eq!(script.ask(2, early), Err(RefusalKind::InvalidRequest));
+    assert_eq!(script.alter_isr(2, early), Err(RefusalKind::InvalidRequest));
     script.isr("t", 0, &[1, 2]);
     assert_eq!(script.partition("t", 0).recovery, LeaderRecoveryState::Recovered);
 }
@@ -122,7 +122,7 @@ fn a_lower_minimum_empties_the_elr_and_a_higher_one_makes_leaders_look_again() {
     let old = script.isr_change("t", 0, &[1]);
     script.set(topic(), "min.insync.replicas", "2");
     assert_eq!(script.show("t", 0), "1,2,3 / 1,2 /  / 1 @ 0.4");
-    assert_eq!(script.ask(1, old), Err(RefusalKind::InvalidUpdateVersion));
+    assert_eq!(script.alter_isr(1, old), Err(RefusalKind::InvalidUpdateVersion));
     script.set(topic(), "min.insync.replicas", "");
     assert!(script.delta.topics.is_empty(), "2 of 3 is what it was");
 }
@@ -217,7 +217,7 @@ fn a_stopping_broker_leads_to_its_end_what_nobody_else_can() {
     assert_eq!(script.show("t", 0), "1,2 / 2 / 1 / 2 @ 1.1");
     assert_eq!(script.show("t", 1), "1,2 / 1 / 2 / 1 @ 0.1");
     let alone = script.isr_change("t", 1, &[1]);
-    assert!(script.ask(1, alone).is_ok(), "it goes on as before");
+    assert!(script.alter_isr(1, alone).is_ok(), "it goes on as before");
     script.isr("t", 1, &[1, 2]);
     assert_eq!(script.show("t", 1), "1,2 / 2 / 1 / 2 @ 1.2", "now somebody can");
     script.fence(1);

@@ -4,7 +4,7 @@ use super::super::handover::preparation::{
     APPROACH_MS, DRAIN_MS, EVIDENCE_MS, FORCED_MS, Next, Preparation, Question, Readiness,
 };
 use super::super::handover::stop::{Backlog, PASS_AFTER_MS, StopFacts, StopSequence, StopStep};
-use super::super::handover::{Clearance, Due, PlannedChange, Transfer};
+use super::super::handover::{ApprovedTransfers, Due, PlannedChange, Transfer};
 use super::super::proposal::Proposal;
 use super::*;
 
@@ -80,7 +80,7 @@ fn misplaced() -> (Script, Due) {
 }
 
 fn question(next: &Next) -> Option<(Question, usize)> {
-    let Next::Ask(inquiries) = next else { return None };
+    let Next::Query(inquiries) = next else { return None };
     Some((inquiries[0].question, inquiries[0].transfers.len()))
 }
 
@@ -189,7 +189,11 @@ fn nothing_is_sealed_before_it_is_close_and_a_slow_partition_holds_back_no_other
         Next::Write([quick].into_iter().collect())
     );
     let late = preparation.next(3 + EVIDENCE_MS, &script.state, &due);
-    assert_eq!(late, Next::Write(Clearance::default()), "the seal may expire before the commit");
+    assert_eq!(
+        late,
+        Next::Write(ApprovedTransfers::default()),
+        "the seal may expire before the commit"
+    );
 }
 
 #[test]
@@ -202,7 +206,7 @@ fn a_leader_stays_if_it_does_not_respond_or_its_successor_misses_the_seal() {
     assert_eq!(question(&next), Some((Question::Drain, 1)));
     preparation.heard(APPROACH_MS, Question::Drain, due.optional[0], Readiness::Pending);
     let next = preparation.next(APPROACH_MS + DRAIN_MS, &script.state, &due);
-    assert_eq!(next, Next::Write(Clearance::default()));
+    assert_eq!(next, Next::Write(ApprovedTransfers::default()));
 }
 
 #[test]
@@ -265,7 +269,7 @@ fn a_stop_passes_each_partition_to_its_furthest_follower_as_late_as_it_must() {
     let step = stop_step(&mut sequence, &script, STOP_MS, missing, true);
     pass_on(&mut script, step);
     assert_eq!(leaders(&script), [3, 3]);
-    assert_eq!(stop_step(&mut sequence, &script, STOP_MS, missing, true), StopStep::Ask);
+    assert_eq!(stop_step(&mut sequence, &script, STOP_MS, missing, true), StopStep::Query);
 }
 
 #[test]
@@ -273,21 +277,21 @@ fn an_ordinary_stop_asks_at_once_and_one_with_an_upload_moves_its_leaders_first(
     let mut script = cluster();
     let mut sequence = StopSequence::new(NodeId(1), 0, STOP_MS, 0);
     let drained = [[0; 2]; 2];
-    assert_eq!(stop_step(&mut sequence.clone(), &script, 0, drained, true), StopStep::Ask);
+    assert_eq!(stop_step(&mut sequence.clone(), &script, 0, drained, true), StopStep::Query);
     assert_eq!(stop_step(&mut sequence, &script, 0, drained, false), StopStep::Wait);
     let step = stop_step(&mut sequence, &script, 1, drained, false);
     pass_on(&mut script, step);
     assert_eq!(leaders(&script), [2, 2]);
     assert_eq!(stop_step(&mut sequence, &script, 2, drained, false), StopStep::Save);
     assert_eq!(stop_step(&mut sequence, &script, 3, drained, false), StopStep::Wait);
-    assert_eq!(stop_step(&mut sequence, &script, 4, drained, true), StopStep::Ask);
+    assert_eq!(stop_step(&mut sequence, &script, 4, drained, true), StopStep::Query);
 }
 
 #[test]
 fn a_stop_that_no_controller_confirms_collects_from_the_other_leaders() {
     let script = cluster();
     let mut sequence = StopSequence::new(NodeId(2), 0, STOP_MS, 0);
-    assert_eq!(stop_step(&mut sequence, &script, 0, [[0; 2]; 2], true), StopStep::Ask);
+    assert_eq!(stop_step(&mut sequence, &script, 0, [[0; 2]; 2], true), StopStep::Query);
     let StopStep::Collect(collection) = stop_step(&mut sequence, &script, 1, [[0; 2]; 2], true)
     else {
         panic!("it still waits")

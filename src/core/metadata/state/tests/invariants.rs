@@ -64,7 +64,9 @@ fn check_partition(state: &State, topic: &TopicName, p: &Partition, what: &dyn F
     assert!(p.isr.len() < insync_min || may_retain || p.elr.is_empty(), "{}", what());
     let only = p.replicas.len() == 1;
     assert!(only || p.elr.iter().all(online), "{}", what());
-    if p.leader.is_none() && (only || !super::super::election::Standings::of(state).need_reports) {
+    if p.leader.is_none()
+        && (only || !super::super::election::BrokerStatuses::of(state).need_reports)
+    {
         assert!(!p.elr.iter().any(|id| active(id) && online(id)), "somebody may lead: {}", what());
         let last = p.leader_last_known.filter(|id| active(id) && online(id));
         assert!(last.is_none() || !p.elr.is_empty(), "who led last may lead: {}", what());

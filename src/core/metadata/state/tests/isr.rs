@@ -22,7 +22,7 @@ fn a_leader_shrinks_and_expands_its_isr_and_below_the_minimum_the_elr_remembers(
     script.isr("t", 0, &[1]);
     assert_eq!(script.show("t", 0), "1,2,3 / 1 / 3 / 1 @ 0.2");
     let change = script.isr_change("t", 0, &[1]);
-    let same = script.ask(1, change).expect("nothing to change");
+    let same = script.alter_isr(1, change).expect("nothing to change");
     assert_eq!(same, script.partition("t", 0));
     assert!(script.delta.is_empty());
     script.isr("t", 0, &[2, 1]);
@@ -37,9 +37,9 @@ fn a_leader_shrinks_and_expands_its_isr_and_below_the_minimum_the_elr_remembers(
 fn what_a_leader_asks_for_is_refused_by_name() {
     let mut script = three();
     let good = script.isr_change("t", 0, &[1, 2]);
-    let kind = |script: &mut Script, asker, change| {
+    let kind = |script: &mut Script, requester, change| {
         let before = script.state.clone();
-        let kind = script.ask(asker, change).expect_err("refused");
+        let kind = script.alter_isr(requester, change).expect_err("refused");
         assert_eq!(script.state, before);
         kind
     };
@@ -71,7 +71,7 @@ fn what_a_leader_asks_for_is_refused_by_name() {
     };
     let kinds: Vec<_> = results.into_iter().map(|r| r.map_err(|refusal| refusal.kind)).collect();
     assert_eq!(kinds, [Err(StaleBrokerEpoch), Err(StaleBrokerEpoch)]);
-    assert!(script.ask(1, good).is_ok());
+    assert!(script.alter_isr(1, good).is_ok());
 }
 
 /// The change with another ISR, all of registration 0.
@@ -86,7 +86,7 @@ fn only_who_lives_stays_and_is_the_process_that_is_meant_can_join() {
     script.isr("t", 0, &[1]);
     let refused = |script: &mut Script| {
         let change = script.isr_change("t", 0, &[1, 2]);
-        script.ask(1, change).expect_err("refused")
+        script.alter_isr(1, change).expect_err("refused")
     };
     script.fence(2);
     assert_eq!(refused(&mut script), IneligibleReplica, "fenced");
@@ -96,7 +96,7 @@ fn only_who_lives_stays_and_is_the_process_that_is_meant_can_join() {
     let of_old = script.isr_change("t", 0, &[1, 2]);
     script.register(2, 2, true).expect("registers");
     script.change(2, false, false).expect("unfences");
-    assert_eq!(script.ask(1, of_old), Err(IneligibleReplica), "another process");
+    assert_eq!(script.alter_isr(1, of_old), Err(IneligibleReplica), "another process");
     let command = ReplicasFailed {
         node_id: NodeId(2),
         broker_epoch: script.epoch(2),
@@ -126,17 +126,17 @@ fn a_member_that_lost_records_does_not_stay_eligible() {
     let without =
         |script: &Script| IsrChange { lost: vec![NodeId(2)], ..script.isr_change("t", 0, &[1]) };
     let both = IsrChange { lost: vec![NodeId(2)], ..script.isr_change("t", 0, &[1, 2]) };
-    assert_eq!(script.ask(1, both), Err(InvalidRequest));
+    assert_eq!(script.alter_isr(1, both), Err(InvalidRequest));
     script.isr("t", 0, &[1, 2]);
     let change = without(&script);
-    script.ask(1, change).expect("taken");
+    script.alter_isr(1, change).expect("taken");
     assert_eq!(script.show("t", 0), "1,2,3 / 1 /  / 1 @ 0.2");
     // From the ELR, too.
     script.isr("t", 0, &[1, 2]);
     script.isr("t", 0, &[1]);
     assert_eq!(script.show("t", 0), "1,2,3 / 1 / 2 / 1 @ 0.4");
     let change = without(&script);
-    script.ask(1, change).expect("taken");
+    script.alter_isr(1, change).expect("taken");
     assert_eq!(script.show("t", 0), "1,2,3 / 1 /  / 1 @ 0.5");
 }
 

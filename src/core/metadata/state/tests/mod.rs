@@ -123,9 +123,9 @@ impl Script {
         }
     }
 
-    fn ask(&mut self, asker: i32, change: IsrChange) -> Result<Partition, RefusalKind> {
-        let broker_epoch = self.epoch(asker);
-        let node_id = NodeId(asker);
+    fn alter_isr(&mut self, requester: i32, change: IsrChange) -> Result<Partition, RefusalKind> {
+        let broker_epoch = self.epoch(requester);
+        let node_id = NodeId(requester);
         let changes = vec![change];
         match self.apply(Command::AlterPartitions(AlterPartitions {
             node_id,
@@ -141,7 +141,7 @@ impl Script {
     fn isr(&mut self, topic: &str, partition: i32, isr: &[i32]) {
         let leader = self.partition(topic, partition).leader.expect("a leader");
         let change = self.isr_change(topic, partition, isr);
-        self.ask(leader.0, change).expect("changed");
+        self.alter_isr(leader.0, change).expect("changed");
     }
 
     fn reassign(

@@ -102,9 +102,9 @@ fn records_that_are_missing_damaged_or_unknown_are_found() {
         let mut newer = whole.clone();
         newer.insert(key.clone(), [&[99], &value[1..]].concat());
         assert!(matches!(load(&newer), Err(RecordError::Value { .. })), "{key:02x?}");
-        let mut cut = whole.clone();
-        cut.insert(key.clone(), value[..value.len() - 1].to_vec());
-        assert!(load(&cut).is_err(), "{key:02x?}");
+        let mut truncated = whole.clone();
+        truncated.insert(key.clone(), value[..value.len() - 1].to_vec());
+        assert!(load(&truncated).is_err(), "{key:02x?}");
     }
     for key in [&b""[..], b"x", b"b", b"b12", b"c", b"c\x03", b"c\0no good", b"i!", b"t1", b"p12"] {
         let mut more = whole.clone();

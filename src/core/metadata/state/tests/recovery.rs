@@ -6,7 +6,7 @@ use super::super::recovery::{
 };
 use super::*;
 use crate::limits::recovery::{WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STARTING_MS};
-use crate::raft::hearing::WAIT_FOR_WITNESS_MS;
+use crate::raft::vote_check::WAIT_FOR_ABSENT_NODE_MS;
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
@@ -205,7 +205,7 @@ fn one_eligible_report_waits_longer_and_is_recorded_until_the_others_are_in_sync
     outage.returns(3, &upto(10));
     let awaited: Vec<_> = outage.script.state.awaited_replicas().map(|one| one.2).collect();
     assert_eq!(awaited, [[NodeId(2)]]);
-    assert_eq!(outage.after(WAIT_FOR_WITNESS_MS - 1), None);
+    assert_eq!(outage.after(WAIT_FOR_ABSENT_NODE_MS - 1), None);
     let before = outage.script.state.clone();
     assert_eq!((outage.after(1), outage.risk()), (Some(3), Some(Risk::Unconfirmed)));
 
@@ -227,7 +227,7 @@ fn one_eligible_report_waits_longer_and_is_recorded_until_the_others_are_in_sync
 fn a_node_that_is_opening_its_logs_extends_the_wait_up_to_a_bound() {
     let mut outage = Outage::new(&[1, 2, 3]);
     outage.returns(3, &upto(10));
-    let bound_ms = WAIT_FOR_WITNESS_MS + WAIT_FOR_STARTING_MS;
+    let bound_ms = WAIT_FOR_ABSENT_NODE_MS + WAIT_FOR_STARTING_MS;
     for (now_ms, leader) in [(bound_ms - 1, None), (bound_ms, Some(3))] {
         outage.now_ms = now_ms;
         outage.recovery.probed(now_ms, &outage.script.state, NodeId(2), IncarnationId([99; 16]));
@@ -310,13 +310,13 @@ fn ten_thousand_partitions_get_their_preferred_leaders_back() {
 
 #[test]
 fn a_damaged_sole_witness_waits_for_another_however_long() {
-    for damaged in
+    for corrupted in
         [LogReport { corrupt: 1, ..upto(10) }, LogReport { trust: Trust::Suspect, ..upto(10) }]
     {
         let mut outage = Outage::new(&[1, 2, 3]);
         outage.returns(1, &upto(10));
-        outage.returns(2, &damaged);
-        assert_eq!(outage.after(100 * WAIT_FOR_WITNESS_MS), None);
+        outage.returns(2, &corrupted);
+        assert_eq!(outage.after(100 * WAIT_FOR_ABSENT_NODE_MS), None);
         assert_eq!((outage.returns(3, &upto(20)), outage.risk()), (Some(3), None));
     }
 }
@@ -325,7 +325,7 @@ fn a_damaged_sole_witness_waits_for_another_however_long() {
 fn a_possible_loss_stays_until_it_is_acknowledged() {
     let mut outage = Outage::new(&[1, 2, 3]);
     outage.returns(3, &upto(10));
-    assert_eq!(outage.after(WAIT_FOR_WITNESS_MS), Some(3));
+    assert_eq!(outage.after(WAIT_FOR_ABSENT_NODE_MS), Some(3));
     assert_eq!(outage.script.state.risky_elections().count(), 1);
     outage.advance(Bound::LossAcknowledged);
     assert_eq!(outage.risk(), None);
@@ -388,15 +388,15 @@ fn a_clean_stop_lets_a_replica_lead_alone_only_if_none_went_on_without_it() {
 
 #[test]
 fn a_clean_stop_does_not_vouch_for_a_corrupt_a_contradicted_or_another_log() {
-    for (ineligible, witness) in [
+    for (ineligible, elr_member) in [
         (stopped(5), LogReport { corrupt: 1, ..stopped(10) }),
         (LogReport { high_watermark: Offset(11), ..stopped(11) }, stopped(10)),
         (stopped(10), upto(10)),
     ] {
         let mut outage = Outage::new(&[1, 2, 3]);
         outage.returns(1, &ineligible);
-        outage.returns(3, &witness);
-        assert_eq!(outage.after(WAIT_FOR_WITNESS_MS - 1), None, "{witness:?}");
+        outage.returns(3, &elr_member);
+        assert_eq!(outage.after(WAIT_FOR_ABSENT_NODE_MS - 1), None, "{elr_member:?}");
     }
 }
 
@@ -408,7 +408,7 @@ fn a_cluster_that_waits_for_ever_does_so_after_clean_stops_too() {
     outage.script.state.configs.insert_mut(cluster, std::sync::Arc::new(wait.into()));
     outage.returns(1, &stopped(10));
     outage.returns(3, &stopped(10));
-    assert_eq!(outage.after(100 * WAIT_FOR_WITNESS_MS), None);
+    assert_eq!(outage.after(100 * WAIT_FOR_ABSENT_NODE_MS), None);
     assert_eq!(outage.returns(2, &stopped(10)), Some(1));
 }
 
@@ -449,11 +449,11 @@ fn with_a_minimum_of_one_the_last_follower_to_stop_resumes_without_its_leader() 
 fn a_released_replica_waits_for_the_leader_that_went_on_without_it() {
     let mut outage = Outage::after_stops(&[1, 2, 3], &[3, 2]);
     let release = IsrChange { lost: vec![NodeId(2)], ..outage.script.isr_change("t", 0, &[1]) };
-    assert_eq!(outage.script.ask(1, release).map(|partition| partition.elr), Ok(Vec::new()));
+    assert_eq!(outage.script.alter_isr(1, release).map(|partition| partition.elr), Ok(Vec::new()));
     outage.script.fence(1);
     outage.returns(2, &stopped(10));
     outage.returns(3, &stopped(10));
-    assert_eq!(outage.after(100 * WAIT_FOR_WITNESS_MS), None);
+    assert_eq!(outage.after(100 * WAIT_FOR_ABSENT_NODE_MS), None);
     assert_eq!((outage.returns(1, &stopped(11)), outage.risk()), (Some(1), None));
 }
 
@@ -530,7 +530,7 @@ fn a_report_counts_only_in_its_leader_epoch() {
     let logs = vec![((topic, PartitionIndex(0)), LogReport { leader_epoch: earlier, ..upto(10) })];
     let reports = LogReports { node_id: NodeId(2), broker_epoch: outage.script.epoch(2), logs };
     outage.recovery.report(0, &outage.script.state, reports);
-    assert_eq!(outage.after(WAIT_FOR_WITNESS_MS), None);
+    assert_eq!(outage.after(WAIT_FOR_ABSENT_NODE_MS), None);
 }
 
 #[test]
@@ -643,7 +643,11 @@ fn an_incomplete_copy_and_a_corrupt_log_wait_for_an_absent_witness() {
         let mut outage = Outage::new(&[1, 2, 3]);
         outage.returns(1, &LogReport { corrupt: 3, ..upto(15) });
         outage.returns(2, &copied(8));
-        assert_eq!(outage.after(2 * WAIT_FOR_WITNESS_MS), None, "node 3 may have the only copy");
+        assert_eq!(
+            outage.after(2 * WAIT_FOR_ABSENT_NODE_MS),
+            None,
+            "node 3 may have the only copy"
+        );
         assert_eq!(outage.returns(3, &third), Some(leader), "{third:?}");
         assert_eq!(outage.risk(), None);
     }

@@ -1,7 +1,7 @@
 //! The stop check: its answers, and whether really stopping the nodes bears them out.
 
 use super::super::stop_cost::{
-    self, Absence, Answer, Harm, Question, Roster, Stop, StopCost, Target,
+    self, Absence, Harm, Question, Roster, Stop, StopCheckResponse, StopCost, Target,
 };
 use super::*;
 use purlin_base::env::rng::Seeded;
@@ -35,10 +35,10 @@ fn cost(script: &Script, nodes: &[i32]) -> StopCost {
 }
 
 /// Whether the answer is yes, and whether waiting helps.
-fn verdict(script: &Script, nodes: &[i32], allows_unavoidable: bool) -> (bool, bool) {
-    let answer = Answer::Known { nodes: ids(nodes), cost: cost(script, nodes) };
-    let verdict = answer.verdict(allows_unavoidable).unwrap();
-    (verdict.can_stop, verdict.waiting_helps)
+fn decision(script: &Script, nodes: &[i32], allows_unavoidable: bool) -> (bool, bool) {
+    let response = StopCheckResponse::Known { nodes: ids(nodes), cost: cost(script, nodes) };
+    let decision = response.decision(allows_unavoidable).unwrap();
+    (decision.can_stop, decision.waiting_helps)
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_node_that_is_down_stopping_or_marked_is_waited_for_and_can_stop_itself() {
         ];
         let expected = expected.map(|harm| format!("{harm}; wait for node 1 ({absence})"));
         assert_eq!(cost(&script, &[2]).sentences(), expected);
-        assert_eq!(verdict(&script, &[2], true), (false, true));
+        assert_eq!(decision(&script, &[2], true), (false, true));
         assert_eq!(cost(&script, &[1]), StopCost::default());
     }
 }
@@ -71,7 +71,7 @@ fn an_outage_that_no_waiting_avoids_is_a_no_unless_it_is_allowed() {
     script.by_hand("single", &[&[4]], &[]);
     script.by_hand("strict", &[&[3, 5]], &[("min.insync.replicas", "2")]);
     assert!(cost(&script, &[1]).lasting(Harm::OneCopy).is_some());
-    assert_eq!(verdict(&script, &[1], false), (true, false));
+    assert_eq!(decision(&script, &[1], false), (true, false));
     assert_eq!(
         cost(&script, &[4]).sentences(),
         ["1 partition of single would have no leader; waiting would not help"]
@@ -79,13 +79,13 @@ fn an_outage_that_no_waiting_avoids_is_a_no_unless_it_is_allowed() {
     assert!(cost(&script, &[5]).lasting(Harm::Writes).is_some());
     assert!(cost(&script, &[1, 3]).lasting(Harm::Quorum).is_some());
     for nodes in [&[4][..], &[5], &[1, 3]] {
-        assert_eq!(verdict(&script, nodes, false), (false, false), "{nodes:?}");
-        assert_eq!(verdict(&script, nodes, true), (true, false), "{nodes:?}");
+        assert_eq!(decision(&script, nodes, false), (false, false), "{nodes:?}");
+        assert_eq!(decision(&script, nodes, true), (true, false), "{nodes:?}");
     }
     script.reassign("single", 0, Some(&[5])).unwrap();
     let waits_for: Vec<_> = cost(&script, &[4]).waits_for().collect();
     assert_eq!(waits_for.first(), Some(&(NodeId(5), Absence::Receiving)));
-    assert!(!Answer::without_quorum().verdict(true).unwrap().can_stop);
+    assert!(!StopCheckResponse::without_quorum().decision(true).unwrap().can_stop);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn disturb(script: &mut Script, rng: &mut Seeded, nodes: i32, topic: &str) {
             let isr = now.replicas.iter().filter(|id| **id == leader || rng.below(3) > 0);
             let isr: Vec<i32> = isr.map(|id| id.0).collect();
             let change = script.isr_change(topic, 0, &isr);
-            let _ = script.ask(leader.0, change);
+            let _ = script.alter_isr(leader.0, change);
         }
     }
 }
@@ -218,13 +218,15 @@ fn the_answer_is_what_really_stopping_the_nodes_costs_now_and_after_waiting() {
             create(&mut later, topic, &target, (*minimum).min(target.len() as u64));
         }
 
-        let asked = ids(&some_nodes(rng, nodes, 3));
-        let answer = stop_cost::of(&now.state, &[], &asked);
-        topics.retain(|(topic, _)| now.partition(topic, 0).isr.iter().any(|id| asked.contains(id)));
-        let mut going = asked.clone();
+        let requested = ids(&some_nodes(rng, nodes, 3));
+        let response = stop_cost::of(&now.state, &[], &requested);
+        topics.retain(|(topic, _)| {
+            now.partition(topic, 0).isr.iter().any(|id| requested.contains(id))
+        });
+        let mut going = requested.clone();
         going.extend((1..=nodes).map(NodeId).filter(|id| now.state.is_in_maintenance(*id)));
         stop(&mut now, &going, rng.below(2) == 0);
-        stop(&mut later, &asked, false);
+        stop(&mut later, &requested, false);
 
         let mut real: BTreeMap<(Harm, bool), Vec<String>> = BTreeMap::new();
         for (topic, _) in &topics {
@@ -235,13 +237,16 @@ fn the_answer_is_what_really_stopping_the_nodes_costs_now_and_after_waiting() {
                 real.entry((harm, !suffers(&later, topic, harm))).or_default().push(topic.clone());
             }
         }
-        let mut told = BTreeMap::new();
-        for cost in answer.costs {
+        let mut reported = BTreeMap::new();
+        for cost in response.costs {
             assert_eq!(cost.waits_for.is_empty(), !cost.waiting_helps, "PURLIN_TEST_SEED={seed}");
             *seen.entry((cost.harm, cost.waiting_helps)).or_insert(0) += cost.partitions;
-            told.insert((cost.harm, cost.waiting_helps), cost.topics);
+            reported.insert((cost.harm, cost.waiting_helps), cost.topics);
         }
-        assert_eq!(told, real, "PURLIN_TEST_SEED={seed} cargo test -p purlin-metadata stop_cost");
+        assert_eq!(
+            reported, real,
+            "PURLIN_TEST_SEED={seed} cargo test -p purlin-metadata stop_cost"
+        );
     }
     assert_eq!(seen.len(), 6, "each harm occurs, with and without a use in waiting: {seen:?}");
 }

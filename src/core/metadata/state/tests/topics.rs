@@ -271,16 +271,16 @@ fn trap_9_partitions_a_row_per_topic_and_counts_that_do_not_grow() {
 fn partitions_chosen_by_hand_must_fit_the_topic() {
     let mut script = Script::with_brokers(3);
     script.topic("t", 1, 2, &[]);
-    let mut ask = |count: i32, assignments: &[&[i32]]| {
+    let mut query = |count: i32, assignments: &[&[i32]]| {
         let assignments =
             assignments.iter().map(|ids| ids.iter().copied().map(NodeId).collect()).collect();
         let topic = MorePartitions { assignments: Some(assignments), ..more("t", count) };
         add(&mut script, vec![topic], false).remove(0)
     };
-    assert_eq!(ask(3, &[&[1, 2]]), Err(InvalidReplicaAssignment));
-    assert_eq!(ask(2, &[&[1]]), Err(InvalidReplicaAssignment));
-    assert_eq!(ask(2, &[&[1, 9]]), Err(InvalidReplicaAssignment));
-    assert_eq!(ask(2, &[&[3, 1]]), Ok(()));
+    assert_eq!(query(3, &[&[1, 2]]), Err(InvalidReplicaAssignment));
+    assert_eq!(query(2, &[&[1]]), Err(InvalidReplicaAssignment));
+    assert_eq!(query(2, &[&[1, 9]]), Err(InvalidReplicaAssignment));
+    assert_eq!(query(2, &[&[3, 1]]), Ok(()));
     assert_eq!(script.show("t", 1), "3,1 / 3,1 /  / 3 @ 0.0");
 }
 

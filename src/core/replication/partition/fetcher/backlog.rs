@@ -34,11 +34,11 @@ impl Backlog {
         self.lag = high_watermark.since(end).max(0);
         self.lowest = Some(before.min(self.lag));
         (self.end, self.stride) = (Some(end), end.since(start));
-        let paid = (before - self.lag).min(self.stride);
-        if paid <= 0 {
+        let caught_up = (before - self.lag).min(self.stride);
+        if caught_up <= 0 {
             return 0;
         }
-        let share = bytes as u128 * paid as u128 / self.stride as u128;
+        let share = bytes as u128 * caught_up as u128 / self.stride as u128;
         usize::try_from(share).unwrap_or(bytes)
     }
 

@@ -5,8 +5,8 @@ use super::backlog::Backlog;
 use super::flow::{Flow, is_plain};
 use super::pairing::Pairing;
 use crate::limits::{REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_PIPELINE_DEPTH};
-use crate::partition::follow::Standing;
-use crate::partition::{FollowError, LeaderAnswer, Partition, Took, pipeline};
+use crate::partition::follow::FollowerStatus;
+use crate::partition::{FollowError, LeaderResponse, Partition, Took, pipeline};
 use crate::replica::FlushReport;
 use bytes::Bytes;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
@@ -80,9 +80,9 @@ struct Slot {
     partition: Arc<Partition>,
     leader_epoch: LeaderEpoch,
     /// What the session was told, if the partition is in it.
-    asked: Option<FetchPartition>,
+    requested: Option<FetchPartition>,
     /// The request that named it last. What an older one brings is about another position.
-    asked_in: u64,
+    requested_in: u64,
     flow: Flow,
     /// Not to be asked for before this moment.
     rest_until_ms: i64,
@@ -157,16 +157,16 @@ impl Core {
                 self.changed.insert(key);
             }
             // Damaged, and only now the leader can do without this replica: it is told.
-            let falls_back = |asked: &FetchPartition| {
-                partition.fetch_position().is_some_and(|position| position.end < asked.end)
+            let falls_back = |requested: &FetchPartition| {
+                partition.fetch_position().is_some_and(|position| position.end < requested.end)
             };
-            if slot.asked.as_ref().is_some_and(falls_back) {
+            if slot.requested.as_ref().is_some_and(falls_back) {
                 self.changed.insert(key);
             }
             return;
         }
-        let asked = self.slots.get_mut(&key).and_then(|slot| slot.asked.take());
-        if asked.is_some() {
+        let requested = self.slots.get_mut(&key).and_then(|slot| slot.requested.take());
+        if requested.is_some() {
             // The session must not go on with what the old epoch asked for.
             self.forgotten.insert(key);
         }
@@ -176,9 +176,9 @@ impl Core {
             Slot {
                 partition,
                 leader_epoch,
-                asked: None,
-                asked_in: 0,
-                flow: Flow::Asked,
+                requested: None,
+                requested_in: 0,
+                flow: Flow::Requested,
                 rest_until_ms: i64::MIN,
                 backoff_ms: 0,
                 behind: false,
@@ -193,7 +193,7 @@ impl Core {
     pub fn remove(&mut self, topic_id: TopicId, partition: PartitionIndex) {
         let key = (topic_id, partition);
         if let Some(slot) = self.slots.remove(&key)
-            && slot.asked.is_some()
+            && slot.requested.is_some()
         {
             self.forgotten.insert(key);
         }
@@ -250,13 +250,13 @@ impl Core {
         // Over: from here on only what partitions wait for is worth waking up for.
         self.rest_until_ms = 0;
         self.wake_rested(now_ms);
-        let (has_room, may_tell) = self.permissions();
-        if !has_room && (!may_tell || self.changed.is_empty()) {
+        let (has_capacity, may_report) = self.permissions();
+        if !has_capacity && (!may_report || self.changed.is_empty()) {
             return None;
         }
         let partitions = self.name_changed(now_ms);
         if partitions.is_empty()
-            && !(has_room && self.slots.values().any(|slot| slot.asked.is_some()))
+            && !(has_capacity && self.slots.values().any(|slot| slot.requested.is_some()))
         {
             return None;
         }
@@ -357,10 +357,10 @@ impl Core {
         if slot.leader_epoch != report.leader_epoch || report.leader != self.options.leader {
             return;
         }
-        match (slot.flow, &slot.asked) {
+        match (slot.flow, &slot.requested) {
             _ if !report.agreed => _ = self.changed.insert(key),
-            (Flow::Streaming(_), Some(asked)) => {
-                self.changed.extend((asked.flushed < report.flushed).then_some(key))
+            (Flow::Streaming(_), Some(requested)) => {
+                self.changed.extend((requested.flushed < report.flushed).then_some(key))
             }
             // Naming it would discard the records that are on their way.
             _ => _ = self.reports.insert(key, report),
@@ -415,7 +415,10 @@ impl Core {
         if !self.has_session() {
             return (open == 0 && self.pairing.pending().is_none(), false);
         }
-        (self.pairing.has_room(open), open <= REPLICA_PIPELINE_DEPTH && !self.pairing.holds_news())
+        (
+            self.pairing.has_capacity(open),
+            open <= REPLICA_PIPELINE_DEPTH && !self.pairing.holds_news(),
+        )
     }
 
     /// Names every partition again, in a new session.
@@ -429,7 +432,7 @@ impl Core {
         self.session_epoch = 0;
         self.forgotten.clear();
         for (key, slot) in &mut self.slots {
-            slot.asked = None;
+            slot.requested = None;
             slot.backlog.interrupt();
             if slot.rest_until_ms == i64::MIN {
                 self.changed.insert(*key);
@@ -481,13 +484,13 @@ impl Core {
             }
             match slot.position(key) {
                 Some((position, is_sound)) => {
-                    let is_told = |report: &FlushReport| report.flushed <= position.flushed;
-                    if self.reports.get(&key).is_some_and(is_told) {
+                    let is_reported = |report: &FlushReport| report.flushed <= position.flushed;
+                    if self.reports.get(&key).is_some_and(is_reported) {
                         self.reports.remove(&key);
                     }
-                    let was_asked = slot.asked.replace(position.clone()).is_some();
-                    if !(was_asked && is_sound && slot.flow == Flow::Streaming(position.end)) {
-                        (slot.asked_in, slot.flow) = (self.next_id, Flow::Asked);
+                    let was_requested = slot.requested.replace(position.clone()).is_some();
+                    if !(was_requested && is_sound && slot.flow == Flow::Streaming(position.end)) {
+                        (slot.requested_in, slot.flow) = (self.next_id, Flow::Requested);
                         // Naming alone would keep what the session has of it.
                         if self.session_id != 0 {
                             self.forgotten.insert(key);
@@ -507,7 +510,7 @@ impl Core {
     /// Leaves a partition out of the session until a moment.
     fn let_rest(&mut self, key: Key, until_ms: i64) {
         let Some(slot) = self.slots.get_mut(&key) else { return };
-        if slot.asked.take().is_some() {
+        if slot.requested.take().is_some() {
             self.forgotten.insert(key);
         }
         slot.rest_until_ms = until_ms;
@@ -539,37 +542,37 @@ impl Core {
         &mut self,
         now_ms: i64,
         id: u64,
-        answered: &FetchedPartition,
+        partition_response: &FetchedPartition,
         records: Bytes,
         is_small: bool,
     ) -> Option<Offset> {
-        let key = (answered.topic_id, answered.partition);
-        let slot = self.slots.get_mut(&key).filter(|slot| id >= slot.asked_in)?;
-        let mut asked = slot.asked.clone()?;
+        let key = (partition_response.topic_id, partition_response.partition);
+        let slot = self.slots.get_mut(&key).filter(|slot| id >= slot.requested_in)?;
+        let mut requested = slot.requested.clone()?;
         // The flow is interrupted, unless all goes well below.
         let flow = std::mem::replace(&mut slot.flow, Flow::Interrupted);
-        let Some(end) = flow.admit(asked.end, answered, &records) else {
+        let Some(end) = flow.admit(requested.end, partition_response, &records) else {
             self.changed.insert(key);
             return None;
         };
-        asked.end = end;
-        let is_seed = matches!(answered.outcome, Ok(Fetched { diverging: Some(_), .. }));
+        requested.end = end;
+        let is_seed = matches!(partition_response.outcome, Ok(Fetched { diverging: Some(_), .. }));
         let seed = if is_seed { records.clone() } else { Bytes::new() };
-        let answer = match answered.outcome {
+        let response = match partition_response.outcome {
             Ok(Fetched { diverging: Some((LeaderEpoch::NONE, end)), log_start, .. }) => {
-                LeaderAnswer::OutOfRange { start: log_start, end }
+                LeaderResponse::OutOfRange { start: log_start, end }
             }
             Ok(Fetched { diverging: Some((epoch, end)), log_start, .. }) => {
-                LeaderAnswer::Diverging { epoch, end, log_start }
+                LeaderResponse::Diverging { epoch, end, log_start }
             }
             Ok(Fetched { high_watermark, log_start, spared_above, .. }) => {
                 if let Some(offset) = spared_above {
-                    slot.partition.spared_above(asked.leader_epoch, offset);
+                    slot.partition.spared_above(requested.leader_epoch, offset);
                 }
-                LeaderAnswer::Records { high_watermark, log_start, records }
+                LeaderResponse::Records { high_watermark, log_start, records }
             }
             Err(ReplicaError::OffsetOutOfRange { start, end }) => {
-                LeaderAnswer::OutOfRange { start, end }
+                LeaderResponse::OutOfRange { start, end }
             }
             Err(ReplicaError::NameAgain) => {
                 self.changed.insert(key);
@@ -581,12 +584,14 @@ impl Core {
                 return None;
             }
         };
-        let took = slot.partition.follow_leader(asked.leader_epoch, asked.end, answer, seed);
-        let standing = slot.partition.standing();
-        if let (Ok(Took::Records { bytes, .. }), Ok(fetched)) = (&took, &answered.outcome)
-            && let Some(position) = standing.map(|it| it.position)
+        let took =
+            slot.partition.follow_leader(requested.leader_epoch, requested.end, response, seed);
+        let follower_status = slot.partition.follower_status();
+        if let (Ok(Took::Records { bytes, .. }), Ok(fetched)) = (&took, &partition_response.outcome)
+            && let Some(position) = follower_status.map(|it| it.position)
         {
-            let due = slot.backlog.advance(asked.end, position.end, fetched.high_watermark, *bytes);
+            let due =
+                slot.backlog.advance(requested.end, position.end, fetched.high_watermark, *bytes);
             if due > 0 {
                 let throttle = &self.options.throttle;
                 throttle.lock().unwrap_or_else(PoisonError::into_inner).charge(key, due, now_ms);
@@ -599,24 +604,26 @@ impl Core {
                 if !is_idle {
                     slot.behind = behind;
                 }
-                let streams = standing.filter(|it| it.is_sound && !behind && is_plain(answered));
-                if let Some(standing) = streams {
-                    slot.flow = Flow::Streaming(standing.position.end);
-                } else if is_idle && flow == Flow::Asked {
+                let streams = follower_status
+                    .filter(|it| it.is_sound && !behind && is_plain(partition_response));
+                if let Some(follower_status) = streams {
+                    slot.flow = Flow::Streaming(follower_status.position.end);
+                } else if is_idle && flow == Flow::Requested {
                     slot.flow = flow;
                 }
-                let target = standing
+                let target = follower_status
                     .and_then(|it| it.flush_target)
                     .filter(|_| is_small && bytes > 0 && !behind);
                 // A deletion is done once the leader heard that it is done here.
-                let has_news = standing.map(|it| it.position.log_start) != Some(asked.log_start);
+                let has_news =
+                    follower_status.map(|it| it.position.log_start) != Some(requested.log_start);
                 let is_named_by_flush = streams.is_some() && target.is_some();
                 if has_news || slot.flow == Flow::Interrupted || !(is_idle || is_named_by_flush) {
                     self.changed.insert(key);
                 }
                 return target;
             }
-            Ok(Took::Cut) => {
+            Ok(Took::Truncated) => {
                 self.changed.insert(key);
             }
             // The log was changed by somebody else, or its damage is yet to be cut.
@@ -646,7 +653,7 @@ impl Core {
 impl Slot {
     /// Also whether the log is confirmed and intact.
     fn position(&self, (topic_id, partition): Key) -> Option<(FetchPartition, bool)> {
-        let Standing { position, is_sound, .. } = self.partition.standing()?;
+        let FollowerStatus { position, is_sound, .. } = self.partition.follower_status()?;
         let named = FetchPartition {
             topic_id,
             partition,

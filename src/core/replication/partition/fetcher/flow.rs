@@ -10,7 +10,7 @@ use purlin_rpc::replica::{Fetched, FetchedPartition};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
     /// The next response is about the named position.
-    Asked,
+    Requested,
     /// The replica is in sync and intact, and its log ends here.
     Streaming(Offset),
     /// Responses are ignored until the partition is named from its own end.
@@ -21,22 +21,22 @@ impl Flow {
     /// The log end that a response is about, if it may be taken.
     pub(super) fn admit(
         self,
-        asked: Offset,
-        answered: &FetchedPartition,
+        requested: Offset,
+        partition_response: &FetchedPartition,
         records: &[u8],
     ) -> Option<Offset> {
         let begins_at = |end| {
             records.is_empty() || BatchHeader::parse(records).is_ok_and(|it| it.base_offset == end)
         };
         match self {
-            Self::Asked => Some(asked),
-            Self::Streaming(end) => (is_plain(answered) && begins_at(end)).then_some(end),
+            Self::Requested => Some(requested),
+            Self::Streaming(end) => (is_plain(partition_response) && begins_at(end)).then_some(end),
             Self::Interrupted => None,
         }
     }
 }
 
 /// Whether the logs agree, and the leader counts on this replica.
-pub(super) fn is_plain(answered: &FetchedPartition) -> bool {
-    matches!(answered.outcome, Ok(Fetched { diverging: None, spared_above: None, .. }))
+pub(super) fn is_plain(partition_response: &FetchedPartition) -> bool {
+    matches!(partition_response.outcome, Ok(Fetched { diverging: None, spared_above: None, .. }))
 }

@@ -273,9 +273,9 @@ enum Done {
 type Calls = Vec<BoxFuture<'static, Done>>;
 
 fn poll_first(calls: &mut Calls, cx: &mut Context<'_>) -> Poll<Done> {
-    for (place, call) in calls.iter_mut().enumerate() {
+    for (index, call) in calls.iter_mut().enumerate() {
         if let Poll::Ready(done) = call.as_mut().poll(cx) {
-            drop(calls.remove(place));
+            drop(calls.remove(index));
             return Poll::Ready(done);
         }
     }
@@ -364,17 +364,17 @@ impl Worker {
         let peer = self.pool.bulk(self.leader, address);
         let wait_ms = u64::from(sent.request.wait_ms_max) + REPLICA_CALL_MS_MAX;
         Box::pin(async move {
-            let answer = peer.fetch(&sent.request, Duration::from_millis(wait_ms)).await;
-            Done::Fetch(sent.id, answer)
+            let response = peer.fetch(&sent.request, Duration::from_millis(wait_ms)).await;
+            Done::Fetch(sent.id, response)
         })
     }
 
     fn report(&self, address: &str, report: Report) -> BoxFuture<'static, Done> {
         let peer = self.pool.bulk(self.leader, address);
         Box::pin(async move {
-            let patience = Duration::from_millis(REPLICA_CALL_MS_MAX);
-            let answer = peer.report(&report, patience).await;
-            Done::Report(report, answer)
+            let timeout = Duration::from_millis(REPLICA_CALL_MS_MAX);
+            let response = peer.report(&report, timeout).await;
+            Done::Report(report, response)
         })
     }
 }

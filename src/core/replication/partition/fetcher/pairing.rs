@@ -82,7 +82,7 @@ impl Pairing {
     }
 
     /// Whether the session has a use for one more fetch. An idle one needs only one.
-    pub(super) fn has_room(&self, open: usize) -> bool {
+    pub(super) fn has_capacity(&self, open: usize) -> bool {
         let width = match self.bytes {
             0 if self.groups.is_empty() => 1,
             bytes if Self::delays(bytes) => REPLICA_SMALL_GROUPS_MAX,

@@ -70,7 +70,7 @@ fn core(partitions: i32) -> Core {
     core
 }
 
-fn answer(sent: &Sent, outcomes: Vec<(i32, Result<Fetched, ReplicaError>)>) -> FetchResponse {
+fn response_to(sent: &Sent, outcomes: Vec<(i32, Result<Fetched, ReplicaError>)>) -> FetchResponse {
     let partitions = outcomes.into_iter().map(|(index, outcome)| FetchedPartition {
         topic_id: TOPIC,
         partition: PartitionIndex(index),
@@ -101,7 +101,7 @@ fn a_session_names_everything_once_and_then_only_what_changed() {
     assert_eq!((first.request.session_id, first.request.session_epoch), (0, 1));
     assert_eq!(named(&first), [0, 1, 2]);
     assert_eq!(core.next_request(0), None, "the session is not confirmed yet");
-    core.on_response(1, first.id, answer(&first, vec![(1, nothing(0))]));
+    core.on_response(1, first.id, response_to(&first, vec![(1, nothing(0))]));
     let second = core.next_request(1).expect("waits at the leader");
     assert_eq!((second.request.session_id, second.request.session_epoch), (-77, 2));
     assert_eq!(named(&second), [] as [i32; 0]);
@@ -119,7 +119,7 @@ fn a_session_names_everything_once_and_then_only_what_changed() {
     assert_eq!(named(&core.next_request(3).expect("it ends the wait of the oldest")), [11]);
     core.add(follower(12), EPOCH);
     assert_eq!(core.next_request(3), None, "the pipeline is full");
-    core.on_response(3, second.id, answer(&second, Vec::new()));
+    core.on_response(3, second.id, response_to(&second, Vec::new()));
     assert_eq!(named(&core.next_request(3).expect("room again")), [12]);
 }
 
@@ -134,7 +134,7 @@ fn new_metadata_ends_a_back_off() {
         core.on_response(
             now_ms,
             sent.id,
-            answer(&sent, vec![(0, Err(ReplicaError::StaleBrokerEpoch))]),
+            response_to(&sent, vec![(0, Err(ReplicaError::StaleBrokerEpoch))]),
         );
     }
     assert_eq!(core.next_request(now_ms + 500), None);
@@ -149,7 +149,7 @@ fn an_answer_that_was_overtaken_changes_nothing() {
     let (mut core, partition) = (core(0), follower(0));
     core.add(Arc::clone(&partition), EPOCH);
     let first = core.next_request(0).expect("asks");
-    core.on_response(0, first.id, answer(&first, Vec::new()));
+    core.on_response(0, first.id, response_to(&first, Vec::new()));
     let flushed = |core: &mut Core| {
         let report = FlushReport {
             leader: LEADER,
@@ -166,14 +166,14 @@ fn an_answer_that_was_overtaken_changes_nothing() {
     flushed(&mut core);
     let quick = core.next_request(2).expect("names it again");
     assert_eq!(named(&quick), [0]);
-    core.on_response(3, quick.id, answer(&quick, Vec::new()));
+    core.on_response(3, quick.id, response_to(&quick, Vec::new()));
     let elsewhere = Err(ReplicaError::OffsetOutOfRange { start: Offset(50), end: Offset(60) });
     let end = || partition.fetch_position().expect("follows").end;
-    core.on_response(4, slow.id, answer(&slow, vec![(0, elsewhere.clone())]));
+    core.on_response(4, slow.id, response_to(&slow, vec![(0, elsewhere.clone())]));
     assert_eq!(end(), Offset(0), "it was about the first position");
     flushed(&mut core);
     let now = core.next_request(5).expect("names it");
-    core.on_response(6, now.id, answer(&now, vec![(0, elsewhere)]));
+    core.on_response(6, now.id, response_to(&now, vec![(0, elsewhere)]));
     assert_eq!(end(), Offset(50), "the same answer in its turn");
 }
 
@@ -181,14 +181,14 @@ fn an_answer_that_was_overtaken_changes_nothing() {
 fn after_an_unknown_result_everything_is_named_again_and_late_answers_change_nothing() {
     let mut core = core(2);
     let first = core.next_request(0).expect("asks");
-    core.on_response(0, first.id, answer(&first, Vec::new()));
+    core.on_response(0, first.id, response_to(&first, Vec::new()));
     let second = core.next_request(0).expect("asks");
     core.on_failure(0, second.id);
     assert_eq!(core.next_request(0), None, "not in circles");
     assert_eq!(core.wakes_at_ms(), Some(REPLICA_BACKOFF_MS_MIN));
     let again = core.next_request(REPLICA_BACKOFF_MS_MIN).expect("asks again");
     assert_eq!((again.request.session_id, named(&again)), (0, vec![0, 1]));
-    core.on_response(20, second.id, answer(&second, vec![(0, nothing(5))]));
+    core.on_response(20, second.id, response_to(&second, vec![(0, nothing(5))]));
     assert_eq!(core.behind_count(), 0, "of a session that is over");
     // The leader forgot the session: right after a failure that is met with patience.
     core.on_response(20, again.id, FetchResponse::refused(ReplicaError::SessionNotFound));
@@ -203,14 +203,14 @@ fn what_is_refused_rests_and_leaves_the_session_meanwhile() {
     let mut core = core(2);
     let first = core.next_request(0).expect("asks");
     let refused = vec![(0, Err(ReplicaError::NotLeader)), (1, nothing(0))];
-    core.on_response(0, first.id, answer(&first, refused));
+    core.on_response(0, first.id, response_to(&first, refused));
     let second = core.next_request(0).expect("asks for the other");
     assert_eq!(second.request.forgotten, [(TOPIC, PartitionIndex(0))]);
     assert_eq!(i64::from(second.request.wait_ms_max), REPLICA_BACKOFF_MS_MIN, "until it may ask");
     let third = core.next_request(REPLICA_BACKOFF_MS_MIN).expect("its rest is over");
     assert_eq!(named(&third), [0]);
     // Told to say it again, it does so at once.
-    core.on_response(11, third.id, answer(&third, vec![(0, Err(ReplicaError::NameAgain))]));
+    core.on_response(11, third.id, response_to(&third, vec![(0, Err(ReplicaError::NameAgain))]));
     assert_eq!(named(&core.next_request(11).expect("at once")), [0]);
 }
 
@@ -223,7 +223,7 @@ fn a_partition_that_is_behind_waits_for_the_throttle() {
     core.add(follower(1), EPOCH);
     let first = core.next_request(0).expect("asks");
     // The leader has committed more than is here, and sent nothing for lack of room.
-    core.on_response(0, first.id, answer(&first, vec![(0, nothing(50)), (1, nothing(0))]));
+    core.on_response(0, first.id, response_to(&first, vec![(0, nothing(50)), (1, nothing(0))]));
     assert_eq!(core.behind_count(), 1);
     throttle.lock().expect("whole").spend(3_000, 0);
     let second = core.next_request(0).expect("for the other");
@@ -243,7 +243,7 @@ fn a_listed_replica_waits_for_its_own_rate_and_delays_no_other() {
     let mut core = Core::new(Options::new(ME, BrokerEpoch(2), LEADER, Arc::clone(&throttle)));
     (0..2).for_each(|index| core.add(follower(index), EPOCH));
     let first = core.next_request(0).expect("asks");
-    core.on_response(0, first.id, answer(&first, vec![(0, nothing(50)), (1, nothing(50))]));
+    core.on_response(0, first.id, response_to(&first, vec![(0, nothing(50)), (1, nothing(50))]));
     {
         let mut throttle = throttle.lock().expect("whole");
         throttle.set_listed(Some(listed(1)), 0);
@@ -260,7 +260,7 @@ fn a_listed_replica_waits_for_its_own_rate_and_delays_no_other() {
 fn a_report_that_was_not_taken_is_said_again_by_a_fetch() {
     let mut core = core(2);
     let first = core.next_request(0).expect("asks");
-    core.on_response(0, first.id, answer(&first, Vec::new()));
+    core.on_response(0, first.id, response_to(&first, Vec::new()));
     let waiting = core.next_request(0).expect("waits");
     assert_eq!(named(&waiting), [] as [i32; 0]);
     let report = |agreed| FlushReport {
@@ -273,12 +273,12 @@ fn a_report_that_was_not_taken_is_said_again_by_a_fetch() {
     assert_eq!(core.flush_report(), None);
     core.flushed(TOPIC, PartitionIndex(0), report(true));
     core.flushed(TOPIC, PartitionIndex(0), report(true));
-    let told = core.flush_report().expect("one entry a partition");
-    assert_eq!(told.partitions.len(), 1);
-    core.on_report(&told, None);
+    let reported = core.flush_report().expect("one entry a partition");
+    assert_eq!(reported.partitions.len(), 1);
+    core.on_report(&reported, None);
     assert_eq!(named(&core.next_request(1).expect("at once")), [0]);
     // Before the leader has said that the logs agree, only a fetch may say it.
-    core.on_response(2, waiting.id, answer(&waiting, Vec::new()));
+    core.on_response(2, waiting.id, response_to(&waiting, Vec::new()));
     core.flushed(TOPIC, PartitionIndex(1), report(false));
     assert_eq!(core.flush_report(), None);
     assert_eq!(named(&core.next_request(2).expect("by a fetch")), [1]);
@@ -292,7 +292,7 @@ fn a_report_that_was_not_taken_is_said_again_by_a_fetch() {
 fn a_new_registration_begins_anew() {
     let mut core = core(1);
     let first = core.next_request(0).expect("asks");
-    core.on_response(0, first.id, answer(&first, Vec::new()));
+    core.on_response(0, first.id, response_to(&first, Vec::new()));
     core.set_broker_epoch(BrokerEpoch(9));
     let next = core.next_request(0).expect("asks");
     assert_eq!((next.request.session_id, next.request.broker_epoch), (0, BrokerEpoch(9)));
@@ -319,7 +319,7 @@ fn the_fetch_after_a_small_response_carries_the_flush_report() {
         batch[12..16].copy_from_slice(&EPOCH.0.to_be_bytes());
         let fetched = nothing(0).map(|it| Fetched { record_bytes: batch.len() as u32, ..it });
         let response =
-            FetchResponse { records: vec![batch.into()], ..answer(&sent, vec![(0, fetched)]) };
+            FetchResponse { records: vec![batch.into()], ..response_to(&sent, vec![(0, fetched)]) };
         core.on_response(10, sent.id, response);
         (core, partition)
     };

@@ -51,26 +51,26 @@ pub struct Sender {
 
 /// Asks connections from before some moment to repeat a request.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Doubt {
+pub struct RetryChallenge {
     before: Moment,
     /// The connection that was asked last, and the highest position that it had sent.
-    asked: Option<(Moment, i32)>,
+    requested: Option<(Moment, i32)>,
 }
 
-impl Doubt {
+impl RetryChallenge {
     pub fn before(moment: Moment) -> Self {
-        Self { before: moment, asked: None }
+        Self { before: moment, requested: None }
     }
 
     /// Ends the doubt if the client is known to be there: `alive` is recent enough, or it has
     /// gone back to an earlier request. Requests that are pipelined must have rising `position`s.
     pub fn check(&mut self, opened: Moment, alive: Moment, position: i32) -> Result<(), Late> {
-        let is_repeat = self.asked.is_some_and(|(who, upto)| who == opened && position <= upto);
+        let is_repeat = self.requested.is_some_and(|(who, upto)| who == opened && position <= upto);
         if alive >= self.before || is_repeat || Mutant::LateRequestsTrusted.is_active() {
             *self = Self::default();
             return Ok(());
         }
-        self.asked = Some((opened, position));
+        self.requested = Some((opened, position));
         Err(Late::Unproven)
     }
 }

@@ -112,8 +112,8 @@ fn producers_are_bounded_and_idle_ones_dropped() {
     let mut writers = Writers::default();
     let mut add = |id: usize, now_ms| {
         let producer = (ProducerId(id as i64), PRODUCER.1);
-        let verdict = writers.check(producer, write(1, Some(0)), Past::Nothing, || true, now_ms);
-        assert_eq!(verdict, Ok(()));
+        let result = writers.check(producer, write(1, Some(0)), Past::Nothing, || true, now_ms);
+        assert_eq!(result, Ok(()));
         writers.count()
     };
     assert!((0..2 * TXN_WRITERS_MAX).all(|id| add(id, 0) <= TXN_WRITERS_MAX));

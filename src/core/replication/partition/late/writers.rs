@@ -1,6 +1,6 @@
 //! The rules for the writes to one partition, during one leadership.
 
-use super::{Doubt, Late, Moment, Newest, Sender};
+use super::{Late, Moment, Newest, RetryChallenge, Sender};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ pub(in crate::partition) struct Writers {
 struct Writer {
     epoch: ProducerEpoch,
     newest: Newest,
-    doubt: Doubt,
+    challenge: RetryChallenge,
     /// The connection that opened the transaction, until a newer one has gone on from there. One of
     /// an earlier leader counts as older than all.
     opener: Option<Moment>,
@@ -76,11 +76,11 @@ impl Writers {
         // Sequences reject the copy of a batch that another leader took, and nothing else.
         let may_have_missed = follows_abort || (sequence.is_none() && past != Past::Nothing);
         let before = if may_have_missed { self.since } else { Moment::default() };
-        let writer = self.writer(producer, Doubt::before(before), now_ms);
+        let writer = self.writer(producer, RetryChallenge::before(before), now_ms);
         writer.newest.check(opened)?;
         // A late offset commit cannot be told from the first of two afterwards, so it is kept out.
         if let (Some(aborted), None) = (writer.aborted.take(), sequence) {
-            writer.doubt = Doubt::before(aborted);
+            writer.challenge = RetryChallenge::before(aborted);
         }
         let is_newer = writer.opener.is_some_and(|opener| opener < opened);
         // A client reuses the sequence of a batch that it has given up. Offsets have none, and follow
@@ -94,9 +94,9 @@ impl Writers {
         }
         // The log lets sequences restart after an abort, so it would take a copy of the first batch.
         if past == (Past::Aborted { has_batches: true }) && sequence == Some(Sequence(0)) {
-            writer.doubt.before = Moment::NEVER;
+            writer.challenge.before = Moment::NEVER;
         }
-        writer.doubt.check(opened, confirmed, sequence.map_or(0, |it| it.0))?;
+        writer.challenge.check(opened, confirmed, sequence.map_or(0, |it| it.0))?;
         if !matches!(past, Past::Open { .. }) {
             writer.opener = Some(opened);
         } else if is_newer {
@@ -112,7 +112,7 @@ impl Writers {
         moment: Moment,
         now_ms: i64,
     ) {
-        self.writer(producer, Doubt::before(self.since), now_ms).aborted = Some(moment);
+        self.writer(producer, RetryChallenge::before(self.since), now_ms).aborted = Some(moment);
     }
 
     /// Notes the abort of a transaction that had added this partition, and whose write never arrived.
@@ -122,7 +122,8 @@ impl Writers {
         moment: Moment,
         now_ms: i64,
     ) {
-        self.writer(producer, Doubt::default(), now_ms).doubt = Doubt::before(moment);
+        self.writer(producer, RetryChallenge::default(), now_ms).challenge =
+            RetryChallenge::before(moment);
     }
 
     /// Whether the producer has used a newer connection than that of `sender`.
@@ -135,11 +136,11 @@ impl Writers {
         writer.is_some_and(|it| it.epoch == epoch && it.newest.supersedes(sender.opened))
     }
 
-    /// The producer's entry. A new one starts with `doubt`.
+    /// The producer's entry. A new one starts with `challenge`.
     fn writer(
         &mut self,
         (id, epoch): (ProducerId, ProducerEpoch),
-        doubt: Doubt,
+        challenge: RetryChallenge,
         now_ms: i64,
     ) -> &mut Writer {
         if self.by_id.len() >= self.sweep_at && !self.by_id.contains_key(&id) {
@@ -149,7 +150,7 @@ impl Writers {
         let fresh = || Writer {
             epoch,
             newest: Newest::default(),
-            doubt,
+            challenge,
             opener,
             aborted: None,
             used_ms: now_ms,

@@ -38,20 +38,20 @@ impl ColdReads {
         next_turn: impl FnOnce() -> usize,
     ) -> Option<Vec<Part>> {
         let small = spawn::blocking("cold replica read", move || {
-            let large = parts.iter_mut().enumerate().filter_map(|(place, part)| {
-                Some((place, part.load(FREE_BYTES_MAX, identity).err()?))
+            let large = parts.iter_mut().enumerate().filter_map(|(index, part)| {
+                Some((index, part.load(FREE_BYTES_MAX, identity).err()?))
             });
             (Vec::from_iter(large), parts)
         });
         let (large, mut parts) = small.await?;
-        let (place, bytes) = match large[..] {
+        let (index, bytes) = match large[..] {
             [] => return Some(parts),
             [only] => only,
             _ => large[next_turn() % large.len()],
         };
         if let Ok(lease) = timeout(WAIT_MAX, self.0.take(bytes)).await {
             let read = spawn::blocking("cold replica read", move || {
-                let _ = parts[place].load(bytes, |batch| lease.attach(batch));
+                let _ = parts[index].load(bytes, |batch| lease.attach(batch));
                 parts
             });
             parts = read.await?;

@@ -138,8 +138,8 @@ impl ReplicaServer {
         // The follower's flushed offsets may commit many partitions.
         let is_light = held.is_light();
         let name_all = || {
-            request.partitions.into_iter().all(|asked| {
-                held.name(asked, request.session_id == 0, &self.table, now_ms);
+            request.partitions.into_iter().all(|requested| {
+                held.name(requested, request.session_id == 0, &self.table, now_ms);
                 held.len() <= REPLICA_SESSION_PARTITIONS_MAX
             })
         };
@@ -222,12 +222,12 @@ impl ReplicaServer {
             return Some(Err(ReplicaError::SessionNotFound));
         }
         let (session_id, session_epoch) = (session.id, fetching.turn);
-        let (place, late) = (session.place_of(fetching.turn), now_ms >= fetching.deadline_ms);
-        let parts = match place {
+        let (index, late) = (session.index_of(fetching.turn), now_ms >= fetching.deadline_ms);
+        let parts = match index {
             Some(0) => session.gather(now_ms, fetching.bytes_max, late),
             _ => Vec::new(),
         };
-        if place.is_some() && !late && parts.is_empty() {
+        if index.is_some() && !late && parts.is_empty() {
             return None;
         }
         session.dequeue(fetching.turn);
@@ -261,7 +261,7 @@ impl ReplicaServer {
                 Some(Err(error)) => return FetchResponse::refused(error),
                 None => {}
             }
-            let is_first = lock(&fetching.session).place_of(fetching.turn) == Some(0);
+            let is_first = lock(&fetching.session).index_of(fetching.turn) == Some(0);
             let at_ms = if is_first { fetching.wakes_at_ms() } else { fetching.deadline_ms };
             if wakes_at_ms.is_none_or(|set_ms| at_ms < set_ms) {
                 let wait_ms = at_ms.saturating_sub(self.clock.monotonic_ms()).max(1);
@@ -288,7 +288,7 @@ impl ReplicaServer {
     /// Requests of one session may overtake each other on their way through this node: the second
     /// of two waits a little for the first.
     async fn wait_for_turn(&self, request: &FetchRequest) {
-        let patience = Duration::from_millis(REPLICA_CALL_MS_MAX / 10);
+        let timeout = Duration::from_millis(REPLICA_CALL_MS_MAX / 10);
         let in_turn = async {
             loop {
                 let moved = self.moved.notified();
@@ -301,7 +301,7 @@ impl ReplicaServer {
             }
         };
         // If the first was lost, the session ends as it should.
-        let _ = tokio::time::timeout(patience, in_turn).await;
+        let _ = tokio::time::timeout(timeout, in_turn).await;
     }
 
     fn is_early(&self, request: &FetchRequest) -> bool {

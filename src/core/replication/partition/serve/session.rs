@@ -26,14 +26,14 @@ const PARTS_AHEAD_MAX: usize = 256;
 /// One partition of a session.
 #[derive(Debug)]
 struct Held {
-    asked: FetchPartition,
+    requested: FetchPartition,
     partition: Arc<Partition>,
     /// High watermark and log start that the follower was told.
-    told: (Offset, Offset),
+    reported: (Offset, Offset),
     /// Whether what it asked has been looked at.
     counted: bool,
     /// Whether it was answered: it has to be named anew before there is more.
-    answered: bool,
+    responded: bool,
     /// Where the next records begin, once the follower has acknowledged it. From then on, the follower
     /// takes only records that continue its log, so they can be sent ahead.
     cursor: Option<Offset>,
@@ -43,36 +43,37 @@ struct Held {
 }
 
 impl Held {
-    fn acknowledge(&mut self, asked: FetchPartition) {
-        let cursor = self.cursor.unwrap_or(self.asked.end);
-        self.answered &= asked.end <= cursor;
-        self.cursor = Some(cursor.max(asked.end));
+    fn acknowledge(&mut self, requested: FetchPartition) {
+        let cursor = self.cursor.unwrap_or(self.requested.end);
+        self.responded &= requested.end <= cursor;
+        self.cursor = Some(cursor.max(requested.end));
         // A newer high watermark may be on its way.
-        self.told = (self.told.0.max(asked.high_watermark), asked.log_start);
-        (self.asked, self.counted) = (asked, false);
+        self.reported = (self.reported.0.max(requested.high_watermark), requested.log_start);
+        (self.requested, self.counted) = (requested, false);
     }
 
     /// Where the next records begin, if the follower is in sync and nothing else is open.
     fn steady_cursor(&self) -> Option<Offset> {
-        self.cursor.filter(|_| self.is_needed && self.counted && !self.answered)
+        self.cursor.filter(|_| self.is_needed && self.counted && !self.responded)
     }
 
-    /// Whether `asked` says nothing but that more of what was sent has arrived, or is flushed.
-    fn is_only_acknowledged(&self, asked: &FetchPartition) -> bool {
-        self.steady_cursor().is_some_and(|cursor| asked.end <= cursor)
-            && asked.leader_epoch == self.asked.leader_epoch
-            && asked.log_start == self.asked.log_start
-            && asked.log_start == self.told.1
+    /// Whether `requested` says nothing but that more of what was sent has arrived, or is flushed.
+    fn is_only_acknowledged(&self, requested: &FetchPartition) -> bool {
+        self.steady_cursor().is_some_and(|cursor| requested.end <= cursor)
+            && requested.leader_epoch == self.requested.leader_epoch
+            && requested.log_start == self.requested.log_start
+            && requested.log_start == self.reported.1
     }
 
     fn claim(&self, follower: NodeId, broker_epoch: BrokerEpoch) -> FetchClaim {
-        let FetchPartition { leader_epoch, end, last_epoch, .. } = self.asked;
+        let FetchPartition { leader_epoch, end, last_epoch, .. } = self.requested;
         FetchClaim { follower, broker_epoch, leader_epoch, end, last_epoch }
     }
 
     /// The short path: what the partition would supply, if `update` continues what was sent and fits.
     fn supply(&self, update: Update, bytes_max: usize) -> Option<Supply> {
-        let cursor = self.steady_cursor().filter(|_| update.epoch == self.asked.leader_epoch)?;
+        let cursor =
+            self.steady_cursor().filter(|_| update.epoch == self.requested.leader_epoch)?;
         let (log_end, chunks) = match update.batch {
             None => (cursor, SmallVec::new()),
             Some(batch) if batch.base == cursor && batch.bytes.len() <= bytes_max => {
@@ -82,7 +83,7 @@ impl Held {
         };
         Some(Supply::Records {
             // Updates may overtake one another.
-            high_watermark: update.high_watermark.max(self.told.0),
+            high_watermark: update.high_watermark.max(self.reported.0),
             log_start: update.log_start,
             log_end,
             spared_above: None,
@@ -187,7 +188,7 @@ impl Session {
         self.waiting.push_back(epoch);
     }
 
-    pub(super) fn place_of(&self, epoch: i32) -> Option<usize> {
+    pub(super) fn index_of(&self, epoch: i32) -> Option<usize> {
         self.waiting.iter().position(|it| *it == epoch)
     }
 
@@ -202,16 +203,16 @@ impl Session {
     /// Takes what the follower says of one partition, in a request that `is_first` of its session or not.
     pub(super) fn name(
         &mut self,
-        asked: FetchPartition,
+        requested: FetchPartition,
         is_first: bool,
         table: &Table,
         now_ms: i64,
     ) {
-        let key = (asked.topic_id, asked.partition);
+        let key = (requested.topic_id, requested.partition);
         if let Some(&index) = self.indexes.get(&key) {
             let held = &mut self.partitions[index];
-            let (is_plain, flushed) = (held.is_only_acknowledged(&asked), asked.flushed);
-            held.acknowledge(asked);
+            let (is_plain, flushed) = (held.is_only_acknowledged(&requested), requested.flushed);
+            held.acknowledge(requested);
             let claim = held.claim(self.replica, self.broker_epoch);
             held.counted = is_plain
                 && held.partition.count_acknowledgement(News::Fetched { claim, flushed, now_ms });
@@ -225,7 +226,9 @@ impl Session {
         let partition = match table.by_id(key.0, key.1) {
             None => Err(ReplicaError::UnknownPartition),
             // Only a first request can be a late one, which would pass for a loss of records.
-            Some(partition) if is_first && partition.has_seen_beyond(self.replica, asked.end) => {
+            Some(partition)
+                if is_first && partition.has_seen_beyond(self.replica, requested.end) =>
+            {
                 Err(ReplicaError::NameAgain)
             }
             Some(partition) => Ok(partition),
@@ -242,11 +245,11 @@ impl Session {
         let _guard = partition.join_session(Arc::clone(&self.ready), index);
         self.indexes.insert(key, index);
         self.partitions.insert(Held {
-            told: (asked.high_watermark, asked.log_start),
-            asked,
+            reported: (requested.high_watermark, requested.log_start),
+            requested,
             partition,
             counted: false,
-            answered: false,
+            responded: false,
             cursor: None,
             is_needed: false,
             _guard,
@@ -278,9 +281,10 @@ impl Session {
             }
             is_live
         });
-        let (mut room, count) = (Room::new(bytes_max), due.len().min(PARTS_AHEAD_MAX));
+        let (mut budget, count) =
+            (ReplicaFetchBudget::new(bytes_max), due.len().min(PARTS_AHEAD_MAX));
         for ((index, update), is_behind) in due.drain(..).map(|due| (due, false)).chain(behind) {
-            match self.look((index, update), is_behind, &mut room, now_ms) {
+            match self.look((index, update), is_behind, &mut budget, now_ms) {
                 Look::Nothing => {}
                 Look::Later => left.push(index),
                 Look::Part(part) => {
@@ -290,8 +294,8 @@ impl Session {
             }
         }
         self.due = due;
-        if room.all < bytes_max {
-            self.sent_bytes = bytes_max - room.all;
+        if budget.all < bytes_max {
+            self.sent_bytes = bytes_max - budget.all;
         }
         // Later responses would overtake one that waits for the disk.
         if !parts.iter().any(Part::is_cold) {
@@ -308,7 +312,7 @@ impl Session {
         };
         let end = next_offset(chunks.last()?)?;
         let held = self.partitions.get_mut(part.index?).filter(|it| it.cursor.is_some())?;
-        (held.cursor, held.answered) = (Some(end), false);
+        (held.cursor, held.responded) = (Some(end), false);
         part.index.filter(|_| end < *log_end)
     }
 
@@ -316,27 +320,27 @@ impl Session {
         &mut self,
         (index, update): Due,
         is_behind: bool,
-        room: &mut Room,
+        budget: &mut ReplicaFetchBudget,
         now_ms: i64,
     ) -> Look {
         let (replica, broker_epoch) = (self.replica, self.broker_epoch);
         let held = &mut self.partitions[index];
         let is_acknowledged = held.cursor.is_some() && !held.counted;
-        if held.answered && !is_acknowledged {
+        if held.responded && !is_acknowledged {
             return Look::Nothing;
         }
-        let room_here = room.left(is_behind).min(REPLICA_PARTITION_BYTES_MAX);
-        let asked = &held.asked;
+        let partition_bytes_max = budget.left(is_behind).min(REPLICA_PARTITION_BYTES_MAX);
+        let requested = &held.requested;
         let fetch = ReplicaFetch {
             claim: held.claim(replica, broker_epoch),
-            flushed: asked.flushed,
-            log_start: asked.log_start,
-            bytes_max: room_here,
-            at_least_one: room.takes_any(is_behind),
+            flushed: requested.flushed,
+            log_start: requested.log_start,
+            bytes_max: partition_bytes_max,
+            at_least_one: budget.takes_any(is_behind),
             fresh: !held.counted,
         };
-        let from = (!held.answered).then(|| held.cursor.unwrap_or(asked.end));
-        let outcome = match update.and_then(|update| held.supply(update, room_here)) {
+        let from = (!held.responded).then(|| held.cursor.unwrap_or(requested.end));
+        let outcome = match update.and_then(|update| held.supply(update, partition_bytes_max)) {
             Some(supply) => Ok(supply),
             None => held.partition.fetch_from(&fetch, from, now_ms),
         };
@@ -352,31 +356,32 @@ impl Session {
             _ => None,
         };
         if let Some(seed) = &seed {
-            if seed.len() > room_here && !fetch.at_least_one {
+            if seed.len() > partition_bytes_max && !fetch.at_least_one {
                 return Look::Later;
             }
-            room.take(seed.len(), is_behind);
+            budget.take(seed.len(), is_behind);
         }
         if let Ok(Supply::Records { high_watermark, log_start, log_end, records, .. }) = &outcome {
             let Some(from) = from else { return Look::Nothing };
-            let (bytes, told) = (records.bytes_max(room_here), (*high_watermark, *log_start));
+            let (bytes, reported) =
+                (records.bytes_max(partition_bytes_max), (*high_watermark, *log_start));
             if bytes > 0 {
-                room.take(bytes, is_behind);
-                held.answered = true;
+                budget.take(bytes, is_behind);
+                held.responded = true;
             } else if from < *log_end {
                 return Look::Later;
-            } else if held.told == told {
+            } else if held.reported == reported {
                 return Look::Nothing;
             } else if is_acknowledged {
                 // The high watermark that this follower has moved can travel with the next records.
                 self.ready.push(index, false, None, || now_ms);
                 return Look::Nothing;
             }
-            held.told = told;
+            held.reported = reported;
         } else {
-            held.answered = true;
+            held.responded = true;
         }
-        let key = (asked.topic_id, asked.partition);
+        let key = (requested.topic_id, requested.partition);
         let partition = is_cold(&outcome).then(|| Arc::clone(&held.partition));
         Look::Part(Part { key, index: Some(index), partition, outcome, seed })
     }
@@ -384,10 +389,10 @@ impl Session {
 
 impl Supplied {
     /// How many bytes these are at most, before they are read.
-    fn bytes_max(&self, asked: usize) -> usize {
+    fn bytes_max(&self, requested: usize) -> usize {
         match self {
             Self::Ready(chunks) => chunks.iter().map(bytes::Bytes::len).sum(),
-            Self::Cold(_) => asked.max(1),
+            Self::Cold(_) => requested.max(1),
         }
     }
 }
@@ -400,14 +405,14 @@ enum Look {
 }
 
 /// Bytes that an answer may still take.
-struct Room {
+struct ReplicaFetchBudget {
     all: usize,
     behind: usize,
     live_taken: bool,
     behind_taken: bool,
 }
 
-impl Room {
+impl ReplicaFetchBudget {
     fn new(all: usize) -> Self {
         let behind = REPLICA_CATCH_UP_BYTES_MAX;
         Self { all, behind, live_taken: false, behind_taken: false }

@@ -24,7 +24,7 @@ impl Fixture {
     }
 
     /// The offset after the records of a read.
-    async fn end_of(&self, read: Result<ReadAnswer, Error>) -> Option<Offset> {
+    async fn end_of(&self, read: Result<ReadResult, Error>) -> Option<Offset> {
         next_offset(&self.partition.load(read.expect("reads").records).await.expect("loads"))
     }
 }

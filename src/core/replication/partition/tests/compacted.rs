@@ -35,20 +35,20 @@ impl Fixture {
 
     pub(super) fn copy(&self, epoch: i32, records: &[Bytes], high_watermark: i64) {
         let position = self.partition.fetch_position().expect("follows");
-        let answer = LeaderAnswer::Records {
+        let response = LeaderResponse::Records {
             high_watermark: Offset(high_watermark),
             log_start: Offset::ZERO,
             records: Bytes::from(records.concat()),
         };
-        let took = self.partition.append_from_leader(LeaderEpoch(epoch), position.end, answer);
+        let took = self.partition.append_from_leader(LeaderEpoch(epoch), position.end, response);
         assert!(matches!(took, Ok(Took::Records { .. })), "{took:?}");
         self.flusher.flush_waiting();
     }
 
     async fn records_from(&self, offset: i64, bytes_max: usize) -> Vec<(i64, i32)> {
         let request = ReadRequest { bytes_max, ..request(offset) };
-        let answer = self.partition.read_from_any(request).expect("in range");
-        let bytes = self.partition.load(answer.records).await.expect("undamaged");
+        let response = self.partition.read_from_any(request).expect("in range");
+        let bytes = self.partition.load(response.records).await.expect("undamaged");
         let batches = BatchIter::new(&bytes).map(|batch| batch.expect("whole").0);
         batches.map(|header| (header.base_offset.0, header.record_count)).collect()
     }
@@ -119,8 +119,8 @@ async fn followers_copy_gaps_and_lead_readers_past_them() {
     assert_eq!(fixture.records_from(15, 1).await, [(20, 1)], "from within a gap");
     assert_eq!(fixture.records_from(21, 1 << 20).await, [(30, 0)], "the end is near");
     assert_eq!(fixture.records_from(40, 1 << 20).await, []);
-    let epochs = |asked| {
-        let found = fixture.partition.epoch_end_offset_from_any(NO_CHECK, LeaderEpoch(asked));
+    let epochs = |requested| {
+        let found = fixture.partition.epoch_end_offset_from_any(NO_CHECK, LeaderEpoch(requested));
         found.map(|(epoch, end)| (epoch.0, end.0)).expect("open")
     };
     assert_eq!((epochs(3), epochs(4), epochs(5)), ((3, 30), (3, 30), (5, 40)));
@@ -142,10 +142,13 @@ fn a_cut_below_what_was_compacted_begins_anew() {
     fixture.follow(2, 5);
     // The new leader has two records of epoch 3, and its own: an unclean election.
     let position = fixture.partition.fetch_position().expect("follows");
-    let answer =
-        LeaderAnswer::Diverging { epoch: LeaderEpoch(3), end: Offset(2), log_start: Offset::ZERO };
-    let took = fixture.partition.append_from_leader(LeaderEpoch(5), position.end, answer);
-    assert!(matches!(took, Ok(Took::Cut)), "{took:?}");
+    let response = LeaderResponse::Diverging {
+        epoch: LeaderEpoch(3),
+        end: Offset(2),
+        log_start: Offset::ZERO,
+    };
+    let took = fixture.partition.append_from_leader(LeaderEpoch(5), position.end, response);
+    assert!(matches!(took, Ok(Took::Truncated)), "{took:?}");
     let position = fixture.partition.fetch_position().expect("follows");
     assert_eq!(position.end, Offset::ZERO, "its first record is gone, and the leader has it");
 }

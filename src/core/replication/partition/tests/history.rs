@@ -36,8 +36,8 @@ impl Fixture {
         for _ in 0..2 {
             let records = stamped(before.0, 3);
             let (high_watermark, log_start) = (Offset(100), Offset::ZERO);
-            let answer = LeaderAnswer::Records { high_watermark, log_start, records };
-            self.partition.append_from_leader(LeaderEpoch(epoch), before, answer).expect("taken");
+            let response = LeaderResponse::Records { high_watermark, log_start, records };
+            self.partition.append_from_leader(LeaderEpoch(epoch), before, response).expect("taken");
             let _ = self.partition.checkpoint();
         }
         self.flusher.flush_waiting();
@@ -145,9 +145,12 @@ fn a_tail_that_was_lost_after_divergent_records_is_no_loss() {
     fixture.copy(5, &[stamped(0, 3), stamped(1, 3)], 1);
     fixture.partition.lock().log.as_mut().expect("open").note_missing(Offset(9));
     fixture.follow(3, 6);
-    let answer =
-        LeaderAnswer::Diverging { epoch: LeaderEpoch(3), end: Offset(1), log_start: Offset::ZERO };
-    fixture.partition.append_from_leader(LeaderEpoch(6), Offset(2), answer).expect("taken");
+    let response = LeaderResponse::Diverging {
+        epoch: LeaderEpoch(3),
+        end: Offset(1),
+        log_start: Offset::ZERO,
+    };
+    fixture.partition.append_from_leader(LeaderEpoch(6), Offset(2), response).expect("taken");
     fixture.lead(7);
     assert_eq!(fixture.offsets().log_end, Offset(1));
 }
@@ -197,7 +200,7 @@ fn a_compacted_range_is_neither_taken_from_a_peer_nor_supplied_to_one() {
         let is_supplied = fixture.partition.read_range(&request).is_ok();
         fixture.disk.flip_bit(Path::new("/d/t-0/00000000000000000000.log"), 30, 0);
         fixture.partition.scrub(&mut |_| true).expect("scrubs");
-        assert_eq!(fixture.partition.damaged_from(), Some(Offset::ZERO));
+        assert_eq!(fixture.partition.corrupt_from(), Some(Offset::ZERO));
         let mut is_requested = false;
         let mut fetch = |_: &RangeRequest| {
             is_requested = true;
@@ -223,14 +226,14 @@ fn a_fresh_copy_is_still_owed_after_the_leader_yields_and_reopens() {
     assert_eq!(reopened.partition.fetch_position().expect("follows").end, Offset::ZERO);
 }
 
-/// A follower of epoch 6 with offsets 0 to 3 of epoch 3, which has to fetch again from `damaged`.
-fn refetching_from(damaged: i64) -> Fixture {
+/// A follower of epoch 6 with offsets 0 to 3 of epoch 3, which has to fetch again from `corrupted`.
+fn refetching_from(corrupted: i64) -> Fixture {
     let fixture = Fixture::current(MemoryDisk::new());
     fixture.follow(2, 5);
     fixture.copy(5, &[0, 1, 2, 3].map(|offset| stamped(offset, 3)), 0);
     fixture.follow(3, 6);
     let mut inner = fixture.partition.lock();
-    inner.log.as_mut().expect("open").mark_damaged(Offset(damaged)).expect("marked");
+    inner.log.as_mut().expect("open").mark_corrupt(Offset(corrupted)).expect("marked");
     inner.condition.begin_refetch();
     drop(inner);
     fixture
@@ -238,15 +241,18 @@ fn refetching_from(damaged: i64) -> Fixture {
 
 #[test]
 fn a_damaged_log_that_the_leader_rejects_is_truncated() {
-    let diverging =
-        LeaderAnswer::Diverging { epoch: LeaderEpoch(3), end: Offset(2), log_start: Offset::ZERO };
-    let deleted = LeaderAnswer::OutOfRange { start: Offset(9), end: Offset(12) };
-    for (answer, end) in [(diverging, 2), (deleted, 9)] {
+    let diverging = LeaderResponse::Diverging {
+        epoch: LeaderEpoch(3),
+        end: Offset(2),
+        log_start: Offset::ZERO,
+    };
+    let deleted = LeaderResponse::OutOfRange { start: Offset(9), end: Offset(12) };
+    for (response, end) in [(diverging, 2), (deleted, 9)] {
         let fixture = refetching_from(3);
         assert_eq!(fixture.partition.fetch_position().expect("follows").end, Offset(3));
-        fixture.partition.append_from_leader(LeaderEpoch(6), Offset(3), answer).expect("taken");
+        fixture.partition.append_from_leader(LeaderEpoch(6), Offset(3), response).expect("taken");
         assert_eq!(fixture.offsets().log_end, Offset(end));
-        assert_eq!(fixture.partition.damaged_from(), None);
+        assert_eq!(fixture.partition.corrupt_from(), None);
     }
 }
 
@@ -257,7 +263,7 @@ fn damage_below_the_decided_log_start_is_fetched_again_from_there() {
     assert_eq!(fixture.partition.fetch_position().expect("follows").end, Offset(3));
     fixture.partition.lock().replicas = replicas::Replicas::new([NodeId(2)].into(), [].into(), 2);
     fixture.partition.spared_above(LeaderEpoch(6), Offset(3));
-    assert_eq!((fixture.offsets().log_end, fixture.partition.damaged_from()), (Offset(1), None));
+    assert_eq!((fixture.offsets().log_end, fixture.partition.corrupt_from()), (Offset(1), None));
 }
 
 #[tokio::test]
@@ -338,12 +344,12 @@ fn a_restart_does_not_prove_the_epochs_that_recovery_has_guessed() {
 fn a_refetch_ends_once_the_log_start_has_passed_the_damage() {
     for (log_start, must_refetch) in [(1, true), (3, false)] {
         let fixture = refetching_from(1);
-        let answer = LeaderAnswer::Records {
+        let response = LeaderResponse::Records {
             high_watermark: Offset(4),
             log_start: Offset(log_start),
             records: Bytes::new(),
         };
-        fixture.partition.append_from_leader(LeaderEpoch(6), Offset(4), answer).expect("taken");
+        fixture.partition.append_from_leader(LeaderEpoch(6), Offset(4), response).expect("taken");
         assert_eq!(fixture.offsets().log_start, Offset(log_start));
         assert_eq!(fixture.partition.lock().condition.must_refetch(), must_refetch);
     }

@@ -10,7 +10,7 @@ impl Fixture {
         self.partition.assign(ME, assignment(NodeId(leader), epoch, &both, &both));
     }
 
-    fn read_nearby(&self, offset: i64) -> Result<ReadAnswer, Error> {
+    fn read_nearby(&self, offset: i64) -> Result<ReadResult, Error> {
         self.partition.read_from_any(request(offset))
     }
 }
@@ -25,8 +25,8 @@ async fn scenario_47_a_follower_above_its_high_watermark_says_not_available() {
     let offsets = fixture.offsets();
     assert_eq!((offsets.high_watermark, offsets.log_end), (Offset(4), Offset(5)));
 
-    let answer = fixture.read_nearby(0).expect("committed records");
-    let Records::Ready(bytes) = answer.records else { panic!("they are in the cache") };
+    let response = fixture.read_nearby(0).expect("committed records");
+    let Records::Ready(bytes) = response.records else { panic!("they are in the cache") };
     let batches: Vec<_> = BatchIter::new(&bytes).collect();
     assert_eq!(batches.len(), 1, "what is not committed is not shown");
     assert!(fixture.read_nearby(4).expect("the end of what is committed").records.is_empty());

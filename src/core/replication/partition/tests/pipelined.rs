@@ -136,7 +136,7 @@ fn records_that_overtake_others_are_fetched_again() {
 #[test]
 fn a_late_first_fetch_is_no_loss_but_a_repeated_step_back_is() {
     let mut pair = streaming();
-    let asked = FetchPartition {
+    let requested = FetchPartition {
         topic_id: pair.leader.partition.topic_id(),
         partition: pair.leader.partition.topic_partition().partition,
         leader_epoch: EPOCH,
@@ -155,7 +155,7 @@ fn a_late_first_fetch_is_no_loss_but_a_repeated_step_back_is() {
             session_epoch,
             bytes_max: 1 << 20,
             wait_ms_max: 0,
-            partitions: vec![asked.clone()],
+            partitions: vec![requested.clone()],
             forgotten: Vec::new(),
         };
         let fetching = pair.server.begin(FOLLOWER, request).expect("taken");

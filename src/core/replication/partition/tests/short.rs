@@ -190,12 +190,15 @@ impl FlushTarget for Overtaken {
     fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
         let (epoch, end, log_start) = (LeaderEpoch(4), Offset(4), Offset::ZERO);
         self.0.assign(NODES[1], assignment(NODES[2], epoch.0, &NODES, &NODES));
-        let diverging = LeaderAnswer::Diverging { epoch: EPOCH, end, log_start };
-        assert_eq!(self.0.append_from_leader(epoch, Offset(5), diverging).unwrap(), Took::Cut);
+        let diverging = LeaderResponse::Diverging { epoch: EPOCH, end, log_start };
+        assert_eq!(
+            self.0.append_from_leader(epoch, Offset(5), diverging).unwrap(),
+            Took::Truncated
+        );
         let mut records = batch(None, &["b"]).to_vec();
         BatchHeader::stamp(&mut records, end, epoch);
         let next =
-            LeaderAnswer::Records { high_watermark: end, log_start, records: records.into() };
+            LeaderResponse::Records { high_watermark: end, log_start, records: records.into() };
         self.0.append_from_leader(epoch, end, next).expect("appended");
         self.0.finish_small_flush(job)
     }

@@ -93,7 +93,7 @@ fn valid_frames(dice: &mut Seeded) -> (Vec<u8>, Vec<Vec<u8>>) {
 }
 
 /// Frames in any order, with flipped bits, and cut anywhere.
-fn damaged_frames(dice: &mut Seeded) -> Vec<u8> {
+fn corrupt_frames(dice: &mut Seeded) -> Vec<u8> {
     let mut wire = Vec::new();
     for _ in 0..20 {
         let mut frame = encoded(1 + dice.below(5) as u8, dice.below(8), &noise(dice, 30)[1..]);
@@ -126,7 +126,7 @@ async fn fuzz(seed: u64) {
             assert_eq!(got, sent, "seed {seed}");
             open.push(pipe);
         }
-        let _ = near.write_all(&damaged_frames(dice)).await;
+        let _ = near.write_all(&corrupt_frames(dice)).await;
         drop(near);
         open
     };

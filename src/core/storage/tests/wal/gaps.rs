@@ -15,16 +15,16 @@ fn stored(log: &Log) -> Vec<(i64, i32, u32)> {
 /// the next start finds the batches that were acknowledged last.
 fn survives_a_lost_cancellation(mut node: Node, mut log: Log, later: impl Fn(&mut Log)) -> bool {
     let path = node.wal_files().remove(0);
-    let before = read_small(&node.room.disk, &path).expect("read").expect("exists");
+    let before = read_small(&node.fixture.disk, &path).expect("read").expect("exists");
     later(&mut log);
     log.flush_now().expect("sync");
     log.record_flushed();
     let acknowledged = stored(&log);
     drop(log);
-    replace_small(&node.room.disk, &path, &before).expect("write");
+    replace_small(&node.fixture.disk, &path, &before).expect("write");
     node.start();
     let log = node.open(0);
-    log.damage().is_empty() && stored(&log) == acknowledged
+    log.corruption().is_empty() && stored(&log) == acknowledged
 }
 
 /// A log whose one entry holds two batches, after `synced` batches that no entry holds.
@@ -85,22 +85,22 @@ fn a_deleted_segment_or_directory_gets_its_logged_records_back() {
         let logged = stored(&log).split_off(synced);
         drop(log);
         match is_directory {
-            true => node.room.disk.remove_dir_all(&dir_of(0)),
-            false => node.room.disk.remove_file(&dir_of(0).join(format!("{:020}.log", 0))),
+            true => node.fixture.disk.remove_dir_all(&dir_of(0)),
+            false => node.fixture.disk.remove_file(&dir_of(0).join(format!("{:020}.log", 0))),
         }
         .expect("remove");
         let first = Offset(synced as i64);
-        let lost = Damage { from: Offset::ZERO, upto: first, kind: DamageKind::Corrupt };
+        let lost = CorruptRange { from: Offset::ZERO, upto: first, kind: CorruptionKind::Corrupt };
         let lost = Vec::from_iter((synced > 0).then_some(lost));
         let name = TopicPartition::parse("t-0").expect("valid");
         assert_eq!(node.offline().partitions(), std::slice::from_ref(&name));
         let found = node.offline().inspect(&name).expect("inspect");
-        assert_eq!((&found.damage, found.is_missing), (&lost, is_directory));
+        assert_eq!((&found.corruption, found.is_missing), (&lost, is_directory));
         node.start();
         let log = node.open(0);
         let read: Vec<_> = read_all(&log, first).iter().map(|header| header.crc).collect();
         assert_eq!(read, logged.iter().map(|batch| batch.2).collect::<Vec<_>>());
-        assert_eq!(log.damage(), lost);
+        assert_eq!(log.corruption(), lost);
     }
 }
 
@@ -117,10 +117,10 @@ fn what_was_deleted_on_purpose_stays_deleted() {
     let (mut node, log) = two_in_one_entry(0);
     drop(log);
     let aside = Path::new(LOGS).join(format!("t-0.{}.deleted", TopicId([7; 16])));
-    node.room.disk.rename(&dir_of(0), &aside).expect("rename");
+    node.fixture.disk.rename(&dir_of(0), &aside).expect("rename");
     assert!(node.offline().partitions().is_empty());
     node.start();
-    assert!(!node.room.disk.exists(&dir_of(0)).expect("look"));
+    assert!(!node.fixture.disk.exists(&dir_of(0)).expect("look"));
 }
 
 #[test]
@@ -131,10 +131,10 @@ fn a_bad_block_costs_only_its_entries_and_is_reported() {
     log.record_flushed();
     drop(log);
     node.empty_segment(0);
-    node.room.disk.make_unreadable(&node.wal_files()[0], 5000);
+    node.fixture.disk.make_unreadable(&node.wal_files()[0], 5000);
     node.start();
     let log = node.open(0);
-    let [hole] = log.damage()[..] else { panic!("{:?}", log.damage()) };
+    let [hole] = log.corruption()[..] else { panic!("{:?}", log.corruption()) };
     assert!(hole.upto.since(hole.from) < 25 && log.log_end_offset() == Offset(100), "{hole:?}");
     assert!(log.dir.shared.integrity().quarantined.iter().any(|file| file.log == WAL_DIR));
 }

@@ -23,7 +23,7 @@ const WAL: &str = "/data/wal";
 
 /// A data directory, and the process that has it open.
 struct Node {
-    room: Room,
+    fixture: LogFixture,
     version: MetadataVersion,
     bounds: WalBounds,
     shared: Arc<Shared>,
@@ -38,33 +38,33 @@ impl Node {
     }
 
     fn with(version: MetadataVersion, bounds: WalBounds) -> Self {
-        let mut room = Room::new();
-        room.disk.create_dir_all(Path::new(LOGS)).expect("make");
-        room.disk.sync_dir(Path::new(DATA)).expect("sync");
-        room.config.segment_bytes = 1 << 20;
-        room.hints.topic_id = Some(TopicId([7; 16]));
-        let shared = Shared::new(Arc::new(room.disk.clone()), Path::new(DATA));
-        let mut node = Self { room, version, bounds, shared };
+        let mut fixture = LogFixture::new();
+        fixture.disk.create_dir_all(Path::new(LOGS)).expect("make");
+        fixture.disk.sync_dir(Path::new(DATA)).expect("sync");
+        fixture.config.segment_bytes = 1 << 20;
+        fixture.hints.topic_id = Some(TopicId([7; 16]));
+        let shared = Shared::new(Arc::new(fixture.disk.clone()), Path::new(DATA));
+        let mut node = Self { fixture, version, bounds, shared };
         node.start();
         node
     }
 
     fn start(&mut self) {
-        let disk: Arc<dyn Disk> = Arc::new(self.room.disk.clone());
+        let disk: Arc<dyn Disk> = Arc::new(self.fixture.disk.clone());
         let shared = Shared::new(Arc::clone(&disk), Path::new(DATA));
-        let env = (disk, Arc::new(self.room.clock.clone()) as Arc<dyn Clock>);
+        let env = (disk, Arc::new(self.fixture.clock.clone()) as Arc<dyn Clock>);
         let dirs = (Path::new(DATA), Path::new(LOGS));
         self.shared = in_layout_of(self.version, shared).with_wal(env, dirs, self.bounds);
     }
 
     /// The same node after a power loss, and before its start.
     fn crashed(&self, seed: u64) -> Self {
-        let disk = self.room.disk.fork();
+        let disk = self.fixture.disk.fork();
         disk.crash(seed);
-        let Room { clock, config, hints, .. } = &self.room;
-        let room =
-            Room { disk, clock: clock.clone(), config: config.clone(), hints: hints.clone() };
-        Self { room, shared: Arc::clone(&self.shared), ..*self }
+        let LogFixture { clock, config, hints, .. } = &self.fixture;
+        let fixture =
+            LogFixture { disk, clock: clock.clone(), config: config.clone(), hints: hints.clone() };
+        Self { fixture, shared: Arc::clone(&self.shared), ..*self }
     }
 
     /// The first log, after a power loss and a start.
@@ -77,29 +77,30 @@ impl Node {
     fn try_open(&self, number: usize, hints: &OpenHints) -> Result<(Log, RecoveryReport), Error> {
         let shared = Some(Arc::clone(&self.shared));
         let hints = OpenHints { shared, redundancy: Redundancy::Sole, ..hints.clone() };
-        let (disk, clock) = (Arc::new(self.room.disk.clone()), Arc::new(self.room.clock.clone()));
-        let config = self.room.config.clone();
+        let (disk, clock) =
+            (Arc::new(self.fixture.disk.clone()), Arc::new(self.fixture.clock.clone()));
+        let config = self.fixture.config.clone();
         Log::open(disk, &dir_of(number), config, clock, hints)
     }
 
     fn open(&self, number: usize) -> Log {
-        self.try_open(number, &self.room.hints).expect("open").0
+        self.try_open(number, &self.fixture.hints).expect("open").0
     }
 
     fn wal_files(&self) -> Vec<PathBuf> {
-        let entries = self.room.disk.list(Path::new(WAL)).unwrap_or_default();
+        let entries = self.fixture.disk.list(Path::new(WAL)).unwrap_or_default();
         entries.iter().map(|entry| Path::new(WAL).join(&entry.name)).collect()
     }
 
     /// Makes a segment what its last sync left, as the worst power loss does.
     fn empty_segment(&self, number: usize) {
         let path = dir_of(number).join(format!("{:020}.log", 0));
-        let file = self.room.disk.open(&path, OpenMode::CreateOrTruncate).expect("open");
+        let file = self.fixture.disk.open(&path, OpenMode::CreateOrTruncate).expect("open");
         file.sync_data().expect("sync");
     }
 
     fn offline(&self) -> OfflineLogs {
-        OfflineLogs::new(Arc::new(self.room.disk.clone()), Path::new(DATA)).expect("list")
+        OfflineLogs::new(Arc::new(self.fixture.disk.clone()), Path::new(DATA)).expect("list")
     }
 }
 
@@ -152,10 +153,10 @@ fn one_sync_makes_the_small_flushes_of_all_logs_durable() {
     let flusher = Flusher::manual();
     let targets = targets(&node, 20);
     targets.iter().for_each(|target| flusher.request(Arc::clone(target) as _));
-    let before = node.room.disk.changes();
+    let before = node.fixture.disk.changes();
     flusher.flush_waiting();
     // The entries, perhaps zeros after them, the sync, and `durable-offsets`.
-    assert!(node.room.disk.changes() - before <= 4);
+    assert!(node.fixture.disk.changes() - before <= 4);
     for target in &targets {
         let log = target.0.lock().expect("lock");
         assert_eq!((log.flushed_offset(), log.recovery_point()), (Offset(2), Offset(0)));
@@ -207,14 +208,14 @@ fn a_flush_that_can_wait_happens_with_or_without_another() {
     let targets = targets(&node, 2);
     for round in 0..100 {
         flusher.note_leader_flush(false);
-        let asked = &targets[..1 + round % 2];
-        for (target, can_wait) in asked.iter().zip([true, false]) {
+        let requested = &targets[..1 + round % 2];
+        for (target, can_wait) in requested.iter().zip([true, false]) {
             append(&mut target.0.lock().expect("lock"), plain(1));
-            crate::batch_flushes(1, || flusher.ask(Arc::clone(target) as _, 0, can_wait));
+            crate::batch_flushes(1, || flusher.schedule(Arc::clone(target) as _, 0, can_wait));
         }
         let is_flushed = |_| {
             std::thread::sleep(std::time::Duration::from_millis(1));
-            asked.iter().all(|it| it.0.lock().expect("lock").is_flushed())
+            requested.iter().all(|it| it.0.lock().expect("lock").is_flushed())
         };
         assert!((0..30_000).any(is_flushed), "round {round}");
     }
@@ -227,7 +228,7 @@ fn the_basic_layout_does_not_use_it() {
     produce(&mut log, 10);
     log.checkpoint().expect("checkpoint");
     for path in [PathBuf::from(WAL), dir_of(0).join("recovery-checkpoint")] {
-        assert!(!node.room.disk.exists(&path).expect("look"));
+        assert!(!node.fixture.disk.exists(&path).expect("look"));
     }
     assert_eq!(node.recovered(1).log_end_offset(), Offset(10));
 }
@@ -263,11 +264,11 @@ fn a_flush_syncs_its_segment_when_the_write_ahead_log_fails_or_has_no_space() {
             node.shared.clear_wal().expect("clear");
         }
         append(&mut log, plain(20));
-        fault(&node.room.disk);
+        fault(&node.fixture.disk);
         assert_eq!(flush(&mut log), Offset(21));
         assert_eq!(node.shared.wal_stats().rejections, 1, "fault {number}");
-        node.room.disk.limit_opens(None);
-        node.room.disk.set_capacity(1 << 40);
+        node.fixture.disk.limit_opens(None);
+        node.fixture.disk.set_capacity(1 << 40);
         assert!((0..10).all(|seed| node.recovered(seed).log_end_offset() == Offset(21)));
         produce(&mut log, 1);
         assert!(log.member.as_ref().is_some_and(|one| one.unsynced_from().is_some()), "used again");
@@ -279,14 +280,14 @@ fn a_failed_background_sync_stops_its_log_and_keeps_the_entries() {
     let mut node = Node::with(MetadataVersion::LATEST, WalBounds::SIMULATED);
     let (mut failing, mut other) = (node.open(0), node.open(1));
     produce(&mut failing, 3);
-    node.room.disk.fail(OpKind::SyncData, "t-0/", 0, io::ErrorKind::Other);
+    node.fixture.disk.fail(OpKind::SyncData, "t-0/", 0, io::ErrorKind::Other);
     for _ in 0..2 {
         assert!(node.shared.checkpoint_wal().is_err(), "a second sync would prove nothing");
     }
     assert!(failing.has_failed_in_background() && failing.start_flush().is_none());
     assert!(failing.failure().is_some());
     drop(failing);
-    assert!(node.try_open(0, &node.room.hints).is_err());
+    assert!(node.try_open(0, &node.fixture.hints).is_err());
     produce(&mut other, 200);
     other.truncate_to(Offset(2)).expect("truncate");
     assert!(node.wal_files().len() <= node.bounds.files_max + 1);
@@ -303,9 +304,10 @@ fn a_log_whose_replay_fails_stays_closed_until_it_succeeds() {
     (0..2).for_each(|number| produce(&mut node.open(number), 3));
     let mut node = node.crashed(1);
     node.empty_segment(0);
-    (0..2).for_each(|_| node.room.disk.fail(OpKind::Write, "t-0/", 0, io::ErrorKind::StorageFull));
+    (0..2)
+        .for_each(|_| node.fixture.disk.fail(OpKind::Write, "t-0/", 0, io::ErrorKind::StorageFull));
     node.start();
-    assert!(node.try_open(0, &node.room.hints).is_err());
+    assert!(node.try_open(0, &node.fixture.hints).is_err());
     let mut other = node.open(1);
     other.truncate_to(Offset(1)).expect("truncate");
     let mut crashed = node.crashed(2);
@@ -318,7 +320,7 @@ fn a_log_whose_replay_fails_stays_closed_until_it_succeeds() {
 fn replay_does_not_undo_a_compaction() {
     let survivors = || {
         let mut node = Node::new();
-        node.room.config.compact = true;
+        node.fixture.config.compact = true;
         let mut log = node.open(0);
         for (key, value) in [("a", "kept"), ("b", "old"), ("b", "new")] {
             append(&mut log, keyed(&[(key, Some(value))]).build());
@@ -368,20 +370,21 @@ fn corruption_costs_only_the_entry_that_it_touches_and_is_reported() {
         println!("byte {byte} of entry {entry}");
         let mut node = written.crashed(0);
         let segment =
-            node.room.disk.open(&dir_of(0).join(format!("{:020}.log", 0)), OpenMode::Write);
+            node.fixture.disk.open(&dir_of(0).join(format!("{:020}.log", 0)), OpenMode::Write);
         segment.and_then(|file| file.set_len(synced_bytes)).expect("truncate");
-        node.room.disk.flip_bit(&file, entry * group_bytes + byte, (byte % 8) as u8);
+        node.fixture.disk.flip_bit(&file, entry * group_bytes + byte, (byte % 8) as u8);
         let lost = Offset(40 + entry as i64);
-        let expected = [Damage { from: lost, upto: lost.next(), kind: DamageKind::Corrupt }];
+        let expected =
+            [CorruptRange { from: lost, upto: lost.next(), kind: CorruptionKind::Corrupt }];
         let (offline, name) = (node.offline(), TopicPartition::parse("t-0").expect("valid"));
         assert_eq!(offline.wal_corruptions().len(), 1);
-        assert_eq!(offline.inspect(&name).expect("inspect").damage, expected);
-        let (_, dumped) = dump::dump(&node.room.disk, &file, false).expect("dump");
+        assert_eq!(offline.inspect(&name).expect("inspect").corruption, expected);
+        let (_, dumped) = dump::dump(&node.fixture.disk, &file, false).expect("dump");
         let problems = dumped.filter(|entry| matches!(entry, Ok(Entry::Problem { .. })));
         assert_eq!(problems.count(), 1);
         node.start();
         let log = node.open(0);
-        assert_eq!((log.damage(), log.log_end_offset()), (expected.to_vec(), Offset(45)));
+        assert_eq!((log.corruption(), log.log_end_offset()), (expected.to_vec(), Offset(45)));
         assert!(log.dir.shared.integrity().quarantined.iter().any(|file| file.log == WAL_DIR));
     }
 }
@@ -394,12 +397,13 @@ fn offline_tools_see_the_records_that_only_the_write_ahead_log_holds() {
     log.record_flushed();
     drop(log);
     node.empty_segment(0);
-    let (changes, name) = (node.room.disk.changes(), TopicPartition::parse("t-0").expect("valid"));
+    let (changes, name) =
+        (node.fixture.disk.changes(), TopicPartition::parse("t-0").expect("valid"));
     let offline = node.offline();
     let found = offline.inspect(&name).expect("inspect");
-    assert_eq!((found.end, &found.damage[..]), (Offset(4), &[][..]));
-    assert_eq!(node.room.disk.changes(), changes);
-    offline.repair(&name, Arc::new(node.room.clock.clone())).expect("repair");
+    assert_eq!((found.end, &found.corruption[..]), (Offset(4), &[][..]));
+    assert_eq!(node.fixture.disk.changes(), changes);
+    offline.repair(&name, Arc::new(node.fixture.clock.clone())).expect("repair");
     assert_eq!(
         (node.offline().inspect(&name).expect("inspect"), node.wal_files()),
         (found, vec![])
@@ -417,14 +421,14 @@ fn recovery_reads_only_what_follows_the_checkpoint() {
     log.checkpoint().expect("checkpoint");
     node.shared.checkpoint_wal().expect("checkpoint");
     log.record_flushed();
-    node.room.hints.flushed_checkpoint = Some(log.recovery_point());
+    node.fixture.hints.flushed_checkpoint = Some(log.recovery_point());
     let size = log.size_bytes();
     produce(&mut log, 2);
     let (producers, newer_bytes) = (log.producers(), log.size_bytes() - size);
     drop(log);
-    let killed = node.room.disk.fork();
+    let killed = node.fixture.disk.fork();
     node.start();
-    let (mut log, report) = node.try_open(0, &node.room.hints).expect("open");
+    let (mut log, report) = node.try_open(0, &node.fixture.hints).expect("open");
     assert_eq!((report.scanned_bytes, log.producers()), (newer_bytes, producers.clone()));
     assert!(append(&mut log, idempotent(1, 195, 1)).duplicate, "the whole window is known");
 
@@ -433,12 +437,12 @@ fn recovery_reads_only_what_follows_the_checkpoint() {
     for (name, byte) in
         [("recovery-checkpoint", 0), ("recovery-checkpoint", 30), (index.as_str(), -5)]
     {
-        node.room.disk = killed.fork();
+        node.fixture.disk = killed.fork();
         let path = dir_of(0).join(name);
-        let length = read_small(&node.room.disk, &path).expect("read").expect("exists").len();
-        node.room.disk.flip_bit(&path, i64::rem_euclid(byte, length as i64) as u64, 0);
+        let length = read_small(&node.fixture.disk, &path).expect("read").expect("exists").len();
+        node.fixture.disk.flip_bit(&path, i64::rem_euclid(byte, length as i64) as u64, 0);
         node.start();
-        let (log, report) = node.try_open(0, &node.room.hints).expect("open");
+        let (log, report) = node.try_open(0, &node.fixture.hints).expect("open");
         assert_eq!(
             (report.scanned_bytes, log.producers()),
             (size + newer_bytes, producers.clone())
@@ -450,7 +454,7 @@ fn recovery_reads_only_what_follows_the_checkpoint() {
 fn a_record_that_holds_entries_is_not_replayed_as_them() {
     let source = Node::new();
     produce(&mut source.open(1), 1);
-    let forged = read_small(&source.room.disk, &source.wal_files()[0]).expect("read");
+    let forged = read_small(&source.fixture.disk, &source.wal_files()[0]).expect("read");
     let mut node = Node::new();
     drop(node.open(1));
     let mut batch = BatchBuilder::new(Compression::None);
@@ -458,7 +462,7 @@ fn a_record_that_holds_entries_is_not_replayed_as_them() {
     let mut log = node.open(0);
     append(&mut log, batch.build());
     flush(&mut log);
-    node.room.disk.flip_bit(&node.wal_files()[0], 20, 0);
+    node.fixture.disk.flip_bit(&node.wal_files()[0], 20, 0);
     node.start();
     assert_eq!(node.open(1).log_end_offset(), Offset::ZERO);
 }
@@ -470,14 +474,14 @@ fn arbitrary_files_never_crash_a_start() {
     let path = written.wal_files().remove(0);
     for seed in purlin_base::testing::seed::range(0..200) {
         let (mut rng, mut node) = (Seeded::new(seed), written.crashed(seed));
-        let mut bytes = read_small(&node.room.disk, &path).expect("read").expect("exists");
+        let mut bytes = read_small(&node.fixture.disk, &path).expect("read").expect("exists");
         for _ in 0..=rng.below(4) {
             let [from, to, count] = [1000, 1000, 300].map(|bound| rng.below(bound) as usize);
             bytes.resize(bytes.len().max(1300), 0);
             bytes.copy_within(from..from + count, to);
         }
         bytes.truncate(rng.below(2000) as usize);
-        replace_small(&node.room.disk, &path, &bytes).expect("write");
+        replace_small(&node.fixture.disk, &path, &bytes).expect("write");
         node.offline().inspect(&TopicPartition::parse("t-0").expect("valid")).expect("inspect");
         node.start();
         assert!(node.open(0).log_end_offset() <= Offset(6), "PURLIN_TEST_SEED={seed}");

@@ -88,11 +88,11 @@ impl Replica {
 impl World {
     fn new(seed: u64) -> Self {
         let mut node = Node::with(MetadataVersion::LATEST, WalBounds::SIMULATED);
-        node.room.config.segment_bytes = 3000;
+        node.fixture.config.segment_bytes = 3000;
         let replica = |number| Replica {
             log: Some(node.open(number)),
             job: None,
-            hints: node.room.hints.clone(),
+            hints: node.fixture.hints.clone(),
             batches: Vec::new(),
             acked: Offset::ZERO,
             epoch: 0,
@@ -110,7 +110,7 @@ impl World {
 
     /// An error is one of the disk, and ends the process.
     fn step(&mut self) -> Outcome {
-        let (disk, rng) = (self.node.room.disk.clone(), &mut self.rng);
+        let (disk, rng) = (self.node.fixture.disk.clone(), &mut self.rng);
         let number = rng.below(LOG_COUNT as u64) as usize;
         let replica = &mut self.replicas[number];
         match rng.below(100) {
@@ -199,7 +199,7 @@ impl World {
 
     /// The replica is removed from the node, and assigned to it again.
     fn recreate(&mut self, number: usize) -> Outcome {
-        let (disk, replica) = (&self.node.room.disk, &mut self.replicas[number]);
+        let (disk, replica) = (&self.node.fixture.disk, &mut self.replicas[number]);
         (replica.log, replica.job, replica.acked) = (None, None, Offset::ZERO);
         replica.hints.flushed_checkpoint = None;
         self.node
@@ -233,9 +233,10 @@ impl World {
         let end = log.log_end_offset();
         assert!(end >= replica.acked, "log {number} ends at {end}, before {}", replica.acked);
         assert!(
-            log.damage()
+            log.corruption()
                 .iter()
-                .all(|damage| damage.kind == DamageKind::Suspect && damage.from == end)
+                .all(|corruption| corruption.kind == CorruptionKind::Suspect
+                    && corruption.from == end)
         );
         let last_size = log.segments.back().map_or(0, |last| last.size);
         self.resumed += usize::from(report.scanned_bytes < last_size);
@@ -257,8 +258,8 @@ impl World {
     fn restart(&mut self) {
         loop {
             // A killed process drops nothing in order, and so writes nothing that is staged.
-            let disk = self.node.room.disk.fork();
-            self.node.room.disk = disk.clone();
+            let disk = self.node.fixture.disk.fork();
+            self.node.fixture.disk = disk.clone();
             self.replicas.iter_mut().for_each(|one| (one.log, one.job) = (None, None));
             if disk.exists(Path::new(DATA)).is_err() || self.rng.chance(60) {
                 disk.crash(self.rng.below(u64::MAX));
@@ -276,9 +277,9 @@ impl World {
     /// What recovery has derived equals what all batches say.
     fn compare_with_full_scan(&self) {
         for replica in &self.replicas {
-            let mut room = Room::new();
-            room.config = self.node.room.config.clone();
-            let mut expected = room.open();
+            let mut fixture = LogFixture::new();
+            fixture.config = self.node.fixture.config.clone();
+            let mut expected = fixture.open();
             for (_, batch) in &replica.batches {
                 expected.append_as_follower(batch.clone(), Origin::Replica).expect("append");
             }

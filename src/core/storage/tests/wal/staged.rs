@@ -11,7 +11,7 @@ fn segment() -> PathBuf {
 
 /// What the kernel has of the first log.
 fn stored(node: &Node) -> Vec<u8> {
-    let file = node.room.disk.open(&segment(), OpenMode::Read).expect("open");
+    let file = node.fixture.disk.open(&segment(), OpenMode::Read).expect("open");
     let mut bytes = vec![0; file.len().expect("length") as usize];
     file.read_at(&mut bytes, 0).expect("read");
     bytes
@@ -30,7 +30,7 @@ fn queued_bytes(node: &Node) -> u64 {
 fn large_node(is_threaded: bool) -> Node {
     let bounds = WalBounds { is_threaded, ..WalBounds::NODE };
     let mut node = Node::with(MetadataVersion::LATEST, bounds);
-    node.room.config.segment_bytes = 1 << 30;
+    node.fixture.config.segment_bytes = 1 << 30;
     node
 }
 
@@ -43,7 +43,7 @@ fn appends_touch_no_file_and_one_write_stores_them() {
     let node = Node::new();
     let mut log = node.open(0);
     // The first batch of an epoch is also noted in `epoch-starts`.
-    let (disk, mut appended) = (&node.room.disk, append(&mut log, plain(1)).bytes.to_vec());
+    let (disk, mut appended) = (&node.fixture.disk, append(&mut log, plain(1)).bytes.to_vec());
     let before = disk.changes();
     for _ in 0..20 {
         appended.extend_from_slice(&append(&mut log, plain(1)).bytes);
@@ -63,7 +63,7 @@ fn a_killed_process_loses_no_flushed_batch_that_was_never_written() {
     let written = stored(&node);
     produce(&mut log, 4);
     assert_eq!(stored(&node), written);
-    node.room.disk = node.room.disk.fork();
+    node.fixture.disk = node.fixture.disk.fork();
     node.start();
     assert_eq!(bases(&node.open(0)), [0, 1, 2, 3, 4]);
 }
@@ -80,7 +80,7 @@ fn reads_join_the_file_and_the_queue_even_if_writes_fail() {
                 log.segments.write_staged().expect("write");
             }
         }
-        node.room.disk.fail(OpKind::Write, ".log", 0, io::ErrorKind::Other);
+        node.fixture.disk.fail(OpKind::Write, ".log", 0, io::ErrorKind::Other);
         (0..8).all(|from| {
             read_from_files(&log, from).is_ok_and(|read| read == batches[from as usize..].concat())
         })
@@ -96,14 +96,14 @@ fn a_disk_that_fills_up_rejects_a_batch_before_it_has_an_offset() {
         let mut log = node.open(0);
         produce(&mut log, 2);
         // Another program takes all space, and the log's last look at it is out of date.
-        node.room.disk.set_capacity(0);
+        node.fixture.disk.set_capacity(0);
         let mut append = || log.append_as_leader(plain(50), LeaderEpoch(0), Origin::Client).err();
         let error = (0..100).find_map(|_| append());
         let is_rejected = matches!(error, Some(AppendError::DiskFull(_)));
         let end = log.log_end_offset();
         assert!(end > Offset(2), "reserved space takes batches");
         is_rejected && log.flush_now().is_ok() && {
-            node.room.disk.set_capacity(2 * DISK_RESERVE_BYTES);
+            node.fixture.disk.set_capacity(2 * DISK_RESERVE_BYTES);
             node.recovered(1).log_end_offset() == end
         }
     };
@@ -115,7 +115,7 @@ fn a_disk_that_fills_up_rejects_a_batch_before_it_has_an_offset() {
 fn reservations_leave_the_last_free_space_to_records() {
     let node = large_node(false);
     let mut log = node.open(0);
-    node.room.disk.set_capacity(DISK_RESERVE_BYTES * 3 / 2);
+    node.fixture.disk.set_capacity(DISK_RESERVE_BYTES * 3 / 2);
     append(&mut log, plain(2));
     assert_eq!(queued_bytes(&node), 0);
     assert!(stored(&node).len() >= plain(2).len());
@@ -139,7 +139,7 @@ fn write_caching_queues_nothing() {
     let node = Node::new();
     let mut log = node.open(0);
     append(&mut log, plain(1));
-    log.set_config(LogConfig { write_caching: true, ..node.room.config.clone() });
+    log.set_config(LogConfig { write_caching: true, ..node.fixture.config.clone() });
     assert_eq!(stored(&node).len(), plain(1).len());
     append(&mut log, plain(1));
     assert_eq!(stored(&node).len(), 2 * plain(1).len());
@@ -152,7 +152,7 @@ fn a_log_that_cannot_write_at_its_end_leaves_its_successor_alone() {
     produce(&mut log, 3);
     append(&mut log, plain(7));
     let file = log.segments.active().files.pinned().expect("it is written to");
-    node.room.disk.fail(OpKind::Write, ".log", 0, io::ErrorKind::Other);
+    node.fixture.disk.fail(OpKind::Write, ".log", 0, io::ErrorKind::Other);
     drop(log);
     let mut log = node.open(0);
     assert!(log.log_end_offset() >= Offset(3));
@@ -168,7 +168,7 @@ fn a_log_that_cannot_write_at_its_end_leaves_its_successor_alone() {
 fn large_flushes_bypass_the_page_cache_until_a_reader_is_behind() {
     let node = large_node(false);
     Arc::clone(&node.shared).with_direct_writes(DirectWrites::All);
-    let (disk, mut log, mut appended) = (&node.room.disk, node.open(0), Vec::new());
+    let (disk, mut log, mut appended) = (&node.fixture.disk, node.open(0), Vec::new());
     let mut write = |log: &mut Log, batches: usize| {
         for number in 0..batches {
             appended.extend_from_slice(&append(log, large(number)).bytes);
@@ -198,7 +198,7 @@ fn the_write_ahead_log_bypasses_the_page_cache_unless_that_is_turned_off() {
             append(&mut log, plain(1));
             flush(&mut log);
         }
-        let writes = node.room.disk.direct_writes();
+        let writes = node.fixture.disk.direct_writes();
         assert_eq!(writes.is_empty(), setting == DirectWrites::None);
         let is_aligned = |at: u64| at.is_multiple_of(DIRECT_ALIGNMENT_BYTES as u64);
         assert!(writes.iter().all(|bytes| is_aligned(bytes.start) && is_aligned(bytes.end)));
@@ -217,10 +217,10 @@ fn by_default_only_a_follower_bypasses_the_page_cache() {
         let (mut leader, mut follower) = (node.open(0), node.open(1));
         let batch = append(&mut leader, large(0)).bytes;
         flush(&mut leader);
-        let by_leader = node.room.disk.direct_writes().len();
+        let by_leader = node.fixture.disk.direct_writes().len();
         follower.append_as_follower(batch, Origin::Replica).expect("append");
         flush(&mut follower);
-        assert_eq!([by_leader, node.room.disk.direct_writes().len()], expected, "{setting:?}");
+        assert_eq!([by_leader, node.fixture.disk.direct_writes().len()], expected, "{setting:?}");
     }
 }
 

@@ -25,7 +25,7 @@ impl Streams {
         batch_flushes(1, || {
             for target in targets {
                 append(&mut target.0.lock().expect("lock"), plain(1));
-                self.flusher.ask(Arc::clone(target) as _, 100, false);
+                self.flusher.schedule(Arc::clone(target) as _, 100, false);
             }
         });
         let count = |test: fn(&Log) -> bool| {
@@ -63,7 +63,7 @@ fn a_power_cut_loses_nothing_after_either_change_of_route() {
 #[test]
 fn an_error_before_the_sync_fails_that_log_alone() {
     let streams = Streams::start(3);
-    streams.node.room.disk.fail(OpKind::SyncData, "t-1/", 0, io::ErrorKind::Other);
+    streams.node.fixture.disk.fail(OpKind::SyncData, "t-1/", 0, io::ErrorKind::Other);
     let has_failed = |at: usize| streams.targets[at].0.lock().expect("lock").failure().is_some();
     while !has_failed(1) {
         streams.round(&streams.targets);
@@ -78,7 +78,10 @@ fn a_stuck_log_does_not_stop_its_group() {
     let (stuck, others) = streams.targets.split_first().expect("three");
     let lock = stuck.0.lock().expect("lock");
     batch_flushes(1, || {
-        streams.targets.iter().for_each(|it| streams.flusher.ask(Arc::clone(it) as _, 100, false));
+        streams
+            .targets
+            .iter()
+            .for_each(|it| streams.flusher.schedule(Arc::clone(it) as _, 100, false));
     });
     while streams.round(others) > 0 {}
     drop(lock);

@@ -1,14 +1,14 @@
 //! Encodes a produced key or value: by default with the topic's subject, if that exists.
 
 use super::{Call, Error};
+use crate::fan_out::NODE_WAIT;
 use crate::fields::Fields;
 use crate::limits::console::DECODING_BYTES_MAX;
-use crate::survey::NODE_WAIT;
 use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_records::schema_client::{self as schemas, Registry, Selector};
 use purlin_records::typed::{Encoder, NumberFormat, Part};
-use purlin_schema::{Allowance, Input};
+use purlin_schema::{Input, WorkBudget};
 use purlin_security::access::{Operation, Resource};
 use std::time::Instant;
 
@@ -49,7 +49,7 @@ impl<'a> Encoding<'a> {
             encoder.encode(
                 part,
                 Input::Json(&text),
-                &Allowance::new(DECODING_BYTES_MAX, &|| begun.elapsed() > NODE_WAIT),
+                &WorkBudget::new(DECODING_BYTES_MAX, &|| begun.elapsed() > NODE_WAIT),
             )
         };
         let encoded = spawn::blocking("encode record", encode).await.ok_or(Error::Internal)?;

@@ -2,9 +2,9 @@
 
 use super::{Call, Error, audited, failure};
 use crate::api::topics;
+use crate::fan_out;
 use crate::fields::Fields;
 use crate::session::Session;
-use crate::survey;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::StartAt;
 use purlin_client_core::admin::TopicPartition;
@@ -79,9 +79,11 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     if chosen.is_empty() {
         return Err(Error::BadRequest("the group has no offsets yet; name a topic".to_owned()));
     }
-    let places = chosen.iter().flat_map(|(topic, all)| all.iter().map(|number| (*topic, *number)));
+    let topic_partitions =
+        chosen.iter().flat_map(|(topic, all)| all.iter().map(|number| (*topic, *number)));
     let bounds =
-        survey::bounds(&session.cluster, &session.cluster.snapshot(), places.collect()).await;
+        fan_out::bounds(&session.cluster, &session.cluster.snapshot(), topic_partitions.collect())
+            .await;
     let mut rows = Vec::new();
     for (topic, partitions) in &chosen {
         let start = if let Target::At(start) = target { start } else { StartAt::Latest };
@@ -141,8 +143,8 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
             return Err(Error::NotFound(format!("there is no partition {topic:.249}-{number}")));
         }
     }
-    let places = offsets.keys().map(|(topic, number)| (topic.as_str(), *number));
-    let bounds = survey::bounds(&session.cluster, &existing, places.collect()).await;
+    let topic_partitions = offsets.keys().map(|(topic, number)| (topic.as_str(), *number));
+    let bounds = fan_out::bounds(&session.cluster, &existing, topic_partitions.collect()).await;
     for ((topic, number), Offset(offset)) in &offsets {
         let end = bounds.get(topic, *number).and_then(|bounds| bounds.end);
         if let Some(end) = end.filter(|end| offset > end) {

@@ -2,8 +2,8 @@
 
 use crate::Local;
 use crate::error::Error;
+use crate::fan_out::NODE_WAIT;
 use crate::login::Permissions;
-use crate::survey::NODE_WAIT;
 use purlin_client_core::consumer::ConsumerRecord;
 use purlin_records::schema_client::{self as schemas, Registry};
 use purlin_records::typed::{Decoded, Decoder, NumberFormats, Numbers, Part, Written};
@@ -171,19 +171,20 @@ impl<'a> Decoding<'a> {
         if let Some(known) = self.state.lock().origins.get(&(id, part.name())) {
             return Ok(known.clone());
         }
-        let (places, is_allowed) = match self.registry.places(id).await {
+        let (subject_versions, is_allowed) = match self.registry.subject_versions(id).await {
             Err(error) if error.is_retriable() => return Err(error),
             Err(error) if error.is_forbidden() => (Vec::new(), false),
-            Ok(mut places) if !places.is_empty() => {
-                places
+            Ok(mut subject_versions) if !subject_versions.is_empty() => {
+                subject_versions
                     .retain(|(name, _)| self.may.allows(Operation::Read, Resource::subject(name)));
-                let is_allowed = !places.is_empty();
-                (places, is_allowed)
+                let is_allowed = !subject_versions.is_empty();
+                (subject_versions, is_allowed)
             }
             _ => (Vec::new(), self.may.allows_any(Operation::Read, ResourceType::Subject)),
         };
         let usual = format!("{topic}-{}", part.name());
-        let place = places.iter().rfind(|(name, _)| *name == usual).or(places.first());
+        let subject_version =
+            subject_versions.iter().rfind(|(name, _)| *name == usual).or(subject_versions.first());
         let (number, guid) = match id {
             SchemaId::Id(number) => (Some(number), None),
             SchemaId::Guid(guid) => (None, Some(guid.to_string())),
@@ -192,8 +193,8 @@ impl<'a> Decoding<'a> {
             id: number,
             guid,
             format,
-            subject: place.map(|(name, _)| name.clone()),
-            version: place.map(|(_, version)| *version),
+            subject: subject_version.map(|(name, _)| name.clone()),
+            version: subject_version.map(|(_, version)| *version),
         });
         let mut state = self.state.lock();
         if state.origins.len() >= DECODED_SCHEMAS_MAX {

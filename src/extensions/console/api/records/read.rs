@@ -46,7 +46,7 @@ struct Reading {
     run: Run,
     bytes: usize,
     /// A backward read goes no further than this.
-    floor: i64,
+    min_offset: i64,
     is_full: bool,
 }
 
@@ -73,10 +73,10 @@ impl Plan<'_> {
         for _ in 0..ROUNDS_MAX {
             let mut wider = BTreeMap::new();
             for (partition, one) in std::mem::take(&mut all) {
-                if one.is_full || one.run.from <= one.floor {
+                if one.is_full || one.run.from <= one.min_offset {
                     all.insert(partition, one);
                 } else {
-                    let from = one.run.to.saturating_sub(span).max(one.floor);
+                    let from = one.run.to.saturating_sub(span).max(one.min_offset);
                     let run = Run { from, records: VecDeque::new(), ..one.run };
                     wider.insert(partition, Reading { run, bytes: 0, ..one });
                 }
@@ -114,7 +114,7 @@ impl Plan<'_> {
             let at = |cursor: &super::Cursor, default: i64| {
                 cursor.get(&partition).map_or(default, |offset| (*offset).clamp(start, end))
             };
-            let (from, to, floor) = match self.seek {
+            let (from, to, min_offset) = match self.seek {
                 Seek::Earliest => (start, end, start),
                 Seek::Offset(offset) => ((*offset).clamp(start, end), end, start),
                 Seek::Time(_) => (at(&timed, end), end, start),
@@ -125,7 +125,7 @@ impl Plan<'_> {
             let (is_read_only, records) = (found.is_provisional, VecDeque::new());
             let run = Run { partition, start, end, is_read_only, from, to, records };
             consumer.stop_at(topic, partition, Offset::ZERO);
-            all.insert(partition, Reading { run, bytes: 0, floor, is_full: false });
+            all.insert(partition, Reading { run, bytes: 0, min_offset, is_full: false });
         }
         Ok(all)
     }

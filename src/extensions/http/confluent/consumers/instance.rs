@@ -10,7 +10,7 @@ use super::requests::{Command, Commit, Partition, Poll, Settings, Subscription};
 use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, WRONG_FORMAT, coded};
 use crate::confluent::formats::{Format, dialect};
 use crate::confluent::json;
-use crate::read::{Place, Position, Reader, Wait, decoder};
+use crate::read::{Position, ReadPosition, Reader, Wait, decoder};
 use crate::{Caller, Error, Port, Response, Session, no_content};
 use futures::FutureExt as _;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
@@ -43,7 +43,7 @@ pub(super) struct Instance {
     /// The positions that the last poll moved, until the client commits them or polls again.
     unconfirmed: Vec<Commit>,
     /// Where the records of a poll begin, until its response is sent.
-    poll_starts: Vec<Place>,
+    poll_starts: Vec<ReadPosition>,
     /// The last automatic commit.
     committed: Vec<Commit>,
 }
@@ -119,8 +119,9 @@ impl Instance {
             }
             Command::Subscription => return Ok(json(&json!({ "topics": self.topics() }))),
             Command::Assignment => {
-                let row = |it: &Place| json!({ "topic": it.topic, "partition": it.at.partition });
-                let partitions: Value = self.positions.places().map(row).collect();
+                let row =
+                    |it: &ReadPosition| json!({ "topic": it.topic, "partition": it.at.partition });
+                let partitions: Value = self.positions.read_positions().map(row).collect();
                 return Ok(json(&json!({ "partitions": partitions })));
             }
             Command::Delete => self.commit_automatically().await?,
@@ -135,7 +136,7 @@ impl Instance {
     /// For a pattern, the topics of the assigned partitions.
     fn topics(&self) -> BTreeSet<&str> {
         let Some(subscription) = &self.subscription else { return BTreeSet::new() };
-        let assigned = self.positions.places().map(|place| &*place.topic);
+        let assigned = self.positions.read_positions().map(|read_position| &*read_position.topic);
         assigned.chain(subscription.topics.iter().map(String::as_str)).collect_tree()
     }
 
@@ -144,7 +145,7 @@ impl Instance {
         caller: &Caller,
         subscription: Subscription,
     ) -> Result<(), Error> {
-        if self.subscription.is_none() && self.positions.places().len() > 0 {
+        if self.subscription.is_none() && self.positions.read_positions().len() > 0 {
             return Err(exclusive());
         }
         for topic in &subscription.topics {
@@ -315,7 +316,9 @@ impl Instance {
             let fetch_bytes = poll.bytes_max.min(RESPONSE_BYTES / 2);
             let mut reader = Reader::new(caller, &session, fetch_bytes, RESPONSE_BYTES);
             reader.set_turn(self.turn);
-            self.positions.places().for_each(|place| reader.add(place.clone()));
+            self.positions
+                .read_positions()
+                .for_each(|read_position| reader.add(read_position.clone()));
             // Not left to the reader, whose positions a failed or abandoned poll discards. A second
             // lookup of the latest offset would skip the records in between.
             let returned = self.positions.pending().complete_any(caller, reset).boxed();
@@ -324,7 +327,7 @@ impl Instance {
                 error = caller.ended(&rights) => return Err(error),
                 () = self.rebalanced() => continue,
                 found = returned => {
-                    found?.places().for_each(|place| self.positions.set(place.clone()));
+                    found?.read_positions().for_each(|read_position| self.positions.set(read_position.clone()));
                     continue;
                 }
                 first = reader.peek(Wait::Until(until)) => first,
@@ -338,8 +341,10 @@ impl Instance {
             let response =
                 records::list(&mut reader, first?, format, &decoder, poll.bytes_max).await?;
             let before = self.positions.commits();
-            let starts = self.positions.places().cloned().collect();
-            reader.places().for_each(|place| self.positions.set(place.clone()));
+            let starts = self.positions.read_positions().cloned().collect();
+            reader
+                .read_positions()
+                .for_each(|read_position| self.positions.set(read_position.clone()));
             self.unconfirmed = self.positions.commits();
             self.unconfirmed.retain(|after| {
                 let known = before.binary_search_by(|it| it.partition.cmp(&after.partition));
@@ -354,13 +359,13 @@ impl Instance {
     }
 
     /// Empty unless the request that was just served is a poll that has moved positions.
-    pub(super) fn take_poll_starts(&mut self) -> Vec<Place> {
+    pub(super) fn take_poll_starts(&mut self) -> Vec<ReadPosition> {
         std::mem::take(&mut self.poll_starts)
     }
 
     /// Offers the records of a poll again, whose response did not reach its client.
-    pub(super) fn undo_poll(&mut self, starts: Vec<Place>) {
-        starts.into_iter().for_each(|place| self.positions.set(place));
+    pub(super) fn undo_poll(&mut self, starts: Vec<ReadPosition>) {
+        starts.into_iter().for_each(|read_position| self.positions.set(read_position));
         self.unconfirmed.clear();
     }
 
@@ -369,24 +374,26 @@ impl Instance {
         &mut self,
         caller: &Caller,
         command: Command,
-        starts: Vec<Place>,
+        starts: Vec<ReadPosition>,
     ) -> Result<Response, Error> {
-        let ends: Vec<Place> = self.positions.places().cloned().collect();
+        let ends: Vec<ReadPosition> = self.positions.read_positions().cloned().collect();
         let unconfirmed = std::mem::take(&mut self.unconfirmed);
         self.undo_poll(starts);
         let result = self.serve(caller, command).await;
-        ends.into_iter().for_each(|place| self.positions.set(place));
+        ends.into_iter().for_each(|read_position| self.positions.set(read_position));
         self.unconfirmed = unconfirmed;
         result
     }
 
     /// Leaves a position that is gone to `auto.offset.reset`. A new topic is the group's to assign.
-    fn forget(&mut self, caller: &Caller, lost: &Place) {
+    fn forget(&mut self, caller: &Caller, lost: &ReadPosition) {
         let is_same =
             caller.port().host().topic(&lost.topic).is_some_and(|it| it.id == lost.topic_id);
         if is_same || self.subscription.is_none() {
-            self.positions
-                .set(Place { at: Position::new(lost.at.partition, Offset::NONE), ..lost.clone() });
+            self.positions.set(ReadPosition {
+                at: Position::new(lost.at.partition, Offset::NONE),
+                ..lost.clone()
+            });
         } else {
             self.positions.remove(lost);
         }

@@ -8,7 +8,7 @@ use super::records;
 use super::requests::{Command, Settings};
 use crate::confluent::error::{INSTANCE_EXISTS, INSTANCE_NOT_FOUND, coded};
 use crate::confluent::formats::Format;
-use crate::read::Place;
+use crate::read::ReadPosition;
 use crate::{Call, Caller, Error, Port, Response, Session};
 use futures::FutureExt as _;
 use purlin_base::env::spawn;
@@ -103,7 +103,7 @@ impl Instances {
     }
 
     /// An instance serves its requests one after the other.
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         &self,
         key: &Key,
         call: &Call,
@@ -134,12 +134,12 @@ impl Instances {
 /// The response to a poll, on its way to the client.
 struct InFlight {
     /// Where its records begin.
-    starts: Vec<Place>,
+    starts: Vec<ReadPosition>,
     delivered: oneshot::Receiver<()>,
 }
 
 impl InFlight {
-    fn of(response: &mut Response, starts: Vec<Place>) -> Self {
+    fn of(response: &mut Response, starts: Vec<ReadPosition>) -> Self {
         let (confirm, delivered) = oneshot::channel();
         Delivery::attach(response, move || _ = confirm.send(()));
         Self { starts, delivered }

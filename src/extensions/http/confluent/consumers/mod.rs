@@ -40,7 +40,7 @@ pub(crate) async fn serve(call: Call) -> Result<Response, Error> {
     };
     if !call.name(1).is_empty() {
         let command = Command::parse(&call, &requests::object(&body)?)?;
-        return instances.ask(&key(call.name(1)), &call, command).await;
+        return instances.send_request(&key(call.name(1)), &call, command).await;
     }
     let (name, settings) = Settings::parse(&requests::object(&body)?)?;
     instances.create(key(&name), caller.port(), session, settings)?;

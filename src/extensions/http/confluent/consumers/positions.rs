@@ -3,7 +3,7 @@
 use super::offsets::is_current;
 use super::requests::{Commit, Partition};
 use crate::confluent::error::{ILLEGAL_STATE, coded};
-use crate::read::{Place, Position, find_available_places, find_places, find_topic};
+use crate::read::{Position, ReadPosition, find_available_positions, find_positions, find_topic};
 use crate::{Caller, Error, Host};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TopicId};
@@ -22,7 +22,7 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(super) struct Positions {
     /// The offset is [`Offset::NONE`] where it is yet to be chosen.
-    places: BTreeMap<Partition, Place>,
+    read_positions: BTreeMap<Partition, ReadPosition>,
     /// The id with which each topic was first assigned.
     first_ids: BTreeMap<Arc<str>, TopicId>,
 }
@@ -37,44 +37,47 @@ pub(super) async fn readable(
 }
 
 impl Positions {
-    pub(super) fn places(&self) -> impl ExactSizeIterator<Item = &Place> {
-        self.places.values()
+    pub(super) fn read_positions(&self) -> impl ExactSizeIterator<Item = &ReadPosition> {
+        self.read_positions.values()
     }
 
-    pub(super) fn set(&mut self, place: Place) {
-        self.first_ids.entry(Arc::clone(&place.topic)).or_insert(place.topic_id);
-        self.places.insert((Arc::clone(&place.topic), place.at.partition), place);
+    pub(super) fn set(&mut self, read_position: ReadPosition) {
+        self.first_ids.entry(Arc::clone(&read_position.topic)).or_insert(read_position.topic_id);
+        self.read_positions
+            .insert((Arc::clone(&read_position.topic), read_position.at.partition), read_position);
     }
 
-    pub(super) fn remove(&mut self, place: &Place) {
-        self.places.remove(&(Arc::clone(&place.topic), place.at.partition));
+    pub(super) fn remove(&mut self, read_position: &ReadPosition) {
+        self.read_positions.remove(&(Arc::clone(&read_position.topic), read_position.at.partition));
     }
 
     /// Replaces the partitions. Those that stay keep their position.
     pub(super) fn assign(&mut self, starts: Vec<(Arc<str>, TopicId, i32, Offset)>) {
-        let mut before = std::mem::take(&mut self.places);
+        let mut before = std::mem::take(&mut self.read_positions);
         for (topic, topic_id, partition, offset) in starts {
             let kept = before
                 .remove(&(Arc::clone(&topic), partition))
                 .filter(|it| it.topic_id == topic_id);
-            self.set(kept.unwrap_or(Place {
+            self.set(kept.unwrap_or(ReadPosition {
                 topic,
                 topic_id,
                 at: Position::new(partition, offset),
             }));
         }
-        if self.first_ids.len() > self.places.len() + FORMER_TOPICS_MAX {
-            let assigned: BTreeSet<_> = self.places.keys().map(|(topic, _)| topic).collect_tree();
+        if self.first_ids.len() > self.read_positions.len() + FORMER_TOPICS_MAX {
+            let assigned: BTreeSet<_> =
+                self.read_positions.keys().map(|(topic, _)| topic).collect_tree();
             self.first_ids.retain(|topic, _| assigned.contains(topic));
         }
     }
 
     pub(super) fn commits(&self) -> Vec<Commit> {
-        let known = self.places.iter().filter(|(_, place)| !place.at.is_pending());
-        let commit = |(partition, place): (&Partition, &Place)| Commit {
-            topic_id: place.topic_id,
+        let known =
+            self.read_positions.iter().filter(|(_, read_position)| !read_position.at.is_pending());
+        let commit = |(partition, read_position): (&Partition, &ReadPosition)| Commit {
+            topic_id: read_position.topic_id,
             partition: partition.clone(),
-            offset: place.at.offset,
+            offset: read_position.at.offset,
             metadata: String::new(),
         };
         known.map(commit).collect()
@@ -83,9 +86,9 @@ impl Positions {
     /// Whether a posted offset may stem from a deleted topic of that name, and would skip records.
     pub(super) fn is_outdated(&self, commit: &Commit) -> bool {
         let Commit { topic_id, partition: partition @ (topic, _), offset, .. } = commit;
-        let has_reached = |it: &Place| it.topic_id == *topic_id && it.at.offset >= *offset;
+        let has_reached = |it: &ReadPosition| it.topic_id == *topic_id && it.at.offset >= *offset;
         self.first_ids.get(topic).is_some_and(|first| first != topic_id)
-            && !self.places.get(partition).is_some_and(has_reached)
+            && !self.read_positions.get(partition).is_some_and(has_reached)
     }
 
     /// Leaves out deleted topics: their offsets would skip records of a successor with that name.
@@ -104,7 +107,7 @@ impl Positions {
         let mut lookups: BTreeMap<_, Vec<i32>> = BTreeMap::new();
         for (partition, start) in targets {
             let (topic_id, is_assigned) =
-                (readable(caller, &partition).await?, self.places.contains_key(&partition));
+                (readable(caller, &partition).await?, self.read_positions.contains_key(&partition));
             let (topic, index) = partition;
             if !is_assigned {
                 return Err(coded(
@@ -117,18 +120,21 @@ impl Positions {
                 indexes.push(index);
             }
         }
-        let (session, mut places) = (caller.session().await?, Vec::new());
+        let (session, mut read_positions) = (caller.session().await?, Vec::new());
         for ((topic, topic_id, start), partitions) in lookups {
-            places.extend(find_places(&session, &topic, topic_id, &partitions, start).await?);
+            read_positions
+                .extend(find_positions(&session, &topic, topic_id, &partitions, start).await?);
         }
-        places.into_iter().for_each(|place| self.set(place));
+        read_positions.into_iter().for_each(|read_position| self.set(read_position));
         Ok(())
     }
 
     /// A copy with only the partitions whose offsets are yet to be chosen.
     pub(super) fn pending(&self) -> Self {
         let mut pending = Self::default();
-        self.places().filter(|it| it.at.is_pending()).for_each(|it| pending.set(it.clone()));
+        self.read_positions()
+            .filter(|it| it.at.is_pending())
+            .for_each(|it| pending.set(it.clone()));
         pending
     }
 
@@ -138,10 +144,10 @@ impl Positions {
         caller: &Caller,
         reset: Option<StartAt>,
     ) -> Result<Self, Error> {
-        if self.places.is_empty() {
+        if self.read_positions.is_empty() {
             return std::future::pending().await;
         }
-        while self.places().all(|it| it.at.is_pending()) {
+        while self.read_positions().all(|it| it.at.is_pending()) {
             sleep(LOOKUP_INTERVAL).await;
             self.complete(caller, reset).await?;
         }
@@ -155,8 +161,8 @@ impl Positions {
         reset: Option<StartAt>,
     ) -> Result<(), Error> {
         let mut lookups: BTreeMap<_, Vec<i32>> = BTreeMap::new();
-        for (partition @ (topic, index), place) in &self.places {
-            if place.at.is_pending() {
+        for (partition @ (topic, index), read_position) in &self.read_positions {
+            if read_position.at.is_pending() {
                 let message = format!("{topic}-{index} has no committed offset; POST its position");
                 let start = reset.ok_or_else(|| coded(ILLEGAL_STATE, message))?;
                 let topic_id = readable(caller, partition).await?;
@@ -165,8 +171,10 @@ impl Positions {
         }
         for ((topic, id, start), partitions) in lookups {
             let session = caller.session().await?;
-            for place in find_available_places(&session, &topic, id, &partitions, start).await? {
-                self.set(place);
+            for read_position in
+                find_available_positions(&session, &topic, id, &partitions, start).await?
+            {
+                self.set(read_position);
             }
         }
         Ok(())

@@ -37,7 +37,7 @@ pub(super) async fn list(
     while let Some(record) = next {
         let (start, is_first) = (out.len(), out == b"[");
         bytes += record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
-        if !is_first && (bytes > bytes_max || !reader.has_room(start)) {
+        if !is_first && (bytes > bytes_max || !reader.has_capacity(start)) {
             break;
         }
         out.extend((!is_first).then_some(b','));
@@ -52,7 +52,7 @@ pub(super) async fn list(
         next = reader.peek(Wait::No).await.unwrap_or_default();
     }
     out.push(b']');
-    Ok(respond(StatusCode::OK, format.media_type(), reader.pay(out)))
+    Ok(respond(StatusCode::OK, format.media_type(), reader.charge(out)))
 }
 
 async fn write(

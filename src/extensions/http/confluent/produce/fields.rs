@@ -5,7 +5,7 @@ use crate::Error;
 use bytes::Bytes;
 use purlin_records::schema_client::{Registry, Selector, Version};
 use purlin_records::typed::Part;
-use purlin_schema::{Allowance, Dialect, SchemaId, Source};
+use purlin_schema::{Dialect, SchemaId, Source, WorkBudget};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -40,9 +40,9 @@ impl Codec {
         &self,
         json: &str,
         dialect: Dialect,
-        allowance: &Allowance<'_>,
+        budget: &WorkBudget<'_>,
     ) -> Result<Option<Bytes>, String> {
-        self.encoder.encode(json, dialect, allowance)
+        self.encoder.encode(json, dialect, budget)
     }
 
     pub(super) fn describe(&self, size: usize) -> Value {

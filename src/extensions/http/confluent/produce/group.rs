@@ -10,7 +10,7 @@ use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_client_core::ProducerRecord;
 use purlin_records::schema_client::Registry;
 use purlin_records::typed::Part;
-use purlin_schema::{Allowance, Dialect};
+use purlin_schema::{Dialect, WorkBudget};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -96,8 +96,8 @@ impl<'a> Reader<'a> {
         }
         let (.., codec) = &self.codecs[known.unwrap_or(self.codecs.len() - 1)];
         let (codec, mut bytes) = (codec.as_ref().map_err(Error::clone)?, None);
-        let mut encode = |allowance: &Allowance<'_>| {
-            bytes = codec.encode(data, self.dialect, allowance).map_err(Error::bad_request)?;
+        let mut encode = |budget: &WorkBudget<'_>| {
+            bytes = codec.encode(data, self.dialect, budget).map_err(Error::bad_request)?;
             Ok(())
         };
         self.target.compute(codec.has_schema(), json_bytes, &mut encode).await?;
@@ -131,26 +131,26 @@ pub(super) async fn write(
         dialect: dialect(call.host()),
         codecs: Vec::new(),
     };
-    let mut verdicts = Vec::with_capacity(objects.len());
+    let mut results = Vec::with_capacity(objects.len());
     for json in objects {
         tokio::task::consume_budget().await;
         let read = reader.read(json).await;
         match read.and_then(|(record, accepted)| records.push(record).map(|()| accepted)) {
             Err(error) if matches!(scope, Scope::Request(_)) => {
-                return Err(error.at(&format!("record {}", verdicts.len() + 1)));
+                return Err(error.at(&format!("record {}", results.len() + 1)));
             }
-            verdict => verdicts.push(verdict),
+            result => results.push(result),
         }
     }
-    let (payment, key) =
-        (records.payment(), if let Scope::Request(key) = scope { key } else { None });
+    let (reservation, key) =
+        (records.reservation(), if let Scope::Request(key) = scope { key } else { None });
     let mut outcomes = target.write(records, key).await.map_err(|fault| fault.error)?.into_iter();
     let (cluster, topic) = (Value::from(call.host().cluster_id()), Value::from(call.name(1)));
     let head = format!(r#"{{"error_code":200,"cluster_id":{cluster},"topic_name":{topic}"#);
     let (mut text, mut failure) = (String::new(), None);
-    for verdict in verdicts {
+    for result in results {
         let mut outcome = || outcomes.next().expect("invariant: each record has an outcome");
-        match verdict.and_then(|accepted| report(&head, &accepted, outcome())) {
+        match result.and_then(|accepted| report(&head, &accepted, outcome())) {
             Ok(line) => text.push_str(&line),
             Err(error) => {
                 text.push_str(&failure_report(&error));
@@ -158,7 +158,7 @@ pub(super) async fn write(
             }
         }
     }
-    Ok(Reports { text: payment.attach(text), failure })
+    Ok(Reports { text: reservation.attach(text), failure })
 }
 
 fn report(

@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use purlin_base::encoding::without_bom;
 use purlin_client_core::ProducerRecord;
 use purlin_records::typed::Part;
-use purlin_schema::{Allowance, Dialect};
+use purlin_schema::{Dialect, WorkBudget};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -99,7 +99,7 @@ struct Shape<'a> {
 }
 
 impl Shape<'_> {
-    fn record(&self, json: &RawValue, allowance: &Allowance<'_>) -> Result<ProducerRecord, Error> {
+    fn record(&self, json: &RawValue, budget: &WorkBudget<'_>) -> Result<ProducerRecord, Error> {
         let posted: Posted<'_> = object(json.get().as_bytes()).map_err(invalid)?;
         let encode = |part: Part| {
             let Some(json) = part.pick(posted.key, posted.value) else { return Ok(None) };
@@ -109,7 +109,7 @@ impl Shape<'_> {
                 error::coded(code, format!("a {name} needs {name}_schema or {name}_schema_id"))
             })?;
             let unfit = |cause| error::coded(error::CONVERSION_FAILED, format!("{name}: {cause}"));
-            encoder.encode(json.get(), self.dialect, allowance).map_err(unfit)
+            encoder.encode(json.get(), self.dialect, budget).map_err(unfit)
         };
         Ok(ProducerRecord {
             topic: self.target.rules().name.clone(),
@@ -123,12 +123,12 @@ impl Shape<'_> {
 
     /// Reads a list that is known to be valid JSON.
     async fn read(&self, list: &str, records: &mut Records) -> Result<(), Error> {
-        let mut parse = |allowance: &Allowance<'_>| {
+        let mut parse = |budget: &WorkBudget<'_>| {
             records.clear();
             let all: Vec<&RawValue> =
                 serde_json::from_str(list).map_err(|it| invalid(it.to_string()))?;
             all.iter().enumerate().try_for_each(|(index, json)| {
-                records.push(self.record(json, allowance).map_err(|it| at_record(it, index))?)
+                records.push(self.record(json, budget).map_err(|it| at_record(it, index))?)
             })
         };
         self.target.compute(self.schema_ids() != [None; 2], list.len(), &mut parse).await
@@ -172,12 +172,12 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         value: encoder(&call, format, &body, Part::Value).await?,
     };
     shape.read(list, &mut records).await?;
-    let (ids, payment) = (shape.schema_ids(), records.payment());
+    let (ids, reservation) = (shape.schema_ids(), records.reservation());
     let outcomes = target.write(records, key).await;
     let outcomes =
         outcomes.map_err(|Fault { record, error }| record.into_iter().fold(error, at_record))?;
     let failure = Outcome::worst(&outcomes);
-    let text = payment.attach(render(&outcomes, ids, failure));
+    let text = reservation.attach(render(&outcomes, ids, failure));
     Ok(match failure {
         None => respond(StatusCode::OK, MEDIA_TYPE, text),
         Some(error) => error.clone().into_confluent_response(MEDIA_TYPE).map(|_| text.into()),

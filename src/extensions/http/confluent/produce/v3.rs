@@ -22,7 +22,7 @@ const GROUP_MAX: usize = 10_000;
 const GATHERED_BYTES_MAX: usize = 256 * 1024;
 
 /// A smaller buffer is covered by what a connection is charged.
-const UNPAID_BYTES_MAX: usize = 16 * 1024;
+const UNRESERVED_BYTES_MAX: usize = 16 * 1024;
 
 /// How long one object may hold memory while it arrives.
 const OBJECT_TIME_MAX: Duration = Duration::from_secs(60);
@@ -189,7 +189,7 @@ impl Upload {
                 next = self.body.chunk().now_or_never();
             }
         }
-        if self.buffer.len() > UNPAID_BYTES_MAX {
+        if self.buffer.len() > UNRESERVED_BYTES_MAX {
             // The records are there once more, in their batches.
             let (bytes, bytes_max) = (2 * self.buffer.len(), 2 * BODY_BYTES_MAX);
             self.call.port().memory().grow(&mut self.charge, bytes, bytes_max, deadline).await?;

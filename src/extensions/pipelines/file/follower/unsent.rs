@@ -22,7 +22,7 @@ pub(super) struct Unsent {
     /// Since when a last row has waited. A file that keeps growing must not keep a run from ending.
     waiting_since: Option<Instant>,
     /// The same for a comparison that was put off.
-    doubted_since: Option<Instant>,
+    unverified_since: Option<Instant>,
     /// The files of the last error.
     reported: Vec<String>,
 }
@@ -44,7 +44,8 @@ impl Unsent {
                 || format!("{} after byte {}", tail.path.display(), tail.position.mark.offset);
             let settles_in = tail.settles_in(framing);
             if tail.may_be_rewritten() {
-                is_soon |= self.doubted_since.get_or_insert_with(Instant::now).elapsed() < WAIT_MAX;
+                is_soon |=
+                    self.unverified_since.get_or_insert_with(Instant::now).elapsed() < WAIT_MAX;
             }
             let mut withhold = |cause: &str| {
                 if !self.reported.contains(&name()) {

@@ -79,8 +79,8 @@ impl Repair {
         let written = targets.iter().filter(|target| !target.is_generated);
         let gone = alteration.gone_from(&Vec::from_iter(written.map(|target| &*target.name)));
         for (old, new) in gone {
-            let place = targets.iter().position(|own| own.name == old && !own.is_generated);
-            let Some(place) = place.filter(|_| row.is_none_or(|row| row.get(&old).is_none()))
+            let index = targets.iter().position(|own| own.name == old && !own.is_generated);
+            let Some(index) = index.filter(|_| row.is_none_or(|row| row.get(&old).is_none()))
             else {
                 continue;
             };
@@ -94,11 +94,11 @@ impl Repair {
                     key.iter_mut()
                         .filter(|part| **part == old)
                         .for_each(|part| part.clone_from(&new));
-                    targets[place].name = new;
+                    targets[index].name = new;
                 }
                 None => {
                     self.clauses.push(format!("DROP {}", quote(&old)));
-                    targets.remove(place);
+                    targets.remove(index);
                 }
             }
         }

@@ -4,7 +4,7 @@
 
 use super::debezium::Producer;
 use crate::events::{
-    self, Arrival, DELETED, Dialect, Event, Key, Name, Object, Place, Scales, StandIns,
+    self, Arrival, DELETED, Dialect, Event, Key, Name, Object, Scales, SourcePosition, StandIns,
 };
 use crate::postgres::catalog::{Table, list};
 use crate::postgres::values::Documents;
@@ -65,7 +65,7 @@ pub(super) struct Change<'a> {
     pub(super) cells: Vec<Cell<'a>>,
     /// The same for the old row, or empty.
     pub(super) before: Vec<Cell<'a>>,
-    pub(super) place: Option<Place<'a>>,
+    pub(super) source_position: Option<SourcePosition<'a>>,
     pub(super) arrival: Arrival<'a>,
     /// Whether a database has made this change, with its own triggers and foreign keys.
     pub(super) is_replicated: bool,
@@ -96,12 +96,13 @@ pub(super) fn join_key_changes(
 ) {
     for index in 0..changes.len() {
         let [old, later @ ..] = &mut changes[index..] else { return };
-        if old.action != Action::Delete || old.place.is_none() {
+        if old.action != Action::Delete || old.source_position.is_none() {
             continue;
         }
         // A tombstone may come between the two.
         let is_second_half = |new: &&Change<'_>| {
-            (new.action, new.table, &new.place) == (Action::Upsert, old.table, &old.place)
+            (new.action, new.table, &new.source_position)
+                == (Action::Upsert, old.table, &old.source_position)
                 && records[new.record].origin.partition() == records[old.record].origin.partition()
         };
         if let Some(new) = later.iter().take(2).find(is_second_half)
@@ -194,7 +195,7 @@ impl Decoder {
             cells: vec![Cell::Absent; table.columns.len()],
             before: Vec::new(),
             arrival: Arrival::new(record, event.as_ref()),
-            place: event.as_mut().and_then(|event| event.place.take()),
+            source_position: event.as_mut().and_then(|event| event.source_position.take()),
             is_replicated: self.mode == Mode::Upsert
                 && (event.is_some() || has_header || flattened.is_some()),
             is_update: event.as_ref().is_some_and(|event| event.op == "u"),
@@ -223,7 +224,7 @@ impl Decoder {
             None => (value.as_ref(), Documents::Inline, &StandIns::of_row(record)),
         };
         let producer = match &event {
-            Some(event) => self.producer(record, event.place.is_none()),
+            Some(event) => self.producer(record, event.source_position.is_none()),
             // A tombstone has only its key.
             None => self.producer(record, value.is_none() || flattened.is_some()),
         };
@@ -246,7 +247,8 @@ impl Decoder {
         let key_only = is_deletion && keyless_event.is_none();
         fill(table, fields.into_iter(), documents, producer, key_only, &mut change.cells)?;
         // After a change of key, Purlin's source omits values only if a later event removes the row.
-        change.needs_row = change.is_partial && (change.is_update || change.place.is_none());
+        change.needs_row =
+            change.is_partial && (change.is_update || change.source_position.is_none());
         let lacking = |cells: &[Cell<'_>]| {
             table.key.iter().copied().find(|&column| cells[column].text().is_none())
         };
@@ -384,10 +386,10 @@ fn fill<'a, 'b>(
 where
     'a: 'b,
 {
-    for (place, (name, json)) in fields.enumerate() {
+    for (column_index, (name, json)) in fields.enumerate() {
         // Fields usually come in the order of the columns.
-        let index = match table.columns.get(place) {
-            Some(column) if column.name == *name => Some(place),
+        let index = match table.columns.get(column_index) {
+            Some(column) if column.name == *name => Some(column_index),
             _ => table.columns.iter().position(|column| column.name == *name),
         };
         if key_only && !index.is_some_and(|index| table.key.contains(&index)) {

@@ -63,7 +63,7 @@ pub(super) async fn compare<'a>(
     Ok(())
 }
 
-/// Pairs each index of the side `a` with the first of `b` that meets a condition on `key` and `place`.
+/// Pairs each index of the side `a` with the first of `b` that meets a condition on `key` and `ordinal`.
 /// There are no pairs if a key is no value of its column's type, because its tombstone is then bad anyway.
 async fn join(
     client: &Client,
@@ -93,7 +93,7 @@ async fn join(
     match client.query(&query, &parameters).await {
         Err(error) if error.code().is_some_and(blames_data) => Ok(Vec::new()),
         pairs => {
-            let index = |side: usize, place: i64| sides[side][place as usize - 1].0;
+            let index = |side: usize, ordinal: i64| sides[side][ordinal as usize - 1].0;
             let pairs = pairs.or_cannot("compare keys")?;
             Ok(pairs.iter().map(|pair| (index(0, pair.get(0)), index(1, pair.get(1)))).collect())
         }

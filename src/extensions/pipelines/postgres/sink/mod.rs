@@ -149,7 +149,7 @@ impl SinkConnector for Connector {
             }
             findings.push(state::check(&connection).await?);
             let bad = rehearsal::bad_records(&connection, &decoder, &context.sample).await?;
-            findings.extend(sample::judge(&context.sample, &bad)?);
+            findings.extend(sample::check_rejections(&context.sample, &bad)?);
             Ok(findings)
         })
     }

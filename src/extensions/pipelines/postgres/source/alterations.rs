@@ -4,9 +4,9 @@
 //! A stale table's changes are still published, until a new copy replaces its rows.
 
 use super::definition::Definition;
-use super::doubts::{Changes, Doubts};
 use super::position::Lsn;
-use super::witness::Write;
+use super::sentinel::Write;
+use super::unverified::{Changes, UnverifiedPartitions};
 use crate::columns::{Alteration, Description};
 use crate::connector::{PositionChanges, Positions};
 use crate::error::Error;
@@ -41,7 +41,7 @@ struct Entry {
     has_ignored: bool,
     is_stale: bool,
     #[serde(default, skip_serializing_if = "Doubts::is_blank")]
-    doubts: Doubts,
+    doubts: UnverifiedPartitions,
     /// The name of the later copy that is in progress. An attempt that replaces it keeps the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     copy: Option<Lsn>,
@@ -133,7 +133,7 @@ impl Alterations {
             was_altered: false,
             has_ignored: false,
             is_stale: false,
-            doubts: Doubts::default(),
+            doubts: UnverifiedPartitions::default(),
             copy: None,
         };
         entry.doubts.begin_copy(empty);
@@ -163,12 +163,12 @@ impl Alterations {
     pub(super) fn start_anew(&mut self) {
         for entry in Arc::make_mut(&mut self.0).values_mut().map(Arc::make_mut) {
             entry.is_stale = true;
-            entry.doubts = Doubts::default();
+            entry.doubts = UnverifiedPartitions::default();
         }
     }
 
     /// `None` for a stale table, since its new copy settles them.
-    pub(super) fn doubts(&self, label: &str) -> Option<&Doubts> {
+    pub(super) fn doubts(&self, label: &str) -> Option<&UnverifiedPartitions> {
         self.0.get(label).filter(|entry| !entry.is_stale).map(|entry| &entry.doubts)
     }
 
@@ -176,7 +176,7 @@ impl Alterations {
         self.0.get(label).is_some_and(|entry| entry.doubts.is_watching())
     }
 
-    /// See [`Doubts::write`].
+    /// See [`UnverifiedPartitions::write`].
     pub(super) fn write(&mut self, label: &str, write: Write, described: Option<u32>) {
         if let Some(entry) = self.entry(label) {
             entry.doubts.write(write, described, &entry.definition.tree);
@@ -205,7 +205,8 @@ impl Alterations {
         fault: Option<String>,
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
-        let cause = fault.as_ref().map(|it| self.judge(label, it, policy)).transpose()?.flatten();
+        let cause =
+            fault.as_ref().map(|it| self.apply_policy(label, it, policy)).transpose()?.flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
             if fault.is_some() {
                 entry.doubts.overrule();
@@ -227,7 +228,8 @@ impl Alterations {
         let known = self.0.get(label).filter(|entry| !entry.is_stale && entry.definition != *now);
         let Some(cause) = known.map(|entry| entry.alteration(now)) else { return Ok(None) };
         let is_altered = cause.is_some();
-        let cause = cause.map(|cause| self.judge(label, &cause, policy)).transpose()?.flatten();
+        let cause =
+            cause.map(|cause| self.apply_policy(label, &cause, policy)).transpose()?.flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
             entry.has_ignored |= is_altered;
             entry.adopt(now, horizon);
@@ -245,7 +247,7 @@ impl Alterations {
     ) -> Result<Option<String>, Error> {
         let known = self.0.get(label).filter(|entry| !entry.is_stale);
         match known.and_then(|entry| entry.definition.misfit(sent, has_full_identity)) {
-            Some(cause) => self.judge(label, &cause, policy),
+            Some(cause) => self.apply_policy(label, &cause, policy),
             None => Ok(None),
         }
     }
@@ -261,14 +263,14 @@ impl Alterations {
     ) -> Result<Option<String>, Error> {
         self.begin(label, now, Vec::new());
         let Some(name) = altered else { return Ok(None) };
-        let cause = self.judge(label, &format!("column {name} was altered"), policy)?;
+        let cause = self.apply_policy(label, &format!("column {name} was altered"), policy)?;
         if let Some(entry) = self.entry(label) {
             entry.history.incomplete = cause.is_some();
         }
         Ok(cause)
     }
 
-    fn judge(
+    fn apply_policy(
         &mut self,
         label: &str,
         cause: &str,

@@ -118,14 +118,14 @@ mod tests {
             let mut now = table.clone();
             for change in [changes % 6, changes / 6 % 6, changes / 36] {
                 let value = change % 3;
-                let place = |rows: &[u8]| rows.iter().position(|other| *other == value);
+                let position_in = |rows: &[u8]| rows.iter().position(|other| *other == value);
                 if change < 3 {
                     now.push(value);
                     topic.extend(frontier.insert(&digest(&row(value))).then_some(value));
-                } else if let Some(index) = place(&now) {
+                } else if let Some(index) = position_in(&now) {
                     now.remove(index);
                     if frontier.delete(&digest(&row(value))) {
-                        topic.remove(place(&topic).expect("the topic has the row"));
+                        topic.remove(position_in(&topic).expect("the topic has the row"));
                     }
                 }
             }

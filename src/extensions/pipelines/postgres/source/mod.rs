@@ -10,7 +10,6 @@
 mod alterations;
 mod definition;
 mod digest;
-mod doubts;
 mod events;
 mod keyless;
 mod omissions;
@@ -21,14 +20,15 @@ mod provenance;
 mod replication;
 mod scope;
 mod seal;
+mod sentinel;
 mod server;
 mod snapshot;
 mod stream;
 mod subjects;
 mod succession;
 mod tree;
+mod unverified;
 mod walsender;
-mod witness;
 mod writers;
 
 pub(crate) use alterations::DEFINITION_PREFIX;
@@ -514,7 +514,7 @@ impl Reader {
             }
             let has_caught_up = stream.is_idle()
                 && self.snapshot.is_none()
-                && probe::open_doubts(&self.scope, &self.position).next().is_none()
+                && probe::unverified_changes(&self.scope, &self.position).next().is_none()
                 && self.position.lsn >= Some(self.backlog_end);
             let records = events.into_records();
             // Storing a position without records lets the server remove the WAL of other tables.
@@ -563,7 +563,7 @@ impl Reader {
         self.settings.omissions.check(connection, tables).await?;
         self.verified_at = Instant::now();
         match std::iter::zip(&members, &self.members).position(|(now, before)| now != before) {
-            Some(place) => Err(table_lost(&tables[place])),
+            Some(index) => Err(table_lost(&tables[index])),
             None => Ok(()),
         }
     }
@@ -735,9 +735,9 @@ fn random_name() -> String {
     purlin_base::env::rng::id_bytes().iter().take(6).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The texts of a row at `places`, which are not NULL.
-fn texts(row: &[ColumnData], places: &[usize]) -> Vec<String> {
-    places.iter().map(|&place| String::from_utf8_lossy(row[place].as_bytes()).into()).collect()
+/// The texts of a row at `indexes`, which are not NULL.
+fn texts(row: &[ColumnData], indexes: &[usize]) -> Vec<String> {
+    indexes.iter().map(|&index| String::from_utf8_lossy(row[index].as_bytes()).into()).collect()
 }
 
 /// Fails if `{table}` gives two tables the same topic.

@@ -1,11 +1,11 @@
-//! Settles the [`Doubts`] about partitions by reading their rows.
+//! Settles the [`UnverifiedPartitions`] about partitions by reading their rows.
 
 use super::alterations::OnAlter;
 use super::digest::Digest;
-use super::doubts::{Changes, Doubts, Rewrite};
 use super::position::{Lsn, Position};
 use super::provenance::{Link, Relogging, older_than, written_by};
 use super::scope::Scope;
+use super::unverified::{Changes, Rewrite, UnverifiedPartitions};
 use super::writers::precedes;
 use crate::error::Error;
 use crate::limits::postgres as limits;
@@ -27,7 +27,7 @@ enum Fault {
 #[derive(Default)]
 pub(super) struct Probe {
     /// The doubts that wait for the stream, by the OID of their table.
-    round: Vec<(u32, Doubts)>,
+    round: Vec<(u32, UnverifiedPartitions)>,
     /// The transactions that had not ended when the round began.
     pending: Pending,
     /// Up to here, the WAL has the other transactions. `None` until it is read.
@@ -129,7 +129,8 @@ impl Probe {
             return Ok(false);
         }
         if self.round.is_empty() {
-            self.round.extend(open_doubts(scope, position).map(|(oid, it)| (oid, it.clone())));
+            self.round
+                .extend(unverified_changes(scope, position).map(|(oid, it)| (oid, it.clone())));
             if self.round.is_empty() {
                 return Ok(false);
             }
@@ -144,10 +145,10 @@ impl Probe {
 }
 
 /// With the OID of each table.
-pub(super) fn open_doubts<'a>(
+pub(super) fn unverified_changes<'a>(
     scope: &'a Scope,
     position: &'a Position,
-) -> impl Iterator<Item = (u32, &'a Doubts)> {
+) -> impl Iterator<Item = (u32, &'a UnverifiedPartitions)> {
     let tables = scope
         .tables
         .iter()
@@ -176,7 +177,7 @@ struct Rows<'a> {
     client: &'a Client,
     scope: &'a Scope,
     table: &'a Table,
-    doubts: &'a Doubts,
+    doubts: &'a UnverifiedPartitions,
     pending: &'a Pending,
 }
 
@@ -301,8 +302,8 @@ impl Rows<'_> {
             let Some(partition) = self.partition(oid).await? else { continue };
             let row =
                 row.map_or("false".to_owned(), |row| self.scope.salt.rows_sql(self.table, row));
-            let witness = format!("tableoid = {oid} AND {} AND {row}", self.pending.others());
-            if !self.has_row(&partition, &witness).await? {
+            let sentinel = format!("tableoid = {oid} AND {} AND {row}", self.pending.others());
+            if !self.has_row(&partition, &sentinel).await? {
                 let name = partition.name;
                 return Ok(Some(format!(
                     "partition {name} was truncated, or has lost its first row"

@@ -5,7 +5,7 @@
 //! A row that neither side can claim is doubtful.
 
 use super::digest::Salt;
-use super::doubts::{Changes, Departure, Doubts};
+use super::unverified::{Changes, Departure, UnverifiedPartitions};
 use super::writers::{Writers, precedes};
 use crate::postgres::catalog::{Table, list};
 use std::ops::RangeInclusive;
@@ -24,7 +24,7 @@ impl Provenance {
         client: &Client,
         table: &Table,
         salt: &Salt,
-        doubts: &Doubts,
+        doubts: &UnverifiedPartitions,
         changes: &Changes,
     ) -> Result<Self, Error> {
         let mut rows = Self::default();
@@ -171,7 +171,7 @@ impl Link {
     }
 
     /// The rows that it had before.
-    fn unsent_rows(&self, doubts: &Doubts) -> String {
+    fn unsent_rows(&self, doubts: &UnverifiedPartitions) -> String {
         let Self { xid, command, .. } = self;
         let is_new = |leaf: &&u32| self.creation.is_some() || !doubts.may_have_forgotten(**leaf);
         any(self.leaves.iter().filter(is_new).map(|&leaf| match doubts.writers(leaf) {
@@ -188,7 +188,7 @@ impl Link {
         &self,
         table: &Table,
         salt: &Salt,
-        doubts: &Doubts,
+        doubts: &UnverifiedPartitions,
     ) -> Option<String> {
         let rows = self.leaves.iter().map(|&leaf| {
             let writers = doubts.writers(leaf);

@@ -16,7 +16,7 @@ pub(super) struct Write {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Witness {
+struct SentinelRow {
     partition: u32,
     xid: u32,
     /// Its transaction has deleted it, or it was inserted again. Whether it exists then proves nothing.
@@ -25,42 +25,43 @@ struct Witness {
 
 /// At most one for each partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Witnesses(BTreeMap<Digest, Witness>);
+pub(super) struct SentinelRows(BTreeMap<Digest, SentinelRow>);
 
-impl Witnesses {
+impl SentinelRows {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Takes the row of `write`, unless the partition has a witness.
     pub(super) fn appoint(&mut self, partition: u32, write: Write) {
-        if self.0.values().all(|witness| witness.partition != partition) {
-            let witness = Witness { partition, xid: write.xid, is_lost: write.new.is_none() };
-            self.0.extend(write.new.or(write.old).map(|row| (row, witness)));
+        if self.0.values().all(|sentinel| sentinel.partition != partition) {
+            let sentinel = SentinelRow { partition, xid: write.xid, is_lost: write.new.is_none() };
+            self.0.extend(write.new.or(write.old).map(|row| (row, sentinel)));
         }
     }
 
     pub(super) fn follow(&mut self, write: Write) {
         let Some(row) = write.old.or(write.new) else { return };
-        let Some(mut witness) = self.0.remove(&row) else { return };
-        witness.is_lost |= write.old.is_none() || (write.new.is_none() && write.xid == witness.xid);
+        let Some(mut sentinel) = self.0.remove(&row) else { return };
+        sentinel.is_lost |=
+            write.old.is_none() || (write.new.is_none() && write.xid == sentinel.xid);
         // A later transaction that has found the row settles the matter.
-        if witness.is_lost || write.xid == witness.xid {
-            self.0.insert(write.new.unwrap_or(row), witness);
+        if sentinel.is_lost || write.xid == sentinel.xid {
+            self.0.insert(write.new.unwrap_or(row), sentinel);
         }
     }
 
     /// The partitions that `earlier` has too, each with the row that it must have. `None` if that is lost.
     pub(super) fn since(&self, earlier: &Self) -> impl Iterator<Item = (u32, Option<Digest>)> {
-        let all = self.0.iter().filter(|(_, witness)| earlier.has(witness));
-        all.map(|(row, witness)| (witness.partition, (!witness.is_lost).then_some(*row)))
+        let all = self.0.iter().filter(|(_, sentinel)| earlier.has(sentinel));
+        all.map(|(row, sentinel)| (sentinel.partition, (!sentinel.is_lost).then_some(*row)))
     }
 
     pub(super) fn dismiss(&mut self, examined: &Self) {
-        self.0.retain(|_, witness| !examined.has(witness));
+        self.0.retain(|_, sentinel| !examined.has(sentinel));
     }
 
-    fn has(&self, witness: &Witness) -> bool {
-        self.0.values().any(|own| (own.partition, own.xid) == (witness.partition, witness.xid))
+    fn has(&self, sentinel: &SentinelRow) -> bool {
+        self.0.values().any(|own| (own.partition, own.xid) == (sentinel.partition, sentinel.xid))
     }
 }

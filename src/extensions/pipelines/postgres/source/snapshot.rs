@@ -1,12 +1,12 @@
 //! Reads tables in key order, in one snapshot, so that an interrupted copy can resume at a key.
 
 use super::definition::Definition;
-use super::doubts::Doubts;
 use super::events::{Change, Events, Field, Layout, Stamp};
 use super::keyless::{self, Frontier, Tally};
 use super::position::{Copying, Lsn, Position, Sequence};
 use super::provenance::Provenance;
 use super::scope::Scope;
+use super::unverified::UnverifiedPartitions;
 use super::{probe, replication};
 use crate::columns::Repetition;
 use crate::error::Error;
@@ -43,7 +43,7 @@ struct Scan {
     /// See [`Copying::is_doubtful`].
     is_doubtful: bool,
     /// Whether each row ends with a field that says if the topic has had it, or NULL if that is in doubt.
-    tells_sent: bool,
+    reports_sent: bool,
 }
 
 impl Snapshot {
@@ -171,7 +171,7 @@ impl Snapshot {
                 return Ok(());
             };
             split_line(&line, &mut row);
-            if scan.tells_sent
+            if scan.reports_sent
                 && let Some(was_sent) = row.pop()
             {
                 scan.layout.set_repetition(match was_sent.as_bytes() {
@@ -208,7 +208,7 @@ impl Scan {
         scope: &Scope,
         table: &Table,
         after: Option<&Copying>,
-        doubts: &Doubts,
+        doubts: &UnverifiedPartitions,
         is_repeat: bool,
     ) -> Result<Self, tokio_postgres::Error> {
         let Scope { identity, salt, .. } = scope;
@@ -241,9 +241,9 @@ impl Scan {
             .key_columns()
             .filter_map(|part| columns.iter().position(|column| column.number == part.number))
             .collect();
-        let tells_sent = is_repeat && doubts.copying().is_open();
+        let reports_sent = is_repeat && doubts.copying().is_open();
         let mut was_sent = None;
-        if tells_sent {
+        if reports_sent {
             let rows = Provenance::load(connection, table, salt, doubts, doubts.copying()).await?;
             was_sent = Some(format!(
                 "CASE WHEN {} THEN {} WHEN NOT {} THEN true END",
@@ -262,7 +262,9 @@ impl Scan {
             table.only_sql(),
         );
         let fields = (columns.iter().enumerate())
-            .map(|(place, column)| Field::new(&column.name, column.format, key.contains(&place)))
+            .map(|(column_index, column)| {
+                Field::new(&column.name, column.format, key.contains(&column_index))
+            })
             .collect();
         Ok(Self {
             rows: Box::pin(connection.copy_out(&statement).await?),
@@ -272,7 +274,7 @@ impl Scan {
                 .then(|| Tally::new(after.and_then(|after| Frontier::from_key(&after.key)))),
             is_repeat,
             is_doubtful: false,
-            tells_sent,
+            reports_sent,
         })
     }
 }

@@ -12,7 +12,7 @@ use super::partitions::{Identities, Partition};
 use super::position::{Copying, Lsn, Position, Sequence};
 use super::replication::Feed;
 use super::scope::Scope;
-use super::witness::Write;
+use super::sentinel::Write;
 use crate::columns::{ColumnType, Description, SourceColumn};
 use crate::error::Error;
 use crate::limits::connect::BATCH_BYTES;
@@ -324,21 +324,23 @@ impl Relation {
             .map(|part| {
                 columns.iter().position(|column| *column.name == part.name).or_else(|| {
                     let mut replicated = table.columns.iter().filter(|column| !column.is_generated);
-                    let place = replicated.position(|column| column.number == part.number)?;
-                    (columns.get(place)?.type_id == part.type_oid).then_some(place)
+                    let column_index =
+                        replicated.position(|column| column.number == part.number)?;
+                    (columns.get(column_index)?.type_id == part.type_oid).then_some(column_index)
                 })
             })
             .collect();
         // Changes from before a new key column was added still have the stored key.
         let key = key.or_else(|| {
             let names = definition.filter(|_| is_stale)?.key_names();
-            let place = |name: &String| columns.iter().position(|column| *column.name == **name);
-            names.iter().map(place).collect()
+            let column_index =
+                |name: &String| columns.iter().position(|column| *column.name == **name);
+            names.iter().map(column_index).collect()
         });
         // With a full identity, the server flags every column.
-        let is_key = |place: usize| match has_full_identity {
-            true => key.as_ref().is_some_and(|key| key.contains(&place)),
-            false => columns[place].is_key(),
+        let is_key = |column_index: usize| match has_full_identity {
+            true => key.as_ref().is_some_and(|key| key.contains(&column_index)),
+            false => columns[column_index].is_key(),
         };
         // Without a key, whole rows stand for themselves. A key that the rows lack does not.
         let is_keyless = has_full_identity && table.key.is_empty();
@@ -354,15 +356,17 @@ impl Relation {
         let oids: Vec<u32> = columns.iter().map(|column| column.type_id).collect();
         let types = catalog::types(&scope.connection, &oids).await?;
         let (mut fields, mut description) = (Vec::new(), Description::default());
-        for (place, (column, (format, postgres))) in std::iter::zip(&columns, types).enumerate() {
-            fields.push(Field::new(&column.name, format, is_key(place)));
+        for (column_index, (column, (format, postgres))) in
+            std::iter::zip(&columns, types).enumerate()
+        {
+            fields.push(Field::new(&column.name, format, is_key(column_index)));
             let known = definition.and_then(|definition| definition.column_like(column));
             description.columns.push(known.cloned().unwrap_or_else(|| {
                 let iceberg = format.iceberg(Some(column.type_modifier).filter(|size| *size >= 0));
                 let kind = ColumnType { postgres, iceberg };
                 SourceColumn { number: 0, name: column.name.to_string(), kind }
             }));
-            description.key.extend(is_key(place).then(|| column.name.to_string()));
+            description.key.extend(is_key(column_index).then(|| column.name.to_string()));
         }
         // In the order of the index, as in the schema of the copy.
         let order = definition.map(Definition::key_names).unwrap_or_default();
@@ -389,7 +393,8 @@ impl Relation {
     fn describe_partition(&mut self, partition: &Partition) -> Result<(), Error> {
         let is_new = self.partitions.describe(partition);
         let (Some(identity), sql) = (&partition.identity, &partition.sql) else { return Ok(()) };
-        let mut key = self.key.iter().flatten().map(|&place| &self.columns[place].name);
+        let mut key =
+            self.key.iter().flatten().map(|&column_index| &self.columns[column_index].name);
         if !identity.is_empty() && !key.all(|name| identity.contains(name)) {
             return Err(self.identity_error());
         }
@@ -405,7 +410,7 @@ impl Relation {
 
     fn digest(&self, salt: &Salt, row: &[ColumnData]) -> Digest {
         match self.key.as_ref().filter(|key| !key.is_empty()) {
-            Some(key) => salt.digest(key.iter().map(|&place| row[place].as_bytes())),
+            Some(key) => salt.digest(key.iter().map(|&column_index| row[column_index].as_bytes())),
             None => salt.digest(row.iter().map(ColumnData::as_bytes)),
         }
     }
@@ -448,15 +453,17 @@ impl Relation {
         let table = &self.table;
         let exists = |name: &str| table.columns.iter().any(|column| column.name == name);
         let wanted: Vec<usize> = (0..new.len())
-            .filter(|&place| new[place].is_unchanged() && exists(&self.columns[place].name))
+            .filter(|&column_index| {
+                new[column_index].is_unchanged() && exists(&self.columns[column_index].name)
+            })
             .collect();
         let Some(key) = self.key.as_ref().filter(|key| !key.is_empty() && !wanted.is_empty())
         else {
             return Ok(());
         };
         // `format` gives a type's output text, which a cast does not always do.
-        let values = list(wanted.iter().map(|&place| {
-            let name = quote(&self.columns[place].name);
+        let values = list(wanted.iter().map(|&column_index| {
+            let name = quote(&self.columns[column_index].name);
             format!("CASE num_nulls({name}) WHEN 0 THEN format('%s', {name}) END")
         }));
         let has_key = |parameter: usize| {
@@ -473,9 +480,10 @@ impl Relation {
         let (new_key, old_key) = (super::texts(new, key), super::texts(old, key));
         let row = connection.query_opt(&query, &[&new_key, &old_key]).await;
         if let Some(row) = row.or_cannot(&format!("read a row of table {}", table.label()))? {
-            for (index, place) in wanted.into_iter().enumerate() {
+            for (index, column_index) in wanted.into_iter().enumerate() {
                 let text: Option<String> = row.get(index);
-                new[place] = text.map_or(ColumnData::null(), |text| ColumnData::text(text.into()));
+                new[column_index] =
+                    text.map_or(ColumnData::null(), |text| ColumnData::text(text.into()));
             }
         }
         Ok(())

@@ -37,7 +37,7 @@ pub(super) fn plan(
             continue;
         }
         let replaces = match (&past, choice) {
-            (Past::Rival(other), None) => {
+            (Past::CompetingWriter(other), None) => {
                 return Err(Error::Fatal(format!(
                     "pipeline {other} also captures a table {label} in the same topic; if this \
                      pipeline takes its place, set earlier_rows = \"replace\" in [source], so that \

@@ -55,10 +55,10 @@ impl Tree {
     }
 
     fn file(&self, oid: u32) -> u32 {
-        self.files.binary_search_by_key(&oid, |it| it.0).map_or(oid, |place| self.files[place].1)
+        self.files.binary_search_by_key(&oid, |it| it.0).map_or(oid, |index| self.files[index].1)
     }
 }
 
 fn find(pairs: &[(u32, u32)], oid: u32) -> Option<u32> {
-    pairs.binary_search_by_key(&oid, |it| it.0).ok().map(|place| pairs[place].1)
+    pairs.binary_search_by_key(&oid, |it| it.0).ok().map(|index| pairs[index].1)
 }

@@ -1,11 +1,11 @@
 //! The changes to a table's partitions that the WAL omits. Pure.
 //!
 //! The server publishes neither the `TRUNCATE` of a partition, nor the rows that a table had before it
-//! became one. The catalog shows both only as [`Doubts`], because `VACUUM FULL` also replaces a file, and
+//! became one. The catalog shows both only as [`UnverifiedPartitions`], because `VACUUM FULL` also replaces a file, and
 //! most new partitions are empty. The stream and the rows themselves settle them.
 
+use super::sentinel::{SentinelRows, Write};
 use super::tree::Tree;
-use super::witness::{Witnesses, Write};
 use super::writers::{Writers, precedes};
 use crate::limits::postgres::PARTITION_WRITERS_MAX;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ pub(super) struct Changes {
     /// Whether a change of the columns has rewritten them all.
     pub(super) is_table_rewritten: bool,
     /// For those written by the transaction that made their file.
-    pub(super) witnesses: Witnesses,
+    pub(super) witnesses: SentinelRows,
     /// Those of which no row was ever published.
     pub(super) unwritten: Vec<u32>,
 }
@@ -75,7 +75,7 @@ impl Changes {
 /// The partitions of one table whose published rows may be wrong.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Doubts {
+pub(super) struct UnverifiedPartitions {
     open: Changes,
     /// Those that the copy in progress settles.
     copying: Changes,
@@ -91,7 +91,7 @@ pub(super) struct Doubts {
     truncated_by: Option<u32>,
 }
 
-impl Doubts {
+impl UnverifiedPartitions {
     pub(super) fn is_blank(&self) -> bool {
         *self == Self::default()
     }
@@ -161,8 +161,8 @@ impl Doubts {
     }
 
     fn note_arrival(&mut self, oid: u32) {
-        if let Some(place) = self.detached.iter().position(|absence| absence.oid == oid) {
-            return self.open.returned.push(self.detached.remove(place));
+        if let Some(index) = self.detached.iter().position(|absence| absence.oid == oid) {
+            return self.open.returned.push(self.detached.remove(index));
         }
         self.open.joined.push(oid);
         let is_unwritten = self.writers(oid).is_none() && !self.may_have_forgotten(oid);
@@ -214,7 +214,7 @@ impl Doubts {
     pub(super) fn truncate(&mut self, xid: u32) {
         self.truncated_by = Some(xid);
         self.open.rewritten.iter_mut().for_each(|it| it.is_published |= it.xid == xid);
-        self.open.witnesses = Witnesses::default();
+        self.open.witnesses = SentinelRows::default();
         for oid in self.writers.drain(..).map(|writers| writers.partition()) {
             for changes in [&mut self.open, &mut self.copying] {
                 changes.unwritten.extend(changes.joined.contains(&oid).then_some(oid));
@@ -286,7 +286,7 @@ mod tests {
         // Transaction 20 truncates the whole table, and then an older or a newer one partition 2 alone.
         for (xid, is_stream_first) in [(19, false), (19, true), (21, false), (21, true)] {
             let (old, now) = (tree(&[]), tree(&[(1, 11, 20), (2, 13, xid)]));
-            let mut doubts = Doubts::default();
+            let mut doubts = UnverifiedPartitions::default();
             if is_stream_first {
                 doubts.truncate(20);
             }

@@ -3,7 +3,7 @@
 //! A change does not name its partition, so any change of the table counts, from the partition's first on.
 
 use super::digest::Digest;
-use super::witness::Write;
+use super::sentinel::Write;
 use crate::limits::postgres::PARTITION_WRITERS_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -56,9 +56,9 @@ impl Writers {
 
     /// Records a transaction that has changed the table, and keeps the oldest `count_max`.
     pub(super) fn commit(&mut self, xid: u32, count_max: usize) {
-        let place = self.later.partition_point(|other| precedes(*other, xid));
-        if xid != self.first && self.later.get(place) != Some(&xid) {
-            self.later.insert(place, xid);
+        let index = self.later.partition_point(|other| precedes(*other, xid));
+        if xid != self.first && self.later.get(index) != Some(&xid) {
+            self.later.insert(index, xid);
             self.later.truncate(count_max);
         }
     }

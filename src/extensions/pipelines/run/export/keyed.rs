@@ -23,8 +23,10 @@ impl Export<'_> {
         let Some(order) = &mut self.order else { return Ok(()) };
         for topic in order.screen(input) {
             input.retain(|record| record.origin.name() != topic);
-            for (place, claim) in self.claims.iter().filter(|((name, _), _)| *name == topic) {
-                self.reader.seek(place, claim.next);
+            for (topic_partition, claim) in
+                self.claims.iter().filter(|((name, _), _)| *name == topic)
+            {
+                self.reader.seek(topic_partition, claim.next);
             }
         }
         if self.needs_tombstones {
@@ -36,31 +38,40 @@ impl Export<'_> {
 
     /// Notes which tombstones the sink does not need in partitions of which it has read nothing. Where
     /// a leader cannot tell now, it needs all.
-    pub(super) async fn waive_tombstones(&mut self, places: &[(String, i32)]) -> Result<(), Error> {
+    pub(super) async fn waive_tombstones(
+        &mut self,
+        topic_partitions: &[(String, i32)],
+    ) -> Result<(), Error> {
         if !self.needs_tombstones {
             return Ok(());
         }
         let cluster = self.attempt.cluster;
-        for places in places.chunk_by(|a, b| a.0 == b.0) {
-            let led =
-                places.iter().filter(|(topic, index)| cluster.leader(topic, *index).is_some());
-            let told = best_effort(tombstones::ask(cluster, &Vec::from_iter(led.cloned()))).await;
-            let mut told = told.transpose()?.unwrap_or_default();
-            told.retain(|_, told| told.applied_below > Offset::ZERO);
-            if told.is_empty() {
+        for topic_partitions in topic_partitions.chunk_by(|a, b| a.0 == b.0) {
+            let led = topic_partitions
+                .iter()
+                .filter(|(topic, index)| cluster.leader(topic, *index).is_some());
+            let reported =
+                best_effort(tombstones::query(cluster, &Vec::from_iter(led.cloned()))).await;
+            let mut reported = reported.transpose()?.unwrap_or_default();
+            reported.retain(|_, reported| reported.applied_below > Offset::ZERO);
+            if reported.is_empty() {
                 continue;
             }
-            let growths = self.growths(&places[0].0).await?;
+            let growths = self.growths(&topic_partitions[0].0).await?;
             let starts = match growths.has_grown() {
-                true => self.first_offsets(&places[0]).await?,
+                true => self.first_offsets(&topic_partitions[0]).await?,
                 false => Vec::new(),
             };
-            for (place, told) in told {
-                let Some(claim) = self.claims.get_mut(&place) else { continue };
+            for (topic_partition, reported) in reported {
+                let Some(claim) = self.claims.get_mut(&topic_partition) else { continue };
                 // A sink that has begun may have the partition's keys from other partitions.
                 if claim.stored.is_none() || !growths.has_grown() {
-                    claim.tombstones_from =
-                        tombstones::needless_below(told, &growths, &starts, place.1 as usize);
+                    claim.tombstones_from = tombstones::needless_below(
+                        reported,
+                        &growths,
+                        &starts,
+                        topic_partition.1 as usize,
+                    );
                 }
             }
         }
@@ -69,19 +80,19 @@ impl Export<'_> {
 
     async fn check_tombstones(&mut self, input: &VecDeque<Record>) -> Result<(), Error> {
         let gaps = tombstones::with_gaps(input, &self.written(), &self.reader.positions());
-        for (place, told) in tombstones::ask(self.attempt.cluster, &gaps).await? {
-            let Some(claim) = self.claims.get_mut(&place) else { continue };
+        for (topic_partition, reported) in tombstones::query(self.attempt.cluster, &gaps).await? {
+            let Some(claim) = self.claims.get_mut(&topic_partition) else { continue };
             let from = claim.next.max(claim.tombstones_from);
-            if told.removed_below <= from {
+            if reported.removed_below <= from {
                 continue;
             }
-            let loss = tombstones::describe(&place, from, told.removed_below);
+            let loss = tombstones::describe(&topic_partition, from, reported.removed_below);
             if !self.source.skips_deleted {
-                let has_grown = self.growths(&place.0).await?.has_grown();
+                let has_grown = self.growths(&topic_partition.0).await?.has_grown();
                 return Err(tombstones::stop(&loss, has_grown, self.source.start.is_some()));
             }
             purlin_base::warn!("{loss}");
-            claim.tombstones_from = told.removed_below;
+            claim.tombstones_from = reported.removed_below;
         }
         Ok(())
     }
@@ -89,7 +100,11 @@ impl Export<'_> {
     /// The offsets after what the sink was given.
     fn written(&self) -> Offsets {
         let mut offsets = Offsets::new();
-        offsets.extend(self.claims.iter().map(|(place, claim)| (place.clone(), claim.next)));
+        offsets.extend(
+            self.claims
+                .iter()
+                .map(|(topic_partition, claim)| (topic_partition.clone(), claim.next)),
+        );
         offsets
     }
 
@@ -99,9 +114,12 @@ impl Export<'_> {
     }
 
     /// Where the pipeline begins in each partition of this one's topic.
-    async fn first_offsets(&mut self, place: &(String, i32)) -> Result<Vec<Offset>, Error> {
-        let (one, mut offsets) = (self.reader.partition(place), Vec::new());
-        for index in 0..self.reader.partition_count(&place.0) {
+    async fn first_offsets(
+        &mut self,
+        topic_partition: &(String, i32),
+    ) -> Result<Vec<Offset>, Error> {
+        let (one, mut offsets) = (self.reader.partition(topic_partition), Vec::new());
+        for index in 0..self.reader.partition_count(&topic_partition.0) {
             offsets.push(self.first_offset(&Partition { index, ..one.clone() }).await?);
         }
         Ok(offsets)

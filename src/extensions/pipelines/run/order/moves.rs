@@ -125,8 +125,13 @@ impl Rules<'_> {
         self.additions.iter().take_while(is_beyond).count()
     }
 
-    /// `are_rivals` if neither record has been applied. Otherwise a tie keeps the order of arrival.
-    fn order(&self, key: &Identity, [a, b]: [Sighting; 2], are_rivals: bool) -> Option<Ordering> {
+    /// `are_both_unapplied` if neither record has been applied. Otherwise a tie keeps the order of arrival.
+    fn order(
+        &self,
+        key: &Identity,
+        [a, b]: [Sighting; 2],
+        are_both_unapplied: bool,
+    ) -> Option<Ordering> {
         let decided = |order: Ordering| Some(order).filter(|order| order.is_ne());
         let by_sequence = a.sequence.zip(b.sequence).and_then(|(a, b)| a.order(b));
         let layouts = self.layout(key, a.partition).zip(self.layout(key, b.partition));
@@ -137,7 +142,7 @@ impl Rules<'_> {
         let by_time = a.timestamp_ms.zip(b.timestamp_ms).and_then(|(a, b)| decided(a.cmp(&b)));
         let trusts_time =
             self.trusts_time || !self.additions.is_empty() || a.sequence.or(b.sequence).is_some();
-        let by_time = by_time.or(by_layout.filter(|_| are_rivals)).filter(|_| trusts_time);
+        let by_time = by_time.or(by_layout.filter(|_| are_both_unapplied)).filter(|_| trusts_time);
         by_sequence.or(by_ends).or(by_time)
     }
 }
@@ -173,8 +178,8 @@ impl Moves {
     }
 
     fn add(&mut self, key: &Identity, [a, b]: [Run; 2], rules: Rules<'_>) {
-        let are_rivals = a.unread.is_some() && b.unread.is_some();
-        let (earlier, later) = match rules.order(key, [a.last, b.last], are_rivals) {
+        let are_both_unapplied = a.unread.is_some() && b.unread.is_some();
+        let (earlier, later) = match rules.order(key, [a.last, b.last], are_both_unapplied) {
             Some(Ordering::Less) => (a, b),
             Some(_) => (b, a),
             None => {
@@ -182,7 +187,7 @@ impl Moves {
                     late.unread.is_some() && late.last.timestamp_ms < applied.last.timestamp_ms
                 };
                 let are_alike = a.last.deletes && b.last.deletes;
-                if !are_alike && (are_rivals || is_late(a, b) || is_late(b, a)) {
+                if !are_alike && (are_both_unapplied || is_late(a, b) || is_late(b, a)) {
                     self.note_conflict([a.last, b.last]);
                 }
                 return;
@@ -210,8 +215,8 @@ impl Moves {
     /// Keeps the same one on every run.
     fn note_conflict(&mut self, mut records: [Sighting; 2]) {
         records.sort_dyn_by_key(|record| record.partition);
-        let place = |records: &[Sighting; 2]| records.map(|one| (one.partition, one.offset));
-        if self.conflict.is_none_or(|known| place(&records) < place(&known)) {
+        let positions_of = |records: &[Sighting; 2]| records.map(|one| (one.partition, one.offset));
+        if self.conflict.is_none_or(|known| positions_of(&records) < positions_of(&known)) {
             self.conflict = Some(records);
         }
     }

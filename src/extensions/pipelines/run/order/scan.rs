@@ -29,7 +29,7 @@ const FILTER_WORDS: usize = 1 << 17;
 const TRUNCATED_MAX: usize = 1 << 14;
 
 /// The partition and the offset of a record of a topic.
-pub(super) fn place(record: &Record) -> (usize, Offset) {
+pub(super) fn partition_and_offset(record: &Record) -> (usize, Offset) {
     match record.origin {
         Origin::Topic { partition, offset, .. } => (partition as usize, Offset(offset)),
         Origin::File { .. } | Origin::Table { .. } => (0, Offset::NONE),
@@ -51,11 +51,13 @@ fn hash(record: &Record) -> Option<usize> {
 /// Whether a record is outside its home among `count` partitions.
 pub(super) fn is_displaced(record: &Record, partitioner: Partitioner, count: usize) -> bool {
     let home = partitioner.by_key(record.key.as_deref(), count);
-    home.is_some_and(|home| home.0 as usize != place(record).0) && !is_raw_truncation_copy(record)
+    home.is_some_and(|home| home.0 as usize != partition_and_offset(record).0)
+        && !is_raw_truncation_copy(record)
 }
 
 fn sighting(record: &Record) -> (Action, Sighting) {
-    let ((partition, offset), (action, sequence)) = (place(record), events::sequence_of(record));
+    let ((partition, offset), (action, sequence)) =
+        (partition_and_offset(record), events::sequence_of(record));
     let (timestamp_ms, deletes) = (record.timestamp_ms, action == Action::Delete);
     (action, Sighting { partition, offset, timestamp_ms, sequence, deletes })
 }
@@ -69,7 +71,7 @@ struct Truncated {
 
 /// What the hashes of some records tell.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct KeyHashScan {
     /// The displaced records under each of [`PARTITIONERS`].
     displaced: [u64; 2],
     /// Whether there are events of a table without a key.
@@ -82,7 +84,7 @@ pub(super) struct Survey {
     truncated: BTreeMap<Box<[u8]>, Truncated>,
 }
 
-impl Survey {
+impl KeyHashScan {
     /// The partitioner that fits best, and whether it fits every record.
     pub(super) fn best(&self, current: Partitioner) -> (Partitioner, bool) {
         let all = PARTITIONERS.into_iter().zip(self.displaced);
@@ -152,17 +154,17 @@ pub(super) struct Scanner<'a, 'b> {
 
 impl Scanner<'_, '_> {
     /// `count` is the number of partitions that the records' producers should have known.
-    pub(super) async fn survey(
+    pub(super) async fn key_scan(
         &mut self,
         ranges: &[Range<Offset>],
         partitioner: Partitioner,
         count: usize,
-    ) -> Result<Option<Survey>, Error> {
-        let (mut consumer, mut survey) = (self.open(ranges).await?, Survey::default());
+    ) -> Result<Option<KeyHashScan>, Error> {
+        let (mut consumer, mut key_scan) = (self.open(ranges).await?, KeyHashScan::default());
         while let Some(batch) = self.next(&mut consumer).await? {
-            batch.iter().for_each(|record| survey.add(record, partitioner, count));
+            batch.iter().for_each(|record| key_scan.add(record, partitioner, count));
         }
-        Ok(consumer.is_finished().then_some(survey))
+        Ok(consumer.is_finished().then_some(key_scan))
     }
 
     /// Orders the records of the survey's suspects. Those below `positions` are applied already. Keys
@@ -171,13 +173,13 @@ impl Scanner<'_, '_> {
         &mut self,
         ranges: &[Range<Offset>],
         positions: &[Offset],
-        survey: &Survey,
+        key_scan: &KeyHashScan,
         rules: Rules<'_>,
     ) -> Result<Option<Moves>, Error> {
         // A pass takes the keys whose hashes leave this remainder by this modulus.
         let (mut moves, mut passes) = (Moves::default(), vec![(0, 1)]);
         'passes: while let Some((remainder, modulus)) = passes.pop() {
-            let is_wanted = |hash: usize| hash % modulus == remainder && survey.suspects(hash);
+            let is_wanted = |hash: usize| hash % modulus == remainder && key_scan.suspects(hash);
             let (mut consumer, mut runs) = (self.open(ranges).await?, Runs::default());
             while let Some(mut batch) = self.next(&mut consumer).await? {
                 batch.retain(|record| hash(record).is_some_and(is_wanted));
@@ -199,11 +201,11 @@ impl Scanner<'_, '_> {
     pub(super) async fn follow_truncations(
         &mut self,
         ranges: &[Range<Offset>],
-        survey: &Survey,
+        key_scan: &KeyHashScan,
         gates: &mut Gates,
     ) -> Result<Option<()>, Error> {
         for (partition, range) in ranges.iter().enumerate() {
-            let mut awaited = survey.truncations_outside(partition);
+            let mut awaited = key_scan.truncations_outside(partition);
             if awaited.is_empty() || range.is_empty() {
                 continue;
             }
@@ -218,7 +220,12 @@ impl Scanner<'_, '_> {
                         && sighting(record).1.follows(truncation)
                     {
                         let passed = truncation.offset.next();
-                        gates.add(partition, place(record).1, truncation.partition, passed);
+                        gates.add(
+                            partition,
+                            partition_and_offset(record).1,
+                            truncation.partition,
+                            passed,
+                        );
                         awaited.remove(table);
                     }
                 }
@@ -239,10 +246,10 @@ impl Scanner<'_, '_> {
     ) -> Result<(), Error> {
         // The steps may replace the key that has placed a record.
         let mut keys = BTreeMap::new();
-        keys.extend(batch.iter().map(|record| (place(record).1, identity(record))));
+        keys.extend(batch.iter().map(|record| (partition_and_offset(record).1, identity(record))));
         while !batch.is_empty() {
             for record in self.attempt.steps.process(&mut batch).await? {
-                let (partition, offset) = place(&record);
+                let (partition, offset) = partition_and_offset(&record);
                 let Some(key) = keys.remove(&offset) else { continue };
                 let (action, sighting) = sighting(&record);
                 if record.fault.is_none() && action != Action::Truncate {

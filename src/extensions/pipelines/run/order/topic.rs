@@ -5,7 +5,7 @@ use super::super::forks::unless_transient;
 use super::super::growths::{Era, Extent, Growths};
 use super::gates::OPEN;
 use super::moves::{Moves, Rules};
-use super::scan::{self, Scanner, Survey};
+use super::scan::{self, KeyHashScan, Scanner};
 use crate::connector::Sink;
 use crate::error::Error;
 use crate::pipeline::MovedKeys;
@@ -131,7 +131,7 @@ impl TopicOrder {
     }
 
     pub(super) fn is_obsolete(&self, record: &Record) -> bool {
-        let (index, offset) = scan::place(record);
+        let (index, offset) = scan::partition_and_offset(record);
         self.moves().is_some_and(|moves| moves.is_obsolete(index, scan::identity(record), offset))
     }
 
@@ -248,8 +248,9 @@ impl TopicOrder {
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
         let mut offsets = vec![None; self.positions.len()];
         let led = lookup.by_leader(0..offsets.len() as i32);
-        let asked = led.iter().map(|(node, led)| best_effort(lookup.at_leader(*node, led, query)));
-        for response in join_all(asked).await.into_iter().flatten() {
+        let requests =
+            led.iter().map(|(node, led)| best_effort(lookup.at_leader(*node, led, query)));
+        for response in join_all(requests).await.into_iter().flatten() {
             for (index, offset) in unless_transient(response)?.unwrap_or_default() {
                 if let Some(slot) = offsets.get_mut(index as usize) {
                     *slot = unless_transient(offset)?;
@@ -273,13 +274,13 @@ impl TopicOrder {
             *start..end.min(start.plus(PROBE_OFFSETS)).min(stable[index].unwrap_or_default())
         };
         let ranges: Vec<Range<Offset>> = from.iter().enumerate().map(range).collect();
-        let Some(survey) = scanner.survey(&ranges, self.partitioner, era.count).await? else {
+        let Some(key_scan) = scanner.key_scan(&ranges, self.partitioner, era.count).await? else {
             return Ok(false);
         };
-        let (partitioner, fits) = survey.best(self.partitioner);
+        let (partitioner, fits) = key_scan.best(self.partitioner);
         self.partitioner = partitioner;
-        let may_have_moved = survey.has_keyless && self.growths.has_grown();
-        Ok(fits && !may_have_moved && !survey.has_partial_truncation(&ranges))
+        let may_have_moved = key_scan.has_keyless && self.growths.has_grown();
+        Ok(fits && !may_have_moved && !key_scan.has_partial_truncation(&ranges))
     }
 
     /// `None` if this instance has nothing to read, or if a partition cannot be scanned now.
@@ -325,31 +326,35 @@ impl TopicOrder {
         let up_to_ends = |starts: &[Offset]| {
             Vec::from_iter(starts.iter().zip(&scan_ends).map(|(start, end)| *start..*end))
         };
-        let Some(survey) = scanner.survey(&up_to_ends(from), self.partitioner, era.count).await?
+        let Some(key_scan) =
+            scanner.key_scan(&up_to_ends(from), self.partitioner, era.count).await?
         else {
             return Ok(None);
         };
         let mut moves = Moves::default();
-        if survey.has_suspects() {
+        if key_scan.has_suspects() {
             let settled = self.settled.as_deref().unwrap_or(&era.starts);
-            let starts = look_back(scanner, &survey, settled, from).await?;
+            let starts = look_back(scanner, &key_scan, settled, from).await?;
             let rules = Rules {
                 partitioner: self.partitioner,
                 additions: if era.follows_addition { self.growths.additions() } else { &[] },
                 count: from.len(),
                 trusts_time: self.policy == MovedKeys::Continue,
             };
-            match scanner.compare(&up_to_ends(&starts), from, &survey, rules).await? {
+            match scanner.compare(&up_to_ends(&starts), from, &key_scan, rules).await? {
                 Some(found) => moves = found,
                 None => return Ok(None),
             }
         }
-        if scanner.follow_truncations(&up_to_ends(from), &survey, &mut moves.gates).await?.is_none()
+        if scanner
+            .follow_truncations(&up_to_ends(from), &key_scan, &mut moves.gates)
+            .await?
+            .is_none()
         {
             return Ok(None);
         }
         self.settle(scanner.topic, &mut moves, from)?;
-        let (partitioner, fits) = survey.best(self.partitioner);
+        let (partitioner, fits) = key_scan.best(self.partitioner);
         if !fits && era.ends.is_none() {
             self.vigilant_until = Instant::now() + VIGILANCE;
         }
@@ -407,14 +412,14 @@ impl TopicOrder {
 /// Where applied records begin that may be later than the survey's displaced ones.
 async fn look_back(
     scanner: &Scanner<'_, '_>,
-    survey: &Survey,
+    key_scan: &KeyHashScan,
     settled: &[Offset],
     from: &[Offset],
 ) -> Result<Vec<Offset>, Error> {
     let mut starts = from.to_vec();
     let open = (0..from.len()).filter(|index| settled[*index] < from[*index]);
     let open: Vec<i32> = open.map(|index| index as i32).collect();
-    let Some(since_ms) = survey.since_ms else { return Ok(starts) };
+    let Some(since_ms) = key_scan.since_ms else { return Ok(starts) };
     let (query, isolation) = (OffsetQuery::At(TimestampMs(since_ms)), Isolation::ReadCommitted);
     let found =
         list_offsets(scanner.attempt.cluster, scanner.topic, &open, query, isolation).await?;

@@ -33,7 +33,7 @@ pub enum Error {
     Process(String),
 }
 
-enum Verdict {
+enum FilterOutcome {
     Match,
     Miss,
     /// Only the first failure of a response has its cause.
@@ -47,7 +47,7 @@ pub struct Filter {
     waiting: VecDeque<(ConsumerRecord, Numbers)>,
     waiting_bytes: usize,
     /// For the front of `waiting`.
-    verdicts: VecDeque<Verdict>,
+    outcomes: VecDeque<FilterOutcome>,
     /// So many records are sent one by one, because one of them ended the process.
     suspects: usize,
     failed: usize,
@@ -80,7 +80,7 @@ impl Filter {
             process: Some(process),
             waiting: VecDeque::new(),
             waiting_bytes: 0,
-            verdicts: VecDeque::new(),
+            outcomes: VecDeque::new(),
             suspects: 0,
             failed: 0,
             first_failure: None,
@@ -102,19 +102,19 @@ impl Filter {
 
     /// The oldest queued record, and whether it matches. Cancelling loses no record.
     pub async fn next(&mut self) -> Result<Option<(ConsumerRecord, bool)>, Error> {
-        while self.verdicts.is_empty() && !self.waiting.is_empty() {
-            self.judge().await?;
+        while self.outcomes.is_empty() && !self.waiting.is_empty() {
+            self.evaluate().await?;
         }
-        let Some(((record, _), verdict)) = self.waiting.pop_front().zip(self.verdicts.pop_front())
+        let Some(((record, _), outcome)) = self.waiting.pop_front().zip(self.outcomes.pop_front())
         else {
             return Ok(None);
         };
         self.waiting_bytes -= record_bytes(&record);
-        if let Verdict::Failed(cause) = &verdict {
+        if let FilterOutcome::Failed(cause) = &outcome {
             self.failed += 1;
             self.first_failure.get_or_insert_with(|| located(&record, cause));
         }
-        Ok(Some((record, matches!(verdict, Verdict::Match))))
+        Ok(Some((record, matches!(outcome, FilterOutcome::Match))))
     }
 
     /// How many records made the filter fail, and the position and cause of the first.
@@ -128,7 +128,7 @@ impl Filter {
     }
 
     /// Adds verdicts for the oldest records. It may add none, but repeated calls make progress.
-    async fn judge(&mut self) -> Result<(), Error> {
+    async fn evaluate(&mut self) -> Result<(), Error> {
         let is_alone = self.suspects > 0;
         let fits =
             |(record, _): &&(ConsumerRecord, _)| record_bytes(record) <= limits::RECORD_BYTES_MAX;
@@ -141,7 +141,7 @@ impl Filter {
         }
         if sent == 0 {
             let cause = format!("it exceeds {} bytes", limits::RECORD_BYTES_MAX);
-            self.verdicts.push_back(Verdict::Failed(cause));
+            self.outcomes.push_back(FilterOutcome::Failed(cause));
             return Ok(());
         }
         let process = self.process.take().map_or_else(|| start_process(&self.code), Ok)?;
@@ -150,16 +150,16 @@ impl Filter {
             Ok((process, response)) => {
                 self.process = Some(process);
                 let decoded = worker::decode(frame::Fields::new(response));
-                let fit = decoded.filter(|(verdicts, _)| (1..=sent).contains(&verdicts.len()));
+                let fit = decoded.filter(|(outcomes, _)| (1..=sent).contains(&outcomes.len()));
                 let warning;
-                (self.verdicts, warning) = fit.ok_or_else(malformed)?;
+                (self.outcomes, warning) = fit.ok_or_else(malformed)?;
                 if let Some((index, text)) = warning {
                     let (record, _) = self.waiting.get(index).ok_or_else(malformed)?;
                     self.warning = Some(located(record, &text));
                 }
             }
             Err(Ended::ByFilter(cause)) if sent == 1 => {
-                self.verdicts.push_back(Verdict::Failed(cause))
+                self.outcomes.push_back(FilterOutcome::Failed(cause))
             }
             Err(Ended::ByFilter(_)) => self.suspects = sent,
             Err(Ended::Otherwise(cause)) => return Err(Error::Process(cause)),

@@ -5,7 +5,7 @@
 //! more of them, in order.
 
 use super::shortcut::Shortcut;
-use super::{Verdict, json};
+use super::{FilterOutcome, json};
 use crate::jq::frame::{self, Fields};
 use crate::jq::numbers::{self, Reading, Subject};
 use crate::jq::program::{self, Compiled};
@@ -39,7 +39,7 @@ pub fn serve() -> io::Result<()> {
     let compiled = program::compile(&code, &[]);
     while let Some(request) = sandbox.receive()? {
         let response = match &compiled {
-            Ok(filter) if !request.is_empty() => judge_all(filter, request, &mut sandbox),
+            Ok(filter) if !request.is_empty() => evaluate_all(filter, request, &mut sandbox),
             _ => serde_json::to_vec(&compiled.as_ref().map(|_| Shortcut::of(&code)))?,
         };
         sandbox.respond(&response)?;
@@ -47,19 +47,19 @@ pub fn serve() -> io::Result<()> {
     Ok(())
 }
 
-fn judge_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8> {
+fn evaluate_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8> {
     let (mut request, mut response) = (Fields::new(request), Vec::new());
     let (started, mut has_failed) = (Instant::now(), false);
     let mut wants_warning = request.tag() == Some(1);
     sandbox.begin_record();
     while let Some(subject) = input(&mut request, wants_warning) {
-        let verdict = judge(filter, &subject);
+        let outcome = evaluate(filter, &subject);
         if let Some(warning) = subject.warning() {
             response.push(WARNING);
             frame::put(&mut response, Some(warning.as_bytes()));
             wants_warning = false;
         }
-        match verdict {
+        match outcome {
             Ok(is_match) => response.push(if is_match { MATCH } else { MISS }),
             Err(cause) => {
                 let length = if has_failed { 0 } else { limits::CAUSE_CHARS_MAX };
@@ -76,7 +76,7 @@ fn judge_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8
     response
 }
 
-pub(super) fn judge(filter: &Compiled, subject: &Subject) -> Result<bool, String> {
+pub(super) fn evaluate(filter: &Compiled, subject: &Subject) -> Result<bool, String> {
     for result in program::evaluate(filter, subject.record(), &[], subject) {
         if !matches!(result?, Val::Null | Val::Bool(false)) {
             return Ok(true);
@@ -133,20 +133,22 @@ fn parsed(field: Option<Bytes>) -> Val {
 /// A warning, and the index of its record in the request.
 type Warning = (usize, String);
 
-pub(super) fn decode(mut response: Fields) -> Option<(VecDeque<Verdict>, Option<Warning>)> {
-    let (mut verdicts, mut warning) = (VecDeque::new(), None);
+pub(super) fn decode(mut response: Fields) -> Option<(VecDeque<FilterOutcome>, Option<Warning>)> {
+    let (mut outcomes, mut warning) = (VecDeque::new(), None);
     while let Some(tag) = response.tag() {
         if tag == WARNING {
             let text = String::from_utf8_lossy(&response.field()??).into_owned();
-            warning = Some((verdicts.len(), text));
+            warning = Some((outcomes.len(), text));
             continue;
         }
-        verdicts.push_back(match tag {
-            MISS => Verdict::Miss,
-            MATCH => Verdict::Match,
-            FAILED => Verdict::Failed(String::from_utf8_lossy(&response.field()??).into_owned()),
+        outcomes.push_back(match tag {
+            MISS => FilterOutcome::Miss,
+            MATCH => FilterOutcome::Match,
+            FAILED => {
+                FilterOutcome::Failed(String::from_utf8_lossy(&response.field()??).into_owned())
+            }
             _ => return None,
         });
     }
-    Some((verdicts, warning))
+    Some((outcomes, warning))
 }

@@ -195,9 +195,9 @@ impl<'a> Rules<'a> {
         format!("{field:.80} is '{text:.40}'").replace(char::is_control, "\u{fffd}")
     }
 
-    fn warn(self, texts: &[&Val], doubt: &str) {
+    fn warn(self, texts: &[&Val], warning: &str) {
         if self.subject.reading.wants_warning {
-            self.subject.warning.get_or_init(|| format!("{}, {doubt}", self.describe(texts)));
+            self.subject.warning.get_or_init(|| format!("{}, {warning}", self.describe(texts)));
         }
     }
 

@@ -1,6 +1,6 @@
 //! Finds the delimiter and the columns at the start of a file.
 
-use super::r_table::{self, Verdict};
+use super::r_table::{self, Detection};
 use super::sample::{Row, Sample, is_value};
 use super::table::{Column, Fault, Table};
 use super::{DELIMITERS, Options, line_ends};
@@ -61,14 +61,14 @@ pub(super) fn open(
         }
     }
     match r_table::recognise(text, start, given, is_last, options) {
-        Verdict::Table(sample) => {
+        Detection::Table(sample) => {
             let header = Header::of(&sample, true, options);
             return Ok(Some(Table::new(
                 header.map_err(|fault| (Some(sample.rows[0].line), fault))?,
             )));
         }
-        Verdict::TooEarly => return Ok(None),
-        Verdict::Other => {}
+        Detection::TooEarly => return Ok(None),
+        Detection::Other => {}
     }
     let delimiters = if given.is_some() { given.as_slice() } else { &DELIMITERS };
     let samples: Vec<_> =
@@ -105,11 +105,11 @@ pub(super) fn open(
         // Otherwise the lines of a long title would become records.
         let rest = &text[table.start()..later.end.max(table.start())];
         let (mut rows, mut is_next) = (table.rows(rest, true, options), true);
-        while let Some((place, quoting)) = rows.next().filter(|_| is_next || first.filled() == 1) {
-            let (raw, json) = (&rest[place.clone()], &mut Default::default());
+        while let Some((span, quoting)) = rows.next().filter(|_| is_next || first.filled() == 1) {
+            let (raw, json) = (&rest[span.clone()], &mut Default::default());
             let row = table.row(raw, &mut rows.cells, quoting, options, usize::MAX, json);
             row.map_err(|fault| {
-                explain(1 + line_ends(&text[..table.start() + place.start]), fault)
+                explain(1 + line_ends(&text[..table.start() + span.start]), fault)
             })?;
             is_next = false;
         }
@@ -170,7 +170,7 @@ impl Header {
             key: None,
             end: if options.has_header() { first.end } else { first.start },
             warnings: Vec::from_iter(
-                doubt(sample, options).map(|it| format!("line {}: {it}", first.line)),
+                first_row_warning(sample, options).map(|it| format!("line {}: {it}", first.line)),
             ),
             line: first.line,
             has_value: first.has_value(),
@@ -344,7 +344,7 @@ fn refuse_data(sample: &Sample, options: &Options) -> Result<(), Fault> {
 }
 
 /// Why a first row that can be read may not be what the user meant.
-fn doubt(sample: &Sample, options: &Options) -> Option<String> {
+fn first_row_warning(sample: &Sample, options: &Options) -> Option<String> {
     let (header, is_assumed) = (&sample.rows[0], options.header_line.is_none());
     let (below, syntax) = (sample.rows.get(1), options.format.syntax);
     if !options.has_header() {

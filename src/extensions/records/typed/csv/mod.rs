@@ -39,7 +39,7 @@ fn line_end_offsets(text: &[u8]) -> impl Iterator<Item = usize> {
 
 /// Where a row stands.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct RowSpan {
     /// Within the piece, without the line end.
     pub bytes: Range<usize>,
     /// Its first byte and its line, counted from the first piece.
@@ -50,7 +50,7 @@ pub struct Place {
 }
 
 /// Gets each row, and returns whether it takes it. Reading stops before one that it leaves.
-pub type Each<'a> = &'a mut dyn FnMut(Place, Result<Row, String>) -> bool;
+pub type Each<'a> = &'a mut dyn FnMut(RowSpan, Result<Row, String>) -> bool;
 
 /// Reads one file.
 pub struct Reader {
@@ -74,11 +74,11 @@ pub struct Reader {
 #[derive(Default)]
 struct Warnings {
     pending: Vec<String>,
-    /// Whether each [`Doubt`] has been raised.
+    /// Whether each [`WarningKind`] has been raised.
     given: [bool; 3],
 }
 
-enum Doubt {
+enum WarningKind {
     Number,
     Escapes,
     Quotes,
@@ -86,8 +86,8 @@ enum Doubt {
 
 impl Warnings {
     /// Gives each kind once for a file.
-    fn check(&mut self, doubt: Doubt, find: impl FnOnce() -> Option<String>) {
-        let is_given = &mut self.given[doubt as usize];
+    fn check(&mut self, kind: WarningKind, find: impl FnOnce() -> Option<String>) {
+        let is_given = &mut self.given[kind as usize];
         if !*is_given && let Some(warning) = find() {
             *is_given = true;
             self.pending.push(warning);
@@ -177,14 +177,15 @@ impl Reader {
                 .map_err(|fault| fault.cause(&self.not_text));
             let is_open = quoting == Quoting::Unclosed || to == text.len();
             let offset = self.offset + bytes.start as u64;
-            if !each(Place { bytes: bytes.clone(), offset, line: self.line, is_open }, row) {
+            if !each(RowSpan { bytes: bytes.clone(), offset, line: self.line, is_open }, row) {
                 break (from, bytes.start);
             }
             let (cells, options) = (&rows.cells, &self.options);
-            self.warnings.check(Doubt::Number, || table.doubt_number(cells, options));
-            self.warnings.check(Doubt::Escapes, || table.doubt_escapes(&text[from..to], options));
-            self.warnings.check(Doubt::Quotes, || {
-                Some(format!("line {}: {}", self.line, table.doubt_quotes(cells, options)?))
+            self.warnings.check(WarningKind::Number, || table.number_warning(cells, options));
+            self.warnings
+                .check(WarningKind::Escapes, || table.escapes_warning(&text[from..to], options));
+            self.warnings.check(WarningKind::Quotes, || {
+                Some(format!("line {}: {}", self.line, table.quotes_warning(cells, options)?))
             });
         };
         if end > 0 {
@@ -221,8 +222,8 @@ impl Reader {
                 }
             }
             let mut goes_on = true;
-            let end = self.read(&raw, is_last, &mut |place, row| {
-                goes_on = each(place, row);
+            let end = self.read(&raw, is_last, &mut |span, row| {
+                goes_on = each(span, row);
                 goes_on
             })?;
             raw.drain(..end);

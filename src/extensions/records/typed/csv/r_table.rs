@@ -13,7 +13,7 @@ use super::rows::quoted_cells;
 use super::sample::{Row, Sample};
 use super::{DELIMITERS, Options};
 
-pub(super) enum Verdict {
+pub(super) enum Detection {
     Table(Sample),
     /// The row after the header is not complete.
     TooEarly,
@@ -27,10 +27,10 @@ pub(super) fn recognise(
     given: Option<u8>,
     is_last: bool,
     options: &Options,
-) -> Verdict {
+) -> Detection {
     let has_quote = text[start..].trim_ascii_start().starts_with(b"\"");
     if !has_quote || !options.has_header() || options.has_no_quoting {
-        return Verdict::Other;
+        return Detection::Other;
     }
     let candidates = DELIMITERS.into_iter().chain(*b" ").filter(|_| given.is_none());
     for delimiter in given.into_iter().chain(candidates) {
@@ -50,17 +50,17 @@ pub(super) fn recognise(
         let mut sample =
             Sample::read_as(text, start, delimiter, is_last, options, escapes_only_quotes);
         match sample.rows.get(1) {
-            None if !is_last => return Verdict::TooEarly,
+            None if !is_last => return Detection::TooEarly,
             Some(row) if row.cells.len() == names + 1 && has_row_name(text, row, delimiter) => {
                 sample.rows[0].cells.insert(0, String::new());
                 sample.omits_row_names = true;
-                return Verdict::Table(sample);
+                return Detection::Table(sample);
             }
-            _ if needs_spaces => return Verdict::Table(sample),
+            _ if needs_spaces => return Detection::Table(sample),
             _ => {}
         }
     }
-    Verdict::Other
+    Detection::Other
 }
 
 fn is_all_quoted(text: &[u8], row: &Row, delimiter: u8) -> bool {

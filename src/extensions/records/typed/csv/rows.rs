@@ -171,7 +171,7 @@ fn quoting(row: &[u8], delimiter: u8, has_backslashes: bool) -> Quoting {
         has_backslashes
             && row[..at].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1
     };
-    let (mut quotes, mut is_open, mut verdict) =
+    let (mut quotes, mut is_open, mut outcome) =
         (memchr::memchr_iter(b'"', row), false, Quoting::Valid);
     while let Some(at) = quotes.next() {
         match row.get(at + 1) {
@@ -183,16 +183,16 @@ fn quoting(row: &[u8], delimiter: u8, has_backslashes: bool) -> Quoting {
                         .rfind(|byte| **byte != b' ')
                         .is_none_or(|byte| *byte == delimiter)
                 {
-                    verdict = Quoting::SpaceBeforeQuote;
+                    outcome = Quoting::SpaceBeforeQuote;
                 }
             }
             _ if is_escaped(at) => {}
             Some(b'"') => _ = quotes.next(),
             Some(next) if ![delimiter, b'\r', b'\n'].contains(next) => {
-                (is_open, verdict) = (false, Quoting::TextAfterQuote)
+                (is_open, outcome) = (false, Quoting::TextAfterQuote)
             }
             _ => is_open = false,
         }
     }
-    if is_open { Quoting::Unclosed } else { verdict }
+    if is_open { Quoting::Unclosed } else { outcome }
 }

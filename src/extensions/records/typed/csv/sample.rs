@@ -56,14 +56,14 @@ impl Sample {
         let mut rows = Rows::new(&text[start..], delimiter, options, is_last)
             .escaping_only_quotes(escapes_only_quotes);
         let next = || {
-            let (place, quoting) = rows.next()?;
+            let (span, quoting) = rows.next()?;
             let cells =
                 rows.cells.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect();
             Some(Row {
-                starts_with_quote: text[start + place.start] == b'"',
-                line: 1 + line_ends(&text[..start + place.start]),
-                start: start + place.start,
-                end: start + place.end,
+                starts_with_quote: text[start + span.start] == b'"',
+                line: 1 + line_ends(&text[..start + span.start]),
+                start: start + span.start,
+                end: start + span.end,
                 cells,
                 is_valid: quoting == Quoting::Valid,
             })

@@ -165,9 +165,9 @@ impl Table {
             |index| cells.range(index).and_then(|range| text.get(range)).ok_or(Fault::NotText);
         // A number in a string keeps its text, but an encoder has to choose one reading.
         if options.is_typed_later
-            && let Some(doubt) = self.doubt_number(cells, options)
+            && let Some(warning) = self.number_warning(cells, options)
         {
-            return Err(Fault::Other(doubt));
+            return Err(Fault::Other(warning));
         }
         let format = &options.format;
         // Where only some cells have quotes, those are text, as R's "NA" for Namibia is.
@@ -238,16 +238,16 @@ impl Table {
     }
 
     /// Databases double each backslash in their files with tabs.
-    pub(super) fn doubt_escapes(&self, raw: &[u8], options: &Options) -> Option<String> {
-        let is_doubtful = self.header.delimiter == b'\t'
+    pub(super) fn escapes_warning(&self, raw: &[u8], options: &Options) -> Option<String> {
+        let is_suspicious = self.header.delimiter == b'\t'
             && !options.has_backslashes
             && memchr::memmem::find(raw, br"\\").is_some();
-        is_doubtful
+        is_suspicious
             .then(|| format!("its doubled backslashes are kept; {}", advise_escapes(options)))
     }
 
     /// Many files with tabs do not quote, so two stray quotes may have joined the rows between them.
-    pub(super) fn doubt_quotes(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
+    pub(super) fn quotes_warning(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
         let has_rows = |cell: &[u8]| {
             memchr::memchr2(b'\r', b'\n', cell)
                 .is_some_and(|at| cells.len() == 1 || cell[at..].contains(&b'\t'))
@@ -263,7 +263,7 @@ impl Table {
     }
 
     /// Where semicolons part the cells, a point usually separates thousands.
-    pub(super) fn doubt_number(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
+    pub(super) fn number_warning(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
         if self.header.delimiter != b';' || options.format.decimal_mark.is_some() {
             return None;
         }

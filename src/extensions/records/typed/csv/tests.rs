@@ -10,8 +10,8 @@ fn read(text: &[u8], step: usize, options: &Options) -> Result<Read, String> {
     let mut reader = Reader::new(Options { is_resumed: true, ..options.clone() });
     let (mut done, mut all) = (0, Vec::new());
     for end in (0..text.len()).step_by(step).chain([text.len()]) {
-        done += reader.read(&text[done..end], end == text.len(), &mut |place, row| {
-            all.push((place.line, row));
+        done += reader.read(&text[done..end], end == text.len(), &mut |span, row| {
+            all.push((span.line, row));
             true
         })?;
     }

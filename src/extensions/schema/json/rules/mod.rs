@@ -40,7 +40,7 @@ struct Rules<'a> {
     policy: Policy,
     findings: &'a mut Findings,
     /// A comparison that is in progress counts as compatible, which ends recursion.
-    verdicts: BTreeMap<(Part, NodeId, Types), bool>,
+    results: BTreeMap<(Part, NodeId, Types), bool>,
     patterns: BTreeMap<&'a str, Option<Regex>>,
 }
 
@@ -91,8 +91,8 @@ impl<'a> Rules<'a> {
         policy: Policy,
         findings: &'a mut Findings,
     ) -> Self {
-        let (verdicts, patterns) = (BTreeMap::new(), BTreeMap::new());
-        Rules { reader, writer, policy, findings, verdicts, patterns }
+        let (results, patterns) = (BTreeMap::new(), BTreeMap::new());
+        Rules { reader, writer, policy, findings, results, patterns }
     }
 
     /// Whether `reader` accepts the values of `writer` that have one of `types`.
@@ -106,35 +106,35 @@ impl<'a> Rules<'a> {
 
     fn within(&mut self, name: &str, reader: NodeId, writer: NodeId) -> bool {
         self.findings.enter(name);
-        let verdict = self.accepts(reader, writer, Types::ALL);
+        let result = self.accepts(reader, writer, Types::ALL);
         self.findings.leave();
-        verdict
+        result
     }
 
     /// Runs `check`, and keeps none of its messages.
     fn quietly(&mut self, check: impl FnOnce(&mut Self) -> bool) -> bool {
         let mark = self.findings.mark();
-        let verdict = check(self);
+        let result = check(self);
         self.findings.retract(mark);
-        verdict
+        result
     }
 
     fn covers(&mut self, part: Part, writer: NodeId, types: Types) -> bool {
-        if let Some(&verdict) = self.verdicts.get(&(part, writer, types)) {
-            return verdict;
+        if let Some(&result) = self.results.get(&(part, writer, types)) {
+            return result;
         }
         if !self.findings.descend() {
             return false;
         }
-        self.verdicts.insert((part, writer, types), true);
+        self.results.insert((part, writer, types), true);
         let mark = self.findings.mark();
-        let verdict = self.follows(part, writer, types);
-        if verdict {
+        let result = self.follows(part, writer, types);
+        if result {
             self.findings.retract(mark);
         }
-        self.verdicts.insert((part, writer, types), verdict);
+        self.results.insert((part, writer, types), result);
         self.findings.ascend();
-        verdict
+        result
     }
 
     fn follows(&mut self, part: Part, writer: NodeId, mut types: Types) -> bool {
@@ -171,7 +171,7 @@ impl<'a> Rules<'a> {
         // The branches of the writer have given their reasons, if it has any.
         let explained = own.is_empty() && !choices.is_empty();
         let mark = self.findings.mark();
-        let verdict = match part {
+        let result = match part {
             Part::Own(FALSE) => {
                 self.findings.refuse(format_args!("{reads} allows no value here, but {wrote} does"))
             }
@@ -182,7 +182,7 @@ impl<'a> Rules<'a> {
         if explained {
             self.findings.retract(mark);
         }
-        verdict
+        result
     }
 
     fn choice(&mut self, id: NodeId, keyword: &str, writer: NodeId, types: Types) -> bool {
@@ -221,10 +221,10 @@ impl<'a> Rules<'a> {
         let written = writer.list("not").first().copied().unwrap_or(FALSE);
         let mark = self.findings.mark();
         let mut swapped = Rules::new(self.writer, self.reader, self.policy, self.findings);
-        let verdict = swapped.accepts(written, excluded, Types::ALL);
+        let result = swapped.accepts(written, excluded, Types::ALL);
         self.findings.retract(mark);
         let (reads, wrote) = (self.findings.reader, self.findings.writer);
-        verdict
+        result
             || self
                 .findings
                 .refuse(format_args!("\"not\" excludes more in {reads} than in {wrote}"))

@@ -6,7 +6,7 @@ mod settings;
 
 pub(super) use settings::{Login, RestSettings};
 
-use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY, Verdict};
+use super::catalog::{Catalog, CommitOutcome, NewTable, PRUNE_PROPERTY};
 use super::cursor::Cursor;
 use super::metadata::{Metadata, Unchecked, Update, raw_members};
 use crate::commit::Instance;
@@ -256,8 +256,9 @@ impl Catalog for Rest {
             let mut response =
                 endpoint.session.send_for_table(&endpoint.tables_url, Some(&body)).await?;
             // Glue chooses no location, but its databases may have one.
-            let is_placed = settings.location.is_some();
-            if let Some(parent) = namespace_location.filter(|_| response.is_refusal() && !is_placed)
+            let has_location = settings.location.is_some();
+            if let Some(parent) =
+                namespace_location.filter(|_| response.is_refusal() && !has_location)
             {
                 body["location"] =
                     format!("{}/{}", parent.trim_end_matches('/'), settings.table).into();
@@ -267,7 +268,7 @@ impl Catalog for Rest {
             if response.status == StatusCode::CONFLICT {
                 return Ok(());
             }
-            let advice = if is_placed {
+            let advice = if has_location {
                 ""
             } else {
                 "; if the catalog needs a location, as Glue does, set `location`"
@@ -279,24 +280,28 @@ impl Catalog for Rest {
         })
     }
 
-    fn commit<'a>(&'a mut self, base: &'a Metadata, updates: &'a [Update]) -> Reply<'a, Verdict> {
+    fn commit<'a>(
+        &'a mut self,
+        base: &'a Metadata,
+        updates: &'a [Update],
+    ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
             let (endpoint, mut body) = (&self.endpoint, base.commit_request(updates));
             body["identifier"] = json!({ "namespace": endpoint.settings.namespace, "name": endpoint.settings.table });
             let response = endpoint.session.send(&endpoint.table_url, Some(&body)).await?;
             if response.status == StatusCode::CONFLICT {
-                return Ok(Verdict::Raced);
+                return Ok(CommitOutcome::Raced);
             }
             let (is_refusal, is_denial) = (response.is_refusal(), response.is_denial());
             let next = match response.accepted(&endpoint.action("commit to")) {
-                Err(error) if is_refusal => return Ok(Verdict::Refused(error.to_string())),
-                Err(error) if is_denial => return Ok(Verdict::Denied(error.to_string())),
+                Err(error) if is_refusal => return Ok(CommitOutcome::Refused(error.to_string())),
+                Err(error) if is_denial => return Ok(CommitOutcome::Denied(error.to_string())),
                 response => endpoint.metadata(&response?, Some(base))?,
             };
             if self.unlogged.len() < UNLOGGED_MAX {
                 self.unlogged.extend(unlogged(base, &next));
             }
-            Ok(Verdict::Accepted(next))
+            Ok(CommitOutcome::Accepted(next))
         })
     }
 

@@ -24,7 +24,7 @@ const FOREIGN: &str = "foreign";
 const AUDITS: usize = 10;
 
 /// A broken invariant, or an error where no fault was injected.
-type Verdict<T = ()> = Result<T, Box<dyn std::error::Error>>;
+type CheckResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 struct Run {
     world: World,
@@ -34,12 +34,12 @@ struct Run {
     tagged: RefCell<Vec<i64>>,
 }
 
-fn require(holds: bool, otherwise: &str) -> Verdict {
+fn require(holds: bool, otherwise: &str) -> CheckResult {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
 
 /// The files that any snapshot leads to.
-async fn reachable(store: &Store, metadata: &Metadata) -> Verdict<BTreeSet<String>> {
+async fn reachable(store: &Store, metadata: &Metadata) -> CheckResult<BTreeSet<String>> {
     let mut urls = BTreeSet::new();
     for snapshot in metadata.snapshots() {
         urls.insert(snapshot.manifest_list.clone());
@@ -68,7 +68,7 @@ impl Run {
     }
 
     /// Starts one process after another, and kills each at a random time.
-    async fn supervise(&self, name: &str, gap_ms_max: u64) -> Verdict {
+    async fn supervise(&self, name: &str, gap_ms_max: u64) -> CheckResult {
         loop {
             self.pause(gap_ms_max).await;
             let (lifetime, instance) =
@@ -77,7 +77,7 @@ impl Run {
         }
     }
 
-    async fn process(&self, name: &str, instance: &Instance) -> Verdict {
+    async fn process(&self, name: &str, instance: &Instance) -> CheckResult {
         loop {
             let result = match name {
                 _ if self.is_journal => Box::pin(self.journal(instance)).await,
@@ -101,7 +101,7 @@ impl Run {
         }
     }
 
-    fn audit_notes(&self, notes: &[Value]) -> Verdict {
+    fn audit_notes(&self, notes: &[Value]) -> CheckResult {
         require(
             self.confirmed.borrow().iter().all(|note| notes.contains(note)),
             "a confirmed commit is lost",
@@ -109,7 +109,7 @@ impl Run {
     }
 
     /// Returns the files that no snapshot leads to.
-    async fn audit(&self) -> Verdict<Vec<String>> {
+    async fn audit(&self) -> CheckResult<Vec<String>> {
         let (store, instance) = (self.world.store(), self.world.instance());
         if self.is_journal {
             let position = Journal::inspect(&store, URL, PIPELINE).await?.unwrap_or_default();
@@ -154,7 +154,7 @@ impl Run {
     }
 
     /// One run without faults must clean up after all the others.
-    async fn recover(&self) -> Verdict {
+    async fn recover(&self) -> CheckResult {
         let mut table = self.claim(PIPELINE, &self.world.instance()).await?;
         while table.upkeep(true).await? {}
         let mut others = self.audit().await?;
@@ -173,7 +173,7 @@ impl Run {
         require(BTreeSet::from_iter(others) == last, "the hint is wrong, or old versions are left")
     }
 
-    async fn watch(&self) -> Verdict {
+    async fn watch(&self) -> CheckResult {
         for _ in 0..AUDITS {
             self.pause(2000).await;
             Box::pin(self.frozen().audit()).await?;
@@ -183,7 +183,7 @@ impl Run {
 }
 
 /// Returns the confirmed commits. Of five seeds, two have a directory, two a catalog, and one a journal.
-fn simulate(seed: u64) -> Verdict<Vec<Value>> {
+fn simulate(seed: u64) -> CheckResult<Vec<Value>> {
     let world = World::new(seed, seed % 5 >= 3);
     let run = Run {
         world,
@@ -196,10 +196,10 @@ fn simulate(seed: u64) -> Verdict<Vec<Value>> {
     runtime.block_on(async {
         tokio::select! {
             biased;
-            verdict = run.watch() => verdict,
-            verdict = run.supervise(PIPELINE, 500) => verdict,
-            verdict = run.supervise(PIPELINE, 5000) => verdict,
-            verdict = run.supervise(FOREIGN, 500) => verdict,
+            result = run.watch() => result,
+            result = run.supervise(PIPELINE, 500) => result,
+            result = run.supervise(PIPELINE, 5000) => result,
+            result = run.supervise(FOREIGN, 500) => result,
         }
     })?;
     Ok(run.confirmed.take())

@@ -1,7 +1,7 @@
 //! A store and a REST catalog in memory, whose requests fail, pause, arrive late or lose their response.
 
 use crate::commit::{Instance, Versions};
-use crate::iceberg::catalog::{Catalog, NewTable, Verdict};
+use crate::iceberg::catalog::{Catalog, CommitOutcome, NewTable};
 use crate::iceberg::directory::Directory;
 use crate::iceberg::metadata::{Metadata, Update, items};
 use crate::iceberg::view::Access;
@@ -224,7 +224,11 @@ impl Catalog for World {
         })
     }
 
-    fn commit<'a>(&'a mut self, base: &'a Metadata, updates: &'a [Update]) -> Reply<'a, Verdict> {
+    fn commit<'a>(
+        &'a mut self,
+        base: &'a Metadata,
+        updates: &'a [Update],
+    ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
             let (request, catalog) = (base.commit_request(updates), self.travel().await?);
             if self.is_faulty && self.faults.below(10) == 0 {

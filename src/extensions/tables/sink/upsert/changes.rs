@@ -6,7 +6,8 @@ use crate::sink::mapper::{Format, Mapper};
 use crate::types::Type;
 use bytes::Bytes;
 use purlin_pipelines::events::{
-    Action, DELETED, Object, Place, REMEDY, Scales, Tombstones, Truncations, advance_truncations,
+    Action, DELETED, Object, REMEDY, Scales, SourcePosition, Tombstones, Truncations,
+    advance_truncations,
 };
 use purlin_pipelines::{KeyHistory, Origin, Record, WriteError};
 use serde::{Deserialize, Serialize};
@@ -109,7 +110,7 @@ impl Changes {
             format: &format,
             deleted: None,
             tombstones: Tombstones::new(format.key_columns().iter().map(|field| &*field.name)),
-            judged: None,
+            last_key_mismatch: None,
         };
         let (mut messages, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
         for (index, record) in records.iter().enumerate() {
@@ -151,10 +152,10 @@ struct Batch<'a> {
     mapper: &'a mut Mapper,
     format: &'a Arc<Format>,
     /// The last delete event with its row. An insert in the same place is a change of key.
-    deleted: Option<(Place<'a>, Base)>,
+    deleted: Option<(SourcePosition<'a>, Base)>,
     tombstones: Tombstones,
     /// The last partition whose keys turned out not to be the key columns.
-    judged: Option<(&'a Arc<str>, i32)>,
+    last_key_mismatch: Option<(&'a Arc<str>, i32)>,
 }
 
 impl<'a> Batch<'a> {
@@ -190,8 +191,8 @@ impl<'a> Batch<'a> {
                     record,
                     &join(&message.members(record, self.format.key_columns())?),
                 )?;
-                if message.place.is_some() {
-                    self.deleted = message.place.clone().zip(self.base(hash));
+                if message.source_position.is_some() {
+                    self.deleted = message.source_position.clone().zip(self.base(hash));
                 }
                 self.own.rows.insert(hash, None);
                 if record.value.is_some() {
@@ -247,8 +248,9 @@ impl<'a> Batch<'a> {
         let mut partial = None;
         if !message.unchanged.is_empty() {
             let hash = self.mapper.key_hash(record, &join(&members))?;
-            let moved =
-                self.deleted.as_ref().filter(|(place, _)| message.place.as_ref() == Some(place));
+            let moved = self.deleted.as_ref().filter(|(source_position, _)| {
+                message.source_position.as_ref() == Some(source_position)
+            });
             match moved
                 .map(|(_, base)| base.clone())
                 .or_else(|| self.base(old_hash.unwrap_or(hash)))
@@ -265,10 +267,10 @@ impl<'a> Batch<'a> {
         let json = join(&members);
         let row = self.mapper.row(record, &json)?;
         let hash = row.key_hash();
-        if self.judged != record.origin.partition()
+        if self.last_key_mismatch != record.origin.partition()
             && !message.spells_key(record, &members, self.format.key_columns())
         {
-            self.judge_key(record, hash);
+            self.check_key(record, hash);
         }
         let body = partial.map_or_else(|| Body::Whole(self.format.clone(), row), Body::Partial);
         self.own.serial += 1;
@@ -279,7 +281,7 @@ impl<'a> Batch<'a> {
 
     /// Notes it if a tombstone under the record's key would not delete the row with this hash. A key
     /// that does not fit the columns needs no note, because its tombstone is bad anyway.
-    fn judge_key(&mut self, record: &'a Record, hash: u128) {
+    fn check_key(&mut self, record: &'a Record, hash: u128) {
         let tombstone = Record {
             key: record.topic_key().cloned(),
             key_history: KeyHistory::Unchanged,
@@ -294,7 +296,7 @@ impl<'a> Batch<'a> {
             Ok(_) => self.tombstones.note_other_key(&mut self.own.state.truncations, record),
             Err(_) => {}
         }
-        self.judged = record.origin.partition();
+        self.last_key_mismatch = record.origin.partition();
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::types::{Field, Schema, Type};
 use purlin_pipelines::events::{
-    Action, Arrival, Dialect, Event, Key, Name, Object, Place, StandIns,
+    Action, Arrival, Dialect, Event, Key, Name, Object, SourcePosition, StandIns,
 };
 use purlin_pipelines::{KeyHistory, Record};
 use purlin_records::typed::Part;
@@ -18,7 +18,7 @@ pub(super) struct Message<'a> {
     /// The members whose large values the source has omitted.
     pub(super) unchanged: Vec<String>,
     pub(super) source_table: Option<Name<'a>>,
-    pub(super) place: Option<Place<'a>>,
+    pub(super) source_position: Option<SourcePosition<'a>>,
     pub(super) arrival: Arrival<'a>,
     /// The old row of an update in a table without a key, where any column may have changed.
     pub(super) before: Option<Object<'a>>,
@@ -39,7 +39,7 @@ impl<'a> Message<'a> {
             row: Object::default(),
             unchanged: Vec::new(),
             source_table: event.as_ref().map_or_else(|| Name::in_header(record), Name::in_event),
-            place: None,
+            source_position: None,
             arrival: Arrival::new(record, event.as_ref()),
             before: None,
             is_flattened: false,
@@ -50,8 +50,8 @@ impl<'a> Message<'a> {
             Some(event) => {
                 let before = event.before.filter(|_| event.op == "u" && record.key.is_none());
                 message.before = before.and_then(|json| Object::parse(json.get().as_bytes()).ok());
-                (message.action, message.place, message.op) =
-                    (event.action, event.place, Some(event.op));
+                (message.action, message.source_position, message.op) =
+                    (event.action, event.source_position, Some(event.op));
                 (event.row, event.stand_ins)
             }
             None => {
@@ -79,7 +79,8 @@ impl<'a> Message<'a> {
     /// Whether it is bad without an old row. After a change of key, Purlin's source omits values
     /// only if a later event removes the row.
     pub(super) fn needs_row(&self) -> bool {
-        !self.unchanged.is_empty() && (self.op.as_deref() == Some("u") || self.place.is_none())
+        !self.unchanged.is_empty()
+            && (self.op.as_deref() == Some("u") || self.source_position.is_none())
     }
 
     /// The members of its row, with the key columns that only the record's key has.
@@ -149,7 +150,7 @@ impl<'a> Message<'a> {
 
     /// Without a schema, Debezium's events name neither the unit of a time nor a decimal's scale.
     pub(super) fn refuse_debezium_encodings(&self, schema: &Schema) -> Result<(), String> {
-        if (self.op.is_none() && !self.is_flattened) || self.place.is_some() {
+        if (self.op.is_none() && !self.is_flattened) || self.source_position.is_some() {
             return Ok(());
         }
         for field in &schema.fields {

@@ -98,7 +98,7 @@ impl<'a> Sharing<'a> {
     async fn own_rows_in(&self, index: &Index, indexed: &IndexedFile) -> Result<Vec<u64>, Error> {
         let file = &*indexed.file;
         let stored = StoredFile::open(self.table.store(), file).await?.mapped(index.mapping());
-        let (mut positions, mut next, mut verdicts) = (Vec::new(), 0.., BTreeMap::new());
+        let (mut positions, mut next, mut outcomes) = (Vec::new(), 0.., BTreeMap::new());
         for group in 0..stored.footer.row_groups() {
             let rows = Vec::from_iter(0..stored.footer.rows(group) as usize);
             let topics = match self.topic_column {
@@ -114,7 +114,7 @@ impl<'a> Sharing<'a> {
                 if indexed.deleted.binary_search(&position).is_ok() {
                     continue;
                 }
-                let is_own = verdicts.entry(json).or_insert_with_key(|json| {
+                let is_own = outcomes.entry(json).or_insert_with_key(|json| {
                     self.is_own(serde_json::from_str(json).unwrap_or_default(), &file.path)
                 });
                 positions.extend(is_own.clone()?.then_some(position));
@@ -130,15 +130,18 @@ impl<'a> Sharing<'a> {
             Some(topic) => topics_of(&neighbour.position).any(|name| name == *topic),
             None => neighbour.is_active(),
         };
-        let rivals: Vec<&Neighbour> = self.neighbours.iter().filter(may_have_written).collect();
-        let Some(rival) = rivals.first() else {
+        let competitors: Vec<&Neighbour> =
+            self.neighbours.iter().filter(may_have_written).collect();
+        let Some(competitor) = competitors.first() else {
             return Ok(is_own_topic || is_own_file || topic.is_none());
         };
         if topic.is_some() && !is_own_topic {
             return Ok(false);
         }
         let is_of_another_engine = topic.is_none() && self.topic_column.is_some();
-        if is_own_file || is_of_another_engine || rivals.iter().any(|rival| rival.has_written(path))
+        if is_own_file
+            || is_of_another_engine
+            || competitors.iter().any(|competitor| competitor.has_written(path))
         {
             return Ok(is_own_file);
         }
@@ -146,7 +149,7 @@ impl<'a> Sharing<'a> {
             "a truncation cannot tell this pipeline's rows from those of pipeline {} in {}, which \
              another engine wrote; give each a table of its own, or run `purlin connect delete` on \
              the other's file, so that its rows go too",
-            rival.pipeline,
+            competitor.pipeline,
             path.escape_debug()
         )))
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) type Verdict = Result<(), String>;
+pub(super) type CheckResult = Result<(), String>;
 
 /// A lock, as its owner knows it.
 #[derive(Debug, Clone, Copy)]
@@ -25,7 +25,7 @@ struct Receipt {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Judge {
+pub(super) struct DeliveryChecker {
     is_ordered: bool,
     /// The committed records, with their keys.
     pub(super) records: BTreeMap<i64, Option<u64>>,
@@ -53,13 +53,13 @@ pub(super) struct Delivery {
     pub(super) member: usize,
     pub(super) offset: i64,
     /// The steps in which the fetch was sent and answered.
-    pub(super) asked_in: u64,
+    pub(super) requested_in: u64,
     pub(super) step: u64,
     pub(super) now_ms: i64,
     pub(super) until_ms: i64,
 }
 
-impl Judge {
+impl DeliveryChecker {
     pub(super) fn new(is_ordered: bool) -> Self {
         Self { is_ordered, ..Self::default() }
     }
@@ -72,16 +72,19 @@ impl Judge {
         [&self.accepted, &self.lettered, &self.removed].iter().any(|set| set.contains(&offset))
     }
 
-    pub(super) fn deliver(&mut self, it: &Delivery) -> Verdict {
+    pub(super) fn deliver(&mut self, it: &Delivery) -> CheckResult {
         let Delivery { leader, member, offset, until_ms, .. } = *it;
         let key = *self.records.get(&offset).ok_or(format!("{offset} is no committed record"))?;
         if self.is_held(leader, offset, it.now_ms) {
             return Err(format!("{offset} has two owners under one leader"));
         }
-        if self.live_receipt(offset, it.now_ms).is_some_and(|receipt| receipt.step < it.asked_in) {
+        if self
+            .live_receipt(offset, it.now_ms)
+            .is_some_and(|receipt| receipt.step < it.requested_in)
+        {
             return Err(format!("{offset} has two owners, one with a receipt"));
         }
-        if self.confirmed.get(&offset).is_some_and(|step| *step < it.asked_in) {
+        if self.confirmed.get(&offset).is_some_and(|step| *step < it.requested_in) {
             return Err(format!("{offset} returned after its accept was confirmed"));
         }
         if self.delays.get(&offset).is_some_and(|at| it.now_ms < *at) {
@@ -97,7 +100,8 @@ impl Judge {
             }
             let same = self.records.iter().filter(|(at, other)| **at != offset && **other == key);
             for (&other, _) in same {
-                let was_delivered = self.delivered.get(&other).is_some_and(|at| *at < it.asked_in);
+                let was_delivered =
+                    self.delivered.get(&other).is_some_and(|at| *at < it.requested_in);
                 if self.is_held(leader, other, it.now_ms) {
                     return Err(format!("{offset} is in flight beside {other} of its key"));
                 } else if other < offset
@@ -124,7 +128,7 @@ impl Judge {
             .filter(|it| it.until_ms > Some(now_ms) && !self.is_resolved(offset))
     }
 
-    pub(super) fn issue_receipt(&mut self, it: &Delivery) -> Verdict {
+    pub(super) fn issue_receipt(&mut self, it: &Delivery) -> CheckResult {
         if self.live_receipt(it.offset, it.now_ms).is_some() {
             return Err(format!("{} has two owners with receipts", it.offset));
         }
@@ -133,14 +137,14 @@ impl Judge {
         Ok(())
     }
 
-    pub(super) fn may_be_lost(&self, holder: usize, offset: i64, now_ms: i64) -> Verdict {
+    pub(super) fn may_be_lost(&self, holder: usize, offset: i64, now_ms: i64) -> CheckResult {
         if self.live_receipt(offset, now_ms).is_some_and(|it| it.holder == holder) {
             return Err(format!("the receipt of {offset} was lost before its time"));
         }
         Ok(())
     }
 
-    pub(super) fn may_end_lock(&self, holder: usize, offset: i64) -> Verdict {
+    pub(super) fn may_end_lock(&self, holder: usize, offset: i64) -> CheckResult {
         if self.receipts[&offset].holder != holder {
             return Err(format!("a stale receipt ended a lock on {offset}"));
         }
@@ -208,7 +212,7 @@ impl Judge {
         own.for_each(|(_, claim)| claim.until_ms = i64::MIN);
     }
 
-    pub(super) fn dead_letter(&mut self, offset: i64) -> Verdict {
+    pub(super) fn dead_letter(&mut self, offset: i64) -> CheckResult {
         let is_removed_job = self.removed.contains(&offset) && self.records.contains_key(&offset);
         if !self.delivered.contains_key(&offset)
             && !self.given_up.contains(&offset)
@@ -224,7 +228,7 @@ impl Judge {
         Ok(())
     }
 
-    pub(super) fn finish(&self) -> Verdict {
+    pub(super) fn finish(&self) -> CheckResult {
         match self.records.keys().find(|offset| !self.is_resolved(**offset)) {
             Some(offset) => Err(format!("{offset} is neither accepted nor dead-lettered")),
             None => Ok(()),

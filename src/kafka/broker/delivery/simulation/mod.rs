@@ -3,7 +3,7 @@
 //!
 //! `PURLIN_TEST_SEED` sets the first seed, and `PURLIN_SIMULATION_SECONDS` makes it a soak.
 
-mod judge;
+mod checker;
 mod redrive;
 mod world;
 

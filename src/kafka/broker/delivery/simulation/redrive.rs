@@ -1,7 +1,7 @@
 //! Redrives of one dead-letter partition, by the client's own rules. Runs overlap and are killed at
 //! any step, their batches arrive late, records become invalid meanwhile, and the cluster is copied.
 
-use super::judge::Verdict;
+use super::checker::CheckResult;
 use super::world::Defence;
 use purlin_admin_api::redrive::{Attempt, Done, Intent, Producer, Step};
 use purlin_base::env::rng::Seeded;
@@ -52,8 +52,8 @@ pub(super) struct Redrives {
 }
 
 impl Redrives {
-    pub(super) fn step(&mut self, random: &mut Seeded, letters: Letters<'_>) -> Verdict {
-        let place = random.below(self.runs.len().max(1) as u64) as usize;
+    pub(super) fn step(&mut self, random: &mut Seeded, letters: Letters<'_>) -> CheckResult {
+        let index = random.below(self.runs.len().max(1) as u64) as usize;
         match random.below(100) {
             0..3 if self.runs.len() < RUNS_MAX => self.start(random.chance(40)),
             3..6 => _ = self.invalid.insert(Offset(letters.len() as i64 - random.below(4) as i64)),
@@ -66,9 +66,9 @@ impl Redrives {
                 (self.epoch, self.runs, self.late, self.highest) = Default::default();
             }
             _ if self.runs.is_empty() => {}
-            14 => drop(self.runs.remove(place)),
+            14 => drop(self.runs.remove(index)),
             _ => {
-                let run = self.runs.remove(place);
+                let run = self.runs.remove(index);
                 match &run.phase {
                     Phase::Send(attempt) if attempt.step() == Step::Write && random.chance(40) => {
                         self.late.push(attempt.intent().clone());
@@ -83,7 +83,7 @@ impl Redrives {
     }
 
     /// A forced run without faults must leave every letter sent, whatever arrives afterwards.
-    pub(super) fn finish(&mut self, letters: Letters<'_>) -> Verdict {
+    pub(super) fn finish(&mut self, letters: Letters<'_>) -> CheckResult {
         self.start(true);
         while let Some(run) = self.runs.pop() {
             self.advance(run, letters)?;
@@ -132,7 +132,7 @@ impl Redrives {
     }
 
     /// One step of a run, which goes back into the list unless it has ended.
-    fn advance(&mut self, mut run: Run, letters: Letters<'_>) -> Verdict {
+    fn advance(&mut self, mut run: Run, letters: Letters<'_>) -> CheckResult {
         let is_fenced = run.epoch < self.epoch;
         let mut valid = BTreeMap::from_iter(present(letters));
         valid.retain(|at, _| {

@@ -9,7 +9,7 @@ use super::super::state::{
     Take, is_missing,
 };
 use super::super::{pages, stored};
-use super::judge::{Delivery, Judge, Verdict};
+use super::checker::{CheckResult, Delivery, DeliveryChecker};
 use super::redrive::Redrives;
 use crate::delivery::state::{KeyHash, Scan, Seen};
 use bytes::Bytes;
@@ -115,8 +115,8 @@ fn owner(member: usize) -> Owner {
 /// A request that waits for a call to the store.
 enum Ticket {
     Receipt(Redeeming),
-    Locks { member: usize, asked_in: u64, until_ms: i64, take: Take },
-    Fetch { member: usize, asked_in: u64 },
+    Locks { member: usize, requested_in: u64, until_ms: i64, take: Take },
+    Fetch { member: usize, requested_in: u64 },
     Acks { member: usize, acks: Vec<(i64, AckKind)>, now_ms: i64 },
 }
 
@@ -188,8 +188,8 @@ pub(super) struct World {
     has_receipts: bool,
     receipts: Vec<Receipt>,
     /// Of the responses in this step.
-    verdicts: Vec<Verdict>,
-    judge: Judge,
+    outcomes: Vec<CheckResult>,
+    checker: DeliveryChecker,
     pub(super) reached: BTreeMap<&'static str, u64>,
 }
 
@@ -229,8 +229,8 @@ impl World {
             omitted: None,
             has_receipts: seed.is_multiple_of(2),
             receipts: Vec::new(),
-            verdicts: Vec::new(),
-            judge: Judge::new(policy.is_ordered),
+            outcomes: Vec::new(),
+            checker: DeliveryChecker::new(policy.is_ordered),
             reached: BTreeMap::new(),
         };
         world
@@ -239,7 +239,7 @@ impl World {
         world
     }
 
-    pub(super) fn run(&mut self) -> Verdict {
+    pub(super) fn run(&mut self) -> CheckResult {
         while self.has_faults || !self.is_drained() {
             self.step += 1;
             self.has_faults = self.step < STEPS_WITH_FAULTS;
@@ -255,7 +255,7 @@ impl World {
         while !self.network.is_empty() {
             self.receive(0)?;
         }
-        self.judge.finish()
+        self.checker.finish()
     }
 
     fn is_drained(&self) -> bool {
@@ -277,12 +277,12 @@ impl World {
         outcome
     }
 
-    fn step(&mut self) -> Verdict {
+    fn step(&mut self) -> CheckResult {
         if !self.leaders.contains_key(&self.current) {
             self.elect();
         }
-        let place = self.below(self.leaders.len());
-        let id = *self.leaders.keys().nth(place).unwrap();
+        let index = self.below(self.leaders.len());
+        let id = *self.leaders.keys().nth(index).unwrap();
         let (now_ms, log_start) = (self.now_ms, Offset(self.log_start));
         self.leader(id).state.set_time(TimestampMs(now_ms));
         self.leader(id).state.advance(now_ms, log_start);
@@ -290,9 +290,9 @@ impl World {
         let has_receipts = self.has_receipts && member == 0;
         match self.below(100) {
             0..10 => {
-                let asked_in = self.step;
-                let member = if has_receipts { MEMBERS + asked_in as usize } else { member };
-                self.leader(id).tickets.push(Ticket::Fetch { member, asked_in });
+                let requested_in = self.step;
+                let member = if has_receipts { MEMBERS + requested_in as usize } else { member };
+                self.leader(id).tickets.push(Ticket::Fetch { member, requested_in });
             }
             10..22 => self.take(id)?,
             22..40 if has_receipts => self.use_receipts(id),
@@ -301,29 +301,29 @@ impl World {
             52..60 => self.send_letters(id),
             60..64 if self.has_faults => self.disturb_dead_letters(id),
             60..87 if !self.network.is_empty() => {
-                let place = self.below(self.network.len());
-                self.receive(place)?;
+                let index = self.below(self.network.len());
+                self.receive(index)?;
             }
             87..92 => self.now_ms += self.below(20) as i64,
             92..95 if self.has_faults => self.produce(),
             95.. if self.has_faults => self.fault(id, member),
             _ => {}
         }
-        self.verdicts.drain(..).collect::<Verdict>()?;
+        self.outcomes.drain(..).collect::<CheckResult>()?;
         let sent: Vec<_> = self.leaders.values_mut().flat_map(|it| it.sent.drain(..)).collect();
         for one in sent {
-            self.judge.deliver(&one)?;
+            self.checker.deliver(&one)?;
             if one.member < MEMBERS {
                 self.leader(one.leader).held[one.member].insert(one.offset);
             } else {
-                self.judge.issue_receipt(&one)?;
+                self.checker.issue_receipt(&one)?;
                 self.receipts.push(Receipt {
                     leader: one.leader,
                     holder: one.member,
                     offset: one.offset,
                 });
             }
-            if self.judge.delays.contains_key(&one.offset) {
+            if self.checker.delays.contains_key(&one.offset) {
                 self.reach("a delayed record is delivered");
             }
         }
@@ -380,9 +380,9 @@ impl World {
         let is_deliverable = self.random.chance(85);
         for offset in offsets.clone().filter(|_| is_deliverable) {
             let key = self.random.below(6).checked_sub(1);
-            self.judge.records.insert(offset, key);
+            self.checker.records.insert(offset, key);
             if self.policy.has_delays && self.random.chance(30) {
-                self.judge
+                self.checker
                     .delays
                     .insert(offset, self.now_ms + self.random.below(600).cast_signed());
             }
@@ -402,7 +402,7 @@ impl World {
     }
 
     /// Advances the redrives, which end with the faults. Each record that they write is a new job.
-    fn redrive(&mut self) -> Verdict {
+    fn redrive(&mut self) -> CheckResult {
         for DeadLetterLog { letters, redrives, .. } in self.dead_letters.values_mut() {
             if self.step == STEPS_WITH_FAULTS {
                 redrives.finish(letters)?;
@@ -410,7 +410,7 @@ impl World {
                 redrives.step(&mut self.random, letters)?;
             }
             for Offset(source) in redrives.jobs.drain(..) {
-                self.judge.records.insert(self.log_end, self.judge.records[&source]);
+                self.checker.records.insert(self.log_end, self.checker.records[&source]);
                 self.log.push((self.log_end..self.log_end + 1, true));
                 self.log_end += 1;
             }
@@ -435,13 +435,13 @@ impl World {
             24..40 => self.end_call(id, Err(StateError::Unavailable)),
             40..52 => self.leader(id).deposit = None,
             52..62 if !self.network.is_empty() => {
-                let place = self.below(self.network.len());
-                let (id, call, _) = self.network.remove(place);
+                let index = self.below(self.network.len());
+                let (id, call, _) = self.network.remove(index);
                 self.time_out(id, call);
             }
             62..78 if !self.network.is_empty() => {
-                let place = self.below(self.network.len());
-                self.network.push(self.network[place].clone());
+                let index = self.below(self.network.len());
+                self.network.push(self.network[index].clone());
             }
             78..86 => {
                 let leader = self.leader(id);
@@ -458,24 +458,24 @@ impl World {
                         |it| !matches!(it, Ticket::Locks { member: to, .. } if *to == member),
                     )
                 });
-                self.judge.disconnect(id, member);
+                self.checker.disconnect(id, member);
             }
             86..90 => self.now_ms += self.policy.lock_ms,
             90..95 => self.dead_log(self.destination).letters.push(None),
             95 => {
                 let end = (self.log_start + self.below(20) as i64).min(self.log_end);
-                self.judge.removed.extend(self.log_start..end);
+                self.checker.removed.extend(self.log_start..end);
                 self.log_start = end;
             }
             // Compaction removes a batch or one record, but keeps the last batch.
             96.. if self.log.len() > 1 => {
-                let place = self.below(self.log.len() - 1);
-                let offsets = self.log[place].0.clone();
+                let index = self.below(self.log.len() - 1);
+                let offsets = self.log[index].0.clone();
                 if self.random.chance(50) {
-                    self.judge.removed.extend(offsets);
-                    self.log.remove(place);
+                    self.checker.removed.extend(offsets);
+                    self.log.remove(index);
                 } else {
-                    self.judge.removed.insert(offsets.start);
+                    self.checker.removed.insert(offsets.start);
                 }
             }
             _ => {}
@@ -502,7 +502,7 @@ impl World {
 
     fn scan(&mut self, from: Offset) -> Option<Scan> {
         let end = self.read(from).last()?.offsets.end;
-        let Judge { records, removed, delays, .. } = &self.judge;
+        let DeliveryChecker { records, removed, delays, .. } = &self.checker;
         let present = records.range(from.0..end.0).filter(|(at, _)| !removed.contains(at));
         let seen = |(at, key): (&i64, &Option<u64>)| Seen {
             offset: Offset(*at),
@@ -512,8 +512,8 @@ impl World {
         Some(Scan { offsets: from..end, records: present.map(seen).collect() })
     }
 
-    fn take(&mut self, id: usize) -> Verdict {
-        let Some((member, asked_in)) = self.leader(id).confirmed.pop() else { return Ok(()) };
+    fn take(&mut self, id: usize) -> CheckResult {
+        let Some((member, requested_in)) = self.leader(id).confirmed.pop() else { return Ok(()) };
         let (count, is_exact) = (1 + self.below(8) as i64, self.random.chance(50));
         let mut take = Take::new(owner(member), count, is_exact, self.random.chance(90));
         let (now_ms, end) = (self.now_ms, Offset(self.log_end));
@@ -547,9 +547,9 @@ impl World {
         }
         let until_ms = now_ms + self.policy.lock_ms;
         let last = take.acquired().iter().filter(|it| it.deliveries >= self.policy.delivery_limit);
-        self.judge.given_up.extend(last.flat_map(|it| it.offsets.start.0..it.offsets.end.0));
+        self.checker.given_up.extend(last.flat_map(|it| it.offsets.start.0..it.offsets.end.0));
         let must_wait = self.leader(id).state.end(&take);
-        let ticket = Ticket::Locks { member, asked_in, until_ms, take };
+        let ticket = Ticket::Locks { member, requested_in, until_ms, take };
         if must_wait {
             self.leader(id).tickets.push(ticket);
         } else {
@@ -569,7 +569,7 @@ impl World {
         for offset in self.leader(id).held[member].clone() {
             let kind = match self.below(100) {
                 0..20 => continue,
-                _ if self.judge.removed.contains(&offset) => AckKind::Gap,
+                _ if self.checker.removed.contains(&offset) => AckKind::Gap,
                 20..35 if self.has_faults => AckKind::Release,
                 35..50 if self.has_faults => AckKind::Reject,
                 50..55 => AckKind::Renew,
@@ -589,9 +589,9 @@ impl World {
         };
         for (offset, kind) in acks.clone() {
             let at = (id, member, offset);
-            self.judge.given_up.extend((kind == AckKind::Reject).then_some(offset));
+            self.checker.given_up.extend((kind == AckKind::Reject).then_some(offset));
             if kind != AckKind::Renew {
-                self.judge.acknowledge(at, kind == AckKind::Accept, now_ms);
+                self.checker.acknowledge(at, kind == AckKind::Accept, now_ms);
             }
             if kind == AckKind::Gap {
                 self.reach("a removed record is acknowledged");
@@ -649,12 +649,12 @@ impl World {
 
     fn respond(&mut self, id: usize, ticket: Ticket, is_ok: bool) {
         match ticket {
-            Ticket::Fetch { member, asked_in } if is_ok => {
-                self.leader(id).confirmed.push((member, asked_in));
+            Ticket::Fetch { member, requested_in } if is_ok => {
+                self.leader(id).confirmed.push((member, requested_in));
             }
             Ticket::Receipt(redeeming) if is_ok => self.redeemed(id, redeeming),
             Ticket::Fetch { .. } | Ticket::Receipt(_) => {}
-            Ticket::Locks { member, asked_in, until_ms, take }
+            Ticket::Locks { member, requested_in, until_ms, take }
                 if is_ok && until_ms > self.now_ms =>
             {
                 let (step, now_ms) = (self.step, self.now_ms);
@@ -664,7 +664,7 @@ impl World {
                     leader: id,
                     member,
                     offset,
-                    asked_in,
+                    requested_in,
                     step,
                     now_ms,
                     until_ms,
@@ -678,14 +678,14 @@ impl World {
                 for (offset, kind) in acks {
                     if kind == AckKind::Renew {
                         if is_ok {
-                            self.judge.renew(
+                            self.checker.renew(
                                 (id, member, offset),
                                 now_ms,
                                 now_ms + self.policy.lock_ms,
                             );
                         }
                     } else if is_ok {
-                        self.judge.confirm(
+                        self.checker.confirm(
                             (id, member, offset),
                             kind == AckKind::Accept,
                             self.step,
@@ -693,9 +693,9 @@ impl World {
                     } else if self.policy.is_ordered
                         && matches!(kind, AckKind::Accept | AckKind::Gap)
                     {
-                        self.judge.confirm((id, member, offset), false, self.step);
+                        self.checker.confirm((id, member, offset), false, self.step);
                     } else {
-                        self.judge.refuse((id, member, offset));
+                        self.checker.refuse((id, member, offset));
                         self.leader(id).held[member].insert(offset);
                         self.reach("an acknowledgement is undone");
                     }
@@ -781,14 +781,14 @@ impl World {
             let searched_to = Offset(to as i64);
             return Ok(Message::Deposited { written, finished, searched_to, has_left: false });
         }
-        let ask = Operation::DueLettersIn {
+        let query = Operation::DueLettersIn {
             key: key(),
             token,
             topic,
             first: Offset::ZERO,
             last: Offset(i64::MAX),
         };
-        let due = match self.apply(ask) {
+        let due = match self.apply(query) {
             Ok(Outcome::DueLetters(due)) => Some(due),
             _ => None,
         };
@@ -798,7 +798,7 @@ impl World {
             } else if due.as_ref().is_some_and(|due| is_due(due, offset))
                 || self.omitted == Some(Defence::Fence)
             {
-                self.judge.dead_letter(offset.0)?;
+                self.checker.dead_letter(offset.0)?;
                 self.dead_log(topic).letters.push(Some(offset));
                 written.insert(offset);
             } else {
@@ -810,8 +810,8 @@ impl World {
         Ok(Message::Deposited { written, finished, searched_to, has_left: letters.is_empty() })
     }
 
-    fn receive(&mut self, place: usize) -> Verdict {
-        let (id, call, message) = self.network.remove(place);
+    fn receive(&mut self, index: usize) -> CheckResult {
+        let (id, call, message) = self.network.remove(index);
         let is_awaited = self.leaders.get(&id).is_some_and(|leader| {
             leader.deposit == Some(call) || leader.call.as_ref().is_some_and(|it| it.id == call)
         });

@@ -296,7 +296,7 @@ impl SharePartition {
         let mut capacity = self.capacity(take);
         let (mut picks, mut used) = (Vec::new(), Vec::new());
         let mut at = from;
-        for (place, batch) in batches.iter().enumerate() {
+        for (index, batch) in batches.iter().enumerate() {
             if batch.offsets.end <= at {
                 continue;
             }
@@ -316,7 +316,7 @@ impl SharePartition {
                 self.track(take, &mut capacity, batch);
                 self.pick(take, &mut capacity, at..batch.offsets.end, &mut picks);
                 if picks.len() > count {
-                    used.push(place);
+                    used.push(index);
                 }
             }
             at = batch.offsets.end;

@@ -53,13 +53,13 @@ impl<T: Entry> Default for Blocks<T> {
 }
 
 impl<T: Entry> Blocks<T> {
-    fn place(&self, key: T::Key) -> usize {
+    fn block_index(&self, key: T::Key) -> usize {
         self.0.partition_point(|block| block.bound < key)
     }
 
     /// The entries from `key` on.
     pub(super) fn from(&self, key: T::Key) -> impl Iterator<Item = &T> {
-        self.0[self.place(key)..].iter().flat_map(move |block| {
+        self.0[self.block_index(key)..].iter().flat_map(move |block| {
             let (Ok(at) | Err(at)) = block.find(key);
             &block.entries[at..]
         })
@@ -72,8 +72,8 @@ impl<T: Entry> Blocks<T> {
     /// Returns the entry that it replaces.
     pub(super) fn insert(&mut self, entry: T) -> Option<T> {
         let key = entry.sort_key();
-        let place = match self.0.last_mut() {
-            Some(last) if last.bound >= key => self.place(key),
+        let block_index = match self.0.last_mut() {
+            Some(last) if last.bound >= key => self.block_index(key),
             Some(last) if last.entries.len() < BLOCK_ENTRIES_MAX => {
                 entry.add_to(&mut last.summary);
                 last.entries.reserve_exact(BLOCK_ENTRIES_MAX - last.entries.len());
@@ -86,7 +86,7 @@ impl<T: Entry> Blocks<T> {
                 return None;
             }
         };
-        let block = &mut self.0[place];
+        let block = &mut self.0[block_index];
         entry.add_to(&mut block.summary);
         let at = match block.find(key) {
             Ok(at) => return Some(std::mem::replace(&mut block.entries[at], entry)),
@@ -100,16 +100,16 @@ impl<T: Entry> Blocks<T> {
             let (lower, upper) = block.entries.split_at(BLOCK_ENTRIES_MAX / 2);
             let halves = [(lower[lower.len() - 1].sort_key(), lower), (block.bound, upper)];
             let halves = halves.map(|(bound, entries)| Block::new(bound, entries.to_vec()));
-            self.0.splice(place..=place, halves);
+            self.0.splice(block_index..=block_index, halves);
         }
         None
     }
 
     pub(super) fn remove(&mut self, key: T::Key) -> Option<T> {
-        let place = self.place(key);
-        let block = self.0.get_mut(place)?;
+        let block_index = self.block_index(key);
+        let block = self.0.get_mut(block_index)?;
         let entry = block.entries.remove(block.find(key).ok()?);
-        self.compact(place);
+        self.compact(block_index);
         Some(entry)
     }
 
@@ -121,31 +121,36 @@ impl<T: Entry> Blocks<T> {
         is_wanted: impl Fn(&T::Summary) -> bool,
         mut revise: impl FnMut(&mut Vec<T>) -> bool,
     ) {
-        let (mut place, mut goes_on) = (self.place(key), true);
+        let (mut block_index, mut goes_on) = (self.block_index(key), true);
         while goes_on
-            && let Some(skipped) = self.0[place..].iter().position(|it| is_wanted(&it.summary))
+            && let Some(skipped) =
+                self.0[block_index..].iter().position(|it| is_wanted(&it.summary))
         {
-            place += skipped;
-            goes_on = revise(&mut self.0[place].entries);
-            self.0[place].summarize();
-            place += usize::from(self.compact(place));
+            block_index += skipped;
+            goes_on = revise(&mut self.0[block_index].entries);
+            self.0[block_index].summarize();
+            block_index += usize::from(self.compact(block_index));
         }
     }
 
     /// Frees the memory of a block that has shrunk. Returns whether the block is still there.
-    fn compact(&mut self, place: usize) -> bool {
-        let len = self.0[place].entries.len();
-        let joins = place > 0 && self.0[place - 1].entries.len() + len <= BLOCK_ENTRIES_MAX / 2;
+    fn compact(&mut self, block_index: usize) -> bool {
+        let len = self.0[block_index].entries.len();
+        let joins =
+            block_index > 0 && self.0[block_index - 1].entries.len() + len <= BLOCK_ENTRIES_MAX / 2;
         if len > 0 && !joins {
-            if self.0[place].entries.capacity() > len + 2 * GROWTH && place + 1 < self.0.len() {
+            if self.0[block_index].entries.capacity() > len + 2 * GROWTH
+                && block_index + 1 < self.0.len()
+            {
                 // Shrinking in place would leave a hole that is too small for another block.
-                self.0[place].entries = self.0[place].entries.clone();
+                self.0[block_index].entries = self.0[block_index].entries.clone();
             }
             return true;
         }
-        let Block { bound, entries, .. } = self.0.remove(place);
+        let Block { bound, entries, .. } = self.0.remove(block_index);
         if len > 0 {
-            self.0[place - 1] = Block::new(bound, [&*self.0[place - 1].entries, &entries].concat());
+            self.0[block_index - 1] =
+                Block::new(bound, [&*self.0[block_index - 1].entries, &entries].concat());
         }
         false
     }

@@ -127,7 +127,7 @@ impl KeySet {
     }
 
     fn remove(&mut self, key: KeyHash) {
-        let mut at = self.place(key);
+        let mut at = self.find_slot(key);
         assert!(self.slot(at).take().is_some(), "a record is removed from its key once");
         self.len -= 1;
         // The keys that follow may have passed this slot.
@@ -159,7 +159,7 @@ impl KeySet {
     }
 
     fn put(&mut self, key: KeyHash) -> bool {
-        let at = self.place(key);
+        let at = self.find_slot(key);
         self.slot(at).replace(key).is_none()
     }
 
@@ -180,7 +180,7 @@ impl KeySet {
     }
 
     /// The slot that has the key, or else the free one for it.
-    fn place(&mut self, key: KeyHash) -> usize {
+    fn find_slot(&mut self, key: KeyHash) -> usize {
         let mut at = self.home(key);
         while self.slot(at).is_some_and(|other| other != key) {
             at = self.next(at);

@@ -280,7 +280,7 @@ impl Runs {
         self.push(Run { turn: Turn::Gone, ..Run::fresh(self.end()..end) });
     }
 
-    fn places(&self, offsets: &Range<Offset>) -> Range<usize> {
+    fn indexes(&self, offsets: &Range<Offset>) -> Range<usize> {
         let first = self.list.partition_point(|run| run.offsets.end <= offsets.start);
         if offsets.is_empty() {
             return first..first;
@@ -290,7 +290,7 @@ impl Runs {
 
     /// The runs that have any of these offsets, whole.
     pub(super) fn overlapping(&self, offsets: &Range<Offset>) -> &[Run] {
-        &self.list[self.places(offsets)]
+        &self.list[self.indexes(offsets)]
     }
 
     /// Calls `change` for the tracked parts of `ranges`, which ascend and do not overlap.
@@ -300,10 +300,10 @@ impl Runs {
         mut change: impl FnMut(&mut Run, T),
     ) {
         let (Some((first, _)), Some((last, _))) = (ranges.first(), ranges.last()) else { return };
-        let places = self.places(&(first.start..last.end));
-        let mut parts = Vec::with_capacity(places.len() + 2);
+        let indexes = self.indexes(&(first.start..last.end));
+        let mut parts = Vec::with_capacity(indexes.len() + 2);
         let mut ranges = ranges.iter().peekable();
-        for run in &self.list[places.clone()] {
+        for run in &self.list[indexes.clone()] {
             let (mut at, end) = (run.offsets.start, run.offsets.end);
             while at < end {
                 while ranges.next_if(|(range, _)| range.end <= at).is_some() {}
@@ -320,7 +320,7 @@ impl Runs {
                 parts.push(part);
             }
         }
-        self.list.splice(places, parts);
+        self.list.splice(indexes, parts);
     }
 
     /// Merges equal neighbours. Removes and returns the runs that are settled or wait.

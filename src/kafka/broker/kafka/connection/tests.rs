@@ -27,25 +27,26 @@ impl Service for Scripted {
     async fn call(&self, frame: Bytes) -> Outcome {
         let script = Arc::clone(&self.0);
         script.handled.fetch_add(1, Ordering::SeqCst);
-        let answer = |bytes: Bytes| Answer { chunks: vec![bytes], ..Answer::default() };
+        let response =
+            |bytes: Bytes| ResponseFrame { chunks: vec![bytes], ..ResponseFrame::default() };
         match frame[2] {
-            b'a' => Outcome::Answer(answer(frame.slice(3..))),
+            b'a' => Outcome::ResponseFrame(response(frame.slice(3..))),
             b'l' => Outcome::Later(
                 async move {
                     script.release.notified().await;
-                    answer(frame.slice(3..))
+                    response(frame.slice(3..))
                 }
                 .boxed(),
             ),
             b's' => {
                 let sole = frame.try_into_mut().is_ok();
-                Outcome::Answer(answer(Bytes::from(vec![u8::from(sole)])))
+                Outcome::ResponseFrame(response(Bytes::from(vec![u8::from(sole)])))
             }
             b'n' => Outcome::Nothing,
-            b'b' => Outcome::Answer(answer(Bytes::from(vec![7; script.large_bytes]))),
+            b'b' => Outcome::ResponseFrame(response(Bytes::from(vec![7; script.large_bytes]))),
             b'w' => {
                 script.release.notified().await;
-                Outcome::Answer(answer(frame.slice(3..)))
+                Outcome::ResponseFrame(response(frame.slice(3..)))
             }
             _ => Outcome::Close("as asked".to_owned()),
         }
@@ -166,10 +167,10 @@ async fn a_request_that_comes_in_pieces_is_read_whole() {
             tokio::task::yield_now().await;
         }
     };
-    let mut answer = vec![0; payload.len()];
-    let receive = async { reader.read_exact(&mut answer).await.expect("an answer") };
+    let mut response = vec![0; payload.len()];
+    let receive = async { reader.read_exact(&mut response).await.expect("an answer") };
     tokio::join!(send, receive);
-    assert!(answer == payload, "the payload came back changed");
+    assert!(response == payload, "the payload came back changed");
 }
 
 #[tokio::test]

@@ -43,19 +43,19 @@ fn begin(cache: &SessionCache, request: SessionRequest) -> Plan {
     plan
 }
 
-/// Runs one fetch in which every partition is answered with what `answer` says.
+/// Runs one fetch in which every partition is answered with what `response` says.
 fn fetch(
     cache: &SessionCache,
     request: SessionRequest,
-    answer: impl Fn(&PartitionKey) -> Seen,
-) -> Answered<Seen> {
+    response: impl Fn(&PartitionKey) -> Seen,
+) -> SessionResponse<Seen> {
     let plan = begin(cache, request);
-    let answers = plan.wanted.iter().map(|(key, _)| (key.clone(), answer(key))).collect();
-    cache.finish(plan, answers, |seen| *seen)
+    let responses = plan.wanted.iter().map(|(key, _)| (key.clone(), response(key))).collect();
+    cache.finish(plan, responses, |seen| *seen)
 }
 
-fn keys(answered: &Answered<Seen>) -> Vec<PartitionKey> {
-    answered.partitions.iter().map(|(key, _)| key.clone()).collect()
+fn keys(response: &SessionResponse<Seen>) -> Vec<PartitionKey> {
+    response.partitions.iter().map(|(key, _)| key.clone()).collect()
 }
 
 #[test]
@@ -137,8 +137,8 @@ fn trap_5_sessions_duplicate_entries_and_fairness() {
     let plan = begin(&cache, request(id, 1, &[(a.clone(), newer)]));
     assert_eq!(plan.wanted, [(a.clone(), newer), (b.clone(), wanted(0))]);
     let with_data = |at: &PartitionKey| Seen { has_records: *at == key("t", 0), ..seen(5) };
-    let answers = plan.wanted.iter().map(|(key, _)| (key.clone(), with_data(key))).collect();
-    cache.finish(plan, answers, |seen| *seen);
+    let responses = plan.wanted.iter().map(|(key, _)| (key.clone(), with_data(key))).collect();
+    cache.finish(plan, responses, |seen| *seen);
     // What got data is served last next time.
     let plan = begin(&cache, request(id, 2, &[]));
     assert_eq!(plan.wanted, [(b.clone(), wanted(0)), (a.clone(), newer)]);
@@ -160,8 +160,8 @@ fn a_session_used_twice_at_once_answers_only_the_later_request() {
     let id = fetch(&cache, request(0, 0, &a), |_| seen(0)).session_id;
     let early = cache.begin(request(id, 1, &[])).expect("goes on");
     let late = cache.begin(request(id, 2, &[])).expect("goes on");
-    let answer = cache.finish(early, vec![(key("t", 0), seen(3))], |seen| *seen);
-    assert_eq!(answer.error, Some(SessionError::Epoch));
+    let response = cache.finish(early, vec![(key("t", 0), seen(3))], |seen| *seen);
+    assert_eq!(response.error, Some(SessionError::Epoch));
     assert!(cache.finish(late, vec![(key("t", 0), seen(3))], |seen| *seen).error.is_none());
 }
 

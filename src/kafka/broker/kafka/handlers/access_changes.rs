@@ -72,7 +72,7 @@ pub(super) async fn commit(
         return Ok(());
     }
     check_count(changes.len())?;
-    check_room(&applied(broker), &changes)?;
+    check_capacity(&applied(broker), &changes)?;
     let entry = Entry::new(call, api, changes.iter().map(Change::to_string).collect());
     let result = broker.context.metadata.alter_access(changes).await.map_err(Refused::from);
     entry.finish(result.as_ref().err().map(|refused| refused.code).as_slice());
@@ -80,7 +80,7 @@ pub(super) async fn commit(
 }
 
 /// Concurrent requests can exceed a limit by their own size.
-fn check_room(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
+fn check_capacity(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
     let (mut acls, mut credentials, mut quotas) =
         (rules.acls().len(), rules.credentials().len(), rules.quotas().len());
     let mut memberships = rules.memberships().len();

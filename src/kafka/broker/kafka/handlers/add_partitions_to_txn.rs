@@ -30,19 +30,19 @@ pub(in crate::kafka) async fn handle(
 ) -> AddPartitionsToTxnResponse {
     let mut response = AddPartitionsToTxnResponse::default();
     if call.version < BATCHED_SINCE {
-        let asked = AddPartitionsToTxnTransaction {
+        let requested = AddPartitionsToTxnTransaction {
             transactional_id: request.v3_and_below_transactional_id,
             producer_id: request.v3_and_below_producer_id,
             producer_epoch: request.v3_and_below_producer_epoch,
             topics: request.v3_and_below_topics,
             ..Default::default()
         };
-        response.results_by_topic_v3_and_below = add(broker, call, &asked).await;
+        response.results_by_topic_v3_and_below = add(broker, call, &requested).await;
     }
-    for (done, asked) in request.transactions.into_iter().enumerate() {
+    for (done, requested) in request.transactions.into_iter().enumerate() {
         response.results_by_transaction.push(AddPartitionsToTxnResult {
-            topic_results: add(broker, call, &asked).await,
-            transactional_id: asked.transactional_id,
+            topic_results: add(broker, call, &requested).await,
+            transactional_id: requested.transactional_id,
             ..Default::default()
         });
         groups::rest_after(done).await;
@@ -53,19 +53,19 @@ pub(in crate::kafka) async fn handle(
 async fn add(
     broker: &Broker,
     call: &Call,
-    asked: &AddPartitionsToTxnTransaction,
+    requested: &AddPartitionsToTxnTransaction,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let (image, version) = (broker.context.metadata.image(), call.version);
     let known = |topic: &AddPartitionsToTxnTopic, index| {
         common::topic_partition(&topic.name, index)
             .filter(|name| image.partition(name).is_some() && !is_barred(version, &topic.name))
     };
-    let rows = asked
+    let rows = requested
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |index| (topic, *index)));
     let outcome = match rows.map(|(topic, index)| known(topic, index)).collect() {
-        Some(partitions) => operate(broker, call, asked, partitions).await,
+        Some(partitions) => operate(broker, call, requested, partitions).await,
         None => Err(ErrorCode::OperationNotAttempted),
     };
     let result = |topic: &AddPartitionsToTxnTopic| {
@@ -91,14 +91,14 @@ async fn add(
             ..Default::default()
         }
     };
-    asked.topics.iter().map(result).collect()
+    requested.topics.iter().map(result).collect()
 }
 
 /// Returns the partitions that a verification did not find.
 async fn operate(
     broker: &Broker,
     call: &Call,
-    asked: &AddPartitionsToTxnTransaction,
+    requested: &AddPartitionsToTxnTransaction,
     partitions: Vec<TopicPartition>,
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
     // A marker would take an offset that the restore needs.
@@ -106,15 +106,15 @@ async fn operate(
     for name in &partitions {
         restore::check_writable(&image, &name.topic).map_err(|failure| failure.code)?;
     }
-    let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
-    let operation = match asked.verify_only {
+    let producer = Producer { id: requested.producer_id, epoch: requested.producer_epoch };
+    let operation = match requested.verify_only {
         true => Operation::Verify { producer, partitions },
         false => Operation::Add { producer, partitions },
     };
     // Later versions come from brokers.
     let connection = (call.version < BATCHED_SINCE).then(|| &**call.producer_connection());
     let coordinator = transactions::coordinator(broker)?;
-    match coordinator.call(&asked.transactional_id, &operation, None, connection).await? {
+    match coordinator.call(&requested.transactional_id, &operation, None, connection).await? {
         Response::Missing(partitions) => Ok(partitions.into_iter().collect_tree()),
         _ => Ok(BTreeSet::new()),
     }

@@ -1,6 +1,6 @@
 //! AlterConfigs: the given configs replace all that were set (KIP-133).
 
-use super::resources::{self, Asked};
+use super::resources::{self, ResourceRequest};
 use crate::kafka::dispatch::{Broker, Call};
 use purlin_base::protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
@@ -13,8 +13,8 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let asked = request.resources.into_iter().map(read).collect();
-    let rows = resources::alter(broker, call, asked, request.validate_only).await;
+    let requested = request.resources.into_iter().map(read).collect();
+    let rows = resources::alter(broker, call, requested, request.validate_only).await;
     let rows = rows.into_iter().map(|row| AlterConfigsResourceResponse {
         error_code: row.error_code,
         error_message: row.error_message,
@@ -25,10 +25,10 @@ pub(in crate::kafka) async fn handle(
     AlterConfigsResponse { responses: rows.collect(), ..Default::default() }
 }
 
-fn read(asked: AlterConfigsResource) -> Asked {
-    let configs = asked.configs.iter().map(|config| {
+fn read(requested: AlterConfigsResource) -> ResourceRequest {
+    let configs = requested.configs.iter().map(|config| {
         (config.name.as_str().to_owned(), config.value.as_ref().map(|value| value.to_string()))
     });
     let change = Ok(ConfigChange::Replace(configs.collect()));
-    Asked { kind: asked.resource_type, name: asked.resource_name, change }
+    ResourceRequest { kind: requested.resource_type, name: requested.resource_name, change }
 }

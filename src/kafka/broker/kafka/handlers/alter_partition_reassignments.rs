@@ -106,8 +106,8 @@ mod tests {
     #[test]
     fn trap_9_tools_reassignment_each_partition_gets_its_own_code() {
         let topics = [topic("a", &[0, 1]), topic("b", &[7])];
-        let asked: Vec<Reassignment> = topics.iter().flat_map(reassignments).collect();
-        assert_eq!(asked[1].replicas, None, "null gives the move up");
+        let requested: Vec<Reassignment> = topics.iter().flat_map(reassignments).collect();
+        assert_eq!(requested[1].replicas, None, "null gives the move up");
         let no_move = errors::refusal_code(RefusalKind::NoReassignmentInProgress);
         assert_eq!(no_move.to_i16(), 85);
         let outcomes = [

@@ -35,7 +35,7 @@ fn row(
 ) -> AlterReplicaLogDirTopicResult {
     let partitions = topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {
         partition_index: *index,
-        error_code: place(broker, &topic.name, *index, is_ours),
+        error_code: check_move(broker, &topic.name, *index, is_ours),
         ..Default::default()
     });
     AlterReplicaLogDirTopicResult {
@@ -45,7 +45,7 @@ fn row(
     }
 }
 
-fn place(broker: &Broker, name: &str, index: PartitionIndex, is_ours: bool) -> ErrorCode {
+fn check_move(broker: &Broker, name: &str, index: PartitionIndex, is_ours: bool) -> ErrorCode {
     if !is_ours {
         return ErrorCode::LogDirNotFound;
     }

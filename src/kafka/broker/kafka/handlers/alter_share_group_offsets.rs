@@ -19,11 +19,11 @@ pub(in crate::kafka) async fn handle(
 ) -> AlterShareGroupOffsetsResponse {
     let image = broker.context.metadata.image();
     let (mut responses, mut resets) = (Vec::new(), Vec::new());
-    for asked in request.topics {
-        let topic = image.topic_by_name(&asked.topic_name);
+    for requested in request.topics {
+        let topic = image.topic_by_name(&requested.topic_name);
         let topic_id = topic.map_or(TopicId::ZERO, |topic| topic.id);
         let mut partitions = Vec::new();
-        for it in asked.partitions {
+        for it in requested.partitions {
             let partition = it.partition_index;
             let mut row =
                 AlteredSharePartition { partition_index: partition, ..Default::default() };
@@ -42,7 +42,7 @@ pub(in crate::kafka) async fn handle(
             }
             partitions.push(row);
         }
-        let topic_name = asked.topic_name;
+        let topic_name = requested.topic_name;
         responses.push(AlteredShareTopic {
             topic_name,
             topic_id,

@@ -1,6 +1,6 @@
 //! ApiVersions: what is served, in which versions (KIP-35, KIP-511, KIP-584, KIP-1242).
 
-use crate::kafka::connection::Answer;
+use crate::kafka::connection::ResponseFrame;
 use crate::kafka::dispatch::{Broker, Call};
 use purlin_base::protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -35,7 +35,7 @@ const INNER_CHARACTERS: [char; 2] = ['-', '.'];
 
 /// Answers a version that is too new: in the layout of version 0, which every client reads, with
 /// the versions of this API alone. The body of the request was not looked at.
-pub(in crate::kafka) fn refuse_version(call: &Call) -> Answer {
+pub(in crate::kafka) fn refuse_version(call: &Call) -> ResponseFrame {
     let versions = SERVED.iter().filter(|api| api.key == ApiKey::ApiVersions);
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
@@ -43,7 +43,7 @@ pub(in crate::kafka) fn refuse_version(call: &Call) -> Answer {
         ..Default::default()
     };
     let oldest = Call { version: 0, ..call.clone() };
-    oldest.answer::<ApiVersionsRequest>(&response)
+    oldest.response::<ApiVersionsRequest>(&response)
 }
 
 /// Answers the request.

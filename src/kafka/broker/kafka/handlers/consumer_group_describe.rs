@@ -22,7 +22,7 @@ pub(in crate::kafka) async fn handle(
         error_code,
         ..Default::default()
     };
-    let mut groups = groups::ask_each(
+    let mut groups = groups::request_each(
         broker,
         call,
         request.group_ids,

@@ -21,14 +21,17 @@ pub(in crate::kafka) async fn handle(
         };
     }
     let group = request.group_id.clone();
-    let answer =
-        groups::ask(broker, call, &group, Request::ConsumerGroupHeartbeat(request), |response| {
-            match response {
-                Response::ConsumerGroupHeartbeat(response) => Some(response),
-                _ => None,
-            }
-        });
-    answer.await.unwrap_or_else(|error_code| ConsumerGroupHeartbeatResponse {
+    let result = groups::send_request(
+        broker,
+        call,
+        &group,
+        Request::ConsumerGroupHeartbeat(request),
+        |response| match response {
+            Response::ConsumerGroupHeartbeat(response) => Some(response),
+            _ => None,
+        },
+    );
+    result.await.unwrap_or_else(|error_code| ConsumerGroupHeartbeatResponse {
         error_code,
         error_message: groups::message(error_code),
         ..Default::default()

@@ -137,8 +137,8 @@ async fn create(
             let image = context.metadata.image();
             let described_max = broker.hooks.pools.responses.bytes() / POOL_BYTES_PER_TOPIC;
             let rows =
-                results.into_iter().enumerate().map(|(place, result)| match result.outcome {
-                    Ok(created) if place < described_max => {
+                results.into_iter().enumerate().map(|(index, result)| match result.outcome {
+                    Ok(created) if index < described_max => {
                         succeeded(broker, &image, &result.name, created)
                     }
                     Ok(created) => without_configs(&result.name, &created),

@@ -18,6 +18,7 @@ pub(in crate::kafka) async fn handle(
         _ => None,
     };
     let (names, missing) = (request.groups_names, DeletedGroup::new);
-    let results = groups::ask_each(broker, call, names, Request::DeleteGroup, open, missing).await;
+    let results =
+        groups::request_each(broker, call, names, Request::DeleteGroup, open, missing).await;
     DeleteGroupsResponse { results, ..Default::default() }
 }

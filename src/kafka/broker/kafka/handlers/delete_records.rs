@@ -43,7 +43,7 @@ pub(in crate::kafka) async fn handle(
     let deadline = common::admin_deadline(request.timeout_ms);
     let mut checks = Vec::new();
     for DeleteRecordsTopic { name, partitions, .. } in &request.topics {
-        let checked = partitions.iter().map(|asked| check(broker, &image, name, asked));
+        let checked = partitions.iter().map(|requested| check(broker, &image, name, requested));
         checks.push(join_all(checked.map(|checked| released(broker, checked, deadline))));
     }
     let checked = join_all(checks).await;
@@ -55,7 +55,7 @@ pub(in crate::kafka) async fn handle(
     valid.retain(|deletion| shortfall.refusal(deletion.partition.topic_id()).is_none());
     let decided = decide(broker, &image, &valid, deadline).await;
     let rows = request.topics.iter().zip(checked).map(|(topic, checked)| {
-        join_all(topic.partitions.iter().zip(checked).map(move |(asked, checked)| async move {
+        join_all(topic.partitions.iter().zip(checked).map(move |(requested, checked)| async move {
             let id = checked.as_ref().ok().map(|deletion| deletion.partition.topic_id());
             let deleted = match (checked, id.and_then(|id| shortfall.refusal(id))) {
                 (Ok(deletion), None) => delete(broker, call, deletion, decided, deadline).await,
@@ -66,7 +66,7 @@ pub(in crate::kafka) async fn handle(
                 Err(code) => (code, Offset::NONE),
             };
             let mut row = DeleteRecordsPartitionResult {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 low_watermark,
                 error_code,
                 ..Default::default()
@@ -117,7 +117,7 @@ fn check(
     broker: &Broker,
     image: &Image,
     name: &str,
-    asked: &DeleteRecordsPartition,
+    requested: &DeleteRecordsPartition,
 ) -> Result<Deletion, ErrorCode> {
     if common::is_internal(name) {
         return Err(ErrorCode::InvalidTopicException);
@@ -125,8 +125,9 @@ fn check(
     if image.state().mirror_refusal(name).is_some() || protection(image, name).is_some() {
         return Err(ErrorCode::PolicyViolation);
     }
-    let partition = common::hosted_by_name(&broker.context, image, name, asked.partition_index)?;
-    let deletion = partition.deletion(asked.offset);
+    let partition =
+        common::hosted_by_name(&broker.context, image, name, requested.partition_index)?;
+    let deletion = partition.deletion(requested.offset);
     let (upto, leader_epoch) = deletion.map_err(|error| errors::partition_code(&error))?;
     Ok(Deletion { partition, upto, leader_epoch })
 }

@@ -19,9 +19,9 @@ pub(in crate::kafka) async fn handle(
     }
     let image = broker.context.metadata.image();
     let (mut responses, mut known) = (Vec::new(), Vec::new());
-    for asked in request.topics {
-        let id = image.topic_by_name(&asked.topic_name).map(|topic| topic.id);
-        let mut row = DeletedShareTopic { topic_name: asked.topic_name, ..Default::default() };
+    for requested in request.topics {
+        let id = image.topic_by_name(&requested.topic_name).map(|topic| topic.id);
+        let mut row = DeletedShareTopic { topic_name: requested.topic_name, ..Default::default() };
         match id {
             Some(id) => {
                 row.topic_id = id;

@@ -30,7 +30,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let asked: Vec<DeleteTopicState> = if call.version >= STATES_SINCE {
+    let requested: Vec<DeleteTopicState> = if call.version >= STATES_SINCE {
         request.topics
     } else {
         let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
@@ -45,14 +45,14 @@ pub(in crate::kafka) async fn handle(
             failed(topic.name.clone(), topic, code, "delete.topic.enable is false on this node")
         };
         return DeleteTopicsResponse {
-            responses: asked.iter().map(refuse).collect(),
+            responses: requested.iter().map(refuse).collect(),
             ..Default::default()
         };
     }
-    let mut rows: Vec<DeletableTopicResult> = Vec::with_capacity(asked.len());
+    let mut rows: Vec<DeletableTopicResult> = Vec::with_capacity(requested.len());
     let mut times_named: BTreeMap<TopicSelector, usize> = BTreeMap::new();
     let mut selectors = Vec::new();
-    for topic in &asked {
+    for topic in &requested {
         match selector(topic) {
             Some(selector) => {
                 let times = times_named.entry(selector.clone()).or_default();

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
     use crate::kafka::testing::Cluster;
 
-    fn asked(endpoint_type: i8, include_fenced_brokers: bool) -> DescribeClusterRequest {
+    fn requested(endpoint_type: i8, include_fenced_brokers: bool) -> DescribeClusterRequest {
         DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() }
     }
 
@@ -137,18 +137,18 @@ mod tests {
         let voters = [1, 2, 3].map(NodeId);
         let image = cluster.image();
         let view = cluster.view(&image, 1);
-        let brokers = describe(view, &asked(BROKERS, false), None);
+        let brokers = describe(view, &requested(BROKERS, false), None);
         assert_eq!(brokers.brokers.len(), 4);
-        let controllers = describe(view, &asked(CONTROLLERS, false), Some(&voters));
+        let controllers = describe(view, &requested(CONTROLLERS, false), Some(&voters));
         assert_eq!(controllers.error_code, ErrorCode::None);
         assert_eq!(ids(&controllers), [(1, false), (2, false), (3, false)]);
         assert_eq!((controllers.endpoint_type, controllers.controller_id.0), (2, 2));
         // A node that does not vote is no controller.
         let learner = cluster.view(&image, 4);
-        let refused = describe(learner, &asked(CONTROLLERS, false), Some(&voters));
+        let refused = describe(learner, &requested(CONTROLLERS, false), Some(&voters));
         assert_eq!(refused.error_code, ErrorCode::MismatchedEndpointType);
         for unknown in [0, 3, -1] {
-            let refused = describe(view, &asked(unknown, false), None);
+            let refused = describe(view, &requested(unknown, false), None);
             assert_eq!(refused.error_code, ErrorCode::UnsupportedEndpointType);
             assert!(refused.brokers.is_empty());
         }
@@ -160,10 +160,13 @@ mod tests {
         cluster.fence(2);
         let image = cluster.image();
         let view = cluster.view(&image, 1);
-        assert_eq!(ids(&describe(view, &asked(BROKERS, false), None)), [(1, false), (3, false)]);
-        let all = describe(view, &asked(BROKERS, true), None);
+        assert_eq!(
+            ids(&describe(view, &requested(BROKERS, false), None)),
+            [(1, false), (3, false)]
+        );
+        let all = describe(view, &requested(BROKERS, true), None);
         assert_eq!(ids(&all), [(1, false), (2, true), (3, false)]);
-        let by_itself = describe(cluster.view(&image, 2), &asked(BROKERS, true), None);
+        let by_itself = describe(cluster.view(&image, 2), &requested(BROKERS, true), None);
         assert_eq!(ids(&by_itself), ids(&all), "a fenced broker lists itself too");
     }
 }

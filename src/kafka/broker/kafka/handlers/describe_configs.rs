@@ -51,7 +51,7 @@ pub(in crate::kafka) async fn handle(
         row
     };
     // The cluster bounds the topics, but any name is a group with configs.
-    let mut room = broker.hooks.pools.responses.bytes();
+    let mut bytes_left = broker.hooks.pools.responses.bytes();
     let results = request.resources.iter().map(|resource| {
         let mut result = DescribeConfigsResult {
             resource_type: resource.resource_type,
@@ -59,12 +59,17 @@ pub(in crate::kafka) async fn handle(
             ..Default::default()
         };
         if resource.resource_type != resources::TOPIC {
-            if room == 0 {
+            if bytes_left == 0 {
                 result.error_code = ErrorCode::PolicyViolation;
                 result.error_message = Some(Str::from_static(TOO_LARGE));
                 return result;
             }
-            room = room.saturating_sub(resource_bytes(&broker.context, &image, &request, resource));
+            bytes_left = bytes_left.saturating_sub(resource_bytes(
+                &broker.context,
+                &image,
+                &request,
+                resource,
+            ));
         }
         match rows(&broker.context, &image, resource) {
             // Tools identify a read-only node by its broker configs.
@@ -88,13 +93,13 @@ pub(in crate::kafka) async fn handle(
 }
 
 /// Leaves one entry for each resource, with the keys of all its entries.
-pub(super) fn merge_repeats(asked: &mut Vec<DescribeConfigsResource>) {
-    let mut places: HashMap<(i8, Str), usize> = HashMap::new();
-    for resource in std::mem::take(asked) {
+pub(super) fn merge_repeats(requested: &mut Vec<DescribeConfigsResource>) {
+    let mut indexes: HashMap<(i8, Str), usize> = HashMap::new();
+    for resource in std::mem::take(requested) {
         let key = (resource.resource_type, resource.resource_name.clone());
-        let place = *places.entry(key).or_insert(asked.len());
-        let Some(first) = asked.get_mut(place) else {
-            asked.push(resource);
+        let index = *indexes.entry(key).or_insert(requested.len());
+        let Some(first) = requested.get_mut(index) else {
+            requested.push(resource);
             continue;
         };
         match (&mut first.configuration_keys, resource.configuration_keys) {
@@ -109,10 +114,10 @@ pub(super) fn resource_bytes(
     context: &Context,
     image: &Image,
     request: &DescribeConfigsRequest,
-    asked: &DescribeConfigsResource,
+    requested: &DescribeConfigsResource,
 ) -> usize {
     let state = image.state();
-    let (count, stored) = match target(context, asked) {
+    let (count, stored) = match target(context, requested) {
         Ok(Target::Standard(resource)) => match &resource {
             ConfigResource::Topic(name) if image.topic_by_name(name.as_str()).is_none() => {
                 return ROW_BYTES;
@@ -126,7 +131,7 @@ pub(super) fn resource_bytes(
         Ok(Target::Loggers) => (purlin_settings::BROKER.len(), None),
         Err(_) => return ROW_BYTES,
     };
-    let count = match asked.configuration_keys.as_ref().map_or(0, Vec::len) {
+    let count = match requested.configuration_keys.as_ref().map_or(0, Vec::len) {
         0 => count,
         keys => keys.max(CONFIGS_MIN).min(count),
     };
@@ -136,10 +141,10 @@ pub(super) fn resource_bytes(
     copies * (count * ROW_BYTES + values * TEXT_WEIGHT) + documentation * TEXT_WEIGHT
 }
 
-fn target(context: &Context, asked: &DescribeConfigsResource) -> Result<Target, Refused> {
+fn target(context: &Context, requested: &DescribeConfigsResource) -> Result<Target, Refused> {
     let here = context.node_id;
     let standard = |kind, name: &str| resources::described_resource(kind, name, here);
-    resources::target(asked.resource_type, &asked.resource_name, here, standard)
+    resources::target(requested.resource_type, &requested.resource_name, here, standard)
 }
 
 /// No list of keys, or an empty one, means all but the hidden ones.
@@ -153,9 +158,9 @@ fn is_wanted(resource: &DescribeConfigsResource, name: &Str) -> bool {
 fn rows(
     context: &Context,
     image: &Image,
-    asked: &DescribeConfigsResource,
+    requested: &DescribeConfigsResource,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refused> {
-    Ok(match target(context, asked)? {
+    Ok(match target(context, requested)? {
         Target::Standard(resource) => {
             entries(context, image, resource)?.into_iter().map(row).collect()
         }
@@ -270,7 +275,7 @@ fn row(entry: ConfigEntry) -> DescribeConfigsResourceResult {
 mod tests {
     use super::*;
 
-    fn asked(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResource {
+    fn requested(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResource {
         DescribeConfigsResource {
             resource_type,
             resource_name: Str::from(name),
@@ -282,14 +287,14 @@ mod tests {
     #[test]
     fn a_resource_is_described_once_with_all_keys_that_were_asked_for() {
         let mut named = vec![
-            asked(resources::TOPIC, "a", Some(&["x"])),
-            asked(resources::GROUP, "a", Some(&["x"])),
-            asked(resources::TOPIC, "a", Some(&["y"])),
-            asked(resources::GROUP, "a", Some(&[])),
-            asked(resources::GROUP, "a", Some(&["z"])),
+            requested(resources::TOPIC, "a", Some(&["x"])),
+            requested(resources::GROUP, "a", Some(&["x"])),
+            requested(resources::TOPIC, "a", Some(&["y"])),
+            requested(resources::GROUP, "a", Some(&[])),
+            requested(resources::GROUP, "a", Some(&["z"])),
         ];
         merge_repeats(&mut named);
-        let topic = asked(resources::TOPIC, "a", Some(&["x", "y"]));
-        assert_eq!(named, [topic, asked(resources::GROUP, "a", None)]);
+        let topic = requested(resources::TOPIC, "a", Some(&["x", "y"]));
+        assert_eq!(named, [topic, requested(resources::GROUP, "a", None)]);
     }
 }

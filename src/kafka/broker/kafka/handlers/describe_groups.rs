@@ -20,7 +20,8 @@ pub(in crate::kafka) async fn handle(
     let missing =
         |group_id, error_code| DescribedGroup { group_id, error_code, ..Default::default() };
     let mut groups =
-        groups::ask_each(broker, call, request.groups, Request::DescribeGroup, open, missing).await;
+        groups::request_each(broker, call, request.groups, Request::DescribeGroup, open, missing)
+            .await;
     for group in groups.iter_mut().filter(|group| group.error_code.is_ok()) {
         group.authorized_operations = groups::operations(request.include_authorized_operations);
     }

@@ -57,7 +57,7 @@ fn producers(
     match partition.producers() {
         // `kafka-transactions --broker-id` asks followers too, to find a replica that differs.
         Err(Error::NotLeader) => {
-            partition.ask_log(|log| Some(log.producers())).ok_or(ErrorCode::NotLeaderOrFollower)
+            partition.inspect_log(|log| Some(log.producers())).ok_or(ErrorCode::NotLeaderOrFollower)
         }
         found => found.map_err(|error| errors::partition_code(&error)),
     }

@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn only_the_metadata_log_has_a_quorum() {
-        let asked = |name: &str, index| DescribeQuorumRequest {
+        let requested = |name: &str, index| DescribeQuorumRequest {
             topics: vec![TopicData {
                 topic_name: Str::from(name),
                 partitions: vec![PartitionData {
@@ -173,9 +173,9 @@ mod tests {
             }],
             ..Default::default()
         };
-        assert!(names_the_log(&asked("__cluster_metadata", 0)));
+        assert!(names_the_log(&requested("__cluster_metadata", 0)));
         for (name, index) in [("__cluster_metadata", 1), ("orders", 0)] {
-            let request = asked(name, index);
+            let request = requested(name, index);
             assert!(!names_the_log(&request));
             let row = refuse(request).topics[0].partitions[0].clone();
             assert_eq!(row.error_code, ErrorCode::UnknownTopicOrPartition);

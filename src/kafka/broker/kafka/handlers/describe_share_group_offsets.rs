@@ -1,6 +1,6 @@
 //! DescribeShareGroupOffsets: start offsets and lag (KIP-932, KIP-1226).
 
-use super::groups::{self, Allowance};
+use super::groups::{self, ResponseBudget};
 use crate::kafka::dispatch::{Broker, Call};
 use purlin_base::limits::ARRAY_ENTRIES_MAX;
 use purlin_base::ordered::SortDyn as _;
@@ -21,27 +21,29 @@ pub(in crate::kafka) async fn handle(
 ) -> DescribeShareGroupOffsetsResponse {
     let shares = broker.context.coordinators.shares();
     let mut response = DescribeShareGroupOffsetsResponse::default();
-    let mut allowance = Allowance::new(broker);
-    for (done, asked) in request.groups.into_iter().enumerate() {
-        let progress = match allowance.check() {
+    let mut budget = ResponseBudget::new(broker);
+    for (done, requested) in request.groups.into_iter().enumerate() {
+        let progress = match budget.check() {
             Ok(()) => {
                 groups::with_quorum(
                     broker,
-                    shares.progress(&asked.group_id, asked.include_finished),
+                    shares.progress(&requested.group_id, requested.include_finished),
                 )
                 .await
             }
             Err(code) => Err(code.into()),
         };
         let mut row =
-            DescribedShareOffsets { group_id: asked.group_id.clone(), ..Default::default() };
+            DescribedShareOffsets { group_id: requested.group_id.clone(), ..Default::default() };
         match progress {
-            Ok(progress) => row.topics = topics(&broker.context.metadata.image(), asked, progress),
+            Ok(progress) => {
+                row.topics = topics(&broker.context.metadata.image(), requested, progress)
+            }
             Err(refusal) => {
                 (row.error_code, row.error_message) = (refusal.code, Some(refusal.message))
             }
         }
-        allowance.take(&row, call.version);
+        budget.take(&row, call.version);
         response.groups.push(row);
         groups::rest_after(done).await;
     }
@@ -50,7 +52,7 @@ pub(in crate::kafka) async fn handle(
 
 fn topics(
     image: &Image,
-    asked: DescribeShareOffsetsGroup,
+    requested: DescribeShareOffsetsGroup,
     progress: Vec<(Progress, Option<i64>)>,
 ) -> Vec<DescribedShareTopic> {
     let mut known: BTreeMap<TopicId, BTreeMap<PartitionIndex, DescribedSharePartition>> =
@@ -61,7 +63,8 @@ fn topics(
             last_offset,
             ..Default::default()
         };
-        let finished = progress.finished.into_iter().filter(|_| asked.include_finished).map(range);
+        let finished =
+            progress.finished.into_iter().filter(|_| requested.include_finished).map(range);
         let row = DescribedSharePartition {
             partition_index: progress.partition,
             start_offset: progress.start.unwrap_or(Offset::NONE),
@@ -73,7 +76,7 @@ fn topics(
         known.entry(progress.topic).or_default().insert(progress.partition, row);
     }
     let mut rows = Vec::new();
-    let Some(topics) = asked.topics else {
+    let Some(topics) = requested.topics else {
         for (topic_id, partitions) in known {
             let Some(topic) = image.topic_by_id(topic_id) else { continue };
             let topic_name = Str::from(topic.name.as_str());

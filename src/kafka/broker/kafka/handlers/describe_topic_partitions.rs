@@ -35,7 +35,7 @@ pub(in crate::kafka) async fn handle(
     {
         return refuse(&request);
     }
-    let room = request.response_partition_limit.clamp(1, limits::DESCRIBE_PARTITIONS_MAX);
+    let remaining = request.response_partition_limit.clamp(1, limits::DESCRIBE_PARTITIONS_MAX);
     let all = request.topics.is_empty();
     let mut denied = Vec::new();
     wanted.retain(|name| {
@@ -51,7 +51,7 @@ pub(in crate::kafka) async fn handle(
         View::of(&broker.context, call, &image),
         wanted,
         request.cursor.as_ref(),
-        room.unsigned_abs() as usize,
+        remaining.unsigned_abs() as usize,
         all,
     );
     for topic in &mut response.topics {
@@ -73,12 +73,12 @@ fn refuse(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsRe
     DescribeTopicPartitionsResponse { topics: rows.collect(), ..Default::default() }
 }
 
-/// Topics in the order of their names from the cursor on, until `room` partitions are listed.
+/// Topics in the order of their names from the cursor on, until `remaining` partitions are listed.
 fn page(
     view: View<'_>,
     wanted: BTreeSet<&str>,
     cursor: Option<&Cursor>,
-    mut room: usize,
+    mut remaining: usize,
     all: bool,
 ) -> DescribeTopicPartitionsResponse {
     let from = cursor.map_or("", |cursor| &*cursor.topic_name);
@@ -89,7 +89,7 @@ fn page(
             Some(cursor) if &*cursor.topic_name == *name => cursor.partition_index,
             _ => PartitionIndex(0),
         };
-        if room == 0 {
+        if remaining == 0 {
             next_cursor = Some(Cursor {
                 topic_name: Str::from(*name),
                 partition_index: first,
@@ -106,10 +106,10 @@ fn page(
         let partitions: Vec<_> = topic
             .partitions()
             .filter(|(index, _)| *index >= first)
-            .take(room)
+            .take(remaining)
             .map(|(index, state)| partition(view, index, state))
             .collect();
-        room -= partitions.len();
+        remaining -= partitions.len();
         let end = first.0.max(0) as usize + partitions.len();
         topics.push(found(topic, partitions));
         if end < topic.partition_count() {

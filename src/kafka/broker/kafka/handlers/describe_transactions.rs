@@ -1,6 +1,6 @@
 //! DescribeTransactions: the state of ids that this node coordinates (KIP-664).
 
-use super::groups::{self, Allowance};
+use super::groups::{self, ResponseBudget};
 use crate::kafka::dispatch::{Broker, Call};
 use purlin_base::protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
@@ -15,15 +15,15 @@ pub(in crate::kafka) async fn handle(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut response = DescribeTransactionsResponse::default();
-    let mut allowance = Allowance::new(broker);
+    let mut budget = ResponseBudget::new(broker);
     for (done, transactional_id) in request.transactional_ids.into_iter().enumerate() {
-        let found = match allowance.check() {
+        let found = match budget.check() {
             Ok(()) => describe(broker, &transactional_id).await,
             Err(error) => Err(error),
         };
         let failed = |error_code| TransactionState { error_code, ..Default::default() };
         let row = TransactionState { transactional_id, ..found.unwrap_or_else(failed) };
-        allowance.take(&row, call.version);
+        budget.take(&row, call.version);
         response.transaction_states.push(row);
         groups::rest_after(done).await;
     }

@@ -17,7 +17,7 @@ use purlin_metadata::state::{Command, ElectLeaders, ElectionKind, ElectionResult
 const KINDS_SINCE: i16 = 1;
 
 /// The partitions of a request, each once; `None` for all.
-type Asked = Option<BTreeSet<(String, PartitionIndex)>>;
+type RequestedPartitions = Option<BTreeSet<(String, PartitionIndex)>>;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -25,7 +25,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
-    let asked: Asked = request.topic_partitions.map(|topics| {
+    let requested: RequestedPartitions = request.topic_partitions.map(|topics| {
         let rows = topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|index| (topic.topic.as_str().to_owned(), *index))
         });
@@ -33,14 +33,14 @@ pub(in crate::kafka) async fn handle(
     });
     let Some(kind) = kind(request.election_type, call.version) else {
         let message = format!("there is no kind of election {}", request.election_type);
-        return failed(asked, ErrorCode::InvalidRequest, &message);
+        return failed(requested, ErrorCode::InvalidRequest, &message);
     };
-    let partitions = asked.clone().map(|asked| asked.into_iter().collect());
+    let partitions = requested.clone().map(|requested| requested.into_iter().collect());
     let command = Command::ElectLeaders(ElectLeaders { kind, partitions });
     match broker.context.metadata.propose(command).await {
         Ok(Response::ElectLeaders(results)) => respond(results.into_iter().map(row)),
         Ok(other) => unreachable!("ElectLeaders returned an unexpected result: {other:?}"),
-        Err(error) => failed(asked, errors::metadata_code(&error), &error.to_string()),
+        Err(error) => failed(requested, errors::metadata_code(&error), &error.to_string()),
     }
 }
 
@@ -54,8 +54,12 @@ fn kind(number: i8, version: i16) -> Option<ElectionKind> {
 }
 
 /// The same error for the whole and for every row: version 0 has no error for the whole.
-fn failed(asked: Asked, error_code: ErrorCode, message: &str) -> ElectLeadersResponse {
-    let rows = asked.unwrap_or_default().into_iter().map(|(topic, partition_id)| {
+fn failed(
+    requested: RequestedPartitions,
+    error_code: ErrorCode,
+    message: &str,
+) -> ElectLeadersResponse {
+    let rows = requested.unwrap_or_default().into_iter().map(|(topic, partition_id)| {
         let error_message = Some(Str::from(message));
         (topic, PartitionResult { partition_id, error_code, error_message, ..Default::default() })
     });
@@ -118,8 +122,8 @@ mod tests {
         assert_eq!(kind(1, 0), Some(ElectionKind::Preferred));
         assert_eq!(kind(1, 1), Some(ElectionKind::Unclean));
         assert_eq!(kind(2, 2), None);
-        let asked = BTreeSet::from([("t".to_owned(), PartitionIndex(3))]);
-        let response = failed(Some(asked), ErrorCode::InvalidRequest, "no");
+        let requested = BTreeSet::from([("t".to_owned(), PartitionIndex(3))]);
+        let response = failed(Some(requested), ErrorCode::InvalidRequest, "no");
         assert_eq!(response.error_code, ErrorCode::InvalidRequest);
         let row = &response.replica_election_results[0].partition_result[0];
         assert_eq!(row.error_code, ErrorCode::InvalidRequest, "version 0 has the rows alone");

@@ -129,7 +129,7 @@ pub(in crate::kafka) fn describe_producers(
             rows += 1;
             if let Ok(hosted) = common::hosted_by_name(&broker.context, &image, &topic.name, *index)
             {
-                rows += hosted.ask_log(|log| log.producer_state().memory()).0;
+                rows += hosted.inspect_log(|log| log.producer_state().memory()).0;
             }
         }
     }
@@ -206,9 +206,12 @@ pub(in crate::kafka) fn offset_fetch(
     if call.version >= super::offset_fetch::BATCHED_SINCE {
         let mut named: HashMap<Str, NamedPartitions<(Str, TopicId)>> = HashMap::new();
         request.groups.retain_mut(|group| {
-            named.entry(group.group_id.clone()).or_default().asks_more(&mut group.topics, |topic| {
-                ((topic.name.clone(), topic.topic_id), &mut topic.partition_indexes)
-            })
+            named
+                .entry(group.group_id.clone())
+                .or_default()
+                .requests_more(&mut group.topics, |topic| {
+                    ((topic.name.clone(), topic.topic_id), &mut topic.partition_indexes)
+                })
         });
         return request.groups.iter().map(|group| group_offsets_bytes(broker, group)).sum();
     }
@@ -250,8 +253,9 @@ pub(in crate::kafka) fn describe_share_group_offsets(
     let mut named: HashMap<Str, NamedPartitions<Str>> = HashMap::new();
     request.groups.retain_mut(|group| {
         let named = named.entry(group.group_id.clone()).or_default();
-        named
-            .asks_more(&mut group.topics, |topic| (topic.topic_name.clone(), &mut topic.partitions))
+        named.requests_more(&mut group.topics, |topic| {
+            (topic.topic_name.clone(), &mut topic.partitions)
+        })
     });
     let topics = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
     let rows: usize = topics.map(|topic| 1 + topic.partitions.len()).sum();

@@ -14,7 +14,7 @@ use crate::kafka::budget::Lease;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::fetch_session::{
-    Answered, PartitionKey, Plan, Seen, SessionRequest, TopicRef, Wanted,
+    PartitionKey, Plan, Seen, SessionRequest, SessionResponse, TopicRef, Wanted,
 };
 use crate::kafka::fetch_watch::Due;
 use crate::kafka::metrics::Metrics;
@@ -75,7 +75,7 @@ pub(in crate::kafka) async fn handle(
         Err(error) => {
             let error_code = errors::session_code(error);
             let response = FetchResponse { error_code, ..Default::default() };
-            return Outcome::Answer(call.answer::<FetchRequest>(&response));
+            return Outcome::ResponseFrame(call.response::<FetchRequest>(&response));
         }
     };
     if call.version >= TOPIC_IDS_SINCE && plan.has_session() {
@@ -90,7 +90,7 @@ pub(in crate::kafka) async fn handle(
         add_partition_counts(broker, &mut rows);
     }
     let (response, rests) = respond(broker, call, plan, rows);
-    Outcome::Answer(call.answer_in_parts::<FetchRequest>(&response, lease, rests))
+    Outcome::ResponseFrame(call.response_in_parts::<FetchRequest>(&response, lease, rests))
 }
 
 /// After the read, so that no record was written under a higher count.
@@ -350,7 +350,8 @@ fn respond(
     plan: Plan,
     rows: Vec<(PartitionKey, Row)>,
 ) -> (FetchResponse, Vec<Vec<Part>>) {
-    let Answered { session_id, error, partitions } = broker.sessions.finish(plan, rows, Row::seen);
+    let SessionResponse { session_id, error, partitions } =
+        broker.sessions.finish(plan, rows, Row::seen);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();
     let mut record_bytes = 0;

@@ -18,7 +18,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, TopicName, TopicPartition};
 use purlin_coordinator::OFFSETS_TOPIC;
 use purlin_coordinator::txn::TRANSACTIONS_TOPIC;
-use purlin_metadata::limits::METADATA_DOUBT_MS;
+use purlin_metadata::limits::METADATA_SUSPICION_MS;
 
 /// Kinds of keys: group, transactional id, share group (version 6 and later).
 const KEY_TYPES: std::ops::RangeInclusive<i8> = 0..=1;
@@ -91,7 +91,7 @@ async fn until_coordinators_know(broker: &Broker, call: &Call, request: &FindCoo
     let applied_count = metadata.image().applied_count();
     let all =
         join_all(others.into_iter().map(|node| metadata.wait_for_successor(node, applied_count)));
-    let _ = timeout(Duration::from_millis(METADATA_DOUBT_MS.unsigned_abs()), all).await;
+    let _ = timeout(Duration::from_millis(METADATA_SUSPICION_MS.unsigned_abs()), all).await;
 }
 
 fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>) -> Coordinator {

@@ -6,7 +6,7 @@ use purlin_base::env::rng;
 use purlin_base::protocol::schema::{Layout, Wire};
 use purlin_base::protocol::{ErrorCode, Str, Writer};
 use purlin_coordinator::admission::{Addition, REFUSAL};
-use purlin_coordinator::limits::GROUP_ANSWER_BYTES_MAX;
+use purlin_coordinator::limits::GROUP_RESPONSE_BYTES_MAX;
 use purlin_coordinator::share::Refusal;
 use purlin_coordinator::{Caller, Error, Request, Response};
 use purlin_settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
@@ -63,7 +63,7 @@ pub(super) fn check_protocol(broker: &Broker, protocol: &str) -> Result<(), Refu
     Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
 }
 
-/// The message for an error of [`ask`].
+/// The message for an error of [`send_request`].
 pub(super) fn message(code: ErrorCode) -> Option<Str> {
     (code == ErrorCode::PolicyViolation).then(|| Str::from_static(REFUSAL))
 }
@@ -74,7 +74,7 @@ pub(super) fn member(call: &Call, is_new: bool) -> Addition<'static> {
 }
 
 /// Asks the coordinator of `group`, and takes the answer out of its envelope.
-pub(super) async fn ask<T>(
+pub(super) async fn send_request<T>(
     broker: &Broker,
     call: &Call,
     group: &str,
@@ -95,13 +95,13 @@ pub(super) async fn ask<T>(
     addition.map_or(Ok(()), |it| admit(broker, call, group, it)).map_err(|it| it.code)?;
     let matches_patterns = matches!(request, Request::ConsumerGroupHeartbeat(_));
     let viewer = matches_patterns.then(|| call.access.viewer()).flatten();
-    let answer = tokio::select! {
+    let result = tokio::select! {
         biased;
-        answer = broker.context.coordinators.call_as(group, caller(call), request, viewer) => answer,
+        result = broker.context.coordinators.call_as(group, caller(call), request, viewer) => result,
         () = read_only::quorum_lost(broker) => Err(Error::NotCoordinator),
     };
     // A response of another kind cannot be; if it were, the client had better look again.
-    let response = answer.map_err(|error| errors::coordinator_code(&error))?;
+    let response = result.map_err(|error| errors::coordinator_code(&error))?;
     open(response).ok_or(errors::coordinator_code(&Error::NotCoordinator))
 }
 
@@ -121,7 +121,7 @@ pub(super) async fn with_quorum<T>(
 }
 
 /// Asks for each of `names` in turn. A row that cannot be had is made by `missing`.
-pub(super) async fn ask_each<T: Wire>(
+pub(super) async fn request_each<T: Wire>(
     broker: &Broker,
     call: &Call,
     names: Vec<Str>,
@@ -129,21 +129,22 @@ pub(super) async fn ask_each<T: Wire>(
     open: fn(Response) -> Option<T>,
     missing: fn(Str, ErrorCode) -> T,
 ) -> Vec<T> {
-    let describe =
-        |name: Str| async move { Ok(ask(broker, call, &name, request(name.clone()), open).await?) };
+    let describe = |name: Str| async move {
+        Ok(send_request(broker, call, &name, request(name.clone()), open).await?)
+    };
     describe_each(broker, call, names, describe, |name, refusal| missing(name, refusal.code)).await
 }
 
 /// What one answer about several groups may hold: a request of few bytes may ask for many.
 #[derive(Debug)]
-pub(super) struct Allowance {
+pub(super) struct ResponseBudget {
     left: usize,
 }
 
-impl Allowance {
+impl ResponseBudget {
     /// For one request.
     pub(super) fn new(broker: &Broker) -> Self {
-        Self { left: GROUP_ANSWER_BYTES_MAX.min(broker.hooks.pools.responses.bytes()) }
+        Self { left: GROUP_RESPONSE_BYTES_MAX.min(broker.hooks.pools.responses.bytes()) }
     }
 
     /// Whether another group may be asked for.
@@ -180,14 +181,14 @@ pub(super) async fn describe_each<T: Wire, F: Future<Output = Result<T, Refusal>
     describe: impl Fn(Str) -> F,
     refused: impl Fn(Str, Refusal) -> T,
 ) -> Vec<T> {
-    let (mut rows, mut allowance) = (Vec::with_capacity(names.len()), Allowance::new(broker));
+    let (mut rows, mut budget) = (Vec::with_capacity(names.len()), ResponseBudget::new(broker));
     for (done, name) in names.into_iter().enumerate() {
-        let described = match allowance.check() {
+        let described = match budget.check() {
             Ok(()) => with_quorum(broker, describe(name.clone())).await,
             Err(code) => Err(code.into()),
         };
         let row = described.unwrap_or_else(|refusal| refused(name, refusal));
-        allowance.take(&row, call.version);
+        budget.take(&row, call.version);
         rows.push(row);
         rest_after(done).await;
     }

@@ -12,10 +12,12 @@ pub(in crate::kafka) async fn handle(
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
     let group = request.group_id.clone();
-    let answer =
-        groups::ask(broker, call, &group, Request::Heartbeat(request), |response| match response {
-            Response::Heartbeat(response) => Some(response),
-            _ => None,
+    let result =
+        groups::send_request(broker, call, &group, Request::Heartbeat(request), |response| {
+            match response {
+                Response::Heartbeat(response) => Some(response),
+                _ => None,
+            }
         });
-    answer.await.unwrap_or_else(|error_code| HeartbeatResponse { error_code, ..Default::default() })
+    result.await.unwrap_or_else(|error_code| HeartbeatResponse { error_code, ..Default::default() })
 }

@@ -1,6 +1,6 @@
 //! IncrementalAlterConfigs: only the named configs change (KIP-339).
 
-use super::resources::{self, Asked, Refused};
+use super::resources::{self, Refused, ResourceRequest};
 use crate::kafka::dispatch::{Broker, Call};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::incremental_alter_configs::{
@@ -15,8 +15,8 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let asked = request.resources.into_iter().map(read).collect();
-    let rows = resources::alter(broker, call, asked, request.validate_only).await;
+    let requested = request.resources.into_iter().map(read).collect();
+    let rows = resources::alter(broker, call, requested, request.validate_only).await;
     let rows = rows.into_iter().map(|row| AlterConfigsResourceResponse {
         error_code: row.error_code,
         error_message: row.error_message,
@@ -27,10 +27,10 @@ pub(in crate::kafka) async fn handle(
     IncrementalAlterConfigsResponse { responses: rows.collect(), ..Default::default() }
 }
 
-fn read(asked: AlterConfigsResource) -> Asked {
-    let changes: Result<Vec<ConfigOp>, Refused> = asked.configs.iter().map(op).collect();
+fn read(requested: AlterConfigsResource) -> ResourceRequest {
+    let changes: Result<Vec<ConfigOp>, Refused> = requested.configs.iter().map(op).collect();
     let change = changes.map(ConfigChange::Incremental);
-    Asked { kind: asked.resource_type, name: asked.resource_name, change }
+    ResourceRequest { kind: requested.resource_type, name: requested.resource_name, change }
 }
 
 fn op(config: &AlterableConfig) -> Result<ConfigOp, Refused> {

@@ -12,18 +12,14 @@ pub(in crate::kafka) async fn handle(
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
     let group = request.group_id.clone();
-    let answer =
-        groups::ask(
-            broker,
-            call,
-            &group,
-            Request::LeaveGroup(request),
-            |response| match response {
+    let result =
+        groups::send_request(broker, call, &group, Request::LeaveGroup(request), |response| {
+            match response {
                 Response::LeaveGroup(response) => Some(response),
                 _ => None,
-            },
-        );
-    answer
+            }
+        });
+    result
         .await
         .unwrap_or_else(|error_code| LeaveGroupResponse { error_code, ..Default::default() })
 }

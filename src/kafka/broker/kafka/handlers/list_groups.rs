@@ -13,8 +13,8 @@ pub(in crate::kafka) async fn handle(
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
     let request = Request::ListGroups(request);
-    let answer = broker.context.coordinators.call_all(&groups::caller(call), &request).await;
-    match answer {
+    let result = broker.context.coordinators.call_all(&groups::caller(call), &request).await;
+    match result {
         Ok(responses) => {
             let listed = responses.into_iter().flat_map(|response| match response {
                 Response::ListGroups(groups) => groups,

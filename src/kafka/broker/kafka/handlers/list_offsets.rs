@@ -40,23 +40,24 @@ pub(in crate::kafka) async fn handle(
     let image = broker.context.metadata.image();
     let isolation = (request.replica_id != DEBUGGING_REPLICA)
         .then(|| Isolation::from_wire(request.isolation_level));
-    let mut times_asked: HashMap<(&str, PartitionIndex), usize> = HashMap::new();
+    let mut times_requested: HashMap<(&str, PartitionIndex), usize> = HashMap::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
-            *times_asked.entry((&topic.name, partition.partition_index)).or_default() += 1;
+            *times_requested.entry((&topic.name, partition.partition_index)).or_default() += 1;
         }
     }
     let wants_horizon = request.unknown_tagged_fields.get(HORIZON_TAG).is_some();
     let wait_ms = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
     let deadline = Instant::now() + Duration::from_millis(wait_ms.unwrap_or(LOAD_WAIT_MS));
-    let asked = request.topics.iter().flat_map(|it| it.partitions.iter().map(move |one| (it, one)));
-    let (image, times_asked) = (&*image, &times_asked);
-    let look_ups = stream::iter(asked).map(|(topic, asked)| async move {
-        if times_asked.get(&(&*topic.name, asked.partition_index)) > Some(&1) {
+    let requested =
+        request.topics.iter().flat_map(|it| it.partitions.iter().map(move |one| (it, one)));
+    let (image, times_requested) = (&*image, &times_requested);
+    let look_ups = stream::iter(requested).map(|(topic, requested)| async move {
+        if times_requested.get(&(&*topic.name, requested.partition_index)) > Some(&1) {
             return Err(ErrorCode::InvalidRequest);
         }
-        let listing = look_up(broker, call, image, &topic.name, asked, isolation);
-        if !is_tiered(image, &topic.name, asked) {
+        let listing = look_up(broker, call, image, &topic.name, requested, isolation);
+        if !is_tiered(image, &topic.name, requested) {
             return listing.await;
         }
         timeout_at(deadline, listing).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
@@ -82,8 +83,10 @@ pub(in crate::kafka) async fn handle(
     ListOffsetsResponse { topics, ..Default::default() }
 }
 
-fn is_tiered(image: &Image, name: &str, asked: &ListOffsetsPartition) -> bool {
-    image.topic_by_name(name).is_some_and(|it| it.bounds(asked.partition_index).pointer().is_some())
+fn is_tiered(image: &Image, name: &str, requested: &ListOffsetsPartition) -> bool {
+    image
+        .topic_by_name(name)
+        .is_some_and(|it| it.bounds(requested.partition_index).pointer().is_some())
 }
 
 /// For backups and keyed sinks, which must know whether compaction has overtaken them.
@@ -120,18 +123,19 @@ async fn look_up(
     call: &Call,
     image: &Image,
     name: &str,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     isolation: Option<Isolation>,
 ) -> Result<ListedOffset, ErrorCode> {
     let version = call.version;
-    let spec = OffsetSpec::from_wire(asked.timestamp)
+    let spec = OffsetSpec::from_wire(requested.timestamp)
         .filter(|spec| version >= first_version(*spec))
         .ok_or(ErrorCode::UnsupportedVersion)?;
-    let partition = common::hosted_by_name(&broker.context, image, name, asked.partition_index)?;
+    let partition =
+        common::hosted_by_name(&broker.context, image, name, requested.partition_index)?;
     let pools = &broker.hooks.pools;
     let _turn = match spec {
         OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
-            let turns = if is_tiered(image, name, asked) {
+            let turns = if is_tiered(image, name, requested) {
                 &pools.tiered_lookups
             } else {
                 &pools.local_lookups
@@ -141,11 +145,11 @@ async fn look_up(
         _ => None,
     };
     let Some(isolation) = isolation else {
-        let listed = partition.list_local_offset(spec, asked.current_leader_epoch).await;
+        let listed = partition.list_local_offset(spec, requested.current_leader_epoch).await;
         return listed.map_err(|error| errors::list_offsets_code(&error, version));
     };
     if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
-        mode.check_epoch(image, &partition, asked.current_leader_epoch)?;
+        mode.check_epoch(image, &partition, requested.current_leader_epoch)?;
         return partition.list_known_offset(spec, isolation).await.map_err(|error| {
             mode.refer(partition.topic_partition());
             errors::list_offsets_code(&error, version)
@@ -156,7 +160,7 @@ async fn look_up(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     partition
-        .list_offset(spec, isolation, asked.current_leader_epoch)
+        .list_offset(spec, isolation, requested.current_leader_epoch)
         .await
         .map_err(|error| errors::list_offsets_code(&error, version))
 }

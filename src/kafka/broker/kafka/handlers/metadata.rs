@@ -36,8 +36,8 @@ const TOPIC_IDS_SINCE: i16 = 12;
 const LISTENER_ERROR_SINCE: i16 = 6;
 
 /// How long an answer waits for news of a leader whose connections just broke.
-const DOUBT: Duration =
-    Duration::from_millis(purlin_metadata::limits::METADATA_DOUBT_MS.unsigned_abs());
+const SUSPICION_WAIT: Duration =
+    Duration::from_millis(purlin_metadata::limits::METADATA_SUSPICION_MS.unsigned_abs());
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -46,10 +46,10 @@ pub(in crate::kafka) async fn handle(
     request: MetadataRequest,
 ) -> MetadataResponse {
     // The time in the queue for memory counts, so that the waits of a crowd do not add up.
-    let patience = DOUBT.saturating_sub(call.received_at.elapsed());
+    let timeout = SUSPICION_WAIT.saturating_sub(call.received_at.elapsed());
     crate::kafka::read_only::settle(broker, call).await;
     let context = &broker.context;
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let mode = Mode::of(broker, call);
     let turn = mode.as_ref().map_or(0, Mode::next_turn);
     let (image, mut topics) = loop {
@@ -59,9 +59,9 @@ pub(in crate::kafka) async fn handle(
             Lookup { broker, call, view, mode: mode.as_ref(), turn, version: call.version };
         let topics = topics.topics(&request);
         // A leader that may be gone: better told a moment later than wrong.
-        let in_doubt = context.metadata.in_doubt();
+        let suspected_nodes = context.metadata.suspected_nodes();
         let left = deadline.saturating_duration_since(Instant::now());
-        if !names_leader(&topics, &in_doubt)
+        if !names_leader(&topics, &suspected_nodes)
             || !context.metadata.wait_beyond(image.applied_count(), left).await
         {
             break (image, topics);
@@ -351,8 +351,9 @@ async fn create(broker: &Broker, names: &[TopicName], session: &Session, client_
         validate_only: false,
         now: context.clock.now(),
     });
-    let answer: Result<Response, purlin_metadata::Error> = context.metadata.propose(command).await;
-    match answer {
+    let response: Result<Response, purlin_metadata::Error> =
+        context.metadata.propose(command).await;
+    match response {
         Ok(Response::CreateTopics(results)) => {
             for result in results {
                 match result.outcome {

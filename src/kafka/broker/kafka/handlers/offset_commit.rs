@@ -18,11 +18,11 @@ pub(in crate::kafka) async fn handle(
     let group = request.group_id.clone();
     let topics = request.topics.clone();
     let request = Request::OffsetCommit(request);
-    let answer = groups::ask(broker, call, &group, request, |response| match response {
+    let result = groups::send_request(broker, call, &group, request, |response| match response {
         Response::OffsetCommit(response) => Some(response),
         _ => None,
     });
-    answer.await.unwrap_or_else(|error_code| refused(&topics, error_code))
+    result.await.unwrap_or_else(|error_code| refused(&topics, error_code))
 }
 
 /// The same error for every partition: the response has no other place for it.

@@ -1,7 +1,7 @@
 //! OffsetFetch: where groups have come to. One group up to version 7, several from version 8
 //! (KIP-709); coordinators know only the newer form.
 
-use super::groups::{self, Allowance};
+use super::groups::{self, ResponseBudget};
 use crate::kafka::dispatch::{Broker, Call};
 use purlin_admin_api::lag::Detail;
 use purlin_admin_api::tags::POSITION_TAG;
@@ -37,9 +37,9 @@ pub(in crate::kafka) async fn handle(
         return one_group(broker, call, request).await;
     }
     let mut results = Vec::with_capacity(request.groups.len());
-    let mut allowance = Allowance::new(broker);
+    let mut budget = ResponseBudget::new(broker);
     for (done, group) in request.groups.into_iter().enumerate() {
-        let result = match allowance.check() {
+        let result = match budget.check() {
             Ok(()) => fetch(broker, call, group, request.require_stable).await,
             // Without rows, because the response is full.
             Err(error_code) => {
@@ -47,7 +47,7 @@ pub(in crate::kafka) async fn handle(
                 OffsetFetchGroupResult { group_id, error_code, ..Default::default() }
             }
         };
-        allowance.take(&result, call.version);
+        budget.take(&result, call.version);
         results.push(result);
         groups::rest_after(done).await;
     }
@@ -91,11 +91,12 @@ async fn fetch(
     require_stable: bool,
 ) -> OffsetFetchGroupResult {
     let request = Request::OffsetFetch(FetchOffsets { group: group.clone(), require_stable });
-    let answer = groups::ask(broker, call, &group.group_id, request, |response| match response {
-        Response::OffsetFetch(result) => Some(result),
-        _ => None,
-    });
-    answer.await.unwrap_or_else(|error_code| {
+    let group_result =
+        groups::send_request(broker, call, &group.group_id, request, |response| match response {
+            Response::OffsetFetch(result) => Some(result),
+            _ => None,
+        });
+    group_result.await.unwrap_or_else(|error_code| {
         // Clients before 3.9 give up on codes that they don't know here; on this one they look for
         // the coordinator again.
         let error_code = match error_code {
@@ -120,7 +121,7 @@ fn failed_group(
         matches!(error_code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress);
     // A coordinator would refuse more rows, too.
     let rows: usize = group.topics.iter().flatten().map(|it| it.partition_indexes.len()).sum();
-    let asked =
+    let requested =
         group.topics.filter(|_| is_passing && version >= UNSTABLE_SINCE && rows <= PARTITIONS_MAX);
     let row = |partition_index| OffsetFetchPartitionResult {
         partition_index,
@@ -132,7 +133,7 @@ fn failed_group(
         error_code: ErrorCode::UnstableOffsetCommit,
         ..Default::default()
     };
-    let topics = asked.into_iter().flatten().map(|topic| OffsetFetchGroupTopicResult {
+    let topics = requested.into_iter().flatten().map(|topic| OffsetFetchGroupTopicResult {
         name: topic.name,
         topic_id: topic.topic_id,
         partitions: topic.partition_indexes.into_iter().map(row).collect(),
@@ -148,7 +149,7 @@ async fn one_group(
     call: &Call,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
-    let asked = request.topics.map(|topics| {
+    let requested = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| OffsetFetchGroupTopic {
             name: topic.name,
             partition_indexes: topic.partition_indexes,
@@ -158,14 +159,18 @@ async fn one_group(
     });
     let group = OffsetFetchGroup {
         group_id: request.group_id,
-        topics: asked.clone(),
+        topics: requested.clone(),
         ..Default::default()
     };
     let result = fetch(broker, call, group, request.require_stable).await;
     let failed = result.error_code != ErrorCode::None;
     let topics = if failed && call.version < GROUP_ERROR_SINCE {
         // That version has room for errors in the rows alone.
-        asked.into_iter().flatten().map(|topic| failed_topic(topic, result.error_code)).collect()
+        requested
+            .into_iter()
+            .flatten()
+            .map(|topic| failed_topic(topic, result.error_code))
+            .collect()
     } else {
         let topics = result.topics.into_iter().map(|topic| OffsetFetchTopicResult {
             name: topic.name,

@@ -33,9 +33,9 @@ pub(in crate::kafka) async fn handle(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let found = look_up(broker, call, &image, &topic.topic, asked, deadline).await;
-            partitions.push(row(asked, found));
+        for requested in &topic.partitions {
+            let found = look_up(broker, call, &image, &topic.topic, requested, deadline).await;
+            partitions.push(row(requested, found));
         }
         topics.push(OffsetForLeaderTopicResult {
             partitions,
@@ -47,18 +47,18 @@ pub(in crate::kafka) async fn handle(
 }
 
 fn row(
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
     found: Result<(LeaderEpoch, Offset), ErrorCode>,
 ) -> EpochEndOffset {
     match found {
         Ok((leader_epoch, end_offset)) => EpochEndOffset {
-            partition: asked.partition,
+            partition: requested.partition,
             leader_epoch,
             end_offset,
             ..Default::default()
         },
         Err(error_code) => {
-            EpochEndOffset { partition: asked.partition, error_code, ..Default::default() }
+            EpochEndOffset { partition: requested.partition, error_code, ..Default::default() }
         }
     }
 }
@@ -68,31 +68,31 @@ async fn look_up(
     call: &Call,
     image: &Image,
     name: &str,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
     deadline: Instant,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
-    let partition = common::hosted_by_name(&broker.context, image, name, asked.partition)?;
+    let partition = common::hosted_by_name(&broker.context, image, name, requested.partition)?;
     if let Some(end) = image
         .state()
         .mirrors()
-        .source_epoch_end((partition.topic_id(), asked.partition), asked.leader_epoch)
+        .source_epoch_end((partition.topic_id(), requested.partition), requested.leader_epoch)
     {
         // Without the fork, the response holds only in the epoch that the client knows.
         let is_behind = image
             .partition(partition.topic_partition())
-            .is_some_and(|it| it.leader_epoch < asked.current_leader_epoch);
+            .is_some_and(|it| it.leader_epoch < requested.current_leader_epoch);
         return if is_behind {
             Err(ErrorCode::UnknownLeaderEpoch)
         } else {
-            Ok((asked.leader_epoch, end))
+            Ok((requested.leader_epoch, end))
         };
     }
     if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
-        mode.check_epoch(image, &partition, asked.current_leader_epoch)?;
-        let end = partition.known_epoch_end(asked.leader_epoch);
+        mode.check_epoch(image, &partition, requested.current_leader_epoch)?;
+        let end = partition.known_epoch_end(requested.leader_epoch);
         // The local end would make a client that is further ahead rewind, and an error would keep
         // every client from reading. Clients validate again when the leader changes.
-        let still_open = (asked.leader_epoch, Offset(i64::MAX));
+        let still_open = (requested.leader_epoch, Offset(i64::MAX));
         return Ok(end.map_err(|error| errors::partition_code(&error))?.unwrap_or(still_open));
     }
     if broker.context.metadata.may_be_fenced() {
@@ -100,7 +100,7 @@ async fn look_up(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let local = partition
-        .epoch_end_offset(asked.current_leader_epoch, asked.leader_epoch)
+        .epoch_end_offset(requested.current_leader_epoch, requested.leader_epoch)
         .map_err(|error| errors::partition_code(&error))?;
-    Ok(partition.tiered().epoch_end_in_tiers(asked.leader_epoch, local, deadline).await)
+    Ok(partition.tiered().epoch_end_in_tiers(requested.leader_epoch, local, deadline).await)
 }

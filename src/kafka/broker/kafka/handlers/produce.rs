@@ -141,7 +141,7 @@ pub(in crate::kafka) async fn handle(
     let redirects = Redirect::among(broker, &topics);
     if !group.waits() && redirects.is_empty() {
         let response = respond(broker, call, &image, topics);
-        return Outcome::Answer(call.answer::<ProduceRequest>(&response));
+        return Outcome::ResponseFrame(call.response::<ProduceRequest>(&response));
     }
     let wait_ms = request.timeout_ms.clamp(0, limits::PRODUCE_WAIT_MS_MAX).unsigned_abs();
     let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
@@ -155,7 +155,7 @@ pub(in crate::kafka) async fn handle(
         // Whoever lost a partition meanwhile is told by the newest image who has it.
         let image = broker.context.metadata.image();
         let response = respond(&broker, &call, &image, topics);
-        call.answer::<ProduceRequest>(&response)
+        call.response::<ProduceRequest>(&response)
     };
     Outcome::Later(later.boxed())
 }

@@ -41,7 +41,7 @@ impl<K: Hash + Eq> NamedPartitions<K> {
     }
 
     /// As [`Self::remove_repeats`], where `None` means all topics. False if only repeats were named.
-    pub(super) fn asks_more<T>(
+    pub(super) fn requests_more<T>(
         &mut self,
         topics: &mut Option<Vec<T>>,
         parts: impl Fn(&mut T) -> (K, &mut Vec<PartitionIndex>),
@@ -57,9 +57,9 @@ impl<K: Hash + Eq> NamedPartitions<K> {
 mod tests {
     use super::*;
 
-    type Asked = (char, Vec<PartitionIndex>);
+    type RequestedTopic = (char, Vec<PartitionIndex>);
 
-    fn topic(name: char, indexes: &[i32]) -> Asked {
+    fn topic(name: char, indexes: &[i32]) -> RequestedTopic {
         (name, indexes.iter().copied().map(PartitionIndex).collect())
     }
 
@@ -70,16 +70,16 @@ mod tests {
         assert_eq!(names, ['b', 'a', 'c']);
 
         let mut named = NamedPartitions::<char>::default();
-        let mut ask = |mut topics: Option<Vec<Asked>>| {
-            named.asks_more(&mut topics, |topic| (topic.0, &mut topic.1)).then_some(topics)
+        let mut query = |mut topics: Option<Vec<RequestedTopic>>| {
+            named.requests_more(&mut topics, |topic| (topic.0, &mut topic.1)).then_some(topics)
         };
         let repeating =
             vec![topic('a', &[2, 1, 2]), topic('b', &[1]), topic('a', &[1]), topic('c', &[])];
         let once = vec![topic('a', &[2, 1]), topic('b', &[1]), topic('c', &[])];
-        assert_eq!(ask(Some(repeating)), Some(Some(once)));
-        assert_eq!(ask(Some(vec![topic('b', &[1])])), None);
-        assert_eq!(ask(Some(vec![topic('b', &[1, 3])])), Some(Some(vec![topic('b', &[3])])));
-        assert_eq!(ask(Some(Vec::new())), Some(Some(Vec::new())));
-        assert_eq!([ask(None), ask(None)], [Some(None), None]);
+        assert_eq!(query(Some(repeating)), Some(Some(once)));
+        assert_eq!(query(Some(vec![topic('b', &[1])])), None);
+        assert_eq!(query(Some(vec![topic('b', &[1, 3])])), Some(Some(vec![topic('b', &[3])])));
+        assert_eq!(query(Some(Vec::new())), Some(Some(Vec::new())));
+        assert_eq!([query(None), query(None)], [Some(None), None]);
     }
 }

@@ -64,7 +64,7 @@ impl From<purlin_metadata::Error> for Refused {
 }
 
 /// One resource of a request: what it is, and how it is to change.
-pub(super) struct Asked {
+pub(super) struct ResourceRequest {
     /// Kafka's number of its kind.
     pub(super) kind: i8,
     /// Its name.
@@ -150,18 +150,18 @@ pub(super) fn described_resource(
 pub(super) async fn alter(
     broker: &Broker,
     call: &Call,
-    asked: Vec<Asked>,
+    requested: Vec<ResourceRequest>,
     validate_only: bool,
 ) -> Vec<Altered> {
     let mut counts: HashMap<(i8, Str), usize> = HashMap::new();
-    for Asked { kind, name, .. } in &asked {
+    for ResourceRequest { kind, name, .. } in &requested {
         *counts.entry((*kind, name.clone())).or_default() += 1;
     }
-    let mut outcomes: Vec<Result<(), Refused>> = Vec::with_capacity(asked.len());
-    let (mut places, mut resources) = (Vec::new(), Vec::new());
-    let (mut named_places, mut named) = (Vec::new(), Vec::new());
-    let mut names = Vec::with_capacity(asked.len());
-    for (place, Asked { kind, name, change }) in asked.into_iter().enumerate() {
+    let mut outcomes: Vec<Result<(), Refused>> = Vec::with_capacity(requested.len());
+    let (mut indexes, mut resources) = (Vec::new(), Vec::new());
+    let (mut named_indexes, mut named) = (Vec::new(), Vec::new());
+    let mut names = Vec::with_capacity(requested.len());
+    for (index, ResourceRequest { kind, name, change }) in requested.into_iter().enumerate() {
         let understood = if counts[&(kind, name.clone())] > 1 {
             Err(Refused::invalid_request("the resource is named more than once in the request"))
         } else if kind == TOPIC && name.is_empty() {
@@ -177,11 +177,11 @@ pub(super) async fn alter(
                     if let Some(message) = image.state().mirror_config_refusal(&resource, &change) {
                         return Err(Refused { code: ErrorCode::PolicyViolation, message });
                     }
-                    places.push(place);
+                    indexes.push(index);
                     resources.push(ConfigAlteration { resource, change });
                 }
                 Target::Named(resource) => {
-                    named_places.push(place);
+                    named_indexes.push(index);
                     named.push((resource, change));
                 }
                 Target::Loggers => loggers::alter(&change, validate_only)?,
@@ -192,8 +192,8 @@ pub(super) async fn alter(
     }
     let mut results = propose(broker, resources, validate_only).await;
     results.extend(named::alter(broker, call, &named, validate_only).await);
-    for (place, result) in places.into_iter().chain(named_places).zip(results) {
-        outcomes[place] = result;
+    for (index, result) in indexes.into_iter().chain(named_indexes).zip(results) {
+        outcomes[index] = result;
     }
     let rows = names.into_iter().zip(outcomes).map(|((resource_type, resource_name), outcome)| {
         let (error_code, message) =

@@ -72,7 +72,7 @@ pub(super) fn handle(broker: &Broker, call: &Call, request: ProduceRequest) -> O
         let result = async { pending?.await }.await;
         let throttle_time_ms = call.quotas.throttle_time_ms();
         let response = ProduceResponse { throttle_time_ms, ..respond(&request, &result) };
-        call.answer::<ProduceRequest>(&response)
+        call.response::<ProduceRequest>(&response)
     };
     Outcome::Later(later.boxed())
 }

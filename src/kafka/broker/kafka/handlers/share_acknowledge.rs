@@ -22,7 +22,7 @@ pub(in crate::kafka) async fn handle(
         ShareAcknowledgeResponse { error_code, error_message, ..Default::default() }
     });
     response.throttle_time_ms = call.quotas.throttle_time_ms();
-    Outcome::Answer(call.answer::<ShareAcknowledgeRequest>(&response))
+    Outcome::ResponseFrame(call.response::<ShareAcknowledgeRequest>(&response))
 }
 
 async fn acknowledge(

@@ -25,7 +25,7 @@ mod acquire;
 pub(super) mod receipts;
 pub(super) mod request;
 
-use acquire::{Kind, Wish, acquire};
+use acquire::{AcquireParams, Kind, acquire};
 use request::{Acks, Refusal, Scope, admit};
 
 /// The `share_acquire_mode` in which `max_records` is exact.
@@ -41,7 +41,7 @@ pub(in crate::kafka) async fn handle(
         (ShareFetchResponse { error_code, error_message, ..Default::default() }, None)
     });
     response.throttle_time_ms = call.quotas.throttle_time_ms();
-    Outcome::Answer(call.paid_answer::<ShareFetchRequest>(&response, lease))
+    Outcome::ResponseFrame(call.response_with_lease::<ShareFetchRequest>(&response, lease))
 }
 
 fn check(request: &ShareFetchRequest, acks: &Acks) -> Result<(), Refusal> {
@@ -101,7 +101,7 @@ async fn fetch(
     let quota_bytes = call.quotas.fetch_bytes_max();
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
     let bytes_max = bytes_max.min(broker.context.config.fetch_bytes_max()).min(quota_bytes);
-    let wish = Wish {
+    let params = AcquireParams {
         records_max: request.max_records.into(),
         is_exact: request.share_acquire_mode == RECORD_LIMIT,
         bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
@@ -111,8 +111,8 @@ async fn fetch(
         is_first: !matches!(mode, Some(FetchMode::Take { is_first: false, .. })),
         kind: Kind::of(mode),
     };
-    let (slots, lease) = if wish.records_max > 0 && quota_bytes > 0 {
-        acquire(&scope, &wish).await
+    let (slots, lease) = if params.records_max > 0 && quota_bytes > 0 {
+        acquire(&scope, &params).await
     } else {
         (Vec::new(), None)
     };

@@ -12,10 +12,12 @@ pub(in crate::kafka) async fn handle(
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
     let group = request.group_id.clone();
-    let answer =
-        groups::ask(broker, call, &group, Request::SyncGroup(request), |response| match response {
-            Response::SyncGroup(response) => Some(response),
-            _ => None,
+    let result =
+        groups::send_request(broker, call, &group, Request::SyncGroup(request), |response| {
+            match response {
+                Response::SyncGroup(response) => Some(response),
+                _ => None,
+            }
         });
-    answer.await.unwrap_or_else(|error_code| SyncGroupResponse { error_code, ..Default::default() })
+    result.await.unwrap_or_else(|error_code| SyncGroupResponse { error_code, ..Default::default() })
 }

@@ -62,17 +62,17 @@ fn failed(error_code: ErrorCode, message: String) -> UpdateFeaturesResponse {
 }
 
 /// Whether the change goes in the direction that its kind says, and blocks no dead letters.
-fn check(broker: &Broker, image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
+fn check(broker: &Broker, image: &Image, requested: &FeatureUpdateKey, version: i16) -> Outcome {
     let refuse = |code, message| Err((code, message));
-    let kind = match (version >= KINDS_SINCE, asked.allow_downgrade) {
-        (true, _) => asked.upgrade_type,
+    let kind = match (version >= KINDS_SINCE, requested.allow_downgrade) {
+        (true, _) => requested.upgrade_type,
         (false, true) => SAFE_DOWNGRADE,
         (false, false) => UPGRADE,
     };
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&kind) {
         return refuse(ErrorCode::InvalidRequest, format!("there is no kind of upgrade {kind}"));
     }
-    let (name, wanted) = (&*asked.feature, asked.max_version_level);
+    let (name, wanted) = (&*requested.feature, requested.max_version_level);
     if let Some((_, level)) = FIXED_FEATURES.into_iter().find(|(fixed, _)| *fixed == name) {
         if wanted == level {
             return Ok(());

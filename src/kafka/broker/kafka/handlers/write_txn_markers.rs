@@ -18,15 +18,15 @@ pub(in crate::kafka) async fn handle(
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let mut response = WriteTxnMarkersResponse::default();
-    for asked in &request.markers {
+    for requested in &request.markers {
         let mut result =
-            WritableTxnMarkerResult { producer_id: asked.producer_id, ..Default::default() };
-        for topic in &asked.topics {
+            WritableTxnMarkerResult { producer_id: requested.producer_id, ..Default::default() };
+        for topic in &requested.topics {
             let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
             for &partition_index in &topic.partition_indexes {
                 partitions.push(WritableTxnMarkerPartitionResult {
                     partition_index,
-                    error_code: write(broker, asked, &topic.name, partition_index).await,
+                    error_code: write(broker, requested, &topic.name, partition_index).await,
                     ..Default::default()
                 });
             }
@@ -44,25 +44,25 @@ pub(in crate::kafka) async fn handle(
 
 async fn write(
     broker: &Broker,
-    asked: &WritableTxnMarker,
+    requested: &WritableTxnMarker,
     topic: &str,
     index: PartitionIndex,
 ) -> ErrorCode {
     let Some(name) = common::topic_partition(topic, index) else {
         return ErrorCode::UnknownTopicOrPartition;
     };
-    if asked.producer_id.0 < 0 || !asked.producer_epoch.is_known() {
+    if requested.producer_id.0 < 0 || !requested.producer_epoch.is_known() {
         return ErrorCode::InvalidRequest;
     }
     if let Err(failure) = restore::check_writable(&broker.context.metadata.image(), &name.topic) {
         return failure.code;
     }
     let marker = Marker {
-        producer_id: asked.producer_id,
-        producer_epoch: asked.producer_epoch,
-        commit: asked.transaction_result,
-        coordinator_epoch: asked.coordinator_epoch,
-        bumps_epoch: asked.transaction_version >= 2,
+        producer_id: requested.producer_id,
+        producer_epoch: requested.producer_epoch,
+        commit: requested.transaction_result,
+        coordinator_epoch: requested.coordinator_epoch,
+        bumps_epoch: requested.transaction_version >= 2,
     };
     let code = broker.context.coordinators.transactions().write_marker(&marker, &name).await;
     if code == ErrorCode::None {

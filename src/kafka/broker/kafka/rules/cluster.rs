@@ -1,6 +1,6 @@
 //! Rules of cluster-wide APIs that need more than one check, or report a refusal per item.
 
-use super::{Verdict, message};
+use super::{AuthDecision, message};
 use crate::kafka::dispatch::Call;
 use purlin_admin_api::tags::CREDENTIAL_TAG;
 use purlin_base::ordered::CollectTree as _;
@@ -45,10 +45,10 @@ use std::collections::BTreeSet;
 
 const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
 
-fn unless<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> Verdict<T> {
+fn unless<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> AuthDecision<T> {
     match call.access.may(operation, Resource::CLUSTER) {
-        true => Verdict::Allow,
-        false => Verdict::Refuse(refusal()),
+        true => AuthDecision::Allow,
+        false => AuthDecision::Refuse(refusal()),
     }
 }
 
@@ -56,9 +56,9 @@ fn unless<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> 
 pub(in crate::kafka) fn describe_cluster(
     call: &Call,
     _: &mut DescribeClusterRequest,
-) -> Verdict<DescribeClusterResponse> {
+) -> AuthDecision<DescribeClusterResponse> {
     let access = call.access.clone();
-    Verdict::then(move |response: &mut DescribeClusterResponse| {
+    AuthDecision::then(move |response: &mut DescribeClusterResponse| {
         response.cluster_authorized_operations =
             access.operations(response.cluster_authorized_operations, Resource::CLUSTER);
     })
@@ -67,7 +67,7 @@ pub(in crate::kafka) fn describe_cluster(
 pub(in crate::kafka) fn alter_replica_log_dirs(
     call: &Call,
     request: &mut AlterReplicaLogDirsRequest,
-) -> Verdict<AlterReplicaLogDirsResponse> {
+) -> AuthDecision<AlterReplicaLogDirsResponse> {
     let results = request.dirs.iter().flat_map(|dir| &dir.topics).map(|topic| {
         let rows = topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {
             partition_index: *index,
@@ -87,7 +87,7 @@ pub(in crate::kafka) fn alter_replica_log_dirs(
 pub(in crate::kafka) fn elect_leaders(
     call: &Call,
     request: &mut ElectLeadersRequest,
-) -> Verdict<ElectLeadersResponse> {
+) -> AuthDecision<ElectLeadersResponse> {
     let results = request.topic_partitions.iter().flatten().map(|topic| {
         let rows = topic.partitions.iter().map(|index| PartitionResult {
             partition_id: *index,
@@ -107,10 +107,10 @@ pub(in crate::kafka) fn elect_leaders(
 pub(in crate::kafka) fn alter_reassignments(
     call: &Call,
     request: &mut AlterPartitionReassignmentsRequest,
-) -> Verdict<AlterPartitionReassignmentsResponse> {
+) -> AuthDecision<AlterPartitionReassignmentsResponse> {
     let responses = request.topics.iter().map(|topic| {
-        let rows = topic.partitions.iter().map(|asked| ReassignablePartitionResponse {
-            partition_index: asked.partition_index,
+        let rows = topic.partitions.iter().map(|requested| ReassignablePartitionResponse {
+            partition_index: requested.partition_index,
             error_code: DENIED,
             error_message: message(DENIED),
             ..Default::default()
@@ -129,7 +129,7 @@ pub(in crate::kafka) fn alter_reassignments(
 pub(in crate::kafka) fn list_reassignments(
     call: &Call,
     request: &mut ListPartitionReassignmentsRequest,
-) -> Verdict<ListPartitionReassignmentsResponse> {
+) -> AuthDecision<ListPartitionReassignmentsResponse> {
     let topics = request.topics.iter().flatten().map(|topic| {
         let rows = topic.partition_indexes.iter().map(|index| OngoingPartitionReassignment {
             partition_index: *index,
@@ -149,7 +149,7 @@ pub(in crate::kafka) fn list_reassignments(
 pub(in crate::kafka) fn create_acls(
     call: &Call,
     request: &mut CreateAclsRequest,
-) -> Verdict<CreateAclsResponse> {
+) -> AuthDecision<CreateAclsResponse> {
     let row = AclCreationResult {
         error_code: DENIED,
         error_message: message(DENIED),
@@ -164,7 +164,7 @@ pub(in crate::kafka) fn create_acls(
 pub(in crate::kafka) fn delete_acls(
     call: &Call,
     request: &mut DeleteAclsRequest,
-) -> Verdict<DeleteAclsResponse> {
+) -> AuthDecision<DeleteAclsResponse> {
     let error_message = message(DENIED);
     let row = DeleteAclsFilterResult { error_code: DENIED, error_message, ..Default::default() };
     unless(call, Operation::Alter, || DeleteAclsResponse {
@@ -176,7 +176,7 @@ pub(in crate::kafka) fn delete_acls(
 pub(in crate::kafka) fn alter_client_quotas(
     call: &Call,
     request: &mut AlterClientQuotasRequest,
-) -> Verdict<AlterClientQuotasResponse> {
+) -> AuthDecision<AlterClientQuotasResponse> {
     let rows = request.entries.iter().map(|entry| EntryResult {
         error_code: DENIED,
         error_message: message(DENIED),
@@ -193,7 +193,7 @@ pub(in crate::kafka) fn alter_client_quotas(
 pub(in crate::kafka) fn describe_credentials(
     call: &Call,
     request: &mut DescribeUserScramCredentialsRequest,
-) -> Verdict<DescribeUserScramCredentialsResponse> {
+) -> AuthDecision<DescribeUserScramCredentialsResponse> {
     let exports = request.unknown_tagged_fields.get(CREDENTIAL_TAG).is_some();
     let operation = if exports { Operation::Alter } else { Operation::Describe };
     let row = DescribeUserScramCredentialsResult { error_code: DENIED, ..Default::default() };
@@ -208,7 +208,7 @@ pub(in crate::kafka) fn describe_credentials(
 pub(in crate::kafka) fn alter_credentials(
     call: &Call,
     request: &mut AlterUserScramCredentialsRequest,
-) -> Verdict<AlterUserScramCredentialsResponse> {
+) -> AuthDecision<AlterUserScramCredentialsResponse> {
     unless(call, Operation::Alter, || {
         let deleted = request.deletions.iter().map(|item| &item.name);
         let users: BTreeSet<&Str> =

@@ -1,6 +1,6 @@
 //! Rules of the config APIs. Broker configs, which include `purlin.drain`, belong to the cluster.
 
-use super::{Verdict, message, take_refused};
+use super::{AuthDecision, message, take_refused};
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::resources::{GROUP, TOPIC};
 use purlin_base::protocol::ErrorCode;
@@ -22,8 +22,8 @@ fn denial(call: &Call, operation: Operation, kind: i8, name: &str) -> Option<Err
 /// Removes the denied resources. The three APIs have distinct types with the same fields.
 macro_rules! refused {
     ($call:ident, $request:ident, $operation:ident, $row:ident) => {
-        take_refused(&mut $request.resources, |asked| {
-            let (resource_type, name) = (asked.resource_type, &asked.resource_name);
+        take_refused(&mut $request.resources, |requested| {
+            let (resource_type, name) = (requested.resource_type, &requested.resource_name);
             denial($call, Operation::$operation, resource_type, name).map(|error_code| $row {
                 error_code,
                 error_message: message(error_code),
@@ -38,27 +38,27 @@ macro_rules! refused {
 pub(in crate::kafka) fn describe(
     call: &Call,
     request: &mut DescribeConfigsRequest,
-) -> Verdict<DescribeConfigsResponse> {
+) -> AuthDecision<DescribeConfigsResponse> {
     let refused = refused!(call, request, DescribeConfigs, DescribeConfigsResult);
-    Verdict::then(|response: &mut DescribeConfigsResponse| response.results.extend(refused))
+    AuthDecision::then(|response: &mut DescribeConfigsResponse| response.results.extend(refused))
 }
 
 pub(in crate::kafka) fn alter(
     call: &Call,
     request: &mut alter_configs::AlterConfigsRequest,
-) -> Verdict<alter_configs::AlterConfigsResponse> {
+) -> AuthDecision<alter_configs::AlterConfigsResponse> {
     use alter_configs::{AlterConfigsResourceResponse as Row, AlterConfigsResponse as Response};
     let refused = refused!(call, request, AlterConfigs, Row);
-    Verdict::then(|response: &mut Response| response.responses.extend(refused))
+    AuthDecision::then(|response: &mut Response| response.responses.extend(refused))
 }
 
 pub(in crate::kafka) fn alter_incrementally(
     call: &Call,
     request: &mut incremental_alter_configs::IncrementalAlterConfigsRequest,
-) -> Verdict<incremental_alter_configs::IncrementalAlterConfigsResponse> {
+) -> AuthDecision<incremental_alter_configs::IncrementalAlterConfigsResponse> {
     use incremental_alter_configs::{
         AlterConfigsResourceResponse as Row, IncrementalAlterConfigsResponse as Response,
     };
     let refused = refused!(call, request, AlterConfigs, Row);
-    Verdict::then(|response: &mut Response| response.responses.extend(refused))
+    AuthDecision::then(|response: &mut Response| response.responses.extend(refused))
 }

@@ -1,6 +1,6 @@
 //! Rules of the APIs that find, describe and delete groups, and of the consumer protocol.
 
-use super::{Verdict, message, take_refused};
+use super::{AuthDecision, message, take_refused};
 use crate::kafka::access::Access;
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::find_coordinator::{BATCHED_SINCE, NO_PORT, TRANSACTION};
@@ -33,7 +33,7 @@ pub(super) fn denies(call: &Call, operation: Operation, group: &str) -> bool {
 pub(in crate::kafka) fn find_coordinator(
     call: &Call,
     request: &mut FindCoordinatorRequest,
-) -> Verdict<FindCoordinatorResponse> {
+) -> AuthDecision<FindCoordinatorResponse> {
     let is_transaction = request.key_type == TRANSACTION;
     let error_code =
         if is_transaction { ErrorCode::TransactionalIdAuthorizationFailed } else { DENIED };
@@ -50,7 +50,11 @@ pub(in crate::kafka) fn find_coordinator(
             port,
             ..Default::default()
         };
-        return if is_denied(&request.key) { Verdict::Refuse(refusal) } else { Verdict::Allow };
+        return if is_denied(&request.key) {
+            AuthDecision::Refuse(refusal)
+        } else {
+            AuthDecision::Allow
+        };
     }
     let refusal = Coordinator { error_code, error_message, node_id, port, ..Default::default() };
     let coordinators = take_refused(&mut request.coordinator_keys, |key| {
@@ -58,9 +62,12 @@ pub(in crate::kafka) fn find_coordinator(
     });
     if request.coordinator_keys.is_empty() {
         // The handler would create the coordinator's topic.
-        return Verdict::Refuse(FindCoordinatorResponse { coordinators, ..Default::default() });
+        return AuthDecision::Refuse(FindCoordinatorResponse {
+            coordinators,
+            ..Default::default()
+        });
     }
-    Verdict::then(|response: &mut FindCoordinatorResponse| {
+    AuthDecision::then(|response: &mut FindCoordinatorResponse| {
         response.coordinators.extend(coordinators);
     })
 }
@@ -70,9 +77,9 @@ pub(in crate::kafka) fn find_coordinator(
 pub(in crate::kafka) fn consumer_group_heartbeat(
     call: &Call,
     request: &mut ConsumerGroupHeartbeatRequest,
-) -> Verdict<ConsumerGroupHeartbeatResponse> {
+) -> AuthDecision<ConsumerGroupHeartbeatResponse> {
     let refuse = |error_code| {
-        Verdict::Refuse(ConsumerGroupHeartbeatResponse { error_code, ..Default::default() })
+        AuthDecision::Refuse(ConsumerGroupHeartbeatResponse { error_code, ..Default::default() })
     };
     if denies(call, Operation::Read, &request.group_id) {
         return refuse(DENIED);
@@ -82,7 +89,7 @@ pub(in crate::kafka) fn consumer_group_heartbeat(
         return refuse(ErrorCode::TopicAuthorizationFailed);
     }
     let access = call.access.clone();
-    Verdict::then(move |response: &mut ConsumerGroupHeartbeatResponse| {
+    AuthDecision::then(move |response: &mut ConsumerGroupHeartbeatResponse| {
         if let Some(assignment) = &mut response.assignment {
             assignment.topic_partitions.retain(|assigned| {
                 let name = access.topic_name(assigned.topic_id);
@@ -95,7 +102,7 @@ pub(in crate::kafka) fn consumer_group_heartbeat(
 pub(in crate::kafka) fn consumer_group_describe(
     call: &Call,
     request: &mut ConsumerGroupDescribeRequest,
-) -> Verdict<ConsumerGroupDescribeResponse> {
+) -> AuthDecision<ConsumerGroupDescribeResponse> {
     let refused = take_refused(&mut request.group_ids, |group| {
         denies(call, Operation::Describe, group).then(|| DescribedConsumerGroup {
             group_id: group.clone(),
@@ -104,7 +111,7 @@ pub(in crate::kafka) fn consumer_group_describe(
         })
     });
     let access = call.access.clone();
-    Verdict::then(move |response: &mut ConsumerGroupDescribeResponse| {
+    AuthDecision::then(move |response: &mut ConsumerGroupDescribeResponse| {
         response.groups.iter_mut().for_each(|group| hide_topics(&access, group));
         response.groups.extend(refused);
     })
@@ -135,7 +142,7 @@ fn hide_topics(access: &Access, group: &mut DescribedConsumerGroup) {
 pub(in crate::kafka) fn describe_groups(
     call: &Call,
     request: &mut DescribeGroupsRequest,
-) -> Verdict<DescribeGroupsResponse> {
+) -> AuthDecision<DescribeGroupsResponse> {
     let refused = take_refused(&mut request.groups, |group| {
         denies(call, Operation::Describe, group).then(|| DescribedGroup {
             group_id: group.clone(),
@@ -144,7 +151,7 @@ pub(in crate::kafka) fn describe_groups(
         })
     });
     let access = call.access.clone();
-    Verdict::then(move |response: &mut DescribeGroupsResponse| {
+    AuthDecision::then(move |response: &mut DescribeGroupsResponse| {
         for group in &mut response.groups {
             group.authorized_operations =
                 access.operations(group.authorized_operations, Resource::group(&group.group_id));
@@ -157,12 +164,12 @@ pub(in crate::kafka) fn describe_groups(
 pub(in crate::kafka) fn list_groups(
     call: &Call,
     _: &mut ListGroupsRequest,
-) -> Verdict<ListGroupsResponse> {
+) -> AuthDecision<ListGroupsResponse> {
     let access = call.access.clone();
     if access.allows(Operation::Describe, Resource::CLUSTER) {
-        return Verdict::Allow;
+        return AuthDecision::Allow;
     }
-    Verdict::then(move |response: &mut ListGroupsResponse| {
+    AuthDecision::then(move |response: &mut ListGroupsResponse| {
         response
             .groups
             .retain(|it| access.allows(Operation::Describe, Resource::group(&it.group_id)));
@@ -172,9 +179,9 @@ pub(in crate::kafka) fn list_groups(
 pub(in crate::kafka) fn delete_groups(
     call: &Call,
     request: &mut DeleteGroupsRequest,
-) -> Verdict<DeleteGroupsResponse> {
+) -> AuthDecision<DeleteGroupsResponse> {
     let refused = take_refused(&mut request.groups_names, |group| {
         denies(call, Operation::Delete, group).then(|| DeletedGroup::new(group.clone(), DENIED))
     });
-    Verdict::then(|response: &mut DeleteGroupsResponse| response.results.extend(refused))
+    AuthDecision::then(|response: &mut DeleteGroupsResponse| response.results.extend(refused))
 }

@@ -16,10 +16,10 @@ pub(super) mod transactions;
 use super::dispatch::Call;
 use purlin_base::protocol::{ErrorCode, Request, Str};
 
-pub(super) type Rule<R> = fn(&Call, &mut R) -> Verdict<<R as Request>::Response>;
+pub(super) type Rule<R> = fn(&Call, &mut R) -> AuthDecision<<R as Request>::Response>;
 
 /// The outcome of a rule, for a response of type `T`.
-pub(super) enum Verdict<T> {
+pub(super) enum AuthDecision<T> {
     Allow,
     /// The handler does not run.
     Refuse(T),
@@ -27,7 +27,7 @@ pub(super) enum Verdict<T> {
     Amend(Box<dyn FnOnce(&mut T) + Send>),
 }
 
-impl<T> Verdict<T> {
+impl<T> AuthDecision<T> {
     fn then(amend: impl FnOnce(&mut T) + Send + 'static) -> Self {
         Self::Amend(Box::new(amend))
     }
@@ -44,13 +44,13 @@ impl<T> Verdict<T> {
 }
 
 /// For an API that reveals nothing.
-pub(super) fn anyone<R: Request>(_: &Call, _: &mut R) -> Verdict<R::Response> {
-    Verdict::Allow
+pub(super) fn anyone<R: Request>(_: &Call, _: &mut R) -> AuthDecision<R::Response> {
+    AuthDecision::Allow
 }
 
 /// For a listing whose handler checks Describe itself, because that affects paging or creation.
-pub(super) fn per_topic_in_handler<R: Request>(_: &Call, _: &mut R) -> Verdict<R::Response> {
-    Verdict::Allow
+pub(super) fn per_topic_in_handler<R: Request>(_: &Call, _: &mut R) -> AuthDecision<R::Response> {
+    AuthDecision::Allow
 }
 
 /// A rule that needs one operation on the cluster, for a response with a top-level error.
@@ -83,11 +83,11 @@ macro_rules! member {
 macro_rules! require {
     ($is_allowed:expr, $code:ident) => {
         if $is_allowed {
-            Verdict::Allow
+            AuthDecision::Allow
         } else {
             type Response = <R as purlin_base::protocol::Request>::Response;
             let error_code = purlin_base::protocol::ErrorCode::$code;
-            Verdict::Refuse(Response { error_code, ..Default::default() })
+            AuthDecision::Refuse(Response { error_code, ..Default::default() })
         }
     };
 }

@@ -1,7 +1,7 @@
 //! Rules of the APIs for committed offsets, which need rights on both group and topics.
 
 use super::groups::denies;
-use super::{Verdict, take_refused};
+use super::{AuthDecision, take_refused};
 use crate::kafka::access::Access;
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::offset_commit;
@@ -24,28 +24,28 @@ const GROUP_DENIED: ErrorCode = ErrorCode::GroupAuthorizationFailed;
 pub(in crate::kafka) fn commit(
     call: &Call,
     request: &mut OffsetCommitRequest,
-) -> Verdict<OffsetCommitResponse> {
+) -> AuthDecision<OffsetCommitResponse> {
     if denies(call, Operation::Read, &request.group_id) {
-        return Verdict::Refuse(offset_commit::refused(&request.topics, GROUP_DENIED));
+        return AuthDecision::Refuse(offset_commit::refused(&request.topics, GROUP_DENIED));
     }
     let refused = take_refused(&mut request.topics, |topic| {
         let code = call.access.check_topic(Operation::Read, &topic.name, topic.topic_id).err()?;
         offset_commit::refused(std::slice::from_ref(topic), code).topics.pop()
     });
-    Verdict::then(|response: &mut OffsetCommitResponse| response.topics.extend(refused))
+    AuthDecision::then(|response: &mut OffsetCommitResponse| response.topics.extend(refused))
 }
 
 pub(in crate::kafka) fn delete(
     call: &Call,
     request: &mut OffsetDeleteRequest,
-) -> Verdict<OffsetDeleteResponse> {
+) -> AuthDecision<OffsetDeleteResponse> {
     if denies(call, Operation::Delete, &request.group_id) {
         let refusal = OffsetDeleteResponse { error_code: GROUP_DENIED, ..Default::default() };
-        return Verdict::Refuse(refusal);
+        return AuthDecision::Refuse(refusal);
     }
     let refused = take_refused(&mut request.topics, |topic| {
-        let rows = topic.partitions.iter().map(|asked| OffsetDeletePartitionResult {
-            partition_index: asked.partition_index,
+        let rows = topic.partitions.iter().map(|requested| OffsetDeletePartitionResult {
+            partition_index: requested.partition_index,
             error_code: ErrorCode::TopicAuthorizationFailed,
             ..Default::default()
         });
@@ -56,14 +56,14 @@ pub(in crate::kafka) fn delete(
             ..Default::default()
         })
     });
-    Verdict::then(|response: &mut OffsetDeleteResponse| response.topics.extend(refused))
+    AuthDecision::then(|response: &mut OffsetDeleteResponse| response.topics.extend(refused))
 }
 
 /// A request for all of a group's offsets omits the topics that the caller may not describe.
 pub(in crate::kafka) fn fetch(
     call: &Call,
     request: &mut OffsetFetchRequest,
-) -> Verdict<OffsetFetchResponse> {
+) -> AuthDecision<OffsetFetchResponse> {
     if call.version < BATCHED_SINCE {
         return fetch_one_group(call, request);
     }
@@ -77,7 +77,7 @@ pub(in crate::kafka) fn fetch(
     let refused_topics: Vec<_> =
         request.groups.iter_mut().map(|it| take_topics(call, it)).collect();
     let access = call.access.clone();
-    Verdict::then(move |response: &mut OffsetFetchResponse| {
+    AuthDecision::then(move |response: &mut OffsetFetchResponse| {
         // The handler responds in request order.
         for (group, refused) in response.groups.iter_mut().zip(refused_topics) {
             match refused {
@@ -113,17 +113,25 @@ fn take_topics(
     }))
 }
 
-fn fetch_one_group(call: &Call, request: &mut OffsetFetchRequest) -> Verdict<OffsetFetchResponse> {
+fn fetch_one_group(
+    call: &Call,
+    request: &mut OffsetFetchRequest,
+) -> AuthDecision<OffsetFetchResponse> {
     let row = |topic: &OffsetFetchTopic, code| OffsetFetchTopicResult {
         name: topic.name.clone(),
         partitions: failed(&topic.partition_indexes, code),
         ..Default::default()
     };
     if denies(call, Operation::Describe, &request.group_id) {
-        let asked = request.topics.iter().flatten().filter(|_| call.version < GROUP_ERROR_SINCE);
-        let topics = asked.map(|topic| row(topic, GROUP_DENIED)).collect();
+        let requested =
+            request.topics.iter().flatten().filter(|_| call.version < GROUP_ERROR_SINCE);
+        let topics = requested.map(|topic| row(topic, GROUP_DENIED)).collect();
         let error_code = GROUP_DENIED;
-        return Verdict::Refuse(OffsetFetchResponse { topics, error_code, ..Default::default() });
+        return AuthDecision::Refuse(OffsetFetchResponse {
+            topics,
+            error_code,
+            ..Default::default()
+        });
     }
     let refused = request.topics.as_mut().map(|topics| {
         take_refused(topics, |topic| {
@@ -132,7 +140,7 @@ fn fetch_one_group(call: &Call, request: &mut OffsetFetchRequest) -> Verdict<Off
         })
     });
     let access = call.access.clone();
-    Verdict::then(move |response: &mut OffsetFetchResponse| match refused {
+    AuthDecision::then(move |response: &mut OffsetFetchResponse| match refused {
         Some(refused) => response.topics.extend(refused),
         None => response.topics.retain(|topic| access.sees_topic(&topic.name)),
     })

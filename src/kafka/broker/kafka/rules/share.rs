@@ -1,7 +1,7 @@
 //! Rules of the APIs that a share group's coordinator serves, and their audit lines.
 
 use super::groups::denies;
-use super::{Verdict, message, take_refused};
+use super::{AuthDecision, message, take_refused};
 use crate::kafka::access::Access;
 use crate::kafka::audit::Audited;
 use crate::kafka::dispatch::Call;
@@ -38,9 +38,9 @@ fn denies_topic(call: &Call, operation: Operation, topic: &str) -> bool {
 pub(in crate::kafka) fn heartbeat(
     call: &Call,
     request: &mut ShareGroupHeartbeatRequest,
-) -> Verdict<ShareGroupHeartbeatResponse> {
+) -> AuthDecision<ShareGroupHeartbeatResponse> {
     let refuse = |error_code| {
-        Verdict::Refuse(ShareGroupHeartbeatResponse { error_code, ..Default::default() })
+        AuthDecision::Refuse(ShareGroupHeartbeatResponse { error_code, ..Default::default() })
     };
     if denies(call, Operation::Read, &request.group_id) {
         return refuse(GROUP_DENIED);
@@ -50,7 +50,7 @@ pub(in crate::kafka) fn heartbeat(
         return refuse(TOPIC_DENIED);
     }
     let access = call.access.clone();
-    Verdict::then(move |response: &mut ShareGroupHeartbeatResponse| {
+    AuthDecision::then(move |response: &mut ShareGroupHeartbeatResponse| {
         if let Some(assignment) = &mut response.assignment {
             assignment.topic_partitions.retain(|assigned| {
                 let name = access.topic_name(assigned.topic_id);
@@ -63,7 +63,7 @@ pub(in crate::kafka) fn heartbeat(
 pub(in crate::kafka) fn describe(
     call: &Call,
     request: &mut ShareGroupDescribeRequest,
-) -> Verdict<ShareGroupDescribeResponse> {
+) -> AuthDecision<ShareGroupDescribeResponse> {
     let refused = take_refused(&mut request.group_ids, |group| {
         denies(call, Operation::Describe, group).then(|| DescribedShareGroup {
             group_id: group.clone(),
@@ -72,7 +72,7 @@ pub(in crate::kafka) fn describe(
         })
     });
     let access = call.access.clone();
-    Verdict::then(move |response: &mut ShareGroupDescribeResponse| {
+    AuthDecision::then(move |response: &mut ShareGroupDescribeResponse| {
         response.groups.iter_mut().for_each(|group| hide_topics(&access, group));
         response.groups.extend(refused);
     })
@@ -102,7 +102,7 @@ fn hide_topics(access: &Access, group: &mut DescribedShareGroup) {
 pub(in crate::kafka) fn describe_offsets(
     call: &Call,
     request: &mut DescribeShareGroupOffsetsRequest,
-) -> Verdict<DescribeShareGroupOffsetsResponse> {
+) -> AuthDecision<DescribeShareGroupOffsetsResponse> {
     let refused = take_refused(&mut request.groups, |group| {
         denies(call, Operation::Describe, &group.group_id).then(|| DescribedShareOffsets {
             group_id: group.group_id.clone(),
@@ -129,7 +129,7 @@ pub(in crate::kafka) fn describe_offsets(
         .map(|group| group.topics.as_mut().map(|topics| take_refused(topics, refuse)))
         .collect();
     let access = call.access.clone();
-    Verdict::then(move |response: &mut DescribeShareGroupOffsetsResponse| {
+    AuthDecision::then(move |response: &mut DescribeShareGroupOffsetsResponse| {
         for (group, denied) in response.groups.iter_mut().zip(denied) {
             group.topics.retain(|topic| access.sees_topic(&topic.topic_name));
             group.topics.extend(denied.into_iter().flatten());
@@ -141,16 +141,16 @@ pub(in crate::kafka) fn describe_offsets(
 pub(in crate::kafka) fn alter_offsets(
     call: &Call,
     request: &mut AlterShareGroupOffsetsRequest,
-) -> Verdict<AlterShareGroupOffsetsResponse> {
+) -> AuthDecision<AlterShareGroupOffsetsResponse> {
     if denies(call, Operation::Read, &request.group_id) {
-        return Verdict::Refuse(AlterShareGroupOffsetsResponse {
+        return AuthDecision::Refuse(AlterShareGroupOffsetsResponse {
             error_code: GROUP_DENIED,
             error_message: message(GROUP_DENIED),
             ..Default::default()
         });
     }
-    let partition = |asked: &AlterSharePartition| AlteredSharePartition {
-        partition_index: asked.partition_index,
+    let partition = |requested: &AlterSharePartition| AlteredSharePartition {
+        partition_index: requested.partition_index,
         error_code: TOPIC_DENIED,
         error_message: message(TOPIC_DENIED),
         ..Default::default()
@@ -162,7 +162,7 @@ pub(in crate::kafka) fn alter_offsets(
             ..Default::default()
         })
     });
-    Verdict::then(|response: &mut AlterShareGroupOffsetsResponse| {
+    AuthDecision::then(|response: &mut AlterShareGroupOffsetsResponse| {
         response.responses.extend(refused);
     })
 }
@@ -170,9 +170,9 @@ pub(in crate::kafka) fn alter_offsets(
 pub(in crate::kafka) fn delete_offsets(
     call: &Call,
     request: &mut DeleteShareGroupOffsetsRequest,
-) -> Verdict<DeleteShareGroupOffsetsResponse> {
+) -> AuthDecision<DeleteShareGroupOffsetsResponse> {
     if denies(call, Operation::Delete, &request.group_id) {
-        return Verdict::Refuse(DeleteShareGroupOffsetsResponse {
+        return AuthDecision::Refuse(DeleteShareGroupOffsetsResponse {
             error_code: GROUP_DENIED,
             error_message: message(GROUP_DENIED),
             ..Default::default()
@@ -186,7 +186,7 @@ pub(in crate::kafka) fn delete_offsets(
             ..Default::default()
         })
     });
-    Verdict::then(|response: &mut DeleteShareGroupOffsetsResponse| {
+    AuthDecision::then(|response: &mut DeleteShareGroupOffsetsResponse| {
         response.responses.extend(refused);
     })
 }

@@ -1,7 +1,7 @@
 //! Rules of the APIs of streams groups. The heartbeat's handler checks the right to create topics.
 
 use super::groups::denies;
-use super::{Verdict, message, take_refused};
+use super::{AuthDecision, message, take_refused};
 use crate::kafka::access::Access;
 use crate::kafka::dispatch::Call;
 use purlin_base::protocol::messages::streams_group_describe::{
@@ -16,7 +16,7 @@ use purlin_security::access::{Operation, Resource};
 pub(in crate::kafka) fn heartbeat(
     call: &Call,
     request: &mut StreamsGroupHeartbeatRequest,
-) -> Verdict<StreamsGroupHeartbeatResponse> {
+) -> AuthDecision<StreamsGroupHeartbeatResponse> {
     let error_code = if denies(call, Operation::Read, &request.group_id) {
         ErrorCode::GroupAuthorizationFailed
     } else if request
@@ -25,11 +25,11 @@ pub(in crate::kafka) fn heartbeat(
         .flat_map(Topology::topics)
         .all(|it| call.access.may(Operation::Describe, Resource::topic(it)))
     {
-        return Verdict::Allow;
+        return AuthDecision::Allow;
     } else {
         ErrorCode::TopicAuthorizationFailed
     };
-    Verdict::Refuse(StreamsGroupHeartbeatResponse {
+    AuthDecision::Refuse(StreamsGroupHeartbeatResponse {
         error_code,
         error_message: message(error_code),
         status: Some(Vec::new()),
@@ -40,7 +40,7 @@ pub(in crate::kafka) fn heartbeat(
 pub(in crate::kafka) fn describe(
     call: &Call,
     request: &mut StreamsGroupDescribeRequest,
-) -> Verdict<StreamsGroupDescribeResponse> {
+) -> AuthDecision<StreamsGroupDescribeResponse> {
     let refuse = |group: &Str, error_code| DescribedStreamsGroup {
         group_id: group.clone(),
         error_code,
@@ -52,7 +52,7 @@ pub(in crate::kafka) fn describe(
             .then(|| refuse(it, ErrorCode::GroupAuthorizationFailed))
     });
     let access = call.access.clone();
-    Verdict::then(move |response: &mut StreamsGroupDescribeResponse| {
+    AuthDecision::then(move |response: &mut StreamsGroupDescribeResponse| {
         for group in &mut response.groups {
             if !sees_topics(&access, group) {
                 *group = refuse(&group.group_id, ErrorCode::TopicAuthorizationFailed);

@@ -1,6 +1,6 @@
 //! Rules of the APIs that name topics.
 
-use super::{Verdict, message, take_refused};
+use super::{AuthDecision, message, take_refused};
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::delete_topics::selector;
 use purlin_base::protocol::messages::create_partitions::{
@@ -39,10 +39,10 @@ fn denies(call: &Call, operation: Operation, topic: &str) -> bool {
 pub(in crate::kafka) fn list_offsets(
     call: &Call,
     request: &mut ListOffsetsRequest,
-) -> Verdict<ListOffsetsResponse> {
+) -> AuthDecision<ListOffsetsResponse> {
     let refused = take_refused(&mut request.topics, |topic| {
-        let rows = topic.partitions.iter().map(|asked| ListOffsetsPartitionResponse {
-            partition_index: asked.partition_index,
+        let rows = topic.partitions.iter().map(|requested| ListOffsetsPartitionResponse {
+            partition_index: requested.partition_index,
             error_code: DENIED,
             ..Default::default()
         });
@@ -52,19 +52,19 @@ pub(in crate::kafka) fn list_offsets(
             ..Default::default()
         })
     });
-    Verdict::then(|response: &mut ListOffsetsResponse| response.topics.extend(refused))
+    AuthDecision::then(|response: &mut ListOffsetsResponse| response.topics.extend(refused))
 }
 
 pub(in crate::kafka) fn offset_for_leader_epoch(
     call: &Call,
     request: &mut OffsetForLeaderEpochRequest,
-) -> Verdict<OffsetForLeaderEpochResponse> {
+) -> AuthDecision<OffsetForLeaderEpochResponse> {
     if call.access.allows(Operation::ClusterAction, Resource::CLUSTER) {
-        return Verdict::Allow;
+        return AuthDecision::Allow;
     }
     let refused = take_refused(&mut request.topics, |topic| {
-        let rows = topic.partitions.iter().map(|asked| EpochEndOffset {
-            partition: asked.partition,
+        let rows = topic.partitions.iter().map(|requested| EpochEndOffset {
+            partition: requested.partition,
             error_code: DENIED,
             ..Default::default()
         });
@@ -74,13 +74,15 @@ pub(in crate::kafka) fn offset_for_leader_epoch(
             ..Default::default()
         })
     });
-    Verdict::then(|response: &mut OffsetForLeaderEpochResponse| response.topics.extend(refused))
+    AuthDecision::then(|response: &mut OffsetForLeaderEpochResponse| {
+        response.topics.extend(refused)
+    })
 }
 
 pub(in crate::kafka) fn describe_producers(
     call: &Call,
     request: &mut DescribeProducersRequest,
-) -> Verdict<DescribeProducersResponse> {
+) -> AuthDecision<DescribeProducersResponse> {
     let refused = take_refused(&mut request.topics, |topic| {
         let rows = topic.partition_indexes.iter().map(|index| PartitionResponse {
             partition_index: *index,
@@ -96,13 +98,13 @@ pub(in crate::kafka) fn describe_producers(
             ..Default::default()
         })
     });
-    Verdict::then(|response: &mut DescribeProducersResponse| response.topics.extend(refused))
+    AuthDecision::then(|response: &mut DescribeProducersResponse| response.topics.extend(refused))
 }
 
 pub(in crate::kafka) fn create_topics(
     call: &Call,
     request: &mut CreateTopicsRequest,
-) -> Verdict<CreateTopicsResponse> {
+) -> AuthDecision<CreateTopicsResponse> {
     let refused = take_refused(&mut request.topics, |topic| {
         (!call.access.may_create_topic(&topic.name)).then(|| CreatableTopicResult {
             name: topic.name.clone(),
@@ -113,7 +115,7 @@ pub(in crate::kafka) fn create_topics(
         })
     });
     let access = call.access.clone();
-    Verdict::then(move |response: &mut CreateTopicsResponse| {
+    AuthDecision::then(move |response: &mut CreateTopicsResponse| {
         for row in response.topics.iter_mut().filter(|row| row.error_code.is_ok()) {
             if !access.allows(Operation::DescribeConfigs, Resource::topic(&row.name)) {
                 row.topic_config_error_code = DENIED;
@@ -128,7 +130,7 @@ pub(in crate::kafka) fn create_topics(
 pub(in crate::kafka) fn create_partitions(
     call: &Call,
     request: &mut CreatePartitionsRequest,
-) -> Verdict<CreatePartitionsResponse> {
+) -> AuthDecision<CreatePartitionsResponse> {
     let refused = take_refused(&mut request.topics, |topic| {
         denies(call, Operation::Alter, &topic.name).then(|| CreatePartitionsTopicResult {
             name: topic.name.clone(),
@@ -137,7 +139,7 @@ pub(in crate::kafka) fn create_partitions(
             ..Default::default()
         })
     });
-    Verdict::then(|response: &mut CreatePartitionsResponse| response.results.extend(refused))
+    AuthDecision::then(|response: &mut CreatePartitionsResponse| response.results.extend(refused))
 }
 
 /// Delete on the cluster covers every topic. Only a caller with Describe learns whether a name
@@ -145,9 +147,9 @@ pub(in crate::kafka) fn create_partitions(
 pub(in crate::kafka) fn delete_topics(
     call: &Call,
     request: &mut DeleteTopicsRequest,
-) -> Verdict<DeleteTopicsResponse> {
+) -> AuthDecision<DeleteTopicsResponse> {
     if call.access.allows(Operation::Delete, Resource::CLUSTER) {
-        return Verdict::Allow;
+        return AuthDecision::Allow;
     }
     let refuse = |name: Option<&Str>, topic_id: TopicId| {
         let text = name.map_or("", Str::as_str);
@@ -171,16 +173,16 @@ pub(in crate::kafka) fn delete_topics(
         refuse(topic.name.as_ref(), topic.topic_id)
     });
     refused.extend(take_refused(&mut request.topic_names, |it| refuse(Some(it), TopicId::ZERO)));
-    Verdict::then(|response: &mut DeleteTopicsResponse| response.responses.extend(refused))
+    AuthDecision::then(|response: &mut DeleteTopicsResponse| response.responses.extend(refused))
 }
 
 pub(in crate::kafka) fn delete_records(
     call: &Call,
     request: &mut DeleteRecordsRequest,
-) -> Verdict<DeleteRecordsResponse> {
+) -> AuthDecision<DeleteRecordsResponse> {
     let refused = take_refused(&mut request.topics, |topic| {
-        let rows = topic.partitions.iter().map(|asked| DeleteRecordsPartitionResult {
-            partition_index: asked.partition_index,
+        let rows = topic.partitions.iter().map(|requested| DeleteRecordsPartitionResult {
+            partition_index: requested.partition_index,
             low_watermark: Offset::NONE,
             error_code: DENIED,
             ..Default::default()
@@ -191,5 +193,5 @@ pub(in crate::kafka) fn delete_records(
             ..Default::default()
         })
     });
-    Verdict::then(|response: &mut DeleteRecordsResponse| response.topics.extend(refused))
+    AuthDecision::then(|response: &mut DeleteRecordsResponse| response.topics.extend(refused))
 }

@@ -1,6 +1,6 @@
 //! Rules of the APIs for producer ids and transactions.
 
-use super::{Verdict, groups, require, take_refused};
+use super::{AuthDecision, groups, require, take_refused};
 use crate::kafka::dispatch::Call;
 use crate::kafka::handlers::add_partitions_to_txn::{BATCHED_SINCE, is_barred};
 use purlin_base::protocol::ErrorCode;
@@ -50,26 +50,30 @@ fn offsets_denial(call: &Call, id: &str, group: &str) -> Option<ErrorCode> {
 pub(in crate::kafka) fn init_producer_id(
     call: &Call,
     request: &mut InitProducerIdRequest,
-) -> Verdict<InitProducerIdResponse> {
+) -> AuthDecision<InitProducerIdResponse> {
     let error_code = match &request.transactional_id {
-        Some(id) if may_write(call, id) => return Verdict::Allow,
+        Some(id) if may_write(call, id) => return AuthDecision::Allow,
         Some(_) => DENIED,
         None if call.access.may_write_some_topic()
             || call.access.may(Operation::IdempotentWrite, Resource::CLUSTER) =>
         {
-            return Verdict::Allow;
+            return AuthDecision::Allow;
         }
         None => ErrorCode::ClusterAuthorizationFailed,
     };
     let producer_epoch = ProducerEpoch::NONE;
-    Verdict::Refuse(InitProducerIdResponse { error_code, producer_epoch, ..Default::default() })
+    AuthDecision::Refuse(InitProducerIdResponse {
+        error_code,
+        producer_epoch,
+        ..Default::default()
+    })
 }
 
 /// Adds all partitions or none. The batched versions are for brokers.
 pub(in crate::kafka) fn add_partitions(
     call: &Call,
     request: &mut AddPartitionsToTxnRequest,
-) -> Verdict<AddPartitionsToTxnResponse> {
+) -> AuthDecision<AddPartitionsToTxnResponse> {
     type R = AddPartitionsToTxnRequest;
     if call.version >= BATCHED_SINCE {
         let is_broker = call.access.may(Operation::ClusterAction, Resource::CLUSTER);
@@ -102,28 +106,28 @@ pub(in crate::kafka) fn add_partitions(
     let results_by_topic_v3_and_below = rows.collect();
     let refusal =
         AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() };
-    if is_denied { Verdict::Refuse(refusal) } else { Verdict::Allow }
+    if is_denied { AuthDecision::Refuse(refusal) } else { AuthDecision::Allow }
 }
 
 pub(in crate::kafka) fn add_offsets(
     call: &Call,
     request: &mut AddOffsetsToTxnRequest,
-) -> Verdict<AddOffsetsToTxnResponse> {
+) -> AuthDecision<AddOffsetsToTxnResponse> {
     let refusal = |error_code| AddOffsetsToTxnResponse { error_code, ..Default::default() };
     let denial = offsets_denial(call, &request.transactional_id, &request.group_id);
-    denial.map(refusal).map_or(Verdict::Allow, Verdict::Refuse)
+    denial.map(refusal).map_or(AuthDecision::Allow, AuthDecision::Refuse)
 }
 
 pub(in crate::kafka) fn commit_offsets(
     call: &Call,
     request: &mut TxnOffsetCommitRequest,
-) -> Verdict<TxnOffsetCommitResponse> {
+) -> AuthDecision<TxnOffsetCommitResponse> {
     let denial = offsets_denial(call, &request.transactional_id, &request.group_id);
     let topics = take_refused(&mut request.topics, |topic| {
         let of_topic = || call.access.check_topic(Operation::Read, &topic.name, topic.topic_id);
         let error_code = denial.or_else(|| of_topic().err())?;
-        let rows = topic.partitions.iter().map(|asked| TxnOffsetCommitResponsePartition {
-            partition_index: asked.partition_index,
+        let rows = topic.partitions.iter().map(|requested| TxnOffsetCommitResponsePartition {
+            partition_index: requested.partition_index,
             error_code,
             ..Default::default()
         });
@@ -135,12 +139,15 @@ pub(in crate::kafka) fn commit_offsets(
         })
     });
     if request.topics.is_empty() {
-        return Verdict::Refuse(TxnOffsetCommitResponse { topics, ..Default::default() });
+        return AuthDecision::Refuse(TxnOffsetCommitResponse { topics, ..Default::default() });
     }
-    Verdict::then(|response: &mut TxnOffsetCommitResponse| response.topics.extend(topics))
+    AuthDecision::then(|response: &mut TxnOffsetCommitResponse| response.topics.extend(topics))
 }
 
-pub(in crate::kafka) fn end(call: &Call, request: &mut EndTxnRequest) -> Verdict<EndTxnResponse> {
+pub(in crate::kafka) fn end(
+    call: &Call,
+    request: &mut EndTxnRequest,
+) -> AuthDecision<EndTxnResponse> {
     type R = EndTxnRequest;
     require!(may_write(call, &request.transactional_id), TransactionalIdAuthorizationFailed)
 }
@@ -148,7 +155,7 @@ pub(in crate::kafka) fn end(call: &Call, request: &mut EndTxnRequest) -> Verdict
 pub(in crate::kafka) fn describe(
     call: &Call,
     request: &mut DescribeTransactionsRequest,
-) -> Verdict<DescribeTransactionsResponse> {
+) -> AuthDecision<DescribeTransactionsResponse> {
     let refused = take_refused(&mut request.transactional_ids, |id| {
         let is_denied = !call.access.may(Operation::Describe, Resource::transactional_id(id));
         is_denied.then(|| TransactionState {
@@ -158,7 +165,7 @@ pub(in crate::kafka) fn describe(
         })
     });
     let access = call.access.clone();
-    Verdict::then(move |response: &mut DescribeTransactionsResponse| {
+    AuthDecision::then(move |response: &mut DescribeTransactionsResponse| {
         for state in &mut response.transaction_states {
             state.topics.retain(|topic| access.sees_topic(&topic.topic));
         }
@@ -169,9 +176,9 @@ pub(in crate::kafka) fn describe(
 pub(in crate::kafka) fn list(
     call: &Call,
     _: &mut ListTransactionsRequest,
-) -> Verdict<ListTransactionsResponse> {
+) -> AuthDecision<ListTransactionsResponse> {
     let access = call.access.clone();
-    Verdict::then(move |response: &mut ListTransactionsResponse| {
+    AuthDecision::then(move |response: &mut ListTransactionsResponse| {
         response.transaction_states.retain(|state| {
             access.allows(Operation::Describe, Resource::transactional_id(&state.transactional_id))
         });
@@ -181,11 +188,11 @@ pub(in crate::kafka) fn list(
 pub(in crate::kafka) fn write_markers(
     call: &Call,
     request: &mut WriteTxnMarkersRequest,
-) -> Verdict<WriteTxnMarkersResponse> {
+) -> AuthDecision<WriteTxnMarkersResponse> {
     if call.access.allows(Operation::ClusterAction, Resource::CLUSTER)
         || call.access.may(Operation::Alter, Resource::CLUSTER)
     {
-        return Verdict::Allow;
+        return AuthDecision::Allow;
     }
     let topic = |topic: &WritableTxnMarkerTopic| {
         let rows = topic.partition_indexes.iter().map(|index| WritableTxnMarkerPartitionResult {
@@ -201,5 +208,8 @@ pub(in crate::kafka) fn write_markers(
         topics: marker.topics.iter().map(topic).collect(),
         ..Default::default()
     });
-    Verdict::Refuse(WriteTxnMarkersResponse { markers: markers.collect(), ..Default::default() })
+    AuthDecision::Refuse(WriteTxnMarkersResponse {
+        markers: markers.collect(),
+        ..Default::default()
+    })
 }

@@ -26,10 +26,10 @@ struct Layered {
 }
 
 impl Layered {
-    /// The value in force after a change in `place`.
-    fn after(&self, place: i8, change: &ConfigChange) -> Option<String> {
+    /// The value in force after a change in `precedence`.
+    fn after(&self, precedence: i8, change: &ConfigChange) -> Option<String> {
         let is_changed =
-            |(at, name, _): &&(i8, String, String)| *at == place && name == change.name();
+            |(at, name, _): &&(i8, String, String)| *at == precedence && name == change.name();
         // Brokers append to what is set in the same place, or else to the release's default.
         let list = self.layers.iter().find(|layer| is_changed(layer) || layer.0 == OF_RELEASE);
         let list = list.map_or("", |(.., value)| value.as_str());
@@ -43,7 +43,9 @@ impl Layered {
             }
         };
         match self.layers.iter().find(|layer| !is_changed(layer)) {
-            Some((at, name, value)) if *at < place || given.is_none() => Some(in_ms(name, value)),
+            Some((at, name, value)) if *at < precedence || given.is_none() => {
+                Some(in_ms(name, value))
+            }
             _ => given,
         }
     }
@@ -94,7 +96,7 @@ impl TopicConfigs {
     }
 
     pub(super) fn losses(&self, resource: &Resource, changes: &[ConfigChange]) -> Vec<Loss> {
-        let place = match resource {
+        let precedence = match resource {
             Resource::Topic(_) => OF_TOPIC,
             Resource::Broker(Some(_)) => OF_BROKER,
             Resource::Broker(None) => OF_CLUSTER,
@@ -103,7 +105,9 @@ impl TopicConfigs {
         let after = |config: &str| {
             let row = losses::CONFIGS.into_iter().find(|(own, _)| *own == config)?;
             match change_of(row, resource, changes) {
-                Some(change) => self.configs.get(config).unwrap_or(&unset).after(place, change),
+                Some(change) => {
+                    self.configs.get(config).unwrap_or(&unset).after(precedence, change)
+                }
                 None => self.value(config),
             }
         };
@@ -147,7 +151,7 @@ impl Assessor<'_> {
         for topics in topics.chunks(TOPICS_PER_REQUEST) {
             let mut request = describe_configs(TOPIC_RESOURCE, topics, Some(&keys));
             request.include_synonyms = true;
-            let results = self.admin.cluster.ask_any(&request).await?.results;
+            let results = self.admin.cluster.call_any(&request).await?.results;
             for result in results.iter().filter(|result| result.error_code.is_ok()) {
                 let mut configs = BTreeMap::new();
                 for config in &result.configs {
@@ -170,9 +174,9 @@ mod tests {
     use super::*;
     use ConfigChange::{Append, Delete, Set, Subtract};
 
-    fn after(layers: &[(i8, &str, &str)], place: i8, change: &ConfigChange) -> Option<String> {
+    fn after(layers: &[(i8, &str, &str)], precedence: i8, change: &ConfigChange) -> Option<String> {
         let own = |&(at, name, value): &(i8, &str, &str)| (at, name.to_owned(), value.to_owned());
-        Layered { value: None, layers: layers.iter().map(own).collect() }.after(place, change)
+        Layered { value: None, layers: layers.iter().map(own).collect() }.after(precedence, change)
     }
 
     #[test]

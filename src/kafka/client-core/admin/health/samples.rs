@@ -82,5 +82,5 @@ pub(super) fn report() -> Report {
 pub fn with_finding(isr: &[i32], impact: Impact, message: &str) -> Health {
     let findings = vec![Finding { code: "c".into(), impact, message: message.into() }];
     let report = Report { findings, ..report() };
-    judge(&Facts { reports: BTreeMap::of([(NodeId(2), report)]), ..facts(&[], isr, 2) })
+    evaluate(&Facts { reports: BTreeMap::of([(NodeId(2), report)]), ..facts(&[], isr, 2) })
 }

@@ -10,7 +10,7 @@ fn as_text(health: &Health) -> String {
 
 #[test]
 fn health_says_what_is_degraded_and_what_still_works() {
-    let health = judge(&facts(&[], &[1, 2, 3], 2));
+    let health = evaluate(&facts(&[], &[1, 2, 3], 2));
     assert!(health.healthy, "{}", as_text(&health));
     assert!(
         as_text(&health).contains("the quorum survives 1 voter failure"),
@@ -18,7 +18,7 @@ fn health_says_what_is_degraded_and_what_still_works() {
         as_text(&health)
     );
 
-    let health = judge(&facts(&[2], &[1, 3], 2));
+    let health = evaluate(&facts(&[2], &[1, 3], 2));
     assert_eq!(health.status, "degraded");
     let text = as_text(&health);
     for part in [
@@ -31,14 +31,14 @@ fn health_says_what_is_degraded_and_what_still_works() {
         assert!(text.contains(part), "{part} in {text}");
     }
 
-    let health = judge(&facts(&[2, 3], &[1], 2));
+    let health = evaluate(&facts(&[2, 3], &[1], 2));
     assert_eq!(health.status, "impaired");
     let text = as_text(&health);
     for part in ["no controller", "acks=all does not", "reads: 1 of 1", "acks=all: 0 of 1"] {
         assert!(text.contains(part), "{part} in {text}");
     }
 
-    let health = judge(&facts(&[1, 2, 3], &[], 2));
+    let health = evaluate(&facts(&[1, 2, 3], &[], 2));
     assert!(as_text(&health).contains("1 of 1 partitions are offline"), "{}", as_text(&health));
 }
 
@@ -48,16 +48,16 @@ fn a_replacement_is_promised_only_where_a_node_can_take_the_replicas() {
     let mut facts = facts(&[2], &[1, 3], 2);
     let (state, progress) = (DownState::Waiting, Progress::default());
     facts.healing.down.push(DownNode { node: NodeId(2), state, remaining_ms: Some(1), progress });
-    let text = as_text(&judge(&facts));
+    let text = as_text(&evaluate(&facts));
     assert!(text.contains("h:9002; restart it") && !text.contains("is replaced"), "{text}");
 
     let address = crate::Address::new("h", 9004);
     facts.cluster.brokers.push(ClusterBroker { id: NodeId(4), address, rack: None, fenced: false });
-    let text = as_text(&judge(&facts));
+    let text = as_text(&evaluate(&facts));
     assert!(text.contains("h:9002; it is replaced if it stays down"), "{text}");
 
     facts.healing.down[0].state = DownState::Paused;
-    let text = as_text(&judge(&facts));
+    let text = as_text(&evaluate(&facts));
     assert!(text.contains("h:9002; it is not replaced while so many nodes are down"), "{text}");
 }
 
@@ -69,7 +69,7 @@ fn a_replica_that_is_being_added_is_not_missing() {
         let removing = removing.iter().copied().map(NodeId).collect();
         let way = crate::admin::Moving { adding, removing };
         facts.moves.add(BTreeMap::from([(("orders".to_owned(), 0), way)]));
-        let health = judge(&facts);
+        let health = evaluate(&facts);
         (health.status, health.under_replicated.len())
     };
     assert_eq!(status(&[1, 2], &[3], &[1]), ("healthy", 0));
@@ -99,7 +99,7 @@ fn only_the_current_leader_can_report_stalled_writes() {
             super::Report { stalled: vec!["orders-0".to_owned()], ..super::samples::report() };
         let mut facts = facts(&[], &[2, 3], 2);
         facts.reports.insert(NodeId(node), report);
-        judge(&facts).stalled
+        evaluate(&facts).stalled
     };
     assert_eq!(stalled(2), ["orders-0"]);
     assert!(stalled(1).is_empty());
@@ -111,7 +111,7 @@ fn only_the_current_leader_can_report_unreadable_records() {
         let report = Report { unreadable: vec!["orders-0".to_owned()], ..super::samples::report() };
         let mut facts = facts(&[], &[2, 3], 2);
         facts.reports.insert(NodeId(node), report);
-        judge(&facts).unreadable
+        evaluate(&facts).unreadable
     };
     assert_eq!(unreadable(2), ["orders-0"]);
     assert!(unreadable(1).is_empty());
@@ -122,7 +122,7 @@ fn survivor(isr: &[i32], unreachable: &[i32], min_isr: usize) -> Health {
     let mut facts = facts(&[], isr, min_isr);
     facts.unreachable = unreachable.iter().map(|id| NodeId(*id)).collect();
     facts.quorum = None;
-    judge(&facts)
+    evaluate(&facts)
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn a_lost_majority_leaves_only_what_living_leaders_can_do_alone() {
 fn voters_that_do_not_answer_do_not_count() {
     let mut facts = facts(&[], &[1, 2, 3], 2);
     facts.unreachable = BTreeSet::from([NodeId(2), NodeId(3)]);
-    let text = as_text(&judge(&facts));
+    let text = as_text(&evaluate(&facts));
     assert!(text.contains("1 of 3 metadata voters respond; a quorum needs 2"), "{text}");
     assert!(!text.contains("metadata changes"), "{text}");
 }

@@ -65,7 +65,7 @@ impl Session {
             let what = format!("the transaction timeout must be 1 to {} ms", i32::MAX);
             return Err(Error::Settings(what));
         };
-        let offer = cluster.ask_any(&requests::api_versions()).await?;
+        let offer = cluster.call_any(&requests::api_versions()).await?;
         if !offer.api_keys.iter().any(|api| api.api_key == ApiKey::EndTxn.to_i16()) {
             let address = cluster.any_connection().await?.address().clone();
             return Err(Error::Unsupported { address, what: ApiKey::EndTxn.name() });
@@ -251,7 +251,7 @@ impl Session {
         is_in_doubt: &mut bool,
     ) -> Result<R::Response, Error> {
         let mut in_flight = InFlight(Some(self));
-        let response = to.call_noting_doubt(what, request, versions, &code, is_in_doubt).await?;
+        let response = to.call_noting_in_doubt(what, request, versions, &code, is_in_doubt).await?;
         if !*is_in_doubt {
             in_flight.0.take();
         }

@@ -102,7 +102,7 @@ impl Groups {
         }
         let (name, _) = self.groups.get_key_value(&request.group_id)?;
         let name = name.clone();
-        let response = if !self.has_room(&name, request) {
+        let response = if !self.has_capacity(&name, request) {
             self.put_out_and_go_on(step, &name, &request.member_id);
             Some(refused(&Str::EMPTY, ErrorCode::GroupMaxSizeReached))
         } else if request.member_id.is_empty() {
@@ -118,7 +118,7 @@ impl Groups {
     }
 
     /// Whether the group can take the member, or keep it.
-    fn has_room(&mut self, name: &Str, request: &JoinGroupRequest) -> bool {
+    fn has_capacity(&mut self, name: &Str, request: &JoinGroupRequest) -> bool {
         let size_max = self.config.size_max.min(GROUP_MEMBERS_MAX);
         let Some(group) = classic_group(&mut self.groups, name) else { return false };
         let replaced = request.group_instance_id.as_ref().and_then(|name| group.instance(name));
@@ -260,7 +260,7 @@ impl Groups {
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         if let Some(abandoned) = group.take_join(id) {
             // The client asks again, and so no longer waits for this one.
-            step.answer(abandoned, refused(id, ErrorCode::RebalanceInProgress));
+            step.respond(abandoned, refused(id, ErrorCode::RebalanceInProgress));
         }
         group.update(id, |member| member.rejoin(request, protocols, ticket));
     }
@@ -273,7 +273,7 @@ impl Groups {
         (old_id, id): (&Str, &Str),
         rejoin: impl FnOnce(&mut Member),
     ) {
-        self.answer_waiting(step, name, old_id, ErrorCode::FencedInstanceId);
+        self.respond_to_waiting(step, name, old_id, ErrorCode::FencedInstanceId);
         self.timers.clear(&Timer::Session { group: name.clone(), member: old_id.clone() });
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         group.rename(old_id, id);
@@ -332,7 +332,7 @@ impl Groups {
                 joined.leader = old_id;
                 joined.members = Vec::new();
             }
-            step.answer(ticket, Response::JoinGroup(joined));
+            step.respond(ticket, Response::JoinGroup(joined));
         }
     }
 }

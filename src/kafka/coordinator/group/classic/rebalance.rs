@@ -62,7 +62,7 @@ impl Groups {
     ) {
         for (id, ticket) in waiting {
             let response = SyncGroupResponse { error_code, ..Default::default() };
-            step.answer(ticket, Response::SyncGroup(response));
+            step.respond(ticket, Response::SyncGroup(response));
             self.refresh_classic_session(step, name, &id);
         }
     }
@@ -119,7 +119,7 @@ impl Groups {
         }
         let joined = group.next_generation(step.now.time);
         for (id, ticket) in joined {
-            step.answer(ticket, Response::JoinGroup(group.joined(&id)));
+            step.respond(ticket, Response::JoinGroup(group.joined(&id)));
         }
         for (id, member) in group.members() {
             self.timers.set(session(name, id), now_ms + i64::from(member.session_timeout_ms));
@@ -173,7 +173,7 @@ impl Groups {
     /// Removes a member, or an id that was given out. What the rest of the group makes of it is for
     /// the caller to see to.
     pub(super) fn put_out(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
-        self.answer_waiting(step, name, id, ErrorCode::UnknownMemberId);
+        self.respond_to_waiting(step, name, id, ErrorCode::UnknownMemberId);
         self.timers.clear(&session(name, id));
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         group.remove_pending(id);
@@ -181,7 +181,7 @@ impl Groups {
     }
 
     /// Answers what a member waits for with an error.
-    pub(super) fn answer_waiting(
+    pub(super) fn respond_to_waiting(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,
@@ -193,11 +193,11 @@ impl Groups {
             // Without an id the client begins anew.
             let is_unknown = error_code == ErrorCode::UnknownMemberId;
             let id = if is_unknown { Str::EMPTY } else { id.clone() };
-            step.answer(ticket, refused(&id, error_code));
+            step.respond(ticket, refused(&id, error_code));
         }
         if let Some(ticket) = group.member_mut(id).and_then(|member| member.sync.take()) {
             let response = SyncGroupResponse { error_code, ..Default::default() };
-            step.answer(ticket, Response::SyncGroup(response));
+            step.respond(ticket, Response::SyncGroup(response));
         }
     }
 

@@ -33,8 +33,8 @@ impl ClassicGroup {
         if self.state == State::PreparingRebalance {
             return Ok(());
         }
-        let differs = |asked: &Option<Str>, own: &Option<Str>| {
-            asked.is_some() && own.is_some() && asked != own
+        let differs = |requested: &Option<Str>, own: &Option<Str>| {
+            requested.is_some() && own.is_some() && requested != own
         };
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol)
@@ -113,7 +113,7 @@ impl Groups {
         }
         if let Some(abandoned) = group.member_mut(id)?.sync.replace(ticket) {
             // The client asks again, and so no longer waits for this one.
-            step.answer(abandoned, refused(ErrorCode::RebalanceInProgress));
+            step.respond(abandoned, refused(ErrorCode::RebalanceInProgress));
         }
         if is_leader {
             self.assign(step, name, &request.assignments);
@@ -144,7 +144,7 @@ impl Groups {
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         let waiting = group.take_syncs();
         for (id, ticket) in &waiting {
-            step.answer(*ticket, group.synced(id));
+            step.respond(*ticket, group.synced(id));
         }
         // They could not send heartbeats while they waited.
         for (id, _) in &waiting {

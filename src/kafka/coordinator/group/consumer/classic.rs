@@ -35,7 +35,7 @@ const MANY_LEAVE_FROM: i16 = 3;
 struct Join {
     id: Str,
     entry: Entry,
-    wish: MemberValue,
+    metadata: MemberValue,
     owned: Partitions,
 }
 
@@ -73,14 +73,15 @@ impl Groups {
             Ok(join) => join,
             Err(refusal) => return Some(refused(refusal)),
         };
-        let Join { id, entry, wish, owned } = join;
+        let Join { id, entry, metadata, owned } = join;
         let replaces_modern = matches!(&entry, Entry::Replaces(other) if self.consumer_member(&name, other).is_some_and(|it| !it.is_classic()));
         if let Entry::Replaces(other) = &entry {
             self.replace_member(step, &name, other, &id);
         }
         let old = self.consumer_member(&name, &id).filter(|member| member.is_known);
-        let wish = Some(wish).filter(|wish| old.is_none_or(|old| old.wish != *wish));
-        self.update_member(step, &name, &id, wish, Some(&owned));
+        let metadata =
+            Some(metadata).filter(|metadata| old.is_none_or(|old| old.metadata != *metadata));
+        self.update_member(step, &name, &id, metadata, Some(&owned));
 
         let generation_id = self.consumer_member(&name, &id).map_or(0, Member::epoch);
         // It has to ask for its assignment in time.
@@ -150,9 +151,9 @@ impl Groups {
             // It was put out, and does not know yet that its partitions are somebody else's.
             return Err(fail(ErrorCode::UnknownMemberId));
         }
-        let wish = wish(caller, request, subscription, old);
-        self.check_room(group, &entry, old, Some(&wish)).map_err(fail)?;
-        Ok(Join { id, entry, wish, owned })
+        let metadata = metadata(caller, request, subscription, old);
+        self.check_capacity(group, &entry, old, Some(&metadata)).map_err(fail)?;
+        Ok(Join { id, entry, metadata, owned })
     }
 
     /// Answers SyncGroup for a group in which the broker assigns.
@@ -163,10 +164,10 @@ impl Groups {
         _caller: &Caller,
         request: SyncGroupRequest,
     ) -> Option<Response> {
-        let answer = self
+        let response = self
             .sync_member(step, &request)
             .unwrap_or_else(|error_code| SyncGroupResponse { error_code, ..Default::default() });
-        Some(Response::SyncGroup(answer))
+        Some(Response::SyncGroup(response))
     }
 
     fn sync_member(
@@ -180,7 +181,7 @@ impl Groups {
         if request.generation_id != member.epoch() {
             return Err(ErrorCode::IllegalGeneration);
         }
-        let classic = member.wish.classic.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
+        let classic = member.metadata.classic.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
         // It may have joined while the group was classic, and chose another one than the first.
         let is_own = |own: &&ClassicProtocol| {
             request.protocol_name.as_ref().is_none_or(|name| *name == own.name)
@@ -195,7 +196,7 @@ impl Groups {
         };
         let protocol = protocol.ok_or(unknown)?;
         let timer = Timer::Rebalance { group: name.clone(), member: id.clone() };
-        let timeout_ms = member.wish.rebalance_timeout_ms;
+        let timeout_ms = member.metadata.rebalance_timeout_ms;
         // One that has to give up partitions first hears which: the next join comes by itself.
         if is_behind && !member.is_revoking() {
             self.timers.set(timer, step.now.monotonic_ms + i64::from(timeout_ms));
@@ -239,8 +240,8 @@ impl Groups {
         if request.generation_id != member.epoch() {
             return Err(ErrorCode::IllegalGeneration);
         }
-        let session_ms = member.wish.classic.as_ref().map_or(0, |it| it.session_timeout_ms);
-        let timeout_ms = member.wish.rebalance_timeout_ms;
+        let session_ms = member.metadata.classic.as_ref().map_or(0, |it| it.session_timeout_ms);
+        let timeout_ms = member.metadata.rebalance_timeout_ms;
         let may_go_on = match self.groups.get(&name) {
             Some(Group::Consumer(group)) => group.may_go_on(member),
             _ => false,
@@ -332,7 +333,7 @@ impl ConsumerGroup {
     /// Whether one of the protocols of a join suits all classic members.
     fn suits(&self, request: &JoinGroupRequest) -> bool {
         let speaks = |member: &Member, name: &Str| {
-            let classic = member.wish.classic.as_ref();
+            let classic = member.metadata.classic.as_ref();
             classic.is_none_or(|classic| classic.protocols.iter().any(|own| own.name == *name))
         };
         request.protocol_type == CONSUMER
@@ -368,7 +369,7 @@ impl ConsumerGroup {
 }
 
 /// What a member of the classic protocol wants.
-fn wish(
+fn metadata(
     caller: &Caller,
     request: &JoinGroupRequest,
     subscription: Subscription,
@@ -384,7 +385,7 @@ fn wish(
     });
     MemberValue {
         instance: request.group_instance_id.clone(),
-        rack: rack.or_else(|| old.and_then(|old| old.wish.rack.clone())),
+        rack: rack.or_else(|| old.and_then(|old| old.metadata.rack.clone())),
         client_id: caller.client_id.clone(),
         client_host: caller.client_host.clone(),
         topics,

@@ -46,16 +46,16 @@ impl Groups {
 fn describe(id: &Str, member: &Member, topics: &dyn Topics) -> DescribedConsumerGroupMember {
     // A member owns what it must revoke until it confirms.
     let assigned = member.current.as_ref().map(|current| current.held().copied().collect_tree());
-    let wish = &member.wish;
+    let metadata = &member.metadata;
     DescribedConsumerGroupMember {
         member_id: id.clone(),
-        instance_id: wish.instance.clone(),
-        rack_id: wish.rack.clone(),
+        instance_id: metadata.instance.clone(),
+        rack_id: metadata.rack.clone(),
         member_epoch: member.epoch(),
-        client_id: wish.client_id.clone(),
-        client_host: wish.client_host.clone(),
-        subscribed_topic_names: wish.topics.clone(),
-        subscribed_topic_regex: Some(wish.pattern.clone().unwrap_or_default()),
+        client_id: metadata.client_id.clone(),
+        client_host: metadata.client_host.clone(),
+        subscribed_topic_names: metadata.topics.clone(),
+        subscribed_topic_regex: Some(metadata.pattern.clone().unwrap_or_default()),
         assignment: describe_partitions(assigned.as_ref(), topics),
         target_assignment: describe_partitions(member.target.as_ref(), topics),
         member_type: i8::from(!member.is_classic()),

@@ -2,7 +2,7 @@
 //!
 //! Invariant: all that can refuse a request is looked at before its first record is written.
 
-use super::member::{EPOCH_AWAY, Member, State, wish_bytes};
+use super::member::{EPOCH_AWAY, Member, State, metadata_bytes};
 use super::partitions::{Partitions, from_wire, to_wire};
 use super::pattern::Pattern;
 use super::reminders::Evidence;
@@ -55,14 +55,14 @@ impl Groups {
         caller: &Caller,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Response {
-        let answer = check(caller.version, &request, &self.config).and_then(|()| {
+        let response = check(caller.version, &request, &self.config).and_then(|()| {
             if request.member_epoch < 0 {
                 self.leave(step, &request)
             } else {
                 self.join_or_stay(step, caller, &request)
             }
         });
-        Response::ConsumerGroupHeartbeat(answer.unwrap_or_else(|Refusal(error_code, why)| {
+        Response::ConsumerGroupHeartbeat(response.unwrap_or_else(|Refusal(error_code, why)| {
             ConsumerGroupHeartbeatResponse {
                 error_code,
                 error_message: Some(Str::from_static(why)),
@@ -108,13 +108,13 @@ impl Groups {
             Entry::New => None,
             Entry::Replaces(other) => group.members.get(other),
         };
-        let wish = new_wish(old, caller, request);
-        self.check_room(group, &entry, old, wish.as_ref())?;
+        let metadata = new_metadata(old, caller, request);
+        self.check_capacity(group, &entry, old, metadata.as_ref())?;
 
         if let Entry::Replaces(other) = &entry {
             self.replace_member(step, &name, other, &id);
         }
-        let is_reassigned = self.update_member(step, &name, &id, wish, owned.as_ref());
+        let is_reassigned = self.update_member(step, &name, &id, metadata, owned.as_ref());
         let session_ms = self.config.consumer_session_ms(step.topics, &name);
         self.start_session(step, &name, &id, session_ms);
 
@@ -195,18 +195,18 @@ impl Groups {
     }
 
     /// Whether there is room for one more member, or for what a member wants now.
-    pub(super) fn check_room(
+    pub(super) fn check_capacity(
         &self,
         group: &ConsumerGroup,
         entry: &Entry,
         old: Option<&Member>,
-        wish: Option<&MemberValue>,
+        metadata: Option<&MemberValue>,
     ) -> Result<(), ErrorCode> {
-        let Some(wish) = wish else { return Ok(()) };
+        let Some(metadata) = metadata else { return Ok(()) };
         let members_max = self.config.consumer_members_max();
         let is_full = *entry == Entry::New && group.members.len() >= members_max;
-        let old_bytes = old.map_or(0, |old| wish_bytes(&old.wish));
-        let new_bytes = wish_bytes(wish);
+        let old_bytes = old.map_or(0, |old| metadata_bytes(&old.metadata));
+        let new_bytes = metadata_bytes(metadata);
         let is_heavy = new_bytes > old_bytes
             && (new_bytes > CONSUMER_BYTES_MAX
                 || group.bytes - old_bytes + new_bytes > CONSUMER_GROUP_BYTES_MAX
@@ -255,13 +255,13 @@ fn check(
 }
 
 /// What the member wants from now on; nothing if that is what it wanted before.
-fn new_wish(
+fn new_metadata(
     old: Option<&Member>,
     caller: &Caller,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Option<MemberValue> {
     let absent = MemberValue::default();
-    let old_wish = old.map_or(&absent, |old| &old.wish);
+    let old_metadata = old.map_or(&absent, |old| &old.metadata);
     let names = request.subscribed_topic_names.as_ref().map(|names| {
         let mut names = names.clone();
         names.sort_dyn();
@@ -272,32 +272,32 @@ fn new_wish(
     let timeout_ms = request.rebalance_timeout_ms;
     let differs = |new: &Option<Str>, old: &Option<Str>| new.is_some() && new != old;
     let is_same = old.is_some()
-        && !differs(&request.instance_id, &old_wish.instance)
-        && !differs(&request.rack_id, &old_wish.rack)
-        && !differs(&request.server_assignor, &old_wish.assignor)
-        && (timeout_ms == -1 || timeout_ms == old_wish.rebalance_timeout_ms)
-        && names.as_ref().is_none_or(|names| *names == old_wish.topics)
-        && pattern.is_none_or(|new| **new == *old_wish.pattern.as_deref().unwrap_or_default())
-        && caller.client_id == old_wish.client_id
-        && caller.client_host == old_wish.client_host
-        && old_wish.classic.is_none();
+        && !differs(&request.instance_id, &old_metadata.instance)
+        && !differs(&request.rack_id, &old_metadata.rack)
+        && !differs(&request.server_assignor, &old_metadata.assignor)
+        && (timeout_ms == -1 || timeout_ms == old_metadata.rebalance_timeout_ms)
+        && names.as_ref().is_none_or(|names| *names == old_metadata.topics)
+        && pattern.is_none_or(|new| **new == *old_metadata.pattern.as_deref().unwrap_or_default())
+        && caller.client_id == old_metadata.client_id
+        && caller.client_host == old_metadata.client_host
+        && old_metadata.classic.is_none();
     if is_same {
         return None;
     }
     let or_old = |new: &Option<Str>, old: &Option<Str>| new.clone().or_else(|| old.clone());
     Some(MemberValue {
-        instance: or_old(&request.instance_id, &old_wish.instance),
-        rack: or_old(&request.rack_id, &old_wish.rack),
+        instance: or_old(&request.instance_id, &old_metadata.instance),
+        rack: or_old(&request.rack_id, &old_metadata.rack),
         client_id: caller.client_id.clone(),
         client_host: caller.client_host.clone(),
-        topics: names.unwrap_or_else(|| old_wish.topics.clone()),
-        pattern: or_old(&request.subscribed_topic_regex, &old_wish.pattern)
+        topics: names.unwrap_or_else(|| old_metadata.topics.clone()),
+        pattern: or_old(&request.subscribed_topic_regex, &old_metadata.pattern)
             .filter(|pattern| !pattern.is_empty()),
         rebalance_timeout_ms: match timeout_ms {
-            -1 => old_wish.rebalance_timeout_ms,
+            -1 => old_metadata.rebalance_timeout_ms,
             timeout_ms => timeout_ms,
         },
-        assignor: or_old(&request.server_assignor, &old_wish.assignor),
+        assignor: or_old(&request.server_assignor, &old_metadata.assignor),
         classic: None,
         ..Default::default()
     })

@@ -100,12 +100,12 @@ impl Current {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct Member {
     /// What it is and what it wants.
-    pub(super) wish: MemberValue,
+    pub(super) metadata: MemberValue,
     /// What it should have; nothing before the first assignment.
     pub(super) target: Option<Partitions>,
     /// What it has; nothing before its first answer.
     pub(super) current: Option<Current>,
-    /// Whether a record of [`Self::wish`] is there.
+    /// Whether a record of [`Self::metadata`] is there.
     pub(super) is_known: bool,
 }
 
@@ -122,7 +122,7 @@ impl Member {
 
     /// Whether it speaks the classic protocol.
     pub(super) fn is_classic(&self) -> bool {
-        self.wish.classic.is_some()
+        self.metadata.classic.is_some()
     }
 
     /// Whether it has all that the target of that epoch gives it.
@@ -134,15 +134,15 @@ impl Member {
 }
 
 /// Memory that a member's wishes take, roughly.
-pub(super) fn wish_bytes(wish: &MemberValue) -> usize {
+pub(super) fn metadata_bytes(metadata: &MemberValue) -> usize {
     const NAME_BYTES: usize = 64;
     let text = |text: &Option<Str>| text.as_ref().map_or(0, |text| text.len());
-    let names: usize = wish.topics.iter().map(|name| name.len() + NAME_BYTES).sum();
-    let classic = wish.classic.as_ref().map_or(0, |classic| {
+    let names: usize = metadata.topics.iter().map(|name| name.len() + NAME_BYTES).sum();
+    let classic = metadata.classic.as_ref().map_or(0, |classic| {
         let protocols = classic.protocols.iter();
         protocols.map(|protocol| protocol.name.len() + protocol.metadata.len() + NAME_BYTES).sum()
     });
-    let texts = [&wish.instance, &wish.rack, &wish.pattern, &wish.assignor];
+    let texts = [&metadata.instance, &metadata.rack, &metadata.pattern, &metadata.assignor];
     let texts: usize = texts.into_iter().map(text).sum();
-    names + classic + texts + wish.client_id.len() + wish.client_host.len() + 8 * NAME_BYTES
+    names + classic + texts + metadata.client_id.len() + metadata.client_host.len() + 8 * NAME_BYTES
 }

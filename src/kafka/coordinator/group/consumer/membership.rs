@@ -39,20 +39,21 @@ impl Groups {
         step: &mut Step<'_>,
         group: &Str,
         id: &Str,
-        wish: Option<MemberValue>,
+        metadata: Option<MemberValue>,
         owned: Option<&Partitions>,
     ) -> bool {
         let mut is_resubscribed = false;
-        if let Some(wish) = wish {
+        if let Some(metadata) = metadata {
             let old = self.consumer_member(group, id).filter(|member| member.is_known);
-            let had_pattern = old.is_some_and(|old| old.wish.pattern.is_some());
-            let is_other_pattern = old.is_none_or(|old| old.wish.pattern != wish.pattern);
-            let is_other = is_other_pattern || old.is_none_or(|old| old.wish.topics != wish.topics);
-            let has_pattern = wish.pattern.is_some();
+            let had_pattern = old.is_some_and(|old| old.metadata.pattern.is_some());
+            let is_other_pattern = old.is_none_or(|old| old.metadata.pattern != metadata.pattern);
+            let is_other =
+                is_other_pattern || old.is_none_or(|old| old.metadata.topics != metadata.topics);
+            let has_pattern = metadata.pattern.is_some();
             is_resubscribed = is_other;
             let assignor = self.assignor_of(group);
             let (name, member) = (group.clone(), id.clone());
-            self.write(step, &Record::Member { group: name, member, value: Some(wish) });
+            self.write(step, &Record::Member { group: name, member, value: Some(metadata) });
             if is_other_pattern && had_pattern {
                 self.drop_unused_patterns(step, group);
             }
@@ -77,8 +78,10 @@ impl Groups {
     fn revoke_unsubscribed(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) -> Option<()> {
         let Some(Group::Consumer(group)) = self.groups.get(name) else { return None };
         let member = group.members.get(id).filter(|member| member.is_revoking())?;
-        let pattern = member.wish.pattern.as_ref().and_then(|pattern| group.patterns.get(pattern));
-        let names = member.wish.topics.iter().chain(pattern.into_iter().flat_map(|it| &it.topics));
+        let pattern =
+            member.metadata.pattern.as_ref().and_then(|pattern| group.patterns.get(pattern));
+        let names =
+            member.metadata.topics.iter().chain(pattern.into_iter().flat_map(|it| &it.topics));
         let subscribed: BTreeSet<TopicId> =
             names.filter_map(|name| Some(step.topics.by_name(name)?.id)).collect_tree();
         let mut current = member.current.clone()?;
@@ -117,7 +120,7 @@ impl Groups {
         let next = reconcile(&before, group.target_epoch, target, owned, is_held);
         let next = next.filter(|next| Some(next) != member.current.as_ref())?;
         let is_classic = member.is_classic();
-        let timeout_ms = i64::from(member.wish.rebalance_timeout_ms);
+        let timeout_ms = i64::from(member.metadata.rebalance_timeout_ms);
         let is_revoking = next.state == State::Revoking;
         self.write_current(step, name, id, &next);
         // Members of the classic protocol are timed by their joins and syncs.
@@ -176,7 +179,7 @@ impl Groups {
     ) {
         let Some(member) = self.consumer_member(group, old).cloned() else { return };
         self.forget_member(step, group, old);
-        let value = Some(member.wish);
+        let value = Some(member.metadata);
         let (name, id) = (group.clone(), new.clone());
         self.write(step, &Record::Member { group: name, member: id, value });
         self.write_target(step, group, new.clone(), &member.target.unwrap_or_default());
@@ -287,19 +290,19 @@ impl Groups {
             for (id, member) in &group.members {
                 let (group, member_id) = (name.clone(), id.clone());
                 let session_ms = member
-                    .wish
+                    .metadata
                     .classic
                     .as_ref()
                     .map_or(default_ms, |classic| classic.session_timeout_ms);
                 let timer = Timer::Session { group: group.clone(), member: member_id.clone() };
                 self.timers.set(timer, now_ms + i64::from(session_ms));
                 if member.is_revoking() && !member.is_classic() {
-                    let timeout_ms = i64::from(member.wish.rebalance_timeout_ms);
+                    let timeout_ms = i64::from(member.metadata.rebalance_timeout_ms);
                     let timer = Timer::Rebalance { group, member: member_id };
                     self.timers.set(timer, now_ms + timeout_ms);
                 }
             }
-            if group.members.values().any(|member| member.wish.pattern.is_some()) {
+            if group.members.values().any(|member| member.metadata.pattern.is_some()) {
                 self.timers.set(Timer::Patterns { group: name.clone() }, now_ms);
             }
         }

@@ -8,7 +8,7 @@
 
 use super::classic::{to_assignment, to_partitions};
 use super::heartbeat::Refusal;
-use super::member::{Current, Member, State, wish_bytes};
+use super::member::{Current, Member, State, metadata_bytes};
 use super::partitions::Partitions;
 use super::state::ConsumerGroup;
 use crate::group::classic::{ClassicGroup, Member as ClassicMember};
@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 /// A classic member as it will be in the consumer group.
 struct Migrant {
     id: Str,
-    wish: MemberValue,
+    metadata: MemberValue,
     current: Current,
 }
 
@@ -61,7 +61,7 @@ impl Groups {
             let Some(found) = migrants_of(group, step.topics) else {
                 return refuse("the group's members sent metadata that this broker cannot decode");
             };
-            let bytes: usize = found.iter().map(|migrant| wish_bytes(&migrant.wish)).sum();
+            let bytes: usize = found.iter().map(|migrant| metadata_bytes(&migrant.metadata)).sum();
             if found.len() >= self.config.consumer_members_max()
                 || bytes + CONSUMER_BYTES_MAX > CONSUMER_GROUP_BYTES_MAX
             {
@@ -86,11 +86,11 @@ impl Groups {
             if let Some(ticket) = member.join {
                 let member_id = id.clone();
                 let response = JoinGroupResponse { error_code, member_id, ..Default::default() };
-                step.answer(ticket, Response::JoinGroup(response));
+                step.respond(ticket, Response::JoinGroup(response));
             }
             if let Some(ticket) = member.sync {
                 let response = SyncGroupResponse { error_code, ..Default::default() };
-                step.answer(ticket, Response::SyncGroup(response));
+                step.respond(ticket, Response::SyncGroup(response));
             }
             let (group, member) = (name.clone(), id.clone());
             self.timers.clear(&Timer::Session { group, member });
@@ -106,10 +106,10 @@ impl Groups {
         generation: i32,
         migrants: Vec<Migrant>,
     ) {
-        for Migrant { id, wish, current } in migrants {
-            let session_ms = wish.classic.as_ref().map_or(0, |it| it.session_timeout_ms);
+        for Migrant { id, metadata, current } in migrants {
+            let session_ms = metadata.classic.as_ref().map_or(0, |it| it.session_timeout_ms);
             let (group, member) = (name.clone(), id.clone());
-            self.write(step, &Record::Member { group, member, value: Some(wish) });
+            self.write(step, &Record::Member { group, member, value: Some(metadata) });
             self.write_target(step, name, id.clone(), &current.assigned);
             self.write_current(step, name, &id, &current);
             self.start_session(step, name, &id, session_ms);
@@ -197,12 +197,12 @@ fn migrants_of(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<Migrant>
             assigned,
             revoking,
         };
-        Some(Migrant { id: id.clone(), wish: to_wish(member, subscription), current })
+        Some(Migrant { id: id.clone(), metadata: to_metadata(member, subscription), current })
     });
     migrants.collect()
 }
 
-fn to_wish(member: &ClassicMember, subscription: Subscription) -> MemberValue {
+fn to_metadata(member: &ClassicMember, subscription: Subscription) -> MemberValue {
     let Subscription { mut topics, rack, .. } = subscription;
     topics.sort_dyn();
     topics.dedup();
@@ -229,7 +229,8 @@ fn to_classic(
     step: &Step<'_>,
 ) -> Option<ClassicGroupValue> {
     let others = || group.members.iter().filter(|(id, _)| Some(*id) != without);
-    let protocols = |member: &Member| member.wish.classic.as_ref().map(|it| it.protocols.clone());
+    let protocols =
+        |member: &Member| member.metadata.classic.as_ref().map(|it| it.protocols.clone());
     let mut speakers: BTreeMap<Str, usize> = BTreeMap::new();
     for protocol in others().filter_map(|(_, member)| protocols(member)).flatten() {
         *speakers.entry(protocol.name).or_default() += 1;
@@ -239,17 +240,17 @@ fn to_classic(
     let protocol = protocols(first)?.into_iter().find(|own| speakers[&own.name] == count)?.name;
     let name = &protocol;
     let members = others().map(|(id, member)| {
-        let wish = &member.wish;
+        let metadata = &member.metadata;
         let own = protocols(member)?.into_iter().find(|own| own.name == *name)?;
         let held = member.current.iter().flat_map(Current::held).copied().collect_tree();
         let version = Subscription::parse(&own.metadata).map_or(0, |(version, _)| version);
         Some(ClassicMemberValue {
             member: id.clone(),
-            instance: wish.instance.clone(),
-            client_id: wish.client_id.clone(),
-            client_host: wish.client_host.clone(),
-            rebalance_timeout_ms: wish.rebalance_timeout_ms,
-            session_timeout_ms: wish.classic.as_ref()?.session_timeout_ms,
+            instance: metadata.instance.clone(),
+            client_id: metadata.client_id.clone(),
+            client_host: metadata.client_host.clone(),
+            rebalance_timeout_ms: metadata.rebalance_timeout_ms,
+            session_timeout_ms: metadata.classic.as_ref()?.session_timeout_ms,
             subscription: own.metadata,
             assignment: to_assignment(&held, version, step.topics),
             ..Default::default()

@@ -106,7 +106,7 @@ impl Scan {
 impl ConsumerGroup {
     /// The patterns that members have.
     pub(super) fn wanted_patterns(&self) -> BTreeSet<Str> {
-        self.members.values().filter_map(|member| member.wish.pattern.clone()).collect_tree()
+        self.members.values().filter_map(|member| member.metadata.pattern.clone()).collect_tree()
     }
 }
 

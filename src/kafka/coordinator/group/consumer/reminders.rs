@@ -18,7 +18,7 @@ pub(super) enum Evidence {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Standing {
+enum AssignmentStatus {
     Confirmed,
     AwaitedSince(i64),
 }
@@ -26,7 +26,7 @@ enum Standing {
 /// Which members have confirmed their assignments. A coordinator that has just loaded knows of none.
 #[derive(Debug, Default)]
 pub(super) struct Reminders {
-    by_member: BTreeMap<Str, Standing>,
+    by_member: BTreeMap<Str, AssignmentStatus>,
 }
 
 impl Reminders {
@@ -39,11 +39,13 @@ impl Reminders {
         now_ms: i64,
         pause_ms: i64,
     ) -> bool {
-        let awaited = Standing::AwaitedSince(now_ms);
+        let awaited = AssignmentStatus::AwaitedSince(now_ms);
         let (next, is_due) = match (evidence, self.by_member.get(member)) {
-            (Evidence::Confirmed, _) => (Standing::Confirmed, false),
+            (Evidence::Confirmed, _) => (AssignmentStatus::Confirmed, false),
             (Evidence::Sent, _) | (Evidence::None, None) => (awaited, false),
-            (Evidence::None, Some(Standing::AwaitedSince(since))) if now_ms - since >= pause_ms => {
+            (Evidence::None, Some(AssignmentStatus::AwaitedSince(since)))
+                if now_ms - since >= pause_ms =>
+            {
                 (awaited, true)
             }
             (Evidence::None, Some(_)) => return false,

@@ -5,7 +5,7 @@
 //! - Records of one group may come in any order that compaction leaves: each is kept for itself, and
 //!   what follows from several is counted anew with each.
 
-use super::member::{Current, Member, State, wish_bytes};
+use super::member::{Current, Member, State, metadata_bytes};
 use super::partitions::{Partition, Partitions, from_record};
 use super::patterns::Scan;
 use super::reminders::Reminders;
@@ -185,12 +185,12 @@ impl ConsumerGroup {
         self.topics.keys()
     }
 
-    fn set_wish(&mut self, id: &Str, wish: Option<MemberValue>) {
+    fn set_metadata(&mut self, id: &Str, metadata: Option<MemberValue>) {
         let member = self.members.entry(id.clone()).or_default();
-        let is_known = wish.is_some();
-        let old = std::mem::replace(&mut member.wish, wish.unwrap_or_default());
+        let is_known = metadata.is_some();
+        let old = std::mem::replace(&mut member.metadata, metadata.unwrap_or_default());
         if std::mem::replace(&mut member.is_known, is_known) {
-            self.bytes -= wish_bytes(&old);
+            self.bytes -= metadata_bytes(&old);
             old.topics.iter().for_each(|name| count(&mut self.topics, name, false));
             if let Some(instance) = &old.instance
                 && self.statics.get(instance) == Some(id)
@@ -199,10 +199,10 @@ impl ConsumerGroup {
             }
         }
         if is_known {
-            let wish = &member.wish;
-            self.bytes += wish_bytes(wish);
-            wish.topics.iter().for_each(|name| count(&mut self.topics, name, true));
-            if let Some(instance) = &wish.instance {
+            let metadata = &member.metadata;
+            self.bytes += metadata_bytes(metadata);
+            metadata.topics.iter().for_each(|name| count(&mut self.topics, name, true));
+            if let Some(instance) = &metadata.instance {
                 self.statics.insert(instance.clone(), id.clone());
             }
         }
@@ -308,7 +308,7 @@ impl Groups {
     ) {
         if let Some(group) = self.replayed_group(&group, value.is_some()) {
             let before = group.bytes;
-            group.set_wish(&member, value);
+            group.set_metadata(&member, value);
             let after = group.bytes;
             self.members_bytes = self.members_bytes + after - before;
         }

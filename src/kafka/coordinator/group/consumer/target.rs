@@ -42,8 +42,8 @@ impl ConsumerGroup {
     /// The assignor that most members want.
     pub(super) fn assignor<'a>(&self, config: &'a GroupConfig) -> &'a str {
         let votes = |name: &str| {
-            let wishes = self.members.values().map(|member| member.wish.assignor.as_deref());
-            wishes.filter(|wish| *wish == Some(name)).count()
+            let assignors = self.members.values().map(|member| member.metadata.assignor.as_deref());
+            assignors.filter(|assignor| *assignor == Some(name)).count()
         };
         // Of equals the last would win, and the first is the default.
         let names = config.consumer_assignors.iter().rev();
@@ -55,15 +55,15 @@ impl ConsumerGroup {
         let topics = self.topics(topics);
         let mut by_id: Vec<&Topic> = topics.values().collect();
         by_id.sort_unstable_by_key(|topic| topic.id);
-        let place = |name: &Str| {
+        let topic_index = |name: &Str| {
             let id = topics.get(name)?.id;
             by_id.binary_search_by_key(&id, |topic| topic.id).ok()
         };
-        let wanted = |wish: &MemberValue| {
-            let pattern = wish.pattern.as_ref().and_then(|pattern| self.patterns.get(pattern));
+        let wanted = |metadata: &MemberValue| {
+            let pattern = metadata.pattern.as_ref().and_then(|pattern| self.patterns.get(pattern));
             let of_pattern = pattern.into_iter().flat_map(|pattern| &pattern.topics);
             let wanted: BTreeSet<usize> =
-                wish.topics.iter().chain(of_pattern).filter_map(place).collect_tree();
+                metadata.topics.iter().chain(of_pattern).filter_map(topic_index).collect_tree();
             wanted.into_iter().collect::<Vec<_>>()
         };
         // Most members want the same, in the same words.
@@ -71,14 +71,14 @@ impl ConsumerGroup {
         let mut classes: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
         let nothing = Partitions::new();
         let members = self.members.iter().map(|(id, member)| {
-            let wish = &member.wish;
-            let words = (wish.topics.as_slice(), wish.pattern.as_ref());
+            let metadata = &member.metadata;
+            let words = (metadata.topics.as_slice(), metadata.pattern.as_ref());
             let class = *by_words.entry(words).or_insert_with(|| {
                 let next = classes.len();
-                *classes.entry(wanted(wish)).or_insert(next)
+                *classes.entry(wanted(metadata)).or_insert(next)
             });
             let held = member.target.as_ref().unwrap_or(&nothing);
-            Candidate { id, instance: wish.instance.as_ref(), class, held }
+            Candidate { id, instance: metadata.instance.as_ref(), class, held }
         });
         let members = members.collect();
         let mut by_number: Vec<(usize, Vec<usize>)> =

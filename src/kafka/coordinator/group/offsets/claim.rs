@@ -39,9 +39,9 @@ impl<'a> Claim<'a> {
         is_transactional: bool,
     ) -> Self {
         let mut rows = Vec::new();
-        for (asked, topic) in request.topics.iter().zip(topics) {
+        for (requested, topic) in request.topics.iter().zip(topics) {
             let Some(topic) = topic else { continue };
-            for row in asked.partitions.iter().filter(|row| topic.has(row.partition_index)) {
+            for row in requested.partitions.iter().filter(|row| topic.has(row.partition_index)) {
                 let (group, partition) = (request.group_id.clone(), row.partition_index);
                 let stored = offsets.store.get(&group, &topic.name, partition);
                 let key = OffsetKey { group, topic: topic.name.clone(), partition };

@@ -71,7 +71,7 @@ impl Groups {
             };
         let group = request.group_id.detach();
         let commit = Commit { group, expire_time, transaction, committer, is_arrival };
-        let result = |(asked, topic): (&OffsetCommitTopic, &Option<Topic>)| {
+        let result = |(requested, topic): (&OffsetCommitTopic, &Option<Topic>)| {
             let mut row = |row: &OffsetCommitPartition| {
                 let error_code = match (topic, group_error) {
                     (None, _) => no_topic(by_id),
@@ -91,9 +91,9 @@ impl Groups {
                 OffsetCommitPartitionResult { partition_index, error_code, ..Default::default() }
             };
             OffsetCommitTopicResult {
-                name: asked.name.clone(),
-                topic_id: asked.topic_id,
-                partitions: asked.partitions.iter().map(&mut row).collect(),
+                name: requested.name.clone(),
+                topic_id: requested.topic_id,
+                partitions: requested.partitions.iter().map(&mut row).collect(),
                 ..Default::default()
             }
         };
@@ -111,7 +111,7 @@ impl Groups {
     ) -> Result<(), ErrorCode> {
         let OffsetCommitRequest { member_id, generation_id_or_member_epoch: epoch, .. } = request;
         let instance = request.group_instance_id.as_deref();
-        let has_room = self.groups.len() < GROUPS_PER_SHARD_MAX;
+        let has_capacity = self.groups.len() < GROUPS_PER_SHARD_MAX;
         match self.groups.get_mut(&request.group_id) {
             Some(Group::Classic(group)) => {
                 group.check_commit(member_id, instance, *epoch)?;
@@ -141,7 +141,7 @@ impl Groups {
             }
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             // A consumer outside of any group's protocol: its commit makes the group.
-            None if *epoch < 0 && has_room => Ok(()),
+            None if *epoch < 0 && has_capacity => Ok(()),
             None if *epoch < 0 => Err(ErrorCode::InvalidCommitOffsetSize),
             None if version >= GROUP_NOT_FOUND_FROM => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
@@ -159,7 +159,7 @@ impl Groups {
         let (member, epoch) = (&request.member_id, request.generation_id_or_member_epoch);
         let instance = request.group_instance_id.as_deref();
         let is_anonymous = epoch < 0 && member.is_empty() && instance.is_none();
-        let has_room = self.groups.len() < GROUPS_PER_SHARD_MAX;
+        let has_capacity = self.groups.len() < GROUPS_PER_SHARD_MAX;
         let claim = || Claim::new(&self.offsets, request, topics, true);
         let checked = match self.groups.get_mut(&request.group_id) {
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
@@ -167,7 +167,7 @@ impl Groups {
             Some(Group::Streams(group)) => group.check_commit(member, &claim()),
             Some(Group::Classic(group)) => group.check_commit(member, instance, epoch),
             Some(Group::Consumer(group)) => group.check_commit(member, &claim()),
-            None if epoch < 0 && has_room => Ok(()),
+            None if epoch < 0 && has_capacity => Ok(()),
             None if epoch < 0 => Err(ErrorCode::InvalidCommitOffsetSize),
             None => Err(ErrorCode::GroupIdNotFound),
         };
@@ -264,13 +264,13 @@ struct Commit {
 /// again there.
 fn record_bytes(request: &OffsetCommitRequest, topics: &[Option<Topic>]) -> usize {
     const RECORD_BYTES: usize = 96;
-    let row_bytes = |(asked, topic): (&OffsetCommitTopic, &Option<Topic>)| {
+    let row_bytes = |(requested, topic): (&OffsetCommitTopic, &Option<Topic>)| {
         let name = topic.as_ref().map_or(0, |topic| topic.name.len());
         let metadata = |row: &OffsetCommitPartition| {
             row.committed_metadata.as_ref().map_or(0, |text| text.len())
         };
         let names = RECORD_BYTES + request.group_id.len() + name;
-        asked.partitions.iter().map(|row| names + metadata(row)).sum::<usize>()
+        requested.partitions.iter().map(|row| names + metadata(row)).sum::<usize>()
     };
     request.topics.iter().zip(topics).map(row_bytes).sum()
 }

@@ -104,27 +104,27 @@ impl Groups {
         step: &Step<'_>,
         is_by_id: bool,
         request: &FetchOffsets,
-        asked: &[OffsetFetchGroupTopic],
+        requested: &[OffsetFetchGroupTopic],
     ) -> Result<Vec<OffsetFetchGroupTopicResult>, ErrorCode> {
         let group = &request.group.group_id;
-        let rows: usize = asked.iter().map(|topic| topic.partition_indexes.len()).sum();
+        let rows: usize = requested.iter().map(|topic| topic.partition_indexes.len()).sum();
         if rows > PARTITIONS_MAX {
             return Err(ErrorCode::InvalidRequest);
         }
-        let mut room = Room::default();
-        let mut results = Vec::with_capacity(asked.len());
-        for asked in asked {
+        let mut budget = MetadataBudget::default();
+        let mut results = Vec::with_capacity(requested.len());
+        for requested in requested {
             let topic = match is_by_id {
-                true => step.topics.by_id(asked.topic_id),
-                false => step.topics.by_name(&asked.name),
+                true => step.topics.by_id(requested.topic_id),
+                false => step.topics.by_name(&requested.name),
             };
             let (name, id) = match &topic {
                 Some(topic) => (&topic.name, topic.id),
                 // A topic that was just deleted may still have its offsets.
-                None => (&asked.name, TopicId::ZERO),
+                None => (&requested.name, TopicId::ZERO),
             };
-            let mut partitions = Vec::with_capacity(asked.partition_indexes.len());
-            for partition in &asked.partition_indexes {
+            let mut partitions = Vec::with_capacity(requested.partition_indexes.len());
+            for partition in &requested.partition_indexes {
                 if is_by_id && topic.is_none() {
                     partitions.push(no_offset(*partition, no_topic(is_by_id)));
                     continue;
@@ -135,13 +135,13 @@ impl Groups {
                 }
                 let committed = self.offsets.store.get(group, name, *partition);
                 partitions.push(match committed.filter(|it| may_be_same(it.topic_id(), id)) {
-                    Some(committed) => room.row(*partition, committed)?,
+                    Some(committed) => budget.row(*partition, committed)?,
                     None => no_offset(*partition, ErrorCode::None),
                 });
             }
             results.push(OffsetFetchGroupTopicResult {
-                name: asked.name.clone(),
-                topic_id: asked.topic_id,
+                name: requested.name.clone(),
+                topic_id: requested.topic_id,
                 partitions,
                 ..Default::default()
             });
@@ -156,7 +156,7 @@ impl Groups {
         request: &FetchOffsets,
     ) -> Result<Vec<OffsetFetchGroupTopicResult>, ErrorCode> {
         let group = &request.group.group_id;
-        let mut room = Room::default();
+        let mut budget = MetadataBudget::default();
         let mut results: Vec<OffsetFetchGroupTopicResult> = Vec::new();
         let mut last: Option<&Str> = None;
         for (name, partition, committed) in self.offsets.store.of_group(group, None) {
@@ -170,7 +170,7 @@ impl Groups {
             if request.require_stable && self.offsets.pending.has(group, name, partition) {
                 topic.partitions.push(no_offset(partition, ErrorCode::UnstableOffsetCommit));
             } else if may_be_same(committed.topic_id(), topic.topic_id) {
-                topic.partitions.push(room.row(partition, committed)?);
+                topic.partitions.push(budget.row(partition, committed)?);
             }
         }
         // Who asks by id cannot be told of a topic that has none any more.
@@ -181,15 +181,15 @@ impl Groups {
 }
 
 /// How much an answer may still tell of what clients left with their offsets.
-struct Room(usize);
+struct MetadataBudget(usize);
 
-impl Default for Room {
+impl Default for MetadataBudget {
     fn default() -> Self {
         Self(GROUP_FETCH_BYTES_MAX)
     }
 }
 
-impl Room {
+impl MetadataBudget {
     fn row(
         &mut self,
         partition_index: PartitionIndex,

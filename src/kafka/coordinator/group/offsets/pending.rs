@@ -98,9 +98,9 @@ impl Pending {
     /// Removes a producer's write. If it commits, it supersedes the writes before it.
     fn take(&mut self, producer_id: ProducerId, key: &OffsetKey, commit: bool) -> Option<Write> {
         let writes = self.by_key.get_mut(key)?;
-        let place = writes.iter().position(|write| write.producer_id == producer_id)?;
-        let write = writes.remove(place);
-        writes[..place].iter_mut().for_each(|earlier| earlier.is_superseded |= commit);
+        let index = writes.iter().position(|write| write.producer_id == producer_id)?;
+        let write = writes.remove(index);
+        writes[..index].iter_mut().for_each(|earlier| earlier.is_superseded |= commit);
         if writes.is_empty() {
             self.by_key.remove(key);
         }

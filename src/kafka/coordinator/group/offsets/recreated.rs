@@ -93,8 +93,8 @@ impl Recreated {
         key: &OffsetKey,
         offset: Offset,
     ) -> bool {
-        let place = (key.group.clone(), key.topic.clone(), key.partition);
-        let Some(last) = self.0.get_mut(&place) else { return false };
+        let group_partition = (key.group.clone(), key.topic.clone(), key.partition);
+        let Some(last) = self.0.get_mut(&group_partition) else { return false };
         let has_gone_back = match last.refused.replace((committer, offset)) {
             Some((refused @ Committer::ClassicMember { .. }, _)) => committer != refused,
             Some((Committer::Transaction, refused)) => offset != refused,
@@ -102,7 +102,7 @@ impl Recreated {
         };
         let continues = offset >= last.offset && now.monotonic_ms < last.until_ms && !has_gone_back;
         if !continues {
-            self.0.remove(&place);
+            self.0.remove(&group_partition);
         }
         continues
     }

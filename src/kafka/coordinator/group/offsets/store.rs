@@ -61,13 +61,13 @@ impl Borrow<str> for Name {
 
 /// Where the offsets of neighbouring partitions stand.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct BlockKey {
     group: Name,
     topic: Name,
     block: i32,
 }
 
-impl Place {
+impl BlockKey {
     fn new(group: Name, topic: Name, partition: PartitionIndex) -> Self {
         Self { group, topic, block: partition.0.div_euclid(BLOCK_PARTITIONS) }
     }
@@ -146,7 +146,7 @@ impl Committed {
 #[derive(Debug, Default)]
 pub(super) struct Store {
     /// Each block is ordered by partition, and not empty.
-    offsets: BTreeMap<Place, Vec<Committed>>,
+    offsets: BTreeMap<BlockKey, Vec<Committed>>,
     details: BTreeSet<Arc<Details>>,
     names: BTreeSet<Name>,
     bytes: usize,
@@ -163,10 +163,10 @@ impl Store {
         self.names.contains(name)
     }
 
-    fn place(&self, group: &str, topic: &str, partition: PartitionIndex) -> Option<Place> {
+    fn block_key(&self, group: &str, topic: &str, partition: PartitionIndex) -> Option<BlockKey> {
         let group = self.names.get(group)?.clone();
         let topic = self.names.get(topic)?.clone();
-        Some(Place::new(group, topic, partition))
+        Some(BlockKey::new(group, topic, partition))
     }
 
     pub(super) fn get(
@@ -175,7 +175,7 @@ impl Store {
         topic: &str,
         partition: PartitionIndex,
     ) -> Option<&Committed> {
-        let block = self.offsets.get(&self.place(group, topic, partition)?)?;
+        let block = self.offsets.get(&self.block_key(group, topic, partition)?)?;
         block.get(search(block, partition).ok()?)
     }
 
@@ -190,15 +190,15 @@ impl Store {
         let from = group.clone().map(|group| {
             let (topic, partition) =
                 after.clone().unwrap_or((Str::EMPTY, PartitionIndex(i32::MIN)));
-            Place::new(group, Name(Arc::new(topic)), partition)
+            BlockKey::new(group, Name(Arc::new(topic)), partition)
         });
         let range = from.map(|from| self.offsets.range(from..));
         range
             .into_iter()
             .flatten()
-            .take_while(move |(place, _)| Some(&place.group) == group.as_ref())
-            .flat_map(|(place, block)| {
-                block.iter().map(move |it| (&*place.topic.0, it.partition, it))
+            .take_while(move |(block_key, _)| Some(&block_key.group) == group.as_ref())
+            .flat_map(|(block_key, block)| {
+                block.iter().map(move |it| (&*block_key.topic.0, it.partition, it))
             })
             .skip_while(move |it| {
                 after.as_ref().is_some_and(|after| (it.0, it.1) <= (&after.0, after.1))
@@ -207,8 +207,8 @@ impl Store {
 
     /// Every offset, after its group, topic and partition, in their order.
     pub(super) fn rows(&self) -> impl Iterator<Item = (&Str, &Str, PartitionIndex, &Committed)> {
-        self.offsets.iter().flat_map(|(place, block)| {
-            let (group, topic) = (&*place.group.0, &*place.topic.0);
+        self.offsets.iter().flat_map(|(block_key, block)| {
+            let (group, topic) = (&*block_key.group.0, &*block_key.topic.0);
             block.iter().map(move |committed| (group, topic, committed.partition, committed))
         })
     }
@@ -224,8 +224,8 @@ impl Store {
         let OffsetValue { offset, leader_epoch, commit_time, .. } = *value;
         let (partition, details) = (key.partition, self.details(value));
         let committed = Committed { offset, leader_epoch, commit_time, partition, details };
-        let place = Place::new(self.name(&key.group), self.name(&key.topic), partition);
-        let block = self.offsets.entry(place).or_default();
+        let block_key = BlockKey::new(self.name(&key.group), self.name(&key.topic), partition);
+        let block = self.offsets.entry(block_key).or_default();
         match search(block, partition) {
             Ok(at) => {
                 let old = std::mem::replace(&mut block[at], committed);
@@ -241,17 +241,17 @@ impl Store {
     }
 
     pub(super) fn remove(&mut self, key: &OffsetKey) {
-        let Some(place) = self.place(&key.group, &key.topic, key.partition) else { return };
-        let Some(block) = self.offsets.get_mut(&place) else { return };
+        let Some(block_key) = self.block_key(&key.group, &key.topic, key.partition) else { return };
+        let Some(block) = self.offsets.get_mut(&block_key) else { return };
         let Ok(at) = search(block, key.partition) else { return };
         let old = block.remove(at);
         block.shrink_to_fit();
         self.bytes -= size_of::<Committed>();
         if block.is_empty() {
-            self.offsets.remove(&place);
+            self.offsets.remove(&block_key);
             self.bytes -= BLOCK_BYTES;
             // One after the other, as both may be the same name.
-            let Place { group, topic, .. } = place;
+            let BlockKey { group, topic, .. } = block_key;
             self.release(topic);
             self.release(group);
         }

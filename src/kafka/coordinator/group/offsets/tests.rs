@@ -64,7 +64,7 @@ pub(in crate::group) fn commit_as(
     send(script, version, request)[0]
 }
 
-fn ask(script: &mut Script, version: i16, group: OffsetFetchGroup) -> OffsetFetchGroupResult {
+fn query(script: &mut Script, version: i16, group: OffsetFetchGroup) -> OffsetFetchGroupResult {
     let request = FetchOffsets { group, require_stable: true };
     match script.call(version, Request::OffsetFetch(request)) {
         Some(Response::OffsetFetch(result)) => result,
@@ -75,7 +75,7 @@ fn ask(script: &mut Script, version: i16, group: OffsetFetchGroup) -> OffsetFetc
 /// All offsets of a group, by topic and partition.
 pub(in crate::group) fn all(script: &mut Script, group: &str) -> Vec<(String, i32, i64)> {
     let group = OffsetFetchGroup { group_id: group.into(), topics: None, ..Default::default() };
-    let result = ask(script, 8, group);
+    let result = query(script, 8, group);
     assert_eq!(result.error_code, ErrorCode::None);
     let rows = result.topics.iter().flat_map(|topic| {
         topic
@@ -95,7 +95,7 @@ fn fetch(script: &mut Script, topic: &str, partition: i32) -> (i64, i32, Option<
     };
     let topics = Some(vec![topic]);
     let group = OffsetFetchGroup { group_id: "g".into(), topics, ..Default::default() };
-    let result = ask(script, 9, group);
+    let result = query(script, 9, group);
     assert_eq!(result.error_code, ErrorCode::None);
     let row = &result.topics[0].partitions[0];
     (row.committed_offset.0, row.committed_leader_epoch.0, row.metadata.clone(), row.error_code)
@@ -181,7 +181,7 @@ fn trap_7_fetch_a_missing_offset_is_no_error() {
 
     // By id: of all topics, or of one that does not exist.
     let by_id = |topics| OffsetFetchGroup { group_id: "g".into(), topics, ..Default::default() };
-    let result = ask(&mut script, 10, by_id(None));
+    let result = query(&mut script, 10, by_id(None));
     assert_eq!(result.topics[0].topic_id, id);
     assert_eq!(result.topics[0].partitions[0].committed_offset, Offset(5));
     let topic = |topic_id| OffsetFetchGroupTopic {
@@ -189,7 +189,7 @@ fn trap_7_fetch_a_missing_offset_is_no_error() {
         partition_indexes: vec![PartitionIndex(1)],
         ..Default::default()
     };
-    let result = ask(&mut script, 10, by_id(Some(vec![topic(id), topic(TopicId([9; 16]))])));
+    let result = query(&mut script, 10, by_id(Some(vec![topic(id), topic(TopicId([9; 16]))])));
     let rows: Vec<_> = result
         .topics
         .iter()
@@ -337,7 +337,7 @@ fn offsets_without_topic_id_go_with_the_name() {
     assert_eq!(fetch(&mut script, "t", 0).0, 3);
     script.topics.delete("t");
     assert_ne!(script.topics.create("t", 2), old);
-    script.tell(&crate::group::TopicsChange {
+    script.notify(&crate::group::TopicsChange {
         changed: [Str::from("t")].into(),
         deleted: [(Str::from("t"), old)].into(),
     });

@@ -138,9 +138,9 @@ fn consumer_members_are_what_kafka_writes() {
     };
     let record =
         |value| Record::Member { group: group.clone(), member: member.clone(), value: Some(value) };
-    let wish = "000000000263032f680202740272000000050672616e6765";
+    let prefix = "000000000263032f680202740272000000050672616e6765";
     let key = "000500016700016d";
-    check(&record(value.clone()), key, &format!("{wish}01000100"));
+    check(&record(value.clone()), key, &format!("{prefix}01000100"));
     let protocol = ClassicProtocol {
         name: "range".into(),
         metadata: Bytes::from_static(&[1, 2]),
@@ -152,7 +152,7 @@ fn consumer_members_are_what_kafka_writes() {
         ..Default::default()
     };
     let value = MemberValue { classic: Some(classic), ..value };
-    check(&record(value), key, &format!("{wish}0100110100000006020672616e67650301020000"));
+    check(&record(value), key, &format!("{prefix}0100110100000006020672616e67650301020000"));
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub(super) fn divide(
             if near > matching.base(*cell)
                 && left[cell.0] > 0
                 && matching.is_open(*cell)
-                && matching.has_room(cell.1)
+                && matching.has_capacity(cell.1)
             {
                 matching.add(*cell);
                 left[cell.0] -= 1;
@@ -113,7 +113,7 @@ impl<'a> Matching<'a> {
         self.deficit(holder) >= self.weight.cast_signed()
     }
 
-    fn has_room(&self, holder: usize) -> bool {
+    fn has_capacity(&self, holder: usize) -> bool {
         self.needs_more(holder) || (self.spare > 0 && self.deficit(holder) > 0)
     }
 
@@ -130,7 +130,7 @@ impl<'a> Matching<'a> {
         let mut is_seen = vec![false; self.holders.len()];
         let mut queue = VecDeque::from([first]);
         while let Some(stage) = queue.pop_front() {
-            let best = self.open(stage).filter(|it| self.has_room(*it));
+            let best = self.open(stage).filter(|it| self.has_capacity(*it));
             if let Some(holder) = best.min_by_key(|it| -self.deficit(*it)) {
                 self.add((stage, holder));
                 let mut moved = stage;

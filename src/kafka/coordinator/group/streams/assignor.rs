@@ -103,8 +103,8 @@ impl Loads {
     }
 
     fn has_capacity(&self, member: usize) -> bool {
-        let allowance = self.reserved[self.process_of[member]] + isize::from(self.unreserved > 0);
-        self.of_member[member] < self.quota + usize::from(self.extras > 0 && allowance > 0)
+        let quota = self.reserved[self.process_of[member]] + isize::from(self.unreserved > 0);
+        self.of_member[member] < self.quota + usize::from(self.extras > 0 && quota > 0)
     }
 
     fn load(&self, member: usize) -> (usize, bool, usize) {

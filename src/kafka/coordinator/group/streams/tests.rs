@@ -22,7 +22,7 @@ struct Thread {
     epoch: i32,
     tasks: Tasks,
     /// What it was last sent.
-    told: Tasks,
+    reported: Tasks,
 }
 
 fn script() -> Script {
@@ -99,10 +99,10 @@ impl Thread {
             Ok(it) => {
                 self.epoch = it.member_epoch;
                 if let Some((active, standby)) = it.active_tasks.zip(it.standby_tasks) {
-                    self.told = from_wire(&active, &standby);
+                    self.reported = from_wire(&active, &standby);
                 }
                 // It takes tasks at once, and stops running them later.
-                for (task, role) in self.told.keys() {
+                for (task, role) in self.reported.keys() {
                     if !self.tasks.contains_key(&(task.clone(), Role::Active)) {
                         self.tasks.remove(&(task.clone(), Role::Standby));
                         self.tasks.insert((task.clone(), *role), 0);
@@ -122,7 +122,7 @@ fn settle(script: &mut Script, threads: &mut [Thread]) {
     for _ in 0..6 {
         for thread in &mut *threads {
             thread.beat(script);
-            thread.tasks = thread.told.clone();
+            thread.tasks = thread.reported.clone();
         }
     }
 }
@@ -148,7 +148,7 @@ fn no_task_is_held_twice_through_restarts_lost_responses_and_failovers() {
                     };
                 }
                 2 | 3 => drop(thread.send(&mut script, thread.epoch)),
-                4..10 => thread.tasks = thread.told.clone(),
+                4..10 => thread.tasks = thread.reported.clone(),
                 _ => thread.beat(&mut script),
             }
             let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
@@ -170,11 +170,11 @@ fn no_task_is_held_twice_through_restarts_lost_responses_and_failovers() {
 fn a_task_changes_its_role_without_being_closed() {
     let mut script = script();
     let [mut first, mut second] = [1, 2].map(|number| Thread { number, ..Thread::default() });
-    let active = |it: &Thread| it.told.keys().filter(|copy| copy.1 == Role::Active).count();
+    let active = |it: &Thread| it.reported.keys().filter(|copy| copy.1 == Role::Active).count();
     for _ in 0..4 {
         first.beat(&mut script);
-        assert_eq!(first.told.len(), 7);
-        first.tasks = first.told.clone();
+        assert_eq!(first.reported.len(), 7);
+        first.tasks = first.reported.clone();
         second.beat(&mut script);
     }
     assert_eq!((active(&first), active(&second)), (4, 3));
@@ -182,7 +182,7 @@ fn a_task_changes_its_role_without_being_closed() {
     // The response with the promotion is lost.
     first.send(&mut script, first.epoch).unwrap();
     first.beat(&mut script);
-    assert_eq!((active(&first), first.told.len()), (7, 7));
+    assert_eq!((active(&first), first.reported.len()), (7, 7));
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn only_the_current_epoch_rewinds_and_no_older_one_undoes_that() {
 
 #[test]
 fn tasks_that_standbys_took_over_are_evened_out_later_and_then_stay() {
-    let active = |it: &Thread| it.told.keys().filter(|copy| copy.1 == Role::Active).count();
+    let active = |it: &Thread| it.reported.keys().filter(|copy| copy.1 == Role::Active).count();
     let spread = |all: &[Thread]| {
         all.iter().map(active).max().unwrap() - all.iter().map(active).min().unwrap()
     };

@@ -105,7 +105,7 @@ async fn rebalance(
         return Ok(Turn::TooEarly);
     }
     let (group, shown) = (Group::new(Arc::clone(cluster), &info), printable(name));
-    if !is_deploy || !has_room_for_visitor(&info) {
+    if !is_deploy || !has_capacity_for_visitor(&info) {
         let member = &info.members[choice % info.members.len()];
         let client = printable(&member.client_id);
         report_for_clients(&format!("removing client '{client}' from group '{shown}'"));
@@ -123,7 +123,7 @@ async fn rebalance(
 }
 
 /// Whether the present members would notice one more.
-fn has_room_for_visitor(info: &GroupInfo) -> bool {
+fn has_capacity_for_visitor(info: &GroupInfo) -> bool {
     let partitions: usize = info.members.iter().map(|it| it.partitions.len()).sum();
     match info.kind {
         "classic" => partitions > 0 && PLAIN_ASSIGNORS.contains(&info.assignor.as_str()),

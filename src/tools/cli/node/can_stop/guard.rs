@@ -6,13 +6,13 @@ use crate::failure::Failure;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client_core::{Admin, Error};
-use purlin_metadata::state::stop_cost::{Absence, Answer, Question, StopCost, Target};
+use purlin_metadata::state::stop_cost::{Absence, Question, StopCheckResponse, StopCost, Target};
 use std::time::{Duration, Instant};
 
 /// Covers the last moments of a node that has just started.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Covers an election, and a busy node that misses a roll call.
-const DOUBT_MAX: Duration = Duration::from_secs(20);
+const UNCERTAINTY_MAX: Duration = Duration::from_secs(20);
 
 /// The flag that overrides the check.
 #[derive(Debug, Clone, Copy, clap::Args)]
@@ -26,7 +26,7 @@ pub(crate) struct Force {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Guard {
     is_on: bool,
-    patience: Duration,
+    timeout: Duration,
     /// Whether the command itself waits for the moves that are under way.
     awaits_moves: bool,
 }
@@ -38,11 +38,11 @@ impl From<Force> for Guard {
 }
 
 impl Guard {
-    pub(crate) const ON: Self = Self { is_on: true, patience: PATIENCE, awaits_moves: false };
+    pub(crate) const ON: Self = Self { is_on: true, timeout: TIMEOUT, awaits_moves: false };
     pub(crate) const OFF: Self = Self { is_on: false, ..Self::ON };
 
-    pub(crate) fn with_patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// For a removal, which must be able to resume while its own moves go on.
@@ -57,8 +57,8 @@ impl Guard {
         }
         let question = Question::new(Target::Nodes(nodes.to_vec()));
         let begun = Instant::now();
-        let obstacle = |answer: &Answer| self.obstacle(answer, begun.elapsed());
-        let outcome = poll(admin, &question, self.patience.max(DOUBT_MAX), &obstacle).await;
+        let obstacle = |response: &StopCheckResponse| self.obstacle(response, begun.elapsed());
+        let outcome = poll(admin, &question, self.timeout.max(UNCERTAINTY_MAX), &obstacle).await;
         match self.blocking(&cost_of(&question.target, outcome)?) {
             blocking if blocking.costs.is_empty() => Ok(()),
             blocking => Err(refusal(&question.target, &blocking)),
@@ -67,36 +67,41 @@ impl Guard {
 
     /// The refusal that is due if another node went into maintenance since [`Self::require`].
     /// Of two commands that mark nodes at once, at least the later one finds it, or gets no answer.
-    pub(crate) async fn rival(self, admin: &Admin, node: NodeId) -> Option<Failure> {
+    pub(crate) async fn concurrent_maintenance(
+        self,
+        admin: &Admin,
+        node: NodeId,
+    ) -> Option<Failure> {
         if !self.is_on {
             return None;
         }
         let question = Question::new(Target::Nodes(vec![node]));
-        let doubt = |answer: &Answer| match answer {
-            Answer::Unknown(cause) => Some(cause.clone()),
-            Answer::Known { .. } | Answer::Invalid(_) => None,
+        let uncertainty = |response: &StopCheckResponse| match response {
+            StopCheckResponse::Unknown(cause) => Some(cause.clone()),
+            StopCheckResponse::Known { .. } | StopCheckResponse::Invalid(_) => None,
         };
-        let outcome = poll(admin, &question, DOUBT_MAX, &doubt).await;
+        let outcome = poll(admin, &question, UNCERTAINTY_MAX, &uncertainty).await;
         let cost = match cost_of(&question.target, outcome) {
             Ok(cost) => cost,
             Err(failure) => return Some(failure),
         };
-        let has_rival = cost.waits_for().any(|(_, absence)| absence == Absence::Maintenance);
-        has_rival.then(|| refusal(&question.target, &cost.avoidable()))
+        let has_other_in_maintenance =
+            cost.waits_for().any(|(_, absence)| absence == Absence::Maintenance);
+        has_other_in_maintenance.then(|| refusal(&question.target, &cost.avoidable()))
     }
 
     /// What is still worth waiting for. A silent node soon either responds or is fenced.
-    fn obstacle(self, answer: &Answer, waited: Duration) -> Option<String> {
-        match answer {
-            Answer::Known { cost, .. } => {
+    fn obstacle(self, response: &StopCheckResponse, waited: Duration) -> Option<String> {
+        match response {
+            StopCheckResponse::Known { cost, .. } => {
                 let blocking = self.blocking(cost);
-                let is_doubtful =
+                let is_uncertain =
                     blocking.waits_for().any(|(_, absence)| absence == Absence::Silent);
                 let first = blocking.sentences().into_iter().next();
-                first.filter(|_| is_doubtful || waited < self.patience)
+                first.filter(|_| is_uncertain || waited < self.timeout)
             }
-            Answer::Unknown(cause) => Some(cause.clone()),
-            Answer::Invalid(_) => None,
+            StopCheckResponse::Unknown(cause) => Some(cause.clone()),
+            StopCheckResponse::Invalid(_) => None,
         }
     }
 
@@ -111,7 +116,10 @@ impl Guard {
 }
 
 /// The cost that the check found. Without one, the command must stop.
-fn cost_of(target: &Target, outcome: Result<Answer, Error>) -> Result<StopCost, Failure> {
+fn cost_of(
+    target: &Target,
+    outcome: Result<StopCheckResponse, Error>,
+) -> Result<StopCost, Failure> {
     let unknown = |cause: &str, next: &str| {
         let target = name(target);
         Failure::new(
@@ -122,9 +130,9 @@ fn cost_of(target: &Target, outcome: Result<Answer, Error>) -> Result<StopCost, 
         )
     };
     match outcome {
-        Ok(Answer::Known { cost, .. }) => Ok(cost),
-        Ok(Answer::Unknown(cause)) => Err(unknown(&cause, "purlin cluster health")),
-        Ok(Answer::Invalid(cause)) => Err(Failure::new(cause, "purlin node list")),
+        Ok(StopCheckResponse::Known { cost, .. }) => Ok(cost),
+        Ok(StopCheckResponse::Unknown(cause)) => Err(unknown(&cause, "purlin cluster health")),
+        Ok(StopCheckResponse::Invalid(cause)) => Err(Failure::new(cause, "purlin node list")),
         Err(error) => {
             let next = match error.code() {
                 Some(ErrorCode::ClusterAuthorizationFailed) => {
@@ -183,7 +191,7 @@ mod tests {
             (refused(ErrorCode::TopicAuthorizationFailed), "DescribeConfigs on the topics"),
             (refused(ErrorCode::UnsupportedVersion), "purlin cluster health"),
             (refused(ErrorCode::RequestTimedOut), "purlin cluster health"),
-            (Ok(Answer::without_quorum()), "purlin cluster health"),
+            (Ok(StopCheckResponse::without_quorum()), "purlin cluster health"),
         ] {
             let Err(Failure::Failed { cause, next: Some(next) }) = cost_of(&target, outcome) else {
                 panic!("the command would go on without {advice}");
@@ -194,19 +202,23 @@ mod tests {
             );
             assert!(next.contains(advice) && next.ends_with("or add --force"), "{next}");
         }
-        let known = Answer::Known { nodes: Vec::new(), cost: cost(&[]) };
+        let known = StopCheckResponse::Known { nodes: Vec::new(), cost: cost(&[]) };
         assert_eq!(cost_of(&target, Ok(known)).ok(), Some(cost(&[])));
     }
 
     #[test]
     fn a_doubt_is_waited_out_for_longer_than_a_refusal() {
-        let waits =
-            |answer: Answer, waited: Duration| Guard::ON.obstacle(&answer, waited).is_some();
-        let known = |absence: Absence| Answer::Known { nodes: Vec::new(), cost: cost(&[absence]) };
+        let waits = |response: StopCheckResponse, waited: Duration| {
+            Guard::ON.obstacle(&response, waited).is_some()
+        };
+        let known = |absence: Absence| StopCheckResponse::Known {
+            nodes: Vec::new(),
+            cost: cost(&[absence]),
+        };
         assert!(waits(known(Absence::Down), Duration::ZERO));
-        assert!(!waits(known(Absence::Down), PATIENCE));
-        assert!(waits(known(Absence::Silent), PATIENCE));
-        assert!(waits(Answer::without_quorum(), PATIENCE));
+        assert!(!waits(known(Absence::Down), TIMEOUT));
+        assert!(waits(known(Absence::Silent), TIMEOUT));
+        assert!(waits(StopCheckResponse::without_quorum(), TIMEOUT));
     }
 
     #[test]

@@ -7,11 +7,14 @@ use purlin_base::types::{NodeId, PartitionEpoch};
 use purlin_client_core::admin::{Moving, QuorumInfo};
 use purlin_client_core::cluster::PartitionInfo;
 use purlin_client_core::{Admin, Error};
-use purlin_metadata::state::stop_cost::{Absence, Answer, Question, Roster, Stop};
+use purlin_metadata::state::stop_cost::{Absence, Question, Roster, Stop, StopCheckResponse};
 use purlin_metadata::state::{LeaderRecoveryState, Partition};
 use purlin_metadata::stop_check::{Description, RollCall};
 
-pub(super) async fn answer(admin: &Admin, question: &Question) -> Result<Answer, Error> {
+pub(super) async fn response(
+    admin: &Admin,
+    question: &Question,
+) -> Result<StopCheckResponse, Error> {
     // First, so that Apache Kafka and a user without rights get an error, and no doubt about the quorum.
     admin.rebalance_status().await?;
     let mut running = admin.describe_cluster().await?.brokers;
@@ -19,12 +22,12 @@ pub(super) async fn answer(admin: &Admin, question: &Question) -> Result<Answer,
     let expected: Vec<NodeId> = running.iter().map(|broker| broker.id).collect();
     let describe = move || async move { description(&admin.describe_quorum().await.ok()?) };
     let Some(call) = RollCall::take(&expected, describe).await else {
-        return Ok(Answer::without_quorum());
+        return Ok(StopCheckResponse::without_quorum());
     };
     // Any of them may answer the requests below.
     for (node, report) in admin.reports(&running).await {
         if report.is_some_and(|report| report.applied_count < call.quorum.applied_count) {
-            return Ok(Answer::Unknown(format!("node {node} is behind the controller")));
+            return Ok(StopCheckResponse::Unknown(format!("node {node} is behind the controller")));
         }
     }
 
@@ -32,7 +35,7 @@ pub(super) async fn answer(admin: &Admin, question: &Question) -> Result<Answer,
     let racks = brokers.iter().map(|broker| (broker.id, broker.rack.as_deref()));
     let nodes = match question.nodes(&racks.collect_tree()) {
         Ok(nodes) => nodes,
-        Err(cause) => return Ok(Answer::Invalid(cause)),
+        Err(cause) => return Ok(StopCheckResponse::Invalid(cause)),
     };
     let mut roster = Roster::default();
     for broker in &brokers {
@@ -45,7 +48,7 @@ pub(super) async fn answer(admin: &Admin, question: &Question) -> Result<Answer,
     let moves = admin.moving().await?;
     let topics = admin.all_topics().await?.topics;
     if admin.moving().await? != moves {
-        return Ok(Answer::Unknown("a move began or ended during the check".to_owned()));
+        return Ok(StopCheckResponse::Unknown("a move began or ended during the check".to_owned()));
     }
     let names: Vec<&str> = topics.keys().map(String::as_str).collect();
     let minimums = admin.configured_min_isr(&names).await?;
@@ -58,7 +61,7 @@ pub(super) async fn answer(admin: &Admin, question: &Question) -> Result<Answer,
         stop.add_topic(name, minimums.get(name).copied(), partitions.iter());
     }
     let cost = stop.cost(&call.quorum.voters);
-    Ok(Answer::Known { nodes, cost })
+    Ok(StopCheckResponse::Known { nodes, cost })
 }
 
 fn description(quorum: &QuorumInfo) -> Option<Description> {

@@ -14,7 +14,7 @@ use super::{Log, PreStopArgs, RETRY_PAUSE};
 use crate::failure::Failure;
 use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
-use purlin_metadata::state::stop_cost::{Answer, Question, Target};
+use purlin_metadata::state::stop_cost::{Question, StopCheckResponse, Target};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -147,12 +147,14 @@ impl<'a> Turn<'a> {
         let leaving = below.iter().filter(|pod| pod.is_terminating);
         let leaving = leaving.flat_map(|pod| nodes_of(&pod.name)).collect();
         let question = Question { target: Target::Nodes(own), leaving };
-        match can_stop::ask(&admin, &question).await? {
-            Answer::Known { cost, .. } => {
+        match can_stop::query(&admin, &question).await? {
+            StopCheckResponse::Known { cost, .. } => {
                 self.admin = Some(admin);
                 Ok(cost.avoidable().sentences())
             }
-            Answer::Unknown(cause) | Answer::Invalid(cause) => Err(Failure::plain(cause)),
+            StopCheckResponse::Unknown(cause) | StopCheckResponse::Invalid(cause) => {
+                Err(Failure::plain(cause))
+            }
         }
     }
 }

@@ -148,13 +148,13 @@ impl<'a> Lines<'a> {
         else {
             return;
         };
-        let is_cut = |part: &Bytes| {
+        let is_split = |part: &Bytes| {
             !part.starts_with(b"{")
                 && !part.contains(&b'\\')
                 && part.iter().filter(|byte| **byte == b'"').count() % 2 == 1
                 && part.split(|byte| *byte == delimiter).any(|cell| cell.starts_with(b"\""))
         };
-        if !self.warned_of_quote && record.key.iter().chain(&record.value).any(is_cut) {
+        if !self.warned_of_quote && record.key.iter().chain(&record.value).any(is_split) {
             self.warned_of_quote = true;
             self.warn(&format!(
                 "{}, line {number}: a quoted cell is cut in two, because -K does not read CSV; use -i csv --key-column NAME",
@@ -163,7 +163,7 @@ impl<'a> Lines<'a> {
         }
     }
 
-    pub(super) fn doubts_field(&mut self, number: u64, warning: &str) {
+    pub(super) fn warn_of_field(&mut self, number: u64, warning: &str) {
         if !std::mem::replace(&mut self.warned_of_field, true) {
             warn(&format!("{}, line {number}: {warning}", self.name));
         }

@@ -1,7 +1,7 @@
 //! Reads one CSV input.
 
 use super::lines::Lines;
-use super::{Input, Pass, Place, Stop};
+use super::{Input, InputPosition, Pass, Stop};
 use crate::framing::Frame;
 use purlin_records::typed::csv::{self, Reader, Row};
 use purlin_terminal::failure::Failure;
@@ -17,14 +17,14 @@ pub(super) fn read(
     let named =
         |text: &str| format!("{name}{} {text}", if text.starts_with("line ") { ',' } else { ':' });
     let state = RefCell::new((pass, lines, Ok(())));
-    let mut each = |csv::Place { line, .. }, row: Result<Row, String>| {
+    let mut each = |csv::InputPosition { line, .. }, row: Result<Row, String>| {
         let (pass, lines, outcome) = &mut *state.borrow_mut();
-        let place = || Place { input: name.clone(), unit: "line", number: line };
+        let origin = || InputPosition { input: name.clone(), unit: "line", number: line };
         *outcome = match row {
             // A check leaves out the JSON of a row that is certain to fit.
             Ok(Row { key, json }) if json.is_empty() && pass.pass_over(key.is_some()) => Ok(()),
-            Ok(Row { key, json }) => pass.add(lines, place(), Frame { key, value: Some(json) }),
-            Err(cause) => pass.refuse(format!("{}: {cause}", place())),
+            Ok(Row { key, json }) => pass.add(lines, origin(), Frame { key, value: Some(json) }),
+            Err(cause) => pass.refuse(format!("{}: {cause}", origin())),
         };
         outcome.is_ok()
     };

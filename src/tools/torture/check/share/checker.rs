@@ -306,7 +306,7 @@ impl History {
         let stored = stored.or(self.written.get(&at).map(|(_, job)| job));
         let end = drained.and_then(|it| it.ends.get(usize::try_from(at.1).ok()?));
         let must_be_stored = !queue.is_compacted && end.is_some_and(|end| at.2 < *end);
-        for (place, one) in deliveries.iter().enumerate() {
+        for (index, one) in deliveries.iter().enumerate() {
             let mut report = |kind, other: Option<u64>, what: &str| {
                 let entries: Vec<u64> = other.into_iter().chain([one.entry]).collect();
                 found(kind, &entries, format!("{} {what}", shown(at)));
@@ -327,7 +327,7 @@ impl History {
             if one.count > queue.delivery_limit {
                 report(Kind::BadRetry, None, "was delivered more often than the limit");
             }
-            if let Some(other) = deliveries[..place].iter().find(|it| self.overlap(queue, it, one))
+            if let Some(other) = deliveries[..index].iter().find(|it| self.overlap(queue, it, one))
             {
                 report(Kind::TwoOwners, Some(other.entry), "was locked twice at once");
             }

@@ -1,12 +1,12 @@
 //! Judges the entries of the workload `share`.
 
+mod checker;
 pub(crate) mod events;
-mod judge;
 
 use super::state::marks;
-use super::{Anomaly, Verdict};
+use super::{Anomaly, CheckResults};
 use crate::history::Op;
-use judge::{History, Kind};
+use checker::{History, Kind};
 
 /// The name of a mark whose text is an [`events::Event`].
 pub(crate) const SHARE: &str = "share";
@@ -49,21 +49,21 @@ fn anomaly_of(kind: Kind) -> Anomaly {
 }
 
 /// Judges the entries, and adds them to the totals. Returns the anomalies that it looked for.
-pub(super) fn check(ops: &[Op], verdict: &mut Verdict) -> &'static [Anomaly] {
+pub(super) fn check(ops: &[Op], results: &mut CheckResults) -> &'static [Anomaly] {
     let mut history = History::default();
     for (op, text) in marks(ops, SHARE) {
-        verdict.totals.ops += 1;
+        results.totals.ops += 1;
         match serde_json::from_str(text) {
             Ok(event) => history.add(op.index, event),
-            Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+            Err(error) => results.caveats.push(format!("entry {}: {error}", op.index)),
         }
     }
     let (written, delivered) = history.totals();
-    verdict.totals.acknowledged += written;
-    verdict.totals.read += delivered;
+    results.totals.acknowledged += written;
+    results.totals.read += delivered;
     for found in history.violations() {
         let what = || format!("{:?}: {}", found.kind, found.what);
-        verdict.found(anomaly_of(found.kind), &found.entries, what);
+        results.found(anomaly_of(found.kind), &found.entries, what);
     }
     if delivered == 0 { &[] } else { &COVERED }
 }

@@ -2,7 +2,7 @@
 
 use super::{DELIVERY_MS_MAX, Seen, Trouble};
 use crate::history::{Key, LogOffset};
-use crate::workload::{PATIENCE_MS, World};
+use crate::workload::{CLIENT_TIMEOUT_MS, World};
 use purlin_base::env::spawn;
 use purlin_client_core::StartAt;
 use rdkafka::client::ClientContext;
@@ -36,7 +36,7 @@ fn config(world: &World) -> ClientConfig {
     config.set("client.id", "torture-librdkafka");
     // It would wait for up to 10 s before it tries a node again.
     config.set("reconnect.backoff.max.ms", "500");
-    config.set("socket.timeout.ms", PATIENCE_MS.to_string());
+    config.set("socket.timeout.ms", CLIENT_TIMEOUT_MS.to_string());
     for (key, value) in world.security().properties() {
         config.set(key, value);
     }
@@ -128,22 +128,22 @@ impl Reader {
     pub(super) async fn read(
         &mut self,
         world: &World,
-        patience: Duration,
+        time_limit: Duration,
         seen: &mut Seen,
     ) -> Result<usize, Trouble> {
         let Some(consumer) = &self.consumer else {
-            tokio::time::sleep(patience).await;
+            tokio::time::sleep(time_limit).await;
             return Ok(0);
         };
         let mut count = 0;
-        let mut patience = patience;
+        let mut time_limit = time_limit;
         while count < READ_MAX {
-            let message = match timeout(patience, consumer.recv()).await {
+            let message = match timeout(time_limit, consumer.recv()).await {
                 Ok(message) => message.map_err(|error| error.to_string())?,
                 Err(_) => break,
             };
             // What is there comes at once.
-            patience = Duration::ZERO;
+            time_limit = Duration::ZERO;
             if let Some(key) = world.key(message.topic(), message.partition()) {
                 let text = message.payload().and_then(|value| std::str::from_utf8(value).ok());
                 let value = text.and_then(|text| text.trim_end().parse().ok()).unwrap_or_default();

@@ -144,21 +144,21 @@ impl Reader {
     pub(super) async fn read(
         &mut self,
         world: &World,
-        patience: Duration,
+        time_limit: Duration,
         seen: &mut Seen,
     ) -> Result<usize, Trouble> {
         match self {
             Self::Native(None) => {
-                tokio::time::sleep(patience).await;
+                tokio::time::sleep(time_limit).await;
                 Ok(0)
             }
-            Self::Native(Some(consumer)) => match timeout(patience, consumer.next()).await {
+            Self::Native(Some(consumer)) => match timeout(time_limit, consumer.next()).await {
                 Ok(Ok(Some(batch))) => take(world, batch, seen).map_err(|error| error.to_string()),
                 Ok(Err(error)) => Err(error.to_string()),
                 Ok(Ok(None)) | Err(_) => Ok(0),
             },
             #[cfg(feature = "librdkafka")]
-            Self::Librdkafka(reader) => reader.read(world, patience, seen).await,
+            Self::Librdkafka(reader) => reader.read(world, time_limit, seen).await,
         }
     }
 

@@ -24,7 +24,7 @@ pub(crate) enum Failure {
     Retriable(String),
     /// No whole response. The request may have taken effect, or may do so later.
     #[error("{0}")]
-    Unanswered(String),
+    NoResponse(String),
     /// The same, because the client hung up on purpose.
     #[error("the client abandoned the request")]
     Abandoned,
@@ -35,7 +35,7 @@ pub(crate) enum Failure {
 
 impl From<reqwest::Error> for Failure {
     fn from(error: reqwest::Error) -> Self {
-        Self::Unanswered(error.to_string())
+        Self::NoResponse(error.to_string())
     }
 }
 
@@ -103,7 +103,7 @@ impl Client {
                 status @ (StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT)
                     if self.proxy.as_ref() == Some(base) =>
                 {
-                    Err(Failure::Unanswered(format!("the proxy responded with {status}")))
+                    Err(Failure::NoResponse(format!("the proxy responded with {status}")))
                 }
                 StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
                     Err(Failure::Retriable(response.text().await?))
@@ -127,7 +127,7 @@ impl Client {
     /// nginx asks in HTTP/1.0, where a body without a length seems whole if its node dies.
     pub(super) fn parse_body(&self, text: &str) -> Result<Value, Failure> {
         serde_json::from_str(text).map_err(|error| match error.is_eof() && self.proxy.is_some() {
-            true => Failure::Unanswered("the response was truncated".to_owned()),
+            true => Failure::NoResponse("the response was truncated".to_owned()),
             false => Failure::Refused(200, text.to_owned()),
         })
     }
@@ -141,8 +141,8 @@ pub(super) async fn abandon_some<T>(
     if !chance.chance(8) {
         return request.await;
     }
-    let patience = Duration::from_millis(chance.below(ABANDON_MS_MAX) >> chance.below(5));
-    tokio::time::timeout(patience, request).await.unwrap_or(Err(Failure::Abandoned))
+    let timeout = Duration::from_millis(chance.below(ABANDON_MS_MAX) >> chance.below(5));
+    tokio::time::timeout(timeout, request).await.unwrap_or(Err(Failure::Abandoned))
 }
 
 pub(super) fn parse(text: &str) -> Result<Value, Failure> {

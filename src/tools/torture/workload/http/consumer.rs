@@ -114,7 +114,7 @@ impl Consumer {
         // By turns, so that even a short run has both.
         self.steps += 1;
         match self.steps {
-            step if step % 48 == 4 => self.cut_response().await,
+            step if step % 48 == 4 => self.abandon_response().await,
             step if step % 4 == 1 => self.abandon_poll().await,
             _ => {
                 sleep(REST).await;
@@ -178,7 +178,7 @@ impl Consumer {
     }
 
     fn take(&mut self, polled: Result<Vec<Row>, Failure>) -> Result<(), Failure> {
-        self.is_in_doubt |= matches!(polled, Err(Failure::Unanswered(_)));
+        self.is_in_doubt |= matches!(polled, Err(Failure::NoResponse(_)));
         let rows = polled.map_err(|failure| self.forget_if_gone(failure))?;
         if !rows.is_empty() {
             advance(&mut self.received, &rows);
@@ -222,7 +222,7 @@ impl Consumer {
     }
 
     /// Dies after the head of a response. Nothing of it may be committed.
-    async fn cut_response(&mut self) -> Result<(), Failure> {
+    async fn abandon_response(&mut self) -> Result<(), Failure> {
         self.run.write(&mut self.chance).await;
         self.is_in_doubt = true;
         self.open_poll(POLL_MS).await.map_err(|failure| self.forget_if_gone(failure))?;
@@ -259,7 +259,7 @@ impl Consumer {
                     return Ok(());
                 }
             }
-            Err(Failure::Unanswered("an abandoned poll may still arrive".to_owned()))
+            Err(Failure::NoResponse("an abandoned poll may still arrive".to_owned()))
         };
         let ended = tokio::select! {
             polled = self.poll(ABANDONED_POLL_MS) => Some(polled),

@@ -210,7 +210,7 @@ fn written(reply: &Value, first: u64, count: u64) -> Result<Vec<Row>, Failure> {
     rows.collect::<Option<_>>().ok_or_else(|| Failure::Refused(200, reply.to_string()))
 }
 
-fn row(place: &Value, value: u64) -> Option<Row> {
-    let partition = place["partition"].as_i64()?.try_into().ok()?;
-    Some(Row { partition, offset: place["offset"].as_i64()?, value })
+fn row(position: &Value, value: u64) -> Option<Row> {
+    let partition = position["partition"].as_i64()?.try_into().ok()?;
+    Some(Row { partition, offset: position["offset"].as_i64()?, value })
 }

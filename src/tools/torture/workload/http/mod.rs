@@ -76,7 +76,7 @@ pub(super) async fn rest_after(world: &World, role: &str, failure: &Failure) {
             world.observe(&Event::Error { role, retriable: false, text });
         }
         Failure::Abandoned => world.recorder.fault(REACHED, "HTTP request abandoned", true),
-        Failure::Retriable(_) | Failure::Unanswered(_) => {}
+        Failure::Retriable(_) | Failure::NoResponse(_) => {}
     }
     tokio::time::sleep(REST).await;
 }

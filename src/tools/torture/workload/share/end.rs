@@ -10,15 +10,15 @@ use purlin_client_core::{Admin, Consumer, ConsumerOptions, Error, StartAt};
 use std::time::{Duration, Instant};
 
 impl Run {
-    /// `patience` bounds the time without progress, so that a slow machine raises no alarm.
-    pub(crate) async fn finish(self, patience: Duration) {
+    /// `timeout` bounds the time without progress, so that a slow machine raises no alarm.
+    pub(crate) async fn finish(self, timeout: Duration) {
         let members = futures::future::join(self.work_calmly(), self.work_calmly());
         let drained = tokio::select! {
-            drained = self.drain(patience) => drained,
+            drained = self.drain(timeout) => drained,
             _ = members => return,
         };
         let finished = match drained {
-            Ok(ends) => self.read_back(ends, patience).await,
+            Ok(ends) => self.read_back(ends, timeout).await,
             Err(stuck) => Err(stuck),
         };
         if let Err(what) = finished {
@@ -30,11 +30,12 @@ impl Run {
     }
 
     /// The start offsets once the lag is zero.
-    async fn drain(&self, patience: Duration) -> Result<Vec<i64>, String> {
+    async fn drain(&self, timeout: Duration) -> Result<Vec<i64>, String> {
         let (mut least, mut since) = (i64::MAX, Instant::now());
         loop {
-            let ask = async { Admin::new(self.cluster().await?).share_offsets(&self.name()).await };
-            let offsets = ask.await;
+            let query =
+                async { Admin::new(self.cluster().await?).share_offsets(&self.name()).await };
+            let offsets = query.await;
             let known = offsets.iter().flatten().filter_map(|(_, at)| Some((at.start?.0, at.lag?)));
             let (starts, lags): (Vec<i64>, Vec<i64>) = known.unzip();
             let lag: i64 = lags.iter().sum();
@@ -44,18 +45,18 @@ impl Run {
             if least == 0 {
                 return Ok(starts);
             }
-            if since.elapsed() > patience {
-                return Err(format!("no progress for {} s: {offsets:?}", patience.as_secs()));
+            if since.elapsed() > timeout {
+                return Err(format!("no progress for {} s: {offsets:?}", timeout.as_secs()));
             }
             tokio::time::sleep(REST * 3).await;
         }
     }
 
-    async fn read_back(&self, ends: Vec<i64>, patience: Duration) -> Result<(), String> {
-        let until = Instant::now() + patience;
+    async fn read_back(&self, ends: Vec<i64>, timeout: Duration) -> Result<(), String> {
+        let until = Instant::now() + timeout;
         let redriven = patiently(until, REST, || self.redrive()).await;
         redriven.map_err(|error| format!("the last redrive failed: {error}"))?;
-        let until = Instant::now() + patience;
+        let until = Instant::now() + timeout;
         let (name, dead) = (self.name(), self.dead_letter_topic());
         let read = || try_join(self.read(&name, PARTITIONS), self.read(&dead, 1));
         let (records, letters) = patiently(until, REST, read).await.map_err(|it| it.to_string())?;

@@ -218,7 +218,8 @@ impl Run {
     async fn watch(self, partition: i32) {
         while !self.world.is_over() {
             if let Ok(cluster) = self.cluster().await {
-                while !self.world.is_over() && self.ask_leader(&cluster, partition).await.is_some()
+                while !self.world.is_over()
+                    && self.query_leader(&cluster, partition).await.is_some()
                 {
                     tokio::time::sleep(WATCH_EVERY).await;
                 }
@@ -227,7 +228,7 @@ impl Run {
         }
     }
 
-    async fn ask_leader(&self, cluster: &Cluster, partition: i32) -> Option<()> {
+    async fn query_leader(&self, cluster: &Cluster, partition: i32) -> Option<()> {
         let name = self.name();
         if cluster.topic(&name).is_none() {
             cluster.require_topic(&name).await.ok()?;

@@ -4,7 +4,7 @@ use super::super::{cluster_options, share};
 use super::readers::bounds;
 use super::scan::Replica;
 use super::{Role, Run, Topic, expiry};
-use crate::check::{BAD_BACKUP, DOUBT, Event, Reading, Source};
+use crate::check::{BAD_BACKUP, CAVEAT, Event, Reading, Source};
 use purlin_base::types::TopicId;
 use purlin_client_core::{Address, Admin, Cluster};
 use serde::Deserialize;
@@ -96,7 +96,7 @@ impl Run {
             Ok(target) => target,
             Err(error) => {
                 let what = format!("snapshot {number} was not restored: {error}");
-                self.world.recorder.fault(DOUBT, what, true);
+                self.world.recorder.fault(CAVEAT, what, true);
                 return Ok(());
             }
         };

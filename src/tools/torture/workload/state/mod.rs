@@ -20,7 +20,7 @@ pub(crate) use commands::{FOLDERS, Tools};
 pub(crate) use swarm::Swarm;
 
 use super::{REST, World};
-use crate::check::{Event, Place, REACHED, STATE, UNREADABLE};
+use crate::check::{Event, PartitionIncarnation, REACHED, STATE, UNREADABLE};
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
@@ -75,9 +75,9 @@ struct Topic {
 }
 
 impl Topic {
-    fn place(&self, index: i32) -> Place {
+    fn place(&self, index: i32) -> PartitionIncarnation {
         let incarnation = u128::from_be_bytes(self.id.0) as u64;
-        Place { topic: self.name.clone(), incarnation, index }
+        PartitionIncarnation { topic: self.name.clone(), incarnation, index }
     }
 }
 
@@ -218,15 +218,15 @@ impl Run {
     }
 
     /// After the load: reads every replica and group, audits, and restores a last backup.
-    pub(crate) async fn finish(&self, patience: Duration) {
-        if !self.write_everywhere(Instant::now() + patience).await {
+    pub(crate) async fn finish(&self, timeout: Duration) {
+        if !self.write_everywhere(Instant::now() + timeout).await {
             let what = "a partition of the workload State accepts no writes after all faults";
             self.world.recorder.fault(UNREADABLE, what, true);
         }
         for topic in self.tiered_topics() {
             self.world.expect_uploaded(&topic.name, PARTITIONS).await;
         }
-        if let Err(error) = self.read_everything(patience).await {
+        if let Err(error) = self.read_everything(timeout).await {
             self.world.recorder.fault(UNREADABLE, error, true);
             return;
         }
@@ -235,7 +235,7 @@ impl Run {
             self.back_up_finally().await;
         }
         if self.state.tools.is_mirrored {
-            self.promote_standby(patience).await;
+            self.promote_standby(timeout).await;
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::backups::{Failure, Manifest, SavedPartition, SavedTopic, connect_to_target};
 use super::{Role, Run};
-use crate::check::{BAD_BACKUP, DOUBT};
+use crate::check::{BAD_BACKUP, CAVEAT};
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
 use serde::Deserialize;
@@ -102,7 +102,7 @@ impl Run {
                 Ok(target) => target,
                 Err(error) => {
                     self.world.recorder.fault(
-                        DOUBT,
+                        CAVEAT,
                         format!("restore point {id} was not restored: {error}"),
                         true,
                     );

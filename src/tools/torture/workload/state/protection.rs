@@ -5,7 +5,7 @@ use super::backups::Failure;
 use super::readers::bounds;
 use super::standby::Standby;
 use super::{Feature, Role, Run};
-use crate::check::{Event, Place};
+use crate::check::{Event, PartitionIncarnation};
 use crate::workload::{REST, patiently};
 use purlin_base::types::version;
 use purlin_client_core::admin::{ConfigChange, Resource};
@@ -19,7 +19,7 @@ const FOLLOWS_WITHIN: Duration = Duration::from_millis(500);
 
 impl Run {
     /// The partition whose records clients delete.
-    fn deleted_place(&self, role: Role) -> Result<Place, Failure> {
+    fn deleted_partition(&self, role: Role) -> Result<PartitionIncarnation, Failure> {
         Ok(self.topic(role).ok_or("the topic does not exist")?.place(0))
     }
 
@@ -32,7 +32,7 @@ impl Run {
         if standby.protected_since.is_some() || !self.has(Feature::DeleteRecords) {
             return Ok(());
         }
-        let place = self.deleted_place(Role::Log)?;
+        let place = self.deleted_partition(Role::Log)?;
         let attempt = || async {
             let cluster = standby.connect().await?;
             let admin = Admin::new(cluster.clone());
@@ -70,7 +70,7 @@ impl Run {
     /// Gives the model the log start of the copy, if it is protected.
     pub(super) async fn read_protected(&self, standby: &Standby) -> Result<(), Failure> {
         let Some(follows_until) = standby.protected_since else { return Ok(()) };
-        let place = self.deleted_place(Role::Log)?;
+        let place = self.deleted_partition(Role::Log)?;
         let start = bounds(&*standby.connect().await?, &place).await?.start;
         self.note(&Event::CopyStarts {
             observer: "the protected copy".to_owned(),
@@ -107,12 +107,12 @@ impl Run {
         patiently(until, REST, || self.expect_followed(standby, Role::Log)).await
     }
 
-    async fn source_start(&self, place: &Place) -> Result<i64, Failure> {
+    async fn source_start(&self, place: &PartitionIncarnation) -> Result<i64, Failure> {
         Ok(bounds(&*self.world.cluster("torture-state").await?, place).await?.start)
     }
 
     async fn expect_followed(&self, standby: &Standby, role: Role) -> Result<(), Failure> {
-        let place = self.deleted_place(role)?;
+        let place = self.deleted_partition(role)?;
         let wanted = self.source_start(&place).await?;
         let start = bounds(&*standby.connect().await?, &place).await?.start;
         if start < wanted {

@@ -4,7 +4,7 @@ use super::super::tier::{LOCAL_START, Leader};
 use super::super::{REST, patiently};
 use super::scan::{Replica, Scan};
 use super::{PARTITIONS, Role, Run, Topic};
-use crate::check::{CORRUPT_READ, Event, Place, Reading, Source};
+use crate::check::{CORRUPT_READ, Event, PartitionIncarnation, Reading, Source};
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -19,7 +19,7 @@ const ROUND_MS: u64 = 3_000;
 
 async fn offset(
     cluster: &Cluster,
-    place: &Place,
+    place: &PartitionIncarnation,
     query: OffsetQuery,
     isolation: Isolation,
 ) -> Result<i64, Error> {
@@ -29,7 +29,10 @@ async fn offset(
 }
 
 /// The leader's log start offset and last stable offset.
-pub(super) async fn bounds(cluster: &Cluster, place: &Place) -> Result<Range<i64>, Error> {
+pub(super) async fn bounds(
+    cluster: &Cluster,
+    place: &PartitionIncarnation,
+) -> Result<Range<i64>, Error> {
     let start = offset(cluster, place, OffsetQuery::Earliest, Isolation::ReadCommitted).await?;
     Ok(start..offset(cluster, place, OffsetQuery::Latest, Isolation::ReadCommitted).await?)
 }
@@ -46,13 +49,13 @@ impl Run {
     }
 
     /// Reads every replica of a healthy cluster. The error names one that stays unreadable.
-    pub(crate) async fn read_all_replicas(&self, patience: Duration) -> Result<(), String> {
-        self.read_patiently(self.lasting_topics(), false, Instant::now() + patience).await
+    pub(crate) async fn read_all_replicas(&self, timeout: Duration) -> Result<(), String> {
+        self.read_patiently(self.lasting_topics(), false, Instant::now() + timeout).await
     }
 
     /// Reads every replica to the end of its partition, and every group.
-    pub(super) async fn read_everything(&self, patience: Duration) -> Result<(), String> {
-        let until = Instant::now() + patience;
+    pub(super) async fn read_everything(&self, timeout: Duration) -> Result<(), String> {
+        let until = Instant::now() + timeout;
         self.read_patiently(self.topics(), true, until).await?;
         let read = || async { self.read_groups(&self.groups()).await };
         patiently(until, REST, read).await.map_err(|error| error.to_string())
@@ -166,7 +169,13 @@ impl Run {
         result
     }
 
-    fn count_rare_states(&self, topic: &Topic, place: &Place, scan: &Scan, local_start: i64) {
+    fn count_rare_states(
+        &self,
+        topic: &Topic,
+        place: &PartitionIncarnation,
+        scan: &Scan,
+        local_start: i64,
+    ) {
         if scan.start < local_start {
             self.reached("remote records read");
         }

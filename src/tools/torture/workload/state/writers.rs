@@ -1,9 +1,9 @@
 //! Clients that write keys and tombstones, alone and in transactions, and commit offsets.
 
 use super::super::driver::DELIVERY_MS_MAX;
-use super::super::{PATIENCE_MS, REST, producer_options, txn};
+use super::super::{CLIENT_TIMEOUT_MS, REST, producer_options, txn};
 use super::{Feature, PARTITIONS, Role, Run, Topic};
-use crate::check::{Event, Place};
+use crate::check::{Event, PartitionIncarnation};
 use bytes::Bytes;
 use purlin_base::env::rng::Seeded;
 use purlin_base::ordered::Tree as _;
@@ -36,7 +36,7 @@ const BURSTS_PER_THOUSAND: u64 = 12;
 /// An acknowledged tombstone.
 #[derive(Debug)]
 pub(super) struct Tombstone {
-    pub(super) place: Place,
+    pub(super) place: PartitionIncarnation,
     pub(super) key: u64,
     pub(super) offset: i64,
 }
@@ -44,7 +44,7 @@ pub(super) struct Tombstone {
 /// A write that is in the history.
 struct Write {
     id: u64,
-    place: Place,
+    place: PartitionIncarnation,
     /// The key, if it is a tombstone outside a transaction.
     deletes: Option<u64>,
 }
@@ -198,7 +198,7 @@ impl Run {
         let mut chance = self.chance();
         let mut left = self.lasting_topics();
         while let Some(topic) = left.last() {
-            if let Ok(producer) = self.producer(PATIENCE_MS).await {
+            if let Ok(producer) = self.producer(CLIENT_TIMEOUT_MS).await {
                 let partitions = (0..PARTITIONS).collect();
                 if self.burst(&producer, topic, partitions, &mut chance).await.is_some() {
                     left.pop();
@@ -222,7 +222,7 @@ impl Run {
         format!("-{}", self.now() / GROUP_MS)
     }
 
-    async fn commit_offset(&self, admin: &Admin, place: Place, offset: i64) {
+    async fn commit_offset(&self, admin: &Admin, place: PartitionIncarnation, offset: i64) {
         let (id, group) = (self.next_id(), self.group("plain"));
         self.known().groups.insert(group.clone());
         let offsets = BTreeMap::of([((place.topic.clone(), place.index), Offset(offset))]);

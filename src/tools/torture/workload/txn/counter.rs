@@ -50,13 +50,14 @@ impl Counter {
             None => world.admin("torture-txn").await?,
         };
         let register = self.register((!stable).then_some(LAGGING));
-        let place = (self.place.0.as_str(), self.place.1);
-        let asking = async {
-            let offset = admin.committed_offset(&world.txn_group(), place, stable).await?;
+        let topic_partition = (self.place.0.as_str(), self.place.1);
+        let querying = async {
+            let offset =
+                admin.committed_offset(&world.txn_group(), topic_partition, stable).await?;
             Ok(offset.map(|offset| offset.0.unsigned_abs()))
         };
         let read = |value: Option<_>| Action::Read(register.clone(), value.flatten());
-        let result = world.recorder.ask(self.reader, read, asking).await;
+        let result = world.recorder.query(self.reader, read, querying).await;
         self.admin = result.is_ok().then_some(admin);
         result
     }

@@ -168,8 +168,8 @@ impl Client {
     fn pick_steps(&mut self, ending: Ending) -> Vec<Step> {
         let keys = self.world.keys().len() as u64;
         let more = self.chance.below(STEPS_MAX + 1).max(u64::from(ending == Ending::Zombie));
-        let step = |place| {
-            if place > 0 && self.chance.chance(40) {
+        let step = |index| {
+            if index > 0 && self.chance.chance(40) {
                 return Step::Poll(Seen::new());
             }
             let key = Key(u32::try_from(self.chance.below(keys)).unwrap_or_default());
@@ -185,8 +185,8 @@ impl Client {
         ending: Ending,
         outcome: &mut Outcome,
     ) -> Result<(), TransactionError> {
-        for (place, step) in outcome.steps.iter_mut().enumerate() {
-            if ending == Ending::Zombie && place == 1 {
+        for (index, step) in outcome.steps.iter_mut().enumerate() {
+            if ending == Ending::Zombie && index == 1 {
                 self.is_done = true;
                 let successor = slot.producer(self.producer.version()).await;
                 successor.map_err(TransactionError::Abortable)?;

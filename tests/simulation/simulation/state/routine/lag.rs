@@ -4,7 +4,7 @@
 //! time ran out, no follower was fast, and the node has saved and reported the records.
 
 use super::super::super::Sim;
-use super::super::port::Place;
+use super::super::port::SimPartitionId;
 use super::super::rare::Rare;
 use super::super::records::seen;
 use super::super::reference::Time;
@@ -60,7 +60,7 @@ impl Downlink {
 /// A write that only its leader has acknowledged.
 #[derive(Debug, Clone, Copy)]
 pub struct Receipt {
-    pub place: Place,
+    pub partition_id: SimPartitionId,
     pub id: u64,
     pub offset: i64,
 }
@@ -75,9 +75,9 @@ pub struct Lag {
     /// only once it is known which were rightly cut.
     withheld: RefCell<Option<Vec<Receipt>>>,
     /// For each stop under way, the partitions that no fast follower could take over.
-    exposed: RefCell<BTreeMap<NodeId, Vec<Place>>>,
+    exposed: RefCell<BTreeMap<NodeId, Vec<SimPartitionId>>>,
     /// The partitions that were exposed in a stop whose time ran out.
-    overdue: RefCell<BTreeSet<Place>>,
+    overdue: RefCell<BTreeSet<SimPartitionId>>,
 }
 
 impl Lag {
@@ -133,9 +133,10 @@ impl Sim {
 
     /// Counts the followers that are in sync, but lack much of the burst.
     pub(super) fn count_lagging(&self) {
-        for place in self.world().data_places() {
-            let isr = self.decided(place).into_iter().flat_map(|decided| &decided.isr);
-            let ends = isr.filter_map(|id| Some(self.replica(*id, place)?.offsets().ok()?.log_end));
+        for partition_id in self.world().data_partitions() {
+            let isr = self.decided(partition_id).into_iter().flat_map(|decided| &decided.isr);
+            let ends =
+                isr.filter_map(|id| Some(self.replica(*id, partition_id)?.offsets().ok()?.log_end));
             let ends: Vec<_> = ends.collect();
             let is_behind = |end: i64| ends.iter().any(|other| other.0 - end > FAR_BEHIND);
             if ends.iter().any(|end| is_behind(end.0)) {
@@ -146,8 +147,8 @@ impl Sim {
 
     pub(super) fn note_stop_begun(&self, id: NodeId) {
         let world = self.world();
-        let is_exposed = |place: &Place| {
-            self.decided(*place).is_some_and(|decided| {
+        let is_exposed = |partition_id: &SimPartitionId| {
+            self.decided(*partition_id).is_some_and(|decided| {
                 let is_fast = |other: &NodeId| {
                     self.runs(*other) && !self.node(*other).downlink.is_slow(self.now_ms)
                 };
@@ -159,7 +160,7 @@ impl Sim {
             })
         };
         world.lag.has_seen_a_stop.set(true);
-        let exposed = world.data_places().into_iter().filter(is_exposed).collect();
+        let exposed = world.data_partitions().into_iter().filter(is_exposed).collect();
         world.lag.exposed.borrow_mut().insert(id, exposed);
     }
 
@@ -180,8 +181,8 @@ impl Sim {
         if !overdue.is_empty() {
             saved.extend(self.members().into_iter().flat_map(|id| self.take_reported_losses(id)));
         }
-        for Receipt { place, id, offset } in world.lag.withheld.take().unwrap_or_default() {
-            if overdue.contains(&place) && saved.contains(&id) {
+        for Receipt { partition_id, id, offset } in world.lag.withheld.take().unwrap_or_default() {
+            if overdue.contains(&partition_id) && saved.contains(&id) {
                 self.count(Rare::CutAndSaved);
             } else {
                 world.model.borrow_mut().acknowledged(id, offset, Time::MAX);

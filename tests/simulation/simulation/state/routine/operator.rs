@@ -102,7 +102,7 @@ impl Sim {
         while let Some(action) = self.next_action() {
             let waited_ms = self.now_ms - self.operator().since_ms;
             if self.attempt(&action, waited_ms) {
-                self.tell(|| format!("  the operator has done {action:?}"));
+                self.trace(|| format!("  the operator has done {action:?}"));
                 self.operator().since_ms = self.now_ms;
                 continue;
             }
@@ -202,14 +202,15 @@ impl Sim {
     fn visit(&mut self) {
         let world = self.world();
         let mut promises = Vec::new();
-        for place in world.data_places() {
-            let promise = self.promise(place);
-            let replicas = self.decided(place).into_iter().flat_map(|decided| &decided.replicas);
+        for partition_id in world.data_partitions() {
+            let promise = self.promise(partition_id);
+            let replicas =
+                self.decided(partition_id).into_iter().flat_map(|decided| &decided.replicas);
             if replicas.copied().any(|id| !self.runs(id)) {
                 let is_owed = promise > Promise::Nothing;
                 self.count(if is_owed { Rare::ServedWithoutOne } else { Rare::RightlyUnavailable });
             }
-            promises.push((place, promise));
+            promises.push((partition_id, promise));
         }
         self.await_client(Box::pin(visitor(world, promises)));
     }

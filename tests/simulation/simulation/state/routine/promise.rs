@@ -1,7 +1,7 @@
 //! What a partition owes its clients during planned work, by its replication factor and minimum ISR.
 
 use super::super::super::Sim;
-use super::super::port::Place;
+use super::super::port::SimPartitionId;
 use purlin_base::types::NodeId;
 use purlin_metadata::state::{Partition, State};
 
@@ -43,8 +43,8 @@ pub enum Promise {
 /// What a client's request depends on.
 #[derive(Debug, Clone, Copy)]
 pub enum Need {
-    Append(Place),
-    Commit(Place),
+    Append(SimPartitionId),
+    Commit(SimPartitionId),
     /// A transaction waits for the markers of the one before it, which may be in any partition.
     Everything,
 }
@@ -56,21 +56,21 @@ fn is_minority(partition: &Partition) -> bool {
 impl Sim {
     pub(super) fn is_owed(&self, need: Need) -> bool {
         match need {
-            Need::Append(place) => self.promise(place) >= Promise::Appends,
-            Need::Commit(place) => self.promise(place) == Promise::Commits,
+            Need::Append(partition_id) => self.promise(partition_id) >= Promise::Appends,
+            Need::Commit(partition_id) => self.promise(partition_id) == Promise::Commits,
             Need::Everything => self
                 .world()
-                .data_places()
+                .data_partitions()
                 .into_iter()
-                .all(|place| self.is_owed(Need::Commit(place))),
+                .all(|partition_id| self.is_owed(Need::Commit(partition_id))),
         }
     }
 
-    pub(super) fn promise(&self, place: Place) -> Promise {
+    pub(super) fn promise(&self, partition_id: SimPartitionId) -> Promise {
         let away: Vec<_> = self.members().into_iter().filter(|id| !self.runs(*id)).collect();
         let by_replicas = match away[..] {
             [] => Promise::Commits,
-            [absent] => self.promise_without(place, absent),
+            [absent] => self.promise_without(partition_id, absent),
             // The voters may lack a majority.
             _ => Promise::Nothing,
         };
@@ -79,7 +79,7 @@ impl Sim {
         }
         // Commits wait for a slow follower. A leader acknowledges only commits while it stops,
         // or if a stop and the lag together have left it in the minority.
-        let is_minority = self.decided(place).is_some_and(is_minority);
+        let is_minority = self.decided(partition_id).is_some_and(is_minority);
         let is_stopping = away.iter().any(|id| self.node(*id).up);
         let needs_commits = is_stopping || (is_minority && self.world().lag.has_seen_a_stop());
         by_replicas.min(if needs_commits { Promise::Nothing } else { Promise::Appends })
@@ -90,13 +90,13 @@ impl Sim {
         self.node(id).up && self.node(id).leave.is_none()
     }
 
-    fn promise_without(&self, place: Place, absent: NodeId) -> Promise {
-        let replication = self.world().swarm.topics[place.topic].replication;
-        if self.decided(place).is_some_and(|decided| !decided.replicas.contains(&absent)) {
+    fn promise_without(&self, partition_id: SimPartitionId, absent: NodeId) -> Promise {
+        let replication = self.world().swarm.topics[partition_id.topic].replication;
+        if self.decided(partition_id).is_some_and(|decided| !decided.replicas.contains(&absent)) {
             Promise::Commits
         } else if replication.factor == 1
-            || self.went_on_alone(place, absent, replication)
-            || self.may_have_gone_on(place, absent, replication)
+            || self.went_on_alone(partition_id, absent, replication)
+            || self.may_have_gone_on(partition_id, absent, replication)
         {
             Promise::Nothing
         } else if replication.insync_min == replication.factor {
@@ -108,11 +108,16 @@ impl Sim {
 
     /// Whether `node` led two replicas with a minimum of two until both stopped. It acknowledges
     /// `acks=1` without the other, and the ELR does not show which of them left first.
-    fn may_have_gone_on(&self, place: Place, node: NodeId, replication: Replication) -> bool {
+    fn may_have_gone_on(
+        &self,
+        partition_id: SimPartitionId,
+        node: NodeId,
+        replication: Replication,
+    ) -> bool {
         // After a stop without a quorum, the metadata shows it only once a controller has fenced both.
         let has_stopped = |id: &NodeId| self.node(*id).broker_epoch.is_none();
         replication == Replication::new(2, 2)
-            && self.decided(place).is_some_and(|decided| {
+            && self.decided(partition_id).is_some_and(|decided| {
                 decided.isr.iter().all(has_stopped)
                     && decided.leader.or(decided.leader_last_known) == Some(node)
             })
@@ -120,7 +125,12 @@ impl Sim {
 
     /// Whether `node` was the last replica in sync, at a time when it had to accept writes. The
     /// others cannot know what it has acknowledged, so they must wait for it.
-    fn went_on_alone(&self, place: Place, node: NodeId, replication: Replication) -> bool {
+    fn went_on_alone(
+        &self,
+        partition_id: SimPartitionId,
+        node: NodeId,
+        replication: Replication,
+    ) -> bool {
         let voters = self.group.voters();
         let had_to_serve = |state: &State, decided: &Partition| {
             let active = voters.iter().filter(|voter| state.is_active(**voter)).count();
@@ -132,7 +142,8 @@ impl Sim {
             }
         };
         let history = self.group.log.iter().rev().map_while(|entry| {
-            let decided = entry.state.topic_by_id(place.id())?.partition(place.index)?;
+            let decided =
+                entry.state.topic_by_id(partition_id.id())?.partition(partition_id.index)?;
             Some((&entry.state, decided))
         });
         history

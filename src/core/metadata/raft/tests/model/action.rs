@@ -1,15 +1,16 @@
 //! The steps of the model: when each is possible, and what it does.
 
-use super::disk::{Brokers, Damage, Fact, Set};
+use super::disk::{Brokers, Corruption, Fact, Set};
 use super::replication::Delivery;
 use super::world::{Role, World};
-use crate::raft::hearing::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
+use crate::raft::vote_check::{WAIT_FOR_ABSENT_NODE_MS, WAIT_FOR_VOTER_MS};
 use purlin_base::types::version::Feature;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-const DAMAGES: [Damage; 3] = [Damage::Tail, Damage::AllButSnapshot, Damage::AllButStore];
+const CORRUPTIONS: [Corruption; 3] =
+    [Corruption::Tail, Corruption::AllButSnapshot, Corruption::AllButStore];
 
 /// What the number after an action's node stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,7 +135,7 @@ impl World {
     pub(super) fn allows(&self, Action { kind, node: id, argument }: Action) -> bool {
         let peer = u64::from(argument);
         let process = self.process(id);
-        let is_intact = self.judge.fault.is_none();
+        let is_intact = self.checker.fault.is_none();
         match kind {
             Kind::Start => !self.running.has(id),
             Kind::Outage => self.running.count() > 1,
@@ -148,17 +149,18 @@ impl World {
                 .is_some_and(|(owner, image)| *owner == id && image != self.disk(id)),
             // Without peers, the node refuses to start.
             Kind::Corrupt => {
-                is_intact && self.disk(id).damaged(DAMAGES[usize::from(argument)]).has_peers(id)
+                is_intact
+                    && self.disk(id).corrupted(CORRUPTIONS[usize::from(argument)]).has_peers(id)
             }
             Kind::Heal => self.can_heal(),
             Kind::RestartCluster => self.can_return(Set(argument)),
             _ if !self.running.has(id) => false,
             Kind::Crash | Kind::LosePower | Kind::Stop => true,
             Kind::EndLease => process.has_lease,
-            Kind::Verify => process.standing.trust.is_pending(),
-            Kind::TimeOut => process.standing.trust.may_time_out(),
+            Kind::Verify => process.trust_status.trust.is_pending(),
+            Kind::TimeOut => process.trust_status.trust.may_time_out(),
             Kind::Wait => {
-                let longest = Duration::from_millis(WAIT_FOR_WITNESS_MS);
+                let longest = Duration::from_millis(WAIT_FOR_ABSENT_NODE_MS);
                 process.is_cold && process.waited.is_some_and(|waited| waited < longest)
             }
             Kind::Stand => self.may_stand(id),
@@ -209,7 +211,7 @@ impl World {
                 self.replace_disk(id, image);
             }
             Kind::Corrupt => {
-                self.replace_disk(id, self.disk(id).damaged(DAMAGES[usize::from(argument)]))
+                self.replace_disk(id, self.disk(id).corrupted(CORRUPTIONS[usize::from(argument)]))
             }
             Kind::EndLease => self.process_mut(id).has_lease = false,
             Kind::Verify => self.verify(id),
@@ -222,7 +224,7 @@ impl World {
                 let next = if *waited == Some(Duration::ZERO) {
                     WAIT_FOR_VOTER_MS
                 } else {
-                    WAIT_FOR_WITNESS_MS
+                    WAIT_FOR_ABSENT_NODE_MS
                 };
                 *waited = Some(Duration::from_millis(next));
             }

@@ -4,9 +4,9 @@
 
 use super::disk::{Brokers, Disk, Entry, Fact, SLOTS, Set, broker_epoch, last_members};
 use super::world::{Role, World};
-use crate::raft::divergence::Witness;
-use crate::raft::hearing::{Audience, WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
+use crate::raft::divergence::LocalView;
 use crate::raft::types::Vote;
+use crate::raft::vote_check::{Audience, WAIT_FOR_ABSENT_NODE_MS, WAIT_FOR_VOTER_MS};
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,7 @@ macro_rules! rare {
             /// The same, as stateright's properties.
             pub(super) fn properties<M: stateright::Model<State = World>>() -> Vec<stateright::Property<M>> {
                 vec![$(stateright::Property::sometimes(stringify!($name), |_, world: &World| {
-                    world.judge.has_seen(Self::$name)
+                    world.checker.has_seen(Self::$name)
                 }),)*]
             }
         }
@@ -49,7 +49,7 @@ macro_rules! rare {
 rare! {
     VotersChanged,
     SnapshotInstalled,
-    DamageRepaired,
+    CorruptionRepaired,
     RollbackDetected,
     SoleCopyDetected,
     LostAckEndsTerm,
@@ -98,7 +98,7 @@ enum Candidacy {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Judge {
+pub(super) struct InvariantChecker {
     pub(super) violation: Option<Violation>,
     pub(super) fault: Option<Fault>,
     /// The committed entries; after a fork, those of the leader that committed last.
@@ -110,7 +110,7 @@ pub(super) struct Judge {
     is_forked: bool,
 }
 
-impl Judge {
+impl InvariantChecker {
     pub(super) fn new(leader: Vote, committed: Vec<Entry>) -> Self {
         Self {
             violation: None,
@@ -193,9 +193,9 @@ impl World {
             let theirs = self.disk(other).members();
             (theirs.voters, theirs.successors) != (members.voters, members.successors)
         };
-        self.judge.fault = Some(Fault {
+        self.checker.fault = Some(Fault {
             node: id,
-            is_silent: !disk.is_damaged,
+            is_silent: !disk.is_corrupt,
             was_sole: members.voters == Set::of(id),
             has_old_voters: self.shape.nodes.into_iter().any(has_other_voters),
             creditors: self.running.filter(is_creditor),
@@ -206,14 +206,14 @@ impl World {
     /// Limit: no learner with later entries runs when the copy of a sole voter starts.
     pub(super) fn note_sole_start(&mut self, id: u64, learners: Set) {
         if learners.into_iter().all(|learner| self.disk(learner).last() <= self.disk(id).last()) {
-            self.judge.allow(id, Rare::ForkOfSoleVoter);
+            self.checker.allow(id, Rare::ForkOfSoleVoter);
         }
     }
 
     /// Limits: the faulty node has heard a quorum, but of voters that have changed since, or without
     /// any sign of a node that still counts on it.
     pub(super) fn note_target(&mut self, id: u64) {
-        let Some(fault) = self.judge.fault.filter(|fault| fault.node == id) else { return };
+        let Some(fault) = self.checker.fault.filter(|fault| fault.node == id) else { return };
         let heard = self.reached_voters(id);
         let voters = self.disk(id).members().voting();
         let is_unknown = |creditor| {
@@ -221,19 +221,19 @@ impl World {
             !(voters.has(creditor) && heard.into_iter().any(names_it))
         };
         if fault.creditors.minus(heard).into_iter().any(is_unknown) {
-            self.judge.allow(id, Rare::ForkOfPendingQuorum);
+            self.checker.allow(id, Rare::ForkOfPendingQuorum);
         } else if fault.is_silent && fault.has_old_voters {
-            self.judge.allow(id, Rare::ForkOfOldVoters);
+            self.checker.allow(id, Rare::ForkOfOldVoters);
         }
     }
 
     pub(super) fn note_candidacy(&mut self, id: u64) {
         let disk = self.disk(id);
-        let candidacy = match self.judge.is_forked || holds(&disk.log, &self.judge.committed) {
+        let candidacy = match self.checker.is_forked || holds(&disk.log, &self.checker.committed) {
             true => Candidacy::Harmless,
             false => self.skipped_wait(id).map_or(Candidacy::Forks, Candidacy::Forbidden),
         };
-        if self.judge.is_forked {
+        if self.checker.is_forked {
             let loses_nothing = |voter| {
                 let applied = self.disk(voter).applied_entries();
                 holds(&disk.log, applied) || disk.purged >= applied.len()
@@ -242,11 +242,11 @@ impl World {
                 .members()
                 .is_quorum(self.reached_voters(id).filter(loses_nothing).or(Set::of(id)))
             {
-                self.judge
+                self.checker
                     .fail(Invariant::QuorumStays, "a voter needs the votes of another history");
             }
         }
-        self.judge.candidacies[id as usize] = candidacy;
+        self.checker.candidacies[id as usize] = candidacy;
     }
 
     /// The wait of a cold start that docs/operating/RECOVERY.md promises, and that this voter has left out.
@@ -254,7 +254,7 @@ impl World {
         let process = self.process(id);
         let disk = self.disk(id);
         let members = disk.members();
-        let committed = &self.judge.committed;
+        let committed = &self.checker.committed;
         let has_waited = |ms| process.waited >= Some(Duration::from_millis(ms));
         let present = self.reached_voters(id).or(Set::of(id));
         let silent = members.voting().minus(present);
@@ -262,7 +262,7 @@ impl World {
             |voter| holds(&self.disk(voter).log, committed) && !self.process(voter).is_faulty();
         if process.is_cold
             && present.into_iter().any(has_entries)
-            && !has_waited(WAIT_FOR_WITNESS_MS)
+            && !has_waited(WAIT_FOR_ABSENT_NODE_MS)
         {
             return Some("a cold start ignores a voter that has the committed entries");
         }
@@ -281,7 +281,7 @@ impl World {
             Some("a cold start does not wait for all voters")
         } else if !has_change(id) && learners.and(self.reach(id)).into_iter().any(knows_better) {
             Some("a cold start ignores a learner that knows the new members")
-        } else if is_clean || has_waited(WAIT_FOR_WITNESS_MS) {
+        } else if is_clean || has_waited(WAIT_FOR_ABSENT_NODE_MS) {
             None
         } else if learners.minus(self.reach(id)).count() > 0 {
             Some("a cold start does not wait for a silent learner")
@@ -292,8 +292,8 @@ impl World {
     }
 
     pub(super) fn note_vote(&mut self, id: u64, candidate: u64) {
-        if self.judge.is_forked && self.disk(id).brokers().diverged.has(candidate) {
-            self.judge
+        if self.checker.is_forked && self.disk(id).brokers().diverged.has(candidate) {
+            self.checker
                 .fail(Invariant::QuorumStays, "a node that is recorded as diverged gets a vote");
         }
     }
@@ -303,60 +303,60 @@ impl World {
         // A sole voter may repeat a term that has left no trace.
         let has_trace =
             |node| self.disk(node).log.iter().any(|entry| entry.id.leader_id == vote.leader_id);
-        if self.judge.leaderships.contains(&vote)
+        if self.checker.leaderships.contains(&vote)
             && (self.disk(id).members().voting() != Set::of(id)
                 || self.shape.nodes.into_iter().any(has_trace))
         {
-            self.judge.fail(Invariant::OneLeader, "a node is elected twice in one term");
+            self.checker.fail(Invariant::OneLeader, "a node is elected twice in one term");
         }
-        self.judge.leaderships.push(vote);
-        match self.judge.candidacies[id as usize] {
-            _ if self.judge.is_forked => {}
+        self.checker.leaderships.push(vote);
+        match self.checker.candidacies[id as usize] {
+            _ if self.checker.is_forked => {}
             Candidacy::Harmless => {
-                let committed = &self.judge.committed;
+                let committed = &self.checker.committed;
                 if committed[committed.len() - 1].id.leader_id < vote.leader_id
                     && !holds(&self.disk(id).log, committed)
                 {
-                    self.judge
+                    self.checker
                         .fork("a leader lacks an entry that was committed during its election");
                 }
             }
-            Candidacy::Forbidden(how) => self.judge.fail(Invariant::NoLoss, how),
+            Candidacy::Forbidden(how) => self.checker.fail(Invariant::NoLoss, how),
             Candidacy::Forks if self.knows_an_undone_start(id) => {
-                self.judge.fail(
+                self.checker.fail(
                     Invariant::NoLoss,
                     "the winner's log shows that its voter was rolled back",
                 );
             }
-            Candidacy::Forks => self.judge.fork("a leader lacks a committed entry"),
+            Candidacy::Forks => self.checker.fork("a leader lacks a committed entry"),
         }
     }
 
     fn knows_an_undone_start(&self, id: u64) -> bool {
-        let Some(Fault { node, .. }) = self.judge.fault else { return false };
+        let Some(Fault { node, .. }) = self.checker.fault else { return false };
         let served = Brokers::of(&self.disk(id).log).served[node as usize];
         served.is_some_and(|epoch| epoch >= self.disk(node).log.len())
     }
 
     pub(super) fn note_commit(&mut self, id: u64) {
         let entries = self.disk(id).applied_entries();
-        if holds(&self.judge.committed, entries) {
+        if holds(&self.checker.committed, entries) {
             return;
         }
         let entries = entries.to_vec();
-        let previous = std::mem::replace(&mut self.judge.committed, entries);
-        if !holds(&self.judge.committed, &previous) {
-            self.judge.fork("a committed entry is replaced");
+        let previous = std::mem::replace(&mut self.checker.committed, entries);
+        if !holds(&self.checker.committed, &previous) {
+            self.checker.fork("a committed entry is replaced");
         }
         let end = self.disk(id).last_applied();
         let outranks = |other| {
-            self.disk(other).last() > end && !holds(&self.disk(other).log, &self.judge.committed)
+            self.disk(other).last() > end && !holds(&self.disk(other).log, &self.checker.committed)
         };
         if self.shape.nodes.into_iter().any(outranks) {
-            self.judge.fork("a leader commits although a later one has been elected");
+            self.checker.fork("a leader commits although a later one has been elected");
         }
-        if last_members(&self.judge.committed).1.voters != self.shape.voters {
-            self.judge.note(Rare::VotersChanged);
+        if last_members(&self.checker.committed).1.voters != self.shape.voters {
+            self.checker.note(Rare::VotersChanged);
         }
     }
 
@@ -365,16 +365,16 @@ impl World {
         let theirs = self.disk(leader);
         let equal = common(&self.disk(id).log, &theirs.log[..count]);
         if equal < theirs.purged.min(count) {
-            self.judge.fork("a member acknowledges a snapshot of another history");
+            self.checker.fork("a member acknowledges a snapshot of another history");
         } else if equal < count {
-            self.judge
+            self.checker
                 .fail(Invariant::NoMerge, "a member acknowledges entries that differ from its own");
         }
     }
 
     /// Member `id` is about to install a snapshot of `entries`. Limit: no registration shows the fork.
     pub(super) fn note_snapshot(&mut self, id: u64, entries: &[Entry]) {
-        self.judge.note(Rare::SnapshotInstalled);
+        self.checker.note(Rare::SnapshotInstalled);
         let applied = self.disk(id).applied_entries();
         if holds(entries, applied) {
             return;
@@ -388,41 +388,42 @@ impl World {
         };
         if brokers.registrations.iter().flatten().any(differs) && !self.process(id).is_recovering()
         {
-            self.judge.fail(
+            self.checker.fail(
                 Invariant::NoMerge,
                 "a snapshot with another registration replaces a history",
             );
         } else if brokers.served[id as usize].map(broker_epoch) < self.process(id).served {
-            self.judge.fail(
+            self.checker.fail(
                 Invariant::NoMerge,
                 "a snapshot without the member's last run replaces its history",
             );
         } else {
-            self.judge.fork("a snapshot replaces an applied entry");
-            self.judge.note(Rare::DivergenceHiddenByPurge);
+            self.checker.fork("a snapshot replaces an applied entry");
+            self.checker.note(Rare::DivergenceHiddenByPurge);
         }
     }
 
     /// Member `id` reports that this leader has another history.
     pub(super) fn note_divergence(&mut self, id: u64, leader: u64, rare: Rare) {
-        self.judge.note(rare);
+        self.checker.note(rare);
         if !holds(&self.disk(leader).log, self.disk(id).applied_entries()) {
-            self.judge.fork("a leader contradicts an applied entry");
-        } else if !self.judge.is_forked {
-            self.judge.fail(Invariant::QuorumStays, "a member reports a fork that never happened");
+            self.checker.fork("a leader contradicts an applied entry");
+        } else if !self.checker.is_forked {
+            self.checker
+                .fail(Invariant::QuorumStays, "a member reports a fork that never happened");
         }
     }
 
     /// Member `id` stops because of this leader's entries.
-    pub(super) fn note_yielding(&mut self, id: u64, leader: u64, witness: Witness) {
+    pub(super) fn note_yielding(&mut self, id: u64, leader: u64, local_view: LocalView) {
         let disk = self.disk(id);
-        if witness.has_quorum
+        if local_view.has_quorum
             && disk.vote.leader_id < self.disk(leader).vote.leader_id
             && disk.members().all.has(leader)
             && self.disk(leader).purged < disk.applied
-            && holds(&self.judge.committed, disk.applied_entries())
+            && holds(&self.checker.committed, disk.applied_entries())
         {
-            self.judge.fail(
+            self.checker.fail(
                 Invariant::QuorumStays,
                 "a member of the working quorum yields to a lost history",
             );
@@ -433,11 +434,11 @@ impl World {
     pub(super) fn note_deposal(&mut self, id: u64, leader: u64) {
         let disk = self.disk(id);
         let committed = self.disk(leader).applied_entries();
-        if !self.witness(id).has_quorum
+        if !self.local_view(id).has_quorum
             && (disk.purged + 1..=disk.applied).contains(&committed.len())
             && !holds(&disk.log, committed)
         {
-            self.judge
+            self.checker
                 .fail(Invariant::QuorumStays, "a member with another history deposes a leader");
         }
     }

@@ -211,7 +211,7 @@ impl Brokers {
 
 /// How files are lost in a way that a start notices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Damage {
+pub(super) enum Corruption {
     /// The last entry is corrupt.
     Tail,
     /// Only the snapshot is left.
@@ -230,7 +230,7 @@ pub(super) struct Disk {
     /// The number of entries that are committed and applied.
     pub(super) applied: usize,
     pub(super) stop: Option<CleanStop>,
-    pub(super) is_damaged: bool,
+    pub(super) is_corrupt: bool,
     /// For the judge: no run has crashed since one that met a leader stopped cleanly.
     pub(super) is_clean: bool,
 }
@@ -307,22 +307,22 @@ impl Disk {
     }
 
     /// What a start salvages after this damage.
-    pub(super) fn damaged(&self, damage: Damage) -> Self {
+    pub(super) fn corrupted(&self, corruption: Corruption) -> Self {
         let mut rest = self.clone();
-        let kept = match damage {
-            Damage::Tail => self.log.len() - 1,
-            Damage::AllButSnapshot => 0,
-            Damage::AllButStore => self.applied,
+        let kept = match corruption {
+            Corruption::Tail => self.log.len() - 1,
+            Corruption::AllButSnapshot => 0,
+            Corruption::AllButStore => self.applied,
         };
         let kept = kept.max(self.purged).max(1);
         rest.log.truncate(kept);
         rest.applied = self.applied.min(kept);
         rest.purged = rest.applied;
-        if damage != Damage::Tail {
+        if corruption != Corruption::Tail {
             rest.vote.leader_id = rest.log[kept - 1].id.leader_id;
         }
         rest.vote.committed = false;
-        rest.is_damaged = true;
+        rest.is_corrupt = true;
         rest.is_clean = false;
         rest
     }

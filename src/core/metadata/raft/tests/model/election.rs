@@ -1,31 +1,30 @@
 //! Surveys and elections: Raft's votes, behind the production rules.
 
+use super::checker::{Invariant, Rare};
 use super::disk::{Fact, SLOTS, Set};
-use super::judge::{Invariant, Rare};
 use super::replication::Delivery;
 use super::world::{Node, Role, World};
 use crate::raft::calls::VoteResponse;
-use crate::raft::hearing::{Learner, Responses, TermSkip};
-use crate::raft::rules::{self, Candidate, Report, Survey, Trust, Verdict};
+use crate::raft::rules::{self, Candidate, PollResponses, PreVoteOutcome, Report, Trust};
 use crate::raft::transfer::Release;
 use crate::raft::types::Vote;
-use crate::raft::{progress, survey};
+use crate::raft::vote_check::{Learner, Responses, TermSkip};
+use crate::raft::{poll, progress};
 use std::time::Duration;
 
 impl World {
     /// The report of `other`, or its abstention.
-    pub(super) fn ask(&mut self, id: u64, other: u64) -> Option<Report> {
+    pub(super) fn query(&mut self, id: u64, other: u64) -> Option<Report> {
         let Node { disk, process, .. } = self.node(other);
         let response =
-            survey::response(process.is_faulty(), disk.vote, disk.last(), process.has_lease);
+            poll::response(process.is_faulty(), disk.vote, disk.last(), process.has_lease);
         let is_barred = self.bars(id, other);
         let progress = &mut self.process_mut(id).progress;
         let held = progress.held(other);
-        let report = survey::read(&response, is_barred, || {
-            progress.check(other, held, response.last_log_id)
-        });
+        let report =
+            poll::read(&response, is_barred, || progress.check(other, held, response.last_log_id));
         if report.is_some_and(|report| report.rolled_back) {
-            self.judge.note(Rare::RollbackDetected);
+            self.checker.note(Rare::RollbackDetected);
         }
         report
     }
@@ -35,41 +34,41 @@ impl World {
         self.disk(id).members().voting().and(self.reach(id)).minus(Set::of(id))
     }
 
-    fn survey(&mut self, id: u64) -> Survey {
-        let witness = self.witness(id);
-        let mut survey = Survey::new();
+    fn poll(&mut self, id: u64) -> PollResponses {
+        let local_view = self.local_view(id);
+        let mut poll = PollResponses::new();
         for other in self.reached_voters(id) {
-            let mut report = self.ask(id, other);
-            if report.is_some_and(|report| witness.doubts_voter(&report))
+            let mut report = self.query(id, other);
+            if report.is_some_and(|report| local_view.must_verify_voter(&report))
                 && self.conflicts(id, other)
             {
-                self.judge.note(Rare::HistoriesConflict);
+                self.checker.note(Rare::HistoriesConflict);
                 report = None;
             }
-            survey.insert(other, report);
+            poll.insert(other, report);
         }
-        survey
+        poll
     }
 
     /// One round of a member that has not caught up since its start.
     pub(super) fn verify(&mut self, id: u64) {
-        if !self.process(id).standing.trust.is_pending() {
+        if !self.process(id).trust_status.trust.is_pending() {
             return;
         }
         let voters = self.disk(id).members().joint_config();
-        if self.process(id).standing.needs_target(&voters) {
-            let survey = self.survey(id);
-            let standing = &mut self.process_mut(id).standing;
-            standing.target = standing.target_of(id, &voters, &survey);
-            if standing.target.is_some() {
+        if self.process(id).trust_status.needs_target(&voters) {
+            let poll = self.poll(id);
+            let trust_status = &mut self.process_mut(id).trust_status;
+            trust_status.target = trust_status.target_of(id, &voters, &poll);
+            if trust_status.target.is_some() {
                 self.note_target(id);
             }
         }
         let Node { disk, process, .. } = self.node_mut(id);
-        if let Some(trust) = process.standing.caught_up(disk.vote, disk.last()) {
-            process.standing.trust = trust;
-            if std::mem::take(&mut disk.is_damaged) {
-                self.judge.note(Rare::DamageRepaired);
+        if let Some(trust) = process.trust_status.caught_up(disk.vote, disk.last()) {
+            process.trust_status.trust = trust;
+            if std::mem::take(&mut disk.is_corrupt) {
+                self.checker.note(Rare::CorruptionRepaired);
             }
         }
     }
@@ -77,10 +76,10 @@ impl World {
     /// The bounded wait after a start ends.
     pub(super) fn time_out(&mut self, id: u64) {
         self.verify(id);
-        let standing = &mut self.process_mut(id).standing;
-        if standing.trust.may_time_out() {
-            standing.trust = Trust::Assumed;
-            self.judge.note_timeout(id);
+        let trust_status = &mut self.process_mut(id).trust_status;
+        if trust_status.trust.may_time_out() {
+            trust_status.trust = Trust::Assumed;
+            self.checker.note_timeout(id);
         }
     }
 
@@ -90,7 +89,7 @@ impl World {
         let seems_to_lead = disk.vote.committed && disk.vote.leader_id.node_id == id;
         !seems_to_lead
             && !process.is_faulty()
-            && process.standing.may_vote_for(disk.last())
+            && process.trust_status.may_vote_for(disk.last())
             && disk.members().voting().has(id)
     }
 
@@ -98,16 +97,20 @@ impl World {
     /// only ever withholds a candidacy. `skips_far` chooses the random number of skipped terms.
     pub(super) fn stand(&mut self, id: u64, skips_far: bool) {
         self.process_mut(id).has_lease = false;
-        let survey = self.survey(id);
+        let poll = self.poll(id);
         let disk = self.disk(id);
-        let mut waived = survey.clone();
+        let mut waived = poll.clone();
         for (other, report) in &mut waived {
             let seat = self.disk(*other).seat(*other);
             if let Some(report) = report.as_mut().filter(|report| report.leaderless)
-                && self.process(*other).standing.may_vote_for(disk.last())
+                && self.process(*other).trust_status.may_vote_for(disk.last())
                 && seat.waives_log_for(disk.last())
-                && let Some(floor) = seat.floor()
-                && rules::has_floor(floor, disk.id_at(floor.index), disk.last())
+                && let Some(required_entry) = seat.required_entry()
+                && rules::has_required_entry(
+                    required_entry,
+                    disk.id_at(required_entry.index),
+                    disk.last(),
+                )
             {
                 report.last = disk.last();
             }
@@ -120,22 +123,22 @@ impl World {
             believes_leader: false,
             defers: false,
         };
-        let verdict = candidate.decide(&voters, &waived);
-        if verdict == Verdict::Wait || !self.is_permitted(id, &survey) {
+        let outcome = candidate.decide(&voters, &waived);
+        if outcome == PreVoteOutcome::Wait || !self.is_permitted(id, &poll) {
             return;
         }
         self.note_candidacy(id);
-        if let Some(highest) = rules::vote_to_adopt(candidate.vote, &survey) {
+        if let Some(highest) = rules::vote_to_adopt(candidate.vote, &poll) {
             self.adopt(id, highest);
         }
-        self.skip_terms(id, rules::misses_a_term(id, &voters, &survey), skips_far);
+        self.skip_terms(id, rules::misses_a_term(id, &voters, &poll), skips_far);
         self.adopt(id, Vote::new(self.disk(id).vote.leader_id.term + 1, id));
-        let counts_rolled_back = verdict == Verdict::StandAfterLoss;
+        let counts_rolled_back = outcome == PreVoteOutcome::StandAfterLoss;
         self.process_mut(id).role = Role::Candidate { granted: Set::default(), counts_rolled_back };
         self.count_vote(id, id);
     }
 
-    fn is_permitted(&mut self, id: u64, survey: &Survey) -> bool {
+    fn is_permitted(&mut self, id: u64, poll: &PollResponses) -> bool {
         let audience = self.shape.audience;
         if !audience.is_heard(self.process(id).is_cold) {
             return true;
@@ -145,10 +148,10 @@ impl World {
         let members = disk.members();
         let reached = self.reached_voters(id);
         let learners = members.learners().filter(|learner| !self.bars(id, learner));
-        let ask_learner = |learner| {
+        let query_learner = |learner| {
             let Node { disk, process, .. } = self.node(learner);
             let response =
-                survey::response(process.is_faulty(), disk.vote, disk.last(), process.has_lease);
+                poll::response(process.is_faulty(), disk.vote, disk.last(), process.has_lease);
             Learner { change: disk.members_id(), last: response.last_log_id }
         };
         let has_record = |voter| self.process(voter).is_cold && self.process(voter).stop.is_some();
@@ -158,16 +161,16 @@ impl World {
             applied: disk.last_applied(),
             change: disk.members_id(),
             voters: &members.joint_config(),
-            survey,
+            poll,
             serving: &process.serving.ids(),
             has_running_voter: reached.into_iter().any(|voter| !self.process(voter).is_cold),
-            learners: learners.and(self.reach(id)).into_iter().map(ask_learner).collect(),
+            learners: learners.and(self.reach(id)).into_iter().map(query_learner).collect(),
             silent_learners: learners.minus(self.reach(id)).into_iter().collect(),
             stopped_cleanly: reached.or(Set::of(id)).filter(has_record).ids(),
         };
         let is_permitted = heard.awaited(audience, waited).is_empty();
         if !is_permitted {
-            self.judge.note(Rare::ColdStartWaits);
+            self.checker.note(Rare::ColdStartWaits);
         }
         is_permitted
     }
@@ -188,7 +191,7 @@ impl World {
         for attempt in 1..32 {
             self.now.0 += 10_000;
             fresh = skip.fresh_term(self.now, 32 * attempt + 1_024 * u64::from(is_far));
-            if fresh.is_none_or(|term| !self.judge.is_near_a_used_term(term)) {
+            if fresh.is_none_or(|term| !self.checker.is_near_a_used_term(term)) {
                 break;
             }
         }
@@ -202,7 +205,10 @@ impl World {
         let vote = self.disk(candidate).vote;
         let last = self.disk(candidate).last();
         let Node { disk, process, .. } = self.node(id);
-        if process.is_faulty() || !process.standing.may_vote_for(last) || self.bars(id, candidate) {
+        if process.is_faulty()
+            || !process.trust_status.may_vote_for(last)
+            || self.bars(id, candidate)
+        {
             return None;
         }
         // A leader does not renew its lease on itself, and one that stands again has given it up.
@@ -239,7 +245,7 @@ impl World {
     /// A candidate or a leader learns another member's vote.
     pub(super) fn yield_to(&mut self, id: u64, vote: Vote) {
         if vote.leader_id.node_id == id && vote.leader_id > self.disk(id).vote.leader_id {
-            self.judge
+            self.checker
                 .fail(Invariant::OneLeader, "openraft resumes a term that its node has forgotten");
         }
         self.adopt(id, vote);
@@ -285,7 +291,7 @@ impl World {
             self.adopt(id, vote);
         }
         if self.leads(id) {
-            self.judge.fail(Invariant::Progress, "a leader goes on refusing proposals");
+            self.checker.fail(Invariant::Progress, "a leader goes on refusing proposals");
         }
     }
 

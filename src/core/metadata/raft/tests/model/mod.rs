@@ -1,23 +1,23 @@
 //! A model of the voters' rules (decision 021): an abstract Raft behind the production functions.
 //!
 //! docs/contributing/SIMULATION.md describes it. `election` and `replication` take the place of openraft
-//! and of the shells that call the rules; `judge` and `progress` have the properties. `votes` adds
+//! and of the shells that call the rules; `checker` and `progress` have the properties. `votes` adds
 //! the controller, which chooses the voters.
 
 mod action;
+mod checker;
 mod disk;
 mod election;
-mod judge;
 mod progress;
 mod replication;
 mod search;
 mod votes;
 mod world;
 
-use crate::raft::hearing::Audience;
+use crate::raft::vote_check::Audience;
 use action::Action;
+use checker::{Rare, Violation};
 use disk::Set;
-use judge::{Rare, Violation};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::version::MetadataVersion;
 use search::{Trace, Walks};
@@ -74,7 +74,7 @@ fn setting(name: &str) -> Option<String> {
 fn assert_none(violations: BTreeMap<Violation, Trace>) {
     let is_empty = violations.is_empty();
     for (violation, trace) in violations {
-        let trace = trace.minimised(|world| world.judge.violation == Some(violation));
+        let trace = trace.minimised(|world| world.checker.violation == Some(violation));
         println!("{}{violation:?} by: {}", trace.story(), trace.line());
     }
     assert!(is_empty, "an invariant is broken; the traces are above");
@@ -84,10 +84,10 @@ fn assert_none(violations: BTreeMap<Violation, Trace>) {
 fn recorded_traces_break_a_property_only_with_their_bug() {
     for Recorded { name, shape, steps } in recorded() {
         let trace = Trace::replay(shape, &steps);
-        assert_eq!(trace.world.judge.violation, None, "{name}:\n{}", trace.story());
+        assert_eq!(trace.world.checker.violation, None, "{name}:\n{}", trace.story());
         if let Some(bug) = Mutant::by_name(&name) {
             let trace = bug.with(|| Trace::replay(shape, &steps));
-            assert!(trace.world.judge.violation.is_some(), "the model misses {name}");
+            assert!(trace.world.checker.violation.is_some(), "the model misses {name}");
         }
     }
 }
@@ -98,7 +98,7 @@ fn every_rare_state_is_reached() {
     for rare in Rare::ALL {
         let line = recorded.iter().find(|line| line.name == format!("{rare:?}"));
         let line = line.unwrap_or_else(|| panic!("traces.txt lacks {rare:?}"));
-        assert!(Trace::replay(line.shape, &line.steps).world.judge.has_seen(*rare), "{rare:?}");
+        assert!(Trace::replay(line.shape, &line.steps).world.checker.has_seen(*rare), "{rare:?}");
     }
 }
 
@@ -156,7 +156,7 @@ fn the_voters_keep_their_invariants() {
             let rare = Rare::ALL[*position];
             println!(
                 "{rare:?} {}",
-                trace.clone().minimised(|world| world.judge.has_seen(rare)).line()
+                trace.clone().minimised(|world| world.checker.has_seen(rare)).line()
             );
         }
         violations.extend(walks.violations);

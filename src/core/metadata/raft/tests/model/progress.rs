@@ -1,9 +1,9 @@
 //! The checks of progress. Each ends a run with a fair schedule, in which no message is lost.
 
+use super::checker::{Invariant, Rare, holds};
 use super::disk::{Fact, Set, last_members};
-use super::judge::{Invariant, Rare, holds};
 use super::world::World;
-use crate::raft::hearing::{Audience, WAIT_FOR_WITNESS_MS};
+use crate::raft::vote_check::{Audience, WAIT_FOR_ABSENT_NODE_MS};
 use std::time::Duration;
 
 /// Rounds of elections and replication that a fair schedule may take.
@@ -14,35 +14,35 @@ impl World {
     /// so may a fork that purged logs hide.
     pub(super) fn can_heal(&self) -> bool {
         let is_visible = self.shape.nodes.into_iter().all(|id| self.disk(id).purged == 0);
-        self.judge.fault.is_none_or(|fault| !fault.was_sole)
-            && (!self.judge.is_forked() || is_visible)
+        self.checker.fault.is_none_or(|fault| !fault.was_sole)
+            && (!self.checker.is_forked() || is_visible)
     }
 
     /// The faults end. A leader must commit, and each member must have its log or report a divergence.
     /// After a fork, that is promised if all nodes start together.
     pub(super) fn heal(&mut self) {
-        if self.judge.is_forked() {
+        if self.checker.is_forked() {
             self.running = Set::default();
         }
         self.side = Set::default();
         self.shape.nodes.minus(self.running).into_iter().for_each(|id| self.start(id));
-        let was_forked = self.judge.is_forked();
+        let was_forked = self.checker.is_forked();
         let has_recovered = self.run_fairly(true);
         if !has_recovered && self.lacks_a_winner() {
-            self.judge.note(Rare::NoHistoryHasQuorum);
+            self.checker.note(Rare::NoHistoryHasQuorum);
         } else if !has_recovered {
-            self.judge
+            self.checker
                 .fail(Invariant::Progress, "the cluster does not recover although all nodes run");
         } else if was_forked {
-            self.judge.note(Rare::ProgressAfterFork);
+            self.checker.note(Rare::ProgressAfterFork);
         }
     }
 
     /// Limit: after a fork, a voter has forgotten a commit and truncated it for the other history.
     fn lacks_a_winner(&self) -> bool {
-        let committed = &self.judge.committed;
+        let committed = &self.checker.committed;
         let holders = self.running.filter(|id| holds(&self.disk(id).log, committed));
-        self.judge.is_forked() && !last_members(committed).1.is_quorum(holders)
+        self.checker.is_forked() && !last_members(committed).1.is_quorum(holders)
     }
 
     /// Whether these nodes are a quorum by the log of each, and have had no storage fault. Changes of
@@ -57,7 +57,7 @@ impl World {
                 && (self.shape.audience != Audience::All
                     || members.voting().minus(returning).count() == 0)
         };
-        self.judge.fault.is_none() && returning.into_iter().all(is_enough)
+        self.checker.fault.is_none() && returning.into_iter().all(is_enough)
     }
 
     /// All nodes stop cleanly, and some start again. They wait for the others only if one had crashed,
@@ -70,17 +70,17 @@ impl World {
         let is_changing = changes.iter().any(|change| *change != changes[0]);
         returning.into_iter().for_each(|id| self.start(id));
         if !self.run_fairly(!is_clean || is_changing) {
-            self.judge.fail(
+            self.checker.fail(
                 Invariant::Progress,
                 "a majority that returns after a clean stop has no leader",
             );
         } else if is_clean && returning != self.shape.nodes {
-            self.judge.note(Rare::PromptAfterCleanStop);
+            self.checker.note(Rare::PromptAfterCleanStop);
         }
     }
 
     fn run_fairly(&mut self, may_wait: bool) -> bool {
-        let was_forked = self.judge.is_forked();
+        let was_forked = self.checker.is_forked();
         for round in 0..ROUNDS_MAX {
             for id in self.running {
                 if round > 0 {
@@ -90,7 +90,7 @@ impl World {
                 process.has_lease = false;
                 if may_wait && round > 2 {
                     process.waited =
-                        process.waited.map(|_| Duration::from_millis(WAIT_FOR_WITNESS_MS));
+                        process.waited.map(|_| Duration::from_millis(WAIT_FOR_ABSENT_NODE_MS));
                 }
             }
             let mut has_leader = false;
@@ -106,8 +106,8 @@ impl World {
                 }
             }
             // A fork that was under way has happened only now.
-            if self.judge.violation.is_some()
-                || self.judge.is_forked() != was_forked
+            if self.checker.violation.is_some()
+                || self.checker.is_forked() != was_forked
                 || self.running.into_iter().any(|id| self.is_followed(id))
             {
                 return true;
@@ -161,7 +161,7 @@ impl World {
         self.write(leader, Fact::Diverged(id));
         self.broadcast(leader);
         if self.disk(leader).brokers().diverged.has(id) {
-            self.judge.note(Rare::DivergenceRecorded);
+            self.checker.note(Rare::DivergenceRecorded);
             self.stop(id);
         }
     }

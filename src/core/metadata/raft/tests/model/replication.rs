@@ -1,12 +1,12 @@
 //! Appends, snapshots and commits: Raft's replication, behind the production rules.
 
+use super::checker::{Invariant, Rare};
 use super::disk::{Brokers, Entry, Fact, Members, Set, last_members};
-use super::judge::{Invariant, Rare};
 use super::world::{Node, Role, World};
 use crate::raft::divergence::Starts;
 use crate::raft::rules::Intake;
 use crate::raft::types::{LogId, Vote};
-use crate::raft::{hearing, progress};
+use crate::raft::{progress, vote_check};
 
 /// What becomes of one append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,12 +83,12 @@ impl World {
                     let previous = self.disk(id).id_before(from);
                     if let Some(next) = progress::end_of_term(member, vote, previous, acknowledged)
                     {
-                        self.judge.note(Rare::LostAckEndsTerm);
+                        self.checker.note(Rare::LostAckEndsTerm);
                         return self.adopt(id, next);
                     }
                     if matched > 0 {
                         return self
-                            .judge
+                            .checker
                             .fail(Invariant::Progress, "openraft panics over a lost entry");
                     }
                     from = (from - 1).min(self.disk(member).log.len());
@@ -130,29 +130,29 @@ impl World {
     fn serve_append(&mut self, id: u64, leader: u64, from: usize, upto: usize) -> Response {
         let sender = self.disk(leader).vote;
         let committed = self.disk(leader).last_applied();
-        let witness = self.witness(id);
-        if witness.doubts_leader(sender) && self.conflicts(id, leader) {
-            self.judge.note(Rare::StrangerIgnored);
+        let local_view = self.local_view(id);
+        if local_view.must_verify_leader(sender) && self.conflicts(id, leader) {
+            self.checker.note(Rare::StrangerIgnored);
             return Response::Declined;
         }
         self.hear(id, sender);
         let intake =
-            self.process(id).standing.intake(sender, &self.disk(id).members().joint_config());
+            self.process(id).trust_status.intake(sender, &self.disk(id).members().joint_config());
         if let Intake::Deposed(vote) = intake {
-            self.judge.note(Rare::DeposedLeaderRefused);
+            self.checker.note(Rare::DeposedLeaderRefused);
             return Response::HigherVote(vote);
         }
         let ids = self.disk(leader).log[from.saturating_sub(1)..upto].iter().map(|entry| entry.id);
-        if witness.contradiction(sender, ids.chain(committed)).is_some() {
-            self.note_yielding(id, leader, witness);
+        if local_view.contradiction(sender, ids.chain(committed)).is_some() {
+            self.note_yielding(id, leader, local_view);
             return self.diverge(id, leader, Rare::DivergenceInEntries);
         }
         if self.process(id).is_diverged {
             return Response::Declined;
         }
         if let Some(theirs) = committed
-            && let Some(index) = witness.index_to_compare(sender, theirs)
-            && witness.contradicted_entry(self.disk(id).id_at(index), theirs).is_some()
+            && let Some(index) = local_view.index_to_compare(sender, theirs)
+            && local_view.contradicted_entry(self.disk(id).id_at(index), theirs).is_some()
         {
             return self.diverge(id, leader, Rare::DivergenceOfLaterTerm);
         }
@@ -161,7 +161,7 @@ impl World {
         let upto = from + intake.count(entries, committed);
         let response = self.append(id, leader, from, upto);
         if matches!(response, Response::Matched(_)) {
-            if hearing::ends_cold_start(self.disk(id).last(), committed) {
+            if vote_check::ends_cold_start(self.disk(id).last(), committed) {
                 self.process_mut(id).is_cold = false;
             }
             if intake == Intake::Committed && upto == from {
@@ -204,26 +204,26 @@ impl World {
         let sender = self.disk(leader).vote;
         let count = self.disk(leader).purged;
         let last = self.disk(leader).id_before(count);
-        let witness = self.witness(id);
+        let local_view = self.local_view(id);
         self.hear(id, sender);
-        if witness.contradiction(sender, last.into_iter()).is_some() {
+        if local_view.contradiction(sender, last.into_iter()).is_some() {
             return self.diverge(id, leader, Rare::DivergenceInSnapshot);
         }
         if self.process(id).is_diverged {
             return Response::Declined;
         }
-        if sender < witness.vote {
-            return Response::HigherVote(witness.vote);
+        if sender < local_view.vote {
+            return Response::HigherVote(local_view.vote);
         }
         let entries = self.disk(leader).log[..count].to_vec();
         let brokers = Brokers::of(&entries);
         let own = Starts { served: self.process(id).served, ..self.disk(id).brokers().starts(id) };
-        if witness.check_snapshot(&own, last, &brokers.starts(id)).is_err() {
+        if local_view.check_snapshot(&own, last, &brokers.starts(id)).is_err() {
             return self.diverge(id, leader, Rare::DivergenceInSnapshot);
         }
         self.process_mut(id).progress.note_snapshot(brokers.last_starts());
         self.adopt(id, sender);
-        if last > witness.applied {
+        if last > local_view.applied {
             self.note_snapshot(id, &entries);
             let disk = &mut self.node_mut(id).disk;
             let is_continued = disk.id_at(count as u64 - 1) == last;

@@ -5,8 +5,8 @@
 
 use super::super::Dice;
 use super::action::{Action, Kind};
+use super::checker::{Rare, Violation, holds};
 use super::disk::last_members;
-use super::judge::{Rare, Violation, holds};
 use super::world::{Role, Shape, World};
 use crate::raft::types::Vote;
 use stateright::{Checker as _, Model, Property};
@@ -29,7 +29,7 @@ impl Trace {
     pub(super) fn replay(shape: Shape, steps: &[Action]) -> Self {
         let mut trace = Self { world: World::new(shape), steps: Vec::new() };
         for step in steps {
-            if trace.world.judge.violation.is_none() && trace.world.allows(*step) {
+            if trace.world.checker.violation.is_none() && trace.world.allows(*step) {
                 trace.take(*step);
             }
         }
@@ -106,13 +106,14 @@ impl Model for Futures {
     fn next_state(&self, world: &World, action: Action) -> Option<World> {
         let mut next = world.clone();
         next.take(action);
-        (!action.kind.is_final() || next.judge.violation.is_some()).then_some(next)
+        (!action.kind.is_final() || next.checker.violation.is_some()).then_some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = Rare::properties();
-        properties
-            .push(Property::always(INVARIANTS, |_, world: &World| world.judge.violation.is_none()));
+        properties.push(Property::always(INVARIANTS, |_, world: &World| {
+            world.checker.violation.is_none()
+        }));
         properties
     }
 }
@@ -135,24 +136,25 @@ fn bits(flags: &[bool]) -> u32 {
 
 /// How far a run has come. Before a fork, that is what its fault has put at stake, or would.
 fn stage_of(world: &World) -> u32 {
-    let judge = &world.judge;
+    let checker = &world.checker;
     let nodes = world.shape.nodes;
-    if judge.is_forked() {
-        let has_other = |id| !holds(&judge.committed, world.disk(id).applied_entries());
+    if checker.is_forked() {
+        let has_other = |id| !holds(&checker.committed, world.disk(id).applied_entries());
         return bits(&[
             true,
             nodes.into_iter().any(has_other),
-            judge.has_seen(Rare::DivergenceRecorded),
+            checker.has_seen(Rare::DivergenceRecorded),
         ]);
     }
-    let suspect = match (&world.image, judge.fault) {
+    let suspect = match (&world.image, checker.fault) {
         (Some((id, image)), _) => Some((*id, image)),
         (None, fault) => fault.map(|fault| (fault.node, world.disk(fault.node))),
     };
-    let is_deposed = |id| world.leads(id) && judge.leaderships.last() != Some(&world.disk(id).vote);
+    let is_deposed =
+        |id| world.leads(id) && checker.leaderships.last() != Some(&world.disk(id).vote);
     let has_deposed_leader = nodes.into_iter().any(is_deposed);
     let Some((suspect, disk)) = suspect else { return u32::from(has_deposed_leader) };
-    let end = judge.committed[judge.committed.len() - 1].id;
+    let end = checker.committed[checker.committed.len() - 1].id;
     let holders = nodes.filter(|id| match id == suspect {
         true => disk.includes(end),
         false => world.disk(id).includes(end),
@@ -161,25 +163,25 @@ fn stage_of(world: &World) -> u32 {
         |vote: &Vote| vote.leader_id.node_id == suspect && vote.leader_id > disk.vote.leader_id;
     bits(&[
         true,
-        judge.fault.is_some(),
-        disk.is_damaged,
-        !last_members(&judge.committed).1.is_quorum(holders),
-        judge.leaderships.iter().any(is_forgotten),
+        checker.fault.is_some(),
+        disk.is_corrupt,
+        !last_members(&checker.committed).1.is_quorum(holders),
+        checker.leaderships.iter().any(is_forgotten),
         has_deposed_leader,
     ])
 }
 
 /// The kind of a state: its stage, and the condition of its nodes in any order.
 fn kind_of(world: &World) -> (u32, Vec<u32>) {
-    let judge = &world.judge;
-    let end = judge.committed[judge.committed.len() - 1].id;
+    let checker = &world.checker;
+    let end = checker.committed[checker.committed.len() - 1].id;
     let mut nodes = Vec::new();
     for id in world.shape.nodes {
         let disk = world.disk(id);
         let process = world.process(id);
         let is_running = world.running.has(id);
         nodes.push(bits(&[
-            judge.fault.is_some_and(|fault| fault.node == id),
+            checker.fault.is_some_and(|fault| fault.node == id),
             world.image.as_ref().is_some_and(|(owner, _)| *owner == id),
             !disk.includes(end),
             disk.members().voters == world.shape.voters,
@@ -187,7 +189,7 @@ fn kind_of(world: &World) -> (u32, Vec<u32>) {
             is_running && world.reach(id).count() == 1,
             is_running && matches!(process.role, Role::Leader(_)),
             is_running && process.is_cold,
-            is_running && process.standing.trust.is_pending(),
+            is_running && process.trust_status.trust.is_pending(),
         ]));
     }
     nodes.sort_unstable();
@@ -225,15 +227,15 @@ impl Walks {
 
     /// Records what a trace has reached, and keeps it for later walks if it is of a new kind.
     pub(super) fn note(&mut self, trace: &Trace) {
-        let judge = &trace.world.judge;
-        if let Some(violation) = judge.violation {
+        let checker = &trace.world.checker;
+        if let Some(violation) = checker.violation {
             self.violations.entry(violation).or_insert_with(|| trace.clone());
             return;
         }
-        if judge.seen & !self.seen != 0 {
-            self.seen |= judge.seen;
+        if checker.seen & !self.seen != 0 {
+            self.seen |= checker.seen;
             for (position, _) in
-                Rare::ALL.iter().enumerate().filter(|(_, rare)| judge.has_seen(**rare))
+                Rare::ALL.iter().enumerate().filter(|(_, rare)| checker.has_seen(**rare))
             {
                 self.rare.entry(position).or_insert_with(|| trace.clone());
             }
@@ -274,7 +276,7 @@ impl Walks {
             trace.take(step);
             self.steps += 1;
             self.note(&trace);
-            if step.kind.is_final() || trace.world.judge.violation.is_some() {
+            if step.kind.is_final() || trace.world.checker.violation.is_some() {
                 return;
             }
         }

@@ -12,8 +12,8 @@ use crate::controller::membership::succession::{self, Wanted};
 use crate::controller::membership::{
     self, Change, MEMBERSHIP_LAG_ENTRIES_MAX, Member, Node, View, vote_move,
 };
-use crate::liveness::{Patience, Silence};
-use crate::raft::hearing::Audience;
+use crate::liveness::{Silence, VoterTimeout};
+use crate::raft::vote_check::Audience;
 use crate::raft::{Peer, transfer};
 use crate::state::configs::voters;
 use crate::state::tests::Script;
@@ -170,11 +170,11 @@ impl Cluster {
     }
 
     fn violation(&self) -> Option<&'static str> {
-        self.violation.or(self.world.judge.violation.map(|(_, how)| how))
+        self.violation.or(self.world.checker.violation.map(|(_, how)| how))
     }
 
     fn voters(&self) -> Vec<u64> {
-        last_members(&self.world.judge.committed).1.voting().into_iter().collect()
+        last_members(&self.world.checker.committed).1.voting().into_iter().collect()
     }
 
     /// A leader changes the members only once its last change is committed.
@@ -225,7 +225,7 @@ impl Cluster {
             }
             Step::Yield(id) => {
                 if !(succession::should_yield(&self.view(id)) && self.hand_over(id)) {
-                    self.violation = self.violation.or(self.judge_stay(id));
+                    self.violation = self.violation.or(self.check_stay(id));
                 }
             }
             Step::Move { leader, from, to } => self.move_vote(leader, from, to),
@@ -288,14 +288,14 @@ impl Cluster {
             lag: self.lag(leader, id).map(|lag| lag * MEMBERSHIP_LAG_ENTRIES_MAX / LAG_MAX),
         };
         let term = self.term(leader);
-        let patience = Patience::new(BROKER_SESSION_TIMEOUT_MS, term.is_after_outage);
+        let voter_timeout = VoterTimeout::new(BROKER_SESSION_TIMEOUT_MS, term.is_after_outage);
         let silent = NODES.minus(serving).filter(|id| {
             let silence = Silence {
                 quiet_ms: self.quiet_ms(leader, id),
-                asked_to_stop: term.heard_ms[id as usize].map(|_| self.stopped.has(id)),
+                stop_requested: term.heard_ms[id as usize].map(|_| self.stopped.has(id)),
                 in_controlled_shutdown: self.stopped.has(id),
             };
-            patience.is_over(self.now_ms - term.began_ms, silence, self.maintenance.has(id))
+            voter_timeout.is_over(self.now_ms - term.began_ms, silence, self.maintenance.has(id))
         });
         let present = members.successors.unwrap_or(members.voters).count() as usize;
         let view = View {
@@ -315,7 +315,7 @@ impl Cluster {
             Some(Change::Voters(voters)) => set_of(&voters),
             Some(other) => panic!("all nodes are members, and stay: {other:?}"),
             None => {
-                self.violation = self.violation.or(self.judge_rest(leader, members.voters));
+                self.violation = self.violation.or(self.check_rest(leader, members.voters));
                 return false;
             }
         };
@@ -324,7 +324,7 @@ impl Cluster {
             Members { voters: new, successors: None, ..members }
         } else {
             let old = members.voters;
-            let fault = self.judge_change(leader, old, new).or(self.judge_losers(leader, old, new));
+            let fault = self.check_change(leader, old, new).or(self.check_losers(leader, old, new));
             self.violation = self.violation.or(fault);
             let down = old.minus(new).minus(self.serving(leader));
             self.replacements += u32::from(down.count() > 0 && new.count() == old.count());
@@ -339,13 +339,13 @@ impl Cluster {
         let vote = self.world.disk(leader).vote;
         let mut supporters = Set::default();
         for id in self.world.reached_voters(leader) {
-            if transfer::is_supporter(vote, self.world.ask(leader, id)) {
+            if transfer::is_supporter(vote, self.world.query(leader, id)) {
                 supporters = supporters.or(Set::of(id));
             }
         }
         let chosen = succession::choose(&self.view(leader), Wanted::Any, |id| supporters.has(id));
         let Ok(successor) = chosen else { return false };
-        self.violation = self.violation.or(self.judge_successor(leader, successor));
+        self.violation = self.violation.or(self.check_successor(leader, successor));
         self.world.transfer(leader, successor);
         true
     }
@@ -366,7 +366,7 @@ impl Cluster {
             && votes_in_rack(new, to) >= votes_in_rack(new, from) + 2;
         let undone = is_undone.then_some("the controller will undo an operator's move");
         self.violation =
-            self.violation.or(self.judge_change(leader, members.voters, new)).or(undone);
+            self.violation.or(self.check_change(leader, members.voters, new)).or(undone);
         self.world.write(leader, Fact::Members(Members { successors: Some(new), ..members }));
     }
 }
@@ -388,7 +388,7 @@ impl Cluster {
         })
     }
 
-    fn judge_change(&self, leader: u64, old: Set, new: Set) -> Option<&'static str> {
+    fn check_change(&self, leader: u64, old: Set, new: Set) -> Option<&'static str> {
         let before = old.count() as usize;
         let after = new.count() as usize;
         if new.minus(old).minus(self.fit(leader)).count() > 0 {
@@ -402,7 +402,7 @@ impl Cluster {
         }
     }
 
-    fn judge_losers(&self, leader: u64, old: Set, new: Set) -> Option<&'static str> {
+    fn check_losers(&self, leader: u64, old: Set, new: Set) -> Option<&'static str> {
         let excused = old.minus(new).minus(self.serving(leader)).minus(self.overdue(leader));
         (new.count() >= old.count() && excused.count() > 0)
             .then_some("a voter loses its vote although it stopped cleanly, is exempt or may boot")
@@ -414,7 +414,7 @@ impl Cluster {
         self.world.reached_voters(leader).filter(|id| self.world.disk(id).vote == vote)
     }
 
-    fn judge_successor(&self, leader: u64, successor: u64) -> Option<&'static str> {
+    fn check_successor(&self, leader: u64, successor: u64) -> Option<&'static str> {
         if !self.followers(leader).and(self.fit(leader)).has(successor) {
             Some("the role goes to a node that is down, behind or no voter")
         } else {
@@ -423,7 +423,7 @@ impl Cluster {
     }
 
     /// Judges a leader that keeps its role.
-    fn judge_stay(&self, leader: u64) -> Option<&'static str> {
+    fn check_stay(&self, leader: u64) -> Option<&'static str> {
         let members = self.world.disk(leader).members();
         let followers = self.followers(leader);
         let can_move = members.successors.is_none()
@@ -433,7 +433,7 @@ impl Cluster {
     }
 
     /// Judges a leader that sees nothing to change.
-    fn judge_rest(&self, leader: u64, voters: Set) -> Option<&'static str> {
+    fn check_rest(&self, leader: u64, voters: Set) -> Option<&'static str> {
         let fit = self.fit(leader);
         let learners = fit.minus(voters);
         let possible = (voters.or(learners).count() as usize - 1) | 1;

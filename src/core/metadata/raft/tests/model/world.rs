@@ -1,13 +1,13 @@
 //! The state of the model, and how its nodes start, stop and lose their files.
 
+use super::checker::{InvariantChecker, Rare};
 use super::disk::{Disk, Entry, Fact, Members, SLOTS, Set, broker_epoch};
-use super::judge::{Judge, Rare};
 use crate::raft::clean_stop::CleanStop;
-use crate::raft::divergence::{self, Witness};
-use crate::raft::hearing::Audience;
+use crate::raft::divergence::{self, LocalView};
 use crate::raft::progress::Progress;
-use crate::raft::rules::{self, Standing, Trust};
+use crate::raft::rules::{self, Trust, TrustStatus};
 use crate::raft::types::{LogId, Vote, node_id};
+use crate::raft::vote_check::Audience;
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{BrokerEpoch, TimestampMs};
 use std::hash::{Hash, Hasher};
@@ -40,7 +40,7 @@ pub(super) enum Role {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) role: Role,
-    pub(super) standing: Standing,
+    pub(super) trust_status: TrustStatus,
     pub(super) progress: Progress,
     /// It has heard from a leader, or as a leader from a quorum, within the lease.
     pub(super) has_lease: bool,
@@ -60,13 +60,13 @@ pub(super) struct Process {
 impl Process {
     fn open(id: u64, disk: &mut Disk) -> Self {
         let has_other_voters =
-            disk.is_damaged || disk.has_peers(id) || disk.members().voting().count() > 1;
-        let trust = Trust::at_start(disk.is_damaged, has_other_voters);
+            disk.is_corrupt || disk.has_peers(id) || disk.members().voting().count() > 1;
+        let trust = Trust::at_start(disk.is_corrupt, has_other_voters);
         disk.vote = rules::vote_at_start(disk.vote);
         let brokers = disk.brokers();
         let mut process = Self {
             role: Role::Follower,
-            standing: Standing { trust, target: None },
+            trust_status: TrustStatus { trust, target: None },
             progress: Progress::default(),
             // openraft renews the lease of a committed vote.
             has_lease: disk.vote.committed,
@@ -90,7 +90,7 @@ impl Process {
     }
 
     pub(super) fn is_recovering(&self) -> bool {
-        self.standing.trust == Trust::Lost
+        self.trust_status.trust == Trust::Lost
     }
 
     pub(super) fn is_faulty(&self) -> bool {
@@ -117,7 +117,7 @@ pub(super) struct World {
     pub(super) now: TimestampMs,
     /// A copy of one node's directory.
     pub(super) image: Option<(u64, Disk)>,
-    pub(super) judge: Judge,
+    pub(super) checker: InvariantChecker,
 }
 
 /// openraft's ids do not implement `Hash`.
@@ -146,12 +146,12 @@ impl World {
                 purged: 0,
                 applied: log.len(),
                 stop: None,
-                is_damaged: false,
+                is_corrupt: false,
                 is_clean: false,
             };
             let process = Process {
                 role: if id == 1 { Role::Leader([0; SLOTS]) } else { Role::Follower },
-                standing: Standing { trust: Trust::Full, target: None },
+                trust_status: TrustStatus { trust: Trust::Full, target: None },
                 has_lease: true,
                 is_cold: false,
                 ..Process::open(id, &mut disk)
@@ -165,7 +165,7 @@ impl World {
             side: Set::default(),
             now: TimestampMs(0),
             image: None,
-            judge: Judge::new(vote, log),
+            checker: InvariantChecker::new(vote, log),
         }
     }
 
@@ -198,9 +198,9 @@ impl World {
         self.running.has(id) && matches!(self.process(id).role, Role::Leader(_))
     }
 
-    pub(super) fn witness(&self, id: u64) -> Witness {
+    pub(super) fn local_view(&self, id: u64) -> LocalView {
         let Node { disk, process, .. } = self.node(id);
-        Witness {
+        LocalView {
             vote: disk.vote,
             last: disk.last(),
             applied: disk.last_applied(),
@@ -211,7 +211,9 @@ impl World {
 
     /// Whether `id` leaves `other` out of elections.
     pub(super) fn bars(&self, id: u64, other: u64) -> bool {
-        divergence::is_barred(self.judge.is_forked() && self.disk(id).brokers().diverged.has(other))
+        divergence::is_barred(
+            self.checker.is_forked() && self.disk(id).brokers().diverged.has(other),
+        )
     }
 
     /// Whether `id` finds that `other` has another history.
@@ -247,11 +249,11 @@ impl World {
         let learners = self.disk(id).members().learners();
         let present = learners.and(self.reach(id));
         for learner in present {
-            let report = self.ask(id, learner);
+            let report = self.query(id, learner);
             if report.is_some_and(|report| rules::is_behind_learner(self.disk(id).last(), &report))
             {
-                self.process_mut(id).standing.trust = Trust::Lost;
-                self.judge.note(Rare::SoleCopyDetected);
+                self.process_mut(id).trust_status.trust = Trust::Lost;
+                self.checker.note(Rare::SoleCopyDetected);
             }
         }
         self.note_sole_start(id, present);
@@ -294,11 +296,11 @@ impl World {
     pub(super) fn summary(&self) -> String {
         let line = |id: u64| {
             let Node { disk, process, .. } = self.node(id);
-            let Process { role, standing, is_cold, is_diverged, has_lease, .. } = process;
+            let Process { role, trust_status, is_cold, is_diverged, has_lease, .. } = process;
             let state = match self.running.has(id) {
                 true => format!(
                     "{:?} cold={is_cold} diverged={is_diverged} lease={has_lease} {role:?}",
-                    standing.trust
+                    trust_status.trust
                 ),
                 false => "down".to_owned(),
             };

@@ -148,9 +148,9 @@ fn is_current(one: &Move, state: &State) -> bool {
     let Some((topic, partition)) = one.find(state) else { return false };
     let must_go =
         |id: &NodeId| state.is_missing(*id) || state.sheds(*id) || partition.offline.contains(id);
-    let keeps_place =
+    let keeps_position =
         |(old, new): (&NodeId, &NodeId)| old == new || heir(state, *old) == Some(*new);
-    (!topic.is_hard_pinned(one.partition) || one.from.iter().zip(&one.to).all(keeps_place))
+    (!topic.is_hard_pinned(one.partition) || one.from.iter().zip(&one.to).all(keeps_position))
         && partition.leader.is_some()
         && partition.target() == one.from
         && one.added().all(|id| state.takes_replicas(id))
@@ -214,7 +214,7 @@ impl Healer {
 
     /// Finds the partitions that should use more racks. Visits every partition.
     pub(crate) fn note_racks(&mut self, state: &State, rebalances_on_join: bool) {
-        self.spreader.survey(state, rebalances_on_join);
+        self.spreader.scan_racks(state, rebalances_on_join);
     }
 
     /// The partitions that should use more racks, as of the latest survey or plan.

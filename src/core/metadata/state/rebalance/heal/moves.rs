@@ -13,22 +13,22 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct PartitionView<'a> {
     pub(super) topic: &'a Topic,
     pub(super) index: PartitionIndex,
     pub(super) partition: &'a Partition,
 }
 
-impl Place<'_> {
+impl PartitionView<'_> {
     fn obstacle(&self) -> Option<Obstacle> {
         let pinned = self.topic.is_hard_pinned(self.index).then_some(Obstacle::Pinned);
         self.partition.leader.map_or(Some(Obstacle::NoLeader), |_| pinned)
     }
 }
 
-pub(super) fn places(state: &State) -> impl Iterator<Item = Place<'_>> {
+pub(super) fn partition_views(state: &State) -> impl Iterator<Item = PartitionView<'_>> {
     state.topics().flat_map(|topic| {
-        topic.partitions().map(move |(index, partition)| Place { topic, index, partition })
+        topic.partitions().map(move |(index, partition)| PartitionView { topic, index, partition })
     })
 }
 
@@ -87,7 +87,7 @@ impl<'a> Planner<'a> {
             moves: Vec::new(),
             moved: BTreeSet::new(),
         };
-        for Place { topic, partition, .. } in places(state) {
+        for PartitionView { topic, partition, .. } in partition_views(state) {
             for id in partition.replicas.iter().filter(|id| !partition.removing.contains(id)) {
                 this.count(topic.id, *id);
             }
@@ -114,41 +114,46 @@ impl<'a> Planner<'a> {
     /// Replaces `failed` replicas and those on dead nodes, starting with the partitions that have the fewest in
     /// sync. A copy to an `overdue` node does not wait for that node's own timeout.
     pub(super) fn rebuild(&mut self, overdue: &BTreeSet<NodeId>, failed: &BTreeSet<Replica>) {
-        let lost = |place: &Place<'_>| -> Vec<NodeId> {
-            let partition = place.partition;
+        let lost = |view: &PartitionView<'_>| -> Vec<NodeId> {
+            let partition = view.partition;
             let is_lost = |id: &NodeId| {
                 let is_stuck = partition.adding.contains(id)
                     && (overdue.contains(id) || partition.offline.contains(id))
                     && self.is_healing(partition);
                 let is_gone =
-                    self.dead.contains(id) || failed.contains(&(place.topic.id, place.index, *id));
+                    self.dead.contains(id) || failed.contains(&(view.topic.id, view.index, *id));
                 is_stuck || (is_gone && !partition.removing.contains(id))
             };
             partition.replicas.iter().copied().filter(is_lost).collect()
         };
-        let all = places(self.state).map(|place| (place, lost(&place)));
+        let all = partition_views(self.state).map(|view| (view, lost(&view)));
         let mut due: Vec<_> = all.filter(|(_, lost)| !lost.is_empty()).collect();
-        due.sort_dyn_by_key(|(place, _)| place.partition.isr.len());
-        for (place, lost) in due {
-            let mut to = place.partition.target();
+        due.sort_dyn_by_key(|(view, _)| view.partition.isr.len());
+        for (view, lost) in due {
+            let mut to = view.partition.target();
             for id in lost {
-                let outcome = self.substitute(place, &to, id);
+                let outcome = self.substitute(view, &to, id);
                 if let Ok(new) = outcome {
-                    self.replace(place, &mut to, id, new);
+                    self.replace(view, &mut to, id, new);
                 }
                 if self.dead.contains(&id) {
-                    self.note(id, place, outcome.err());
+                    self.note(id, view, outcome.err());
                 }
             }
-            self.push(place, to);
+            self.push(view, to);
         }
     }
 
     /// The best node for a replica that is lost. A shared rack or a disk above its threshold is
     /// better than a missing replica.
-    fn substitute(&self, place: Place<'_>, to: &[NodeId], lost: NodeId) -> Result<NodeId, Delay> {
-        let Place { topic, index, partition } = place;
-        let heir = match place.obstacle() {
+    fn substitute(
+        &self,
+        view: PartitionView<'_>,
+        to: &[NodeId],
+        lost: NodeId,
+    ) -> Result<NodeId, Delay> {
+        let PartitionView { topic, index, partition } = view;
+        let heir = match view.obstacle() {
             None => None,
             Some(Obstacle::Pinned) => {
                 Some(super::heir(self.state, lost).ok_or(Delay::Blocked(Obstacle::Pinned))?)
@@ -162,7 +167,7 @@ impl<'a> Planner<'a> {
         if spare.is_empty() {
             return Err(Delay::Blocked(Obstacle::NoSpareNode));
         }
-        if !self.can_drop(place, to, lost) {
+        if !self.can_drop(view, to, lost) {
             return Err(Delay::Blocked(Obstacle::TooFewInSync));
         }
         let bytes = self.sizes.get(topic.id, index).ok_or(Delay::Queued)?;
@@ -180,11 +185,11 @@ impl<'a> Planner<'a> {
 
     /// A replica that was being added goes at once, which a reassignment refuses if too few that
     /// hold the committed records would remain.
-    fn can_drop(&self, place: Place<'_>, to: &[NodeId], lost: NodeId) -> bool {
-        let partition = place.partition;
+    fn can_drop(&self, view: PartitionView<'_>, to: &[NodeId], lost: NodeId) -> bool {
+        let partition = view.partition;
         let holders = || partition.isr.iter().chain(&partition.elr);
         let goes = |id: &NodeId| partition.adding.contains(id) && (*id == lost || !to.contains(id));
-        let needed = self.state.insync_replicas_min(&place.topic.name, partition);
+        let needed = self.state.insync_replicas_min(&view.topic.name, partition);
         holders().filter(|id| !goes(id)).count() >= needed.min(holders().count())
             && partition.isr.iter().any(|id| !goes(id))
     }
@@ -199,47 +204,47 @@ impl<'a> Planner<'a> {
         // Aims a little lower, because the report of the other files may be out of date.
         let goal = disk.low_bytes().saturating_sub(disk.percent_bytes(1));
         let mut excess = self.usage.used_bytes(node).saturating_sub(goal);
-        let held = places(self.state).filter(|place| {
-            place.partition.replicas.contains(&node)
-                && !place.partition.is_reassigning()
-                && !self.moved.contains(&(place.topic.id, place.index))
+        let held = partition_views(self.state).filter(|view| {
+            view.partition.replicas.contains(&node)
+                && !view.partition.is_reassigning()
+                && !self.moved.contains(&(view.topic.id, view.index))
         });
         let sized =
-            held.filter_map(|place| Some((self.sizes.get(place.topic.id, place.index)?, place)));
+            held.filter_map(|view| Some((self.sizes.get(view.topic.id, view.index)?, view)));
         let mut candidates: Vec<_> = sized.filter(|(bytes, _)| *bytes > 0).collect();
         candidates.sort_dyn_by_key(|(bytes, _)| *bytes);
         let mut delayed = Vec::new();
         while excess > 0 && !candidates.is_empty() {
             // The smallest replica that is enough, or else the largest.
             let enough = candidates.partition_point(|(bytes, _)| *bytes < excess);
-            let (bytes, place) = candidates.remove(enough.min(candidates.len() - 1));
-            match self.receiver(place, node, bytes) {
+            let (bytes, view) = candidates.remove(enough.min(candidates.len() - 1));
+            match self.receiver(view, node, bytes) {
                 Ok(new) => {
-                    let mut to = place.partition.target();
-                    self.replace(place, &mut to, node, new);
-                    self.push(place, to);
-                    self.note(node, place, None);
+                    let mut to = view.partition.target();
+                    self.replace(view, &mut to, node, new);
+                    self.push(view, to);
+                    self.note(node, view, None);
                 }
-                Err(Delay::Queued) => self.note(node, place, Some(Delay::Queued)),
+                Err(Delay::Queued) => self.note(node, view, Some(Delay::Queued)),
                 Err(blocked) => {
-                    delayed.push((place, blocked));
+                    delayed.push((view, blocked));
                     continue;
                 }
             }
             excess = excess.saturating_sub(bytes);
         }
         if excess > 0 {
-            delayed.into_iter().for_each(|(place, delay)| self.note(node, place, Some(delay)));
+            delayed.into_iter().for_each(|(view, delay)| self.note(node, view, Some(delay)));
         }
         is_moving(self)
     }
 
     /// The emptiest node that stays clear of its own threshold, and keeps the racks as spread.
-    fn receiver(&self, place: Place<'_>, from: NodeId, bytes: u64) -> Result<NodeId, Delay> {
-        if let Some(obstacle) = place.obstacle() {
+    fn receiver(&self, view: PartitionView<'_>, from: NodeId, bytes: u64) -> Result<NodeId, Delay> {
+        if let Some(obstacle) = view.obstacle() {
             return Err(Delay::Blocked(obstacle));
         }
-        let replicas = &place.partition.replicas;
+        let replicas = &view.partition.replicas;
         let mates = |id: NodeId| self.rack_mates(replicas, id, from);
         let spare = self.usable.iter().copied();
         let mut spare =
@@ -255,7 +260,7 @@ impl<'a> Planner<'a> {
     /// Call before [`Self::spread`]. Its moves can wait, so every copy in flight takes a slot from them.
     pub(super) fn prepare_to_spread(&mut self) {
         self.copies.clear();
-        for Place { topic, partition, .. } in places(self.state) {
+        for PartitionView { topic, partition, .. } in partition_views(self.state) {
             for id in partition.adding.iter().filter(|id| !partition.isr.contains(id)) {
                 *self.copies.entry(*id).or_default() += 1;
             }
@@ -269,12 +274,12 @@ impl<'a> Planner<'a> {
     /// node to the emptiest.
     pub(super) fn spread(
         &mut self,
-        place: Place<'_>,
+        view: PartitionView<'_>,
         ways: impl Iterator<Item = (NodeId, NodeId)>,
     ) -> Result<(), Delay> {
-        let topic = place.topic.id;
-        let replicas = &place.partition.replicas;
-        let bytes = self.sizes.get(topic, place.index).ok_or(Delay::Queued)?;
+        let topic = view.topic.id;
+        let replicas = &view.partition.replicas;
+        let bytes = self.sizes.get(topic, view.index).ok_or(Delay::Queued)?;
         // Nodes on a file system that other files have filled must still get their replicas.
         let fits = |id: NodeId| {
             self.usage.spare_bytes(id) >= Some(bytes)
@@ -290,12 +295,12 @@ impl<'a> Planner<'a> {
             return Err(Delay::Queued);
         }
         let mut to = replicas.clone();
-        self.replace(place, &mut to, old, new);
+        self.replace(view, &mut to, old, new);
         for scope in [Some(topic), None] {
             self.counts.entry((scope, old)).and_modify(|count| *count = count.saturating_sub(1));
         }
         self.share_lead(topic, replicas, &mut to);
-        self.push(place, to);
+        self.push(view, to);
         Ok(())
     }
 
@@ -343,17 +348,17 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn replace(&mut self, place: Place<'_>, to: &mut [NodeId], old: NodeId, new: NodeId) {
+    fn replace(&mut self, view: PartitionView<'_>, to: &mut [NodeId], old: NodeId, new: NodeId) {
         to.iter_mut().filter(|id| **id == old).for_each(|id| *id = new);
-        self.count(place.topic.id, new);
-        if !place.partition.replicas.contains(&new) {
+        self.count(view.topic.id, new);
+        if !view.partition.replicas.contains(&new) {
             *self.copies.entry(new).or_default() += 1;
-            self.usage.add(new, self.sizes.get(place.topic.id, place.index).unwrap_or(0));
+            self.usage.add(new, self.sizes.get(view.topic.id, view.index).unwrap_or(0));
         }
     }
 
-    fn push(&mut self, place: Place<'_>, to: Vec<NodeId>) {
-        let (topic, partition, from) = (place.topic.id, place.index, place.partition.target());
+    fn push(&mut self, view: PartitionView<'_>, to: Vec<NodeId>) {
+        let (topic, partition, from) = (view.topic.id, view.index, view.partition.target());
         if to != from {
             let bytes = self.sizes.get(topic, partition).unwrap_or(0);
             self.moved.insert((topic, partition));
@@ -361,13 +366,13 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn note(&mut self, node: NodeId, place: Place<'_>, delay: Option<Delay>) {
-        tally(self.progress.entry(node).or_default(), place, delay);
+    fn note(&mut self, node: NodeId, view: PartitionView<'_>, delay: Option<Delay>) {
+        tally(self.progress.entry(node).or_default(), view, delay);
     }
 }
 
 /// Counts one replica as moving, or by its `delay`.
-pub(super) fn tally(progress: &mut Progress, place: Place<'_>, delay: Option<Delay>) {
+pub(super) fn tally(progress: &mut Progress, view: PartitionView<'_>, delay: Option<Delay>) {
     let reason = match delay {
         None => return progress.moving += 1,
         Some(Delay::Queued) => return progress.queued += 1,
@@ -376,14 +381,14 @@ pub(super) fn tally(progress: &mut Progress, place: Place<'_>, delay: Option<Del
     if progress.blocked.iter().all(|blocked| blocked.reason != reason) {
         progress.blocked.push(Blocked { reason, replicas: 0, examples: Vec::new() });
     }
-    let name = place.topic.name.as_str();
+    let name = view.topic.name.as_str();
     for blocked in progress.blocked.iter_mut().filter(|blocked| blocked.reason == reason) {
         blocked.replicas += 1;
         // Users' own topics come before the internal ones.
         let own = blocked.examples.partition_point(|example| !example.starts_with("__"));
         let at = if name.starts_with("__") { blocked.examples.len() } else { own };
         if at < BLOCKED_EXAMPLES_MAX {
-            blocked.examples.insert(at, format!("{name}-{}", place.index));
+            blocked.examples.insert(at, format!("{name}-{}", view.index));
             blocked.examples.truncate(BLOCKED_EXAMPLES_MAX);
         }
     }

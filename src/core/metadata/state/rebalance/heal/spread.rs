@@ -6,7 +6,7 @@
 
 use super::super::super::State;
 use super::super::racks::Racks;
-use super::moves::{self, Delay, Place, Planner};
+use super::moves::{self, Delay, PartitionView, Planner};
 use crate::limits::rebalance::{RACK_SETTLE_MS, RACK_SETTLE_MS_MAX};
 use purlin_admin_api::rebalance::{Obstacle, Phase, Progress};
 use purlin_base::ordered::CollectTree as _;
@@ -51,7 +51,7 @@ impl Spreader {
     }
 
     /// Finds the partitions that share a rack. Visits every partition, unless the cluster has no racks.
-    pub(super) fn survey(&mut self, state: &State, rebalances_on_join: bool) {
+    pub(super) fn scan_racks(&mut self, state: &State, rebalances_on_join: bool) {
         let run = &state.rebalancing.run;
         // Otherwise the moves that an operator has just reverted would start again at once.
         let is_cancelled = run.phase == Phase::Cancelled && self.outlived_run != Some(run.number);
@@ -80,9 +80,9 @@ impl Spreader {
 
     pub(super) fn plan(&mut self, state: &State, planner: &mut Planner<'_>) {
         planner.prepare_to_spread();
-        self.progress = self.visit(state, &mut |place, racks| {
-            let all = racks.improvements(&place.partition.replicas);
-            planner.spread(place, all.filter(|way| self.is_open(*way)))
+        self.progress = self.visit(state, &mut |view, racks| {
+            let all = racks.improvements(&view.partition.replicas);
+            planner.spread(view, all.filter(|way| self.is_open(*way)))
         });
     }
 
@@ -96,8 +96,8 @@ impl Spreader {
         // A rebalance spreads the replicas itself.
         let is_rebalancing = state.rebalancing.run.phase == Phase::Running
             || (self.is_automatic && state.has_new_nodes());
-        for place in moves::places(state) {
-            let partition = place.partition;
+        for view in moves::partition_views(state) {
+            let partition = view.partition;
             if partition.is_reassigning() {
                 let mut original = partition.replicas.clone();
                 original.retain(|id| !partition.adding.contains(id));
@@ -107,18 +107,23 @@ impl Spreader {
                     } else {
                         Some(Delay::Blocked(Obstacle::NoUsableNode))
                     };
-                    moves::tally(&mut progress, place, delay);
+                    moves::tally(&mut progress, view, delay);
                 }
             } else if racks.is_misplaced(&partition.replicas) {
-                let delay = self.delay(place, &racks, is_rebalancing);
-                moves::tally(&mut progress, place, delay.or_else(|| start(place, &racks).err()));
+                let delay = self.delay(view, &racks, is_rebalancing);
+                moves::tally(&mut progress, view, delay.or_else(|| start(view, &racks).err()));
             }
         }
         progress
     }
 
-    fn delay(&self, place: Place<'_>, racks: &Racks<'_>, is_rebalancing: bool) -> Option<Delay> {
-        let Place { topic, index, partition } = place;
+    fn delay(
+        &self,
+        view: PartitionView<'_>,
+        racks: &Racks<'_>,
+        is_rebalancing: bool,
+    ) -> Option<Delay> {
+        let PartitionView { topic, index, partition } = view;
         let ways = || racks.improvements(&partition.replicas);
         let is_usable = |(from, to): (NodeId, NodeId)| {
             self.usable.contains_key(&from) && self.usable.contains_key(&to)
@@ -143,4 +148,4 @@ impl Spreader {
 }
 
 /// Starts the move of one partition, or says why it waits.
-type Start<'a> = dyn FnMut(Place<'_>, &Racks<'_>) -> Result<(), Delay> + 'a;
+type Start<'a> = dyn FnMut(PartitionView<'_>, &Racks<'_>) -> Result<(), Delay> + 'a;

@@ -486,7 +486,7 @@ fn a_successor_takes_the_replicas_of_its_predecessor_at_once_and_before_any_othe
 
 #[test]
 fn a_node_is_not_succeeded_in_maintenance_nor_if_replacement_is_off_nor_from_another_address() {
-    for (setting, place) in [
+    for (setting, replaced) in [
         (Some((MAINTENANCE.name, "true")), 2),
         (Some((REBALANCE_NODE_TIMEOUT_MS.name, "-1")), 2),
         (None, 4),
@@ -494,7 +494,7 @@ fn a_node_is_not_succeeded_in_maintenance_nor_if_replacement_is_off_nor_from_ano
         let mut cluster = Cluster::new(3, 6, 3);
         setting.into_iter().for_each(|(name, value)| cluster.set(Some(2), name, value));
         cluster.kill(2);
-        cluster.join_in_place_of(place, 4);
+        cluster.join_in_place_of(replaced, 4);
         cluster.run(MINUTE);
         assert_eq!(
             (cluster.held(2), cluster.copies, cluster.retired(4)),

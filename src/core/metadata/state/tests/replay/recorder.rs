@@ -3,7 +3,7 @@
 use super::super::{admission, create_topics, registration};
 use super::{FORMAT, Item, Log, RELEASED, records_of};
 use crate::state::configs::ConfigResource;
-use crate::state::handover::{self, Clearance};
+use crate::state::handover::{self, ApprovedTransfers};
 use crate::state::proposal::{Extension, Proposal};
 use crate::state::recovery::Risk;
 use crate::state::validated::{self, AddedTopic};
@@ -23,13 +23,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// A partition, by its topic's name.
-pub(super) type Place<'a> = (&'a str, PartitionIndex);
+pub(super) type NamedPartition<'a> = (&'a str, PartitionIndex);
 
 #[derive(Debug, Default)]
 pub(super) struct Recorder {
     pub(super) state: State,
     /// Whether successors count as behind, so that a clearance names no transfer.
-    pub(super) withholds_clearance: bool,
+    pub(super) withholds_approval: bool,
     items: Vec<Item>,
     topic_ids_used: u128,
 }
@@ -70,7 +70,7 @@ impl Recorder {
         self.state.topic_by_name(name).expect(name)
     }
 
-    pub(super) fn partition(&self, (name, index): Place<'_>) -> &Partition {
+    pub(super) fn partition(&self, (name, index): NamedPartition<'_>) -> &Partition {
         self.topic(name).partition(index).unwrap()
     }
 
@@ -97,14 +97,15 @@ impl Recorder {
         if proposal.feature().is_some_and(|feature| !version.supports(feature)) {
             return Response::Nothing;
         }
-        let mut clearance = Clearance::default();
-        if proposal.may_transfer() && !self.withholds_clearance {
+        let mut approved_transfers = ApprovedTransfers::default();
+        if proposal.may_transfer() && !self.withholds_approval {
             let mut after = self.state.clone();
             let mut delta = Delta::default();
             proposal.clone().apply(&mut after, 0, &mut delta);
-            clearance = handover::transfers(&self.state, &after, &delta).into_iter().collect();
+            approved_transfers =
+                handover::transfers(&self.state, &after, &delta).into_iter().collect();
         }
-        let entry = proposal.cleared(&self.state, clearance);
+        let entry = proposal.cleared(&self.state, approved_transfers);
         self.append(Item::Entry(codec::encode(FORMAT, &entry)))
     }
 
@@ -221,12 +222,17 @@ impl Recorder {
     }
 
     /// The partition's leader, if it has one, asks for this ISR.
-    pub(super) fn set_isr(&mut self, place: Place<'_>, isr: &[NodeId], lost: &[NodeId]) {
-        let partition = self.partition(place);
+    pub(super) fn set_isr(
+        &mut self,
+        topic_partition: NamedPartition<'_>,
+        isr: &[NodeId],
+        lost: &[NodeId],
+    ) {
+        let partition = self.partition(topic_partition);
         let Some(node_id) = partition.leader else { return };
         let changes = vec![IsrChange {
-            topic_id: self.topic(place.0).id,
-            partition: place.1,
+            topic_id: self.topic(topic_partition.0).id,
+            partition: topic_partition.1,
             leader_epoch: partition.leader_epoch,
             partition_epoch: partition.partition_epoch,
             isr: isr.iter().map(|id| (*id, self.epoch(*id))).collect(),
@@ -242,30 +248,45 @@ impl Recorder {
     }
 
     /// Ends a recovery election in which only the replicas on active nodes took part.
-    pub(super) fn elect_recovered(&mut self, place: Place<'_>, leader: NodeId, risk: Option<Risk>) {
-        let partition = self.partition(place);
+    pub(super) fn elect_recovered(
+        &mut self,
+        topic_partition: NamedPartition<'_>,
+        leader: NodeId,
+        risk: Option<Risk>,
+    ) {
+        let partition = self.partition(topic_partition);
         let mut absent = partition.replicas.clone();
         absent.retain(|id| !self.state.is_active(*id));
-        let topic = self.topic(place.0).id;
+        let topic = self.topic(topic_partition.0).id;
         let epoch = partition.partition_epoch;
-        let election = (topic, place.1, epoch, leader, self.epoch(leader), risk, absent);
+        let election = (topic, topic_partition.1, epoch, leader, self.epoch(leader), risk, absent);
         let command = from_fields(&(vec![election], self.now()));
         self.write(Extension::ElectRecovered(command));
     }
 
     /// A reassignment of the cluster's own, which pins nothing. `None` cancels one.
-    pub(super) fn reassign(&mut self, place: Place<'_>, replicas: Option<&[i32]>) -> Response {
-        self.propose(Command::AlterReassignments(reassignment(place, replicas)))
+    pub(super) fn reassign(
+        &mut self,
+        topic_partition: NamedPartition<'_>,
+        replicas: Option<&[i32]>,
+    ) -> Response {
+        self.propose(Command::AlterReassignments(reassignment(topic_partition, replicas)))
     }
 
     /// An operator's reassignment.
-    pub(super) fn assign(&mut self, place: Place<'_>, replicas: Option<&[i32]>) {
-        self.rebalance(rebalance::Change::Assign(reassignment(place, replicas)));
+    pub(super) fn assign(&mut self, topic_partition: NamedPartition<'_>, replicas: Option<&[i32]>) {
+        self.rebalance(rebalance::Change::Assign(reassignment(topic_partition, replicas)));
     }
 
     /// Starts a move of self-healing.
-    pub(super) fn heal(&mut self, place: Place<'_>, to: Vec<NodeId>) {
-        let fields = (self.topic(place.0).id, place.1, self.partition(place).target(), to, 0u64);
+    pub(super) fn heal(&mut self, topic_partition: NamedPartition<'_>, to: Vec<NodeId>) {
+        let fields = (
+            self.topic(topic_partition.0).id,
+            topic_partition.1,
+            self.partition(topic_partition).target(),
+            to,
+            0u64,
+        );
         self.rebalance(rebalance::Change::Heal(rebalance::Heal::Moves(vec![from_fields(&fields)])));
     }
 
@@ -306,7 +327,10 @@ pub(super) fn from_fields<T: DeserializeOwned>(fields: &impl Serialize) -> T {
     codec::decode(FORMAT, &codec::encode(FORMAT, fields)).unwrap()
 }
 
-fn reassignment((topic, partition): Place<'_>, replicas: Option<&[i32]>) -> AlterReassignments {
+fn reassignment(
+    (topic, partition): NamedPartition<'_>,
+    replicas: Option<&[i32]>,
+) -> AlterReassignments {
     let wanted = Reassignment { topic: topic.to_owned(), partition, replicas: replicas.map(nodes) };
     AlterReassignments { partitions: vec![wanted], allow_replication_factor_change: true }
 }

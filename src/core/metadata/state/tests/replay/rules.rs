@@ -3,7 +3,7 @@
 //! A history reports whether it met the newer behaviour. Recording fails unless it does so from the
 //! rule's version on and never before, so the frozen logs reach both sides of every rule.
 
-use super::recorder::{Place, Recorder, nodes, topic_resource};
+use super::recorder::{NamedPartition, Recorder, nodes, topic_resource};
 use super::{Log, records_of};
 use crate::state::configs::ConfigResource;
 use crate::state::mirror::Step;
@@ -13,7 +13,7 @@ use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
 const FIRST: PartitionIndex = PartitionIndex(0);
-const T: Place<'static> = ("t", FIRST);
+const T: NamedPartition<'static> = ("t", FIRST);
 
 struct Rule {
     name: &'static str,
@@ -41,7 +41,7 @@ fn rules() -> Vec<Rule> {
         rule(9, "producer ids have gaps", producer_id_gaps),
         rule(9, "an unclean election is a risk", unclean_election),
         rule(9, "risks are merged", risks_merge),
-        rule(9, "witnesses return", witness_returns),
+        rule(9, "witnesses return", elr_member_returns),
         rule(10, "internal topics do not cache", internal_caching),
         rule(10, "deletions are listed", deletion_listed),
         rule(10, "epochs rise after a deletion", epochs_rise),
@@ -148,7 +148,7 @@ fn risks_merge(recorder: &mut Recorder) -> bool {
     stored.is_some_and(|election| election.leader == NodeId(2))
 }
 
-fn witness_returns(recorder: &mut Recorder) -> bool {
+fn elr_member_returns(recorder: &mut Recorder) -> bool {
     risky_election(recorder, Risk::Unconfirmed);
     recorder.unfence(2);
     recorder.set_isr(T, &nodes(&[1, 2]), &[]);

@@ -1,7 +1,7 @@
 //! Random histories, in which the rules of a version meet each other.
 
 use super::Log;
-use super::recorder::{Place, Recorder, from_fields, nodes, topic_resource};
+use super::recorder::{NamedPartition, Recorder, from_fields, nodes, topic_resource};
 use crate::state::bounds::{Advance, AdvanceBounds, Bound};
 use crate::state::configs::ConfigResource;
 use crate::state::configs::named::Named;
@@ -46,7 +46,7 @@ impl Walk {
     }
 
     fn step(&mut self) {
-        self.recorder.withholds_clearance = self.random.chance(30);
+        self.recorder.withholds_approval = self.random.chance(30);
         if self.random.chance(35) {
             return self.change_node();
         }
@@ -55,12 +55,12 @@ impl Walk {
         else {
             return self.create(name);
         };
-        let place = (name, PartitionIndex(self.random.below(count as u64) as i32));
+        let topic_partition = (name, PartitionIndex(self.random.below(count as u64) as i32));
         match self.random.below(10) {
-            0 | 1 => self.change_topic(place),
-            2 | 3 => self.move_replicas(place),
-            4 => self.advance_bounds(place),
-            _ => self.change_partition(place),
+            0 | 1 => self.change_topic(topic_partition),
+            2 | 3 => self.move_replicas(topic_partition),
+            4 => self.advance_bounds(topic_partition),
+            _ => self.change_partition(topic_partition),
         }
     }
 
@@ -105,15 +105,15 @@ impl Walk {
         self.recorder.create(name, &replicas, &[]);
     }
 
-    fn change_topic(&mut self, place: Place<'_>) {
-        let name = place.0;
+    fn change_topic(&mut self, topic_partition: NamedPartition<'_>) {
+        let name = topic_partition.0;
         let id = self.recorder.topic(name).id;
         let resource = topic_resource(name);
         let flag = self.random.chance(50);
         match self.random.below(9) {
             0 => self.recorder.delete(name),
             1 => {
-                let assignment = flag.then(|| self.recorder.partition(place).target());
+                let assignment = flag.then(|| self.recorder.partition(topic_partition).target());
                 self.recorder.grow(name, assignment);
             }
             2 | 3 => {
@@ -130,10 +130,10 @@ impl Walk {
         }
     }
 
-    fn move_replicas(&mut self, place: Place<'_>) {
+    fn move_replicas(&mut self, topic_partition: NamedPartition<'_>) {
         let replicas = self.replicas();
         let wanted = self.random.chance(80).then_some(replicas.as_slice());
-        let from = self.recorder.partition(place).target();
+        let from = self.recorder.partition(topic_partition).target();
         let other = NodeId(self.node());
         let mut to = from.clone();
         if !to.contains(&other) {
@@ -142,15 +142,21 @@ impl Walk {
         }
         match self.random.below(8) {
             0 | 1 => {
-                self.recorder.reassign(place, wanted);
+                self.recorder.reassign(topic_partition, wanted);
             }
-            2 => self.recorder.assign(place, wanted),
-            3 | 4 => self.recorder.heal(place, to),
+            2 => self.recorder.assign(topic_partition, wanted),
+            3 | 4 => self.recorder.heal(topic_partition, to),
             5 => self.recorder.rebalance(Change::Cancel),
             _ => {
                 self.recorder.rebalance(Change::Start { automatic: false, throttle: None });
                 let run = self.recorder.state.rebalance_status(None).run;
-                let start = vec![(self.recorder.topic(place.0).id, place.1, from, to, 100u64)];
+                let start = vec![(
+                    self.recorder.topic(topic_partition.0).id,
+                    topic_partition.1,
+                    from,
+                    to,
+                    100u64,
+                )];
                 let revert = start[..0].to_vec();
                 let finish = self.random.chance(30);
                 let fields = (run, nodes(&[1, 2, 3, 4]), revert, start, Work::default(), finish);
@@ -159,8 +165,8 @@ impl Walk {
         }
     }
 
-    fn advance_bounds(&mut self, place: Place<'_>) {
-        let partition = self.recorder.partition(place).clone();
+    fn advance_bounds(&mut self, topic_partition: NamedPartition<'_>) {
+        let partition = self.recorder.partition(topic_partition).clone();
         let offset = Offset(self.random.below(1_000) as i64);
         let bound = self.pick(&[
             Bound::LogStart(offset),
@@ -169,14 +175,14 @@ impl Walk {
             Bound::Commit(offset, partition.leader_epoch),
             Bound::LossAcknowledged,
         ]);
-        let topic = self.recorder.topic(place.0).id;
-        let advance = Advance::new(topic, place.1, partition.leader_epoch, bound);
+        let topic = self.recorder.topic(topic_partition.0).id;
+        let advance = Advance::new(topic, topic_partition.1, partition.leader_epoch, bound);
         self.recorder.write(Extension::AdvanceBounds(AdvanceBounds::from_iter([advance])));
     }
 
-    fn change_partition(&mut self, place: Place<'_>) {
-        let topic = self.recorder.topic(place.0).id;
-        let partition = self.recorder.partition(place).clone();
+    fn change_partition(&mut self, topic_partition: NamedPartition<'_>) {
+        let topic = self.recorder.topic(topic_partition.0).id;
+        let partition = self.recorder.partition(topic_partition).clone();
         let replica = self.pick(&partition.replicas);
         let flag = self.random.chance(50);
         match self.random.below(10) {
@@ -186,17 +192,17 @@ impl Walk {
                 let command = ReplicasFailed {
                     node_id: replica,
                     broker_epoch: self.recorder.epoch(replica),
-                    partitions: vec![(topic, place.1)],
+                    partitions: vec![(topic, topic_partition.1)],
                     usable: self.random.chance(70),
                 };
                 self.recorder.propose(Command::ReplicasFailed(command));
             }
             _ if partition.leader.is_none() && !partition.offline.contains(&replica) => {
                 let risk = self.pick(&[None, Some(Risk::Unconfirmed), Some(Risk::NoEligibleLog)]);
-                self.recorder.elect_recovered(place, replica, risk);
+                self.recorder.elect_recovered(topic_partition, replica, risk);
             }
             2 => {
-                let moves = vec![LeaderMove::new(topic, place.1, &partition, replica)];
+                let moves = vec![LeaderMove::new(topic, topic_partition.1, &partition, replica)];
                 self.recorder.write(Extension::MoveLeaders(moves));
             }
             _ => {
@@ -207,7 +213,7 @@ impl Walk {
                 });
                 let mut lost = partition.elr.clone();
                 lost.retain(|id| flag && !isr.contains(id));
-                self.recorder.set_isr(place, &isr, &lost);
+                self.recorder.set_isr(topic_partition, &isr, &lost);
             }
         }
     }

@@ -238,9 +238,9 @@ impl<'a> Evaluation<'a> {
                 json::elements(text, |element| self.walk_json(rest, Some(element), emit))
             }
             (Step::Index(index), Value::Array(text)) => {
-                let (mut places, mut found) = (0.., None);
+                let (mut positions, mut found) = (0.., None);
                 json::elements(text, |element| {
-                    found = found.or((places.next()? == *index).then_some(element));
+                    found = found.or((positions.next()? == *index).then_some(element));
                     Some(())
                 })?;
                 self.walk_json(rest, found, emit)

@@ -89,7 +89,7 @@ fn jq_neither_matches_nor_fails_on_a_rejected_record() {
             worker::encode(record, &numbers, &mut request);
             let input = worker::input(&mut frame::Fields::new(request.into()), true).unwrap();
             assert_eq!(
-                (worker::judge(&filter, &input), input.warning()),
+                (worker::evaluate(&filter, &input), input.warning()),
                 (Ok(false), None),
                 "{code} on {record:?}\nagain: PURLIN_TEST_SEED={seed} cargo test --lib shortcut -- --include-ignored"
             );

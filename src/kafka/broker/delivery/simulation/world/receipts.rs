@@ -1,6 +1,6 @@
 //! Workers with receipts. They acknowledge at any leader, late, and more than once.
 
-use super::{Ticket, Verdict, World};
+use super::{CheckResult, Ticket, World};
 use crate::delivery::state::{ReceiptAck, Redemption};
 use purlin_admin_api::receipts::{Holder, Verb};
 use purlin_base::types::Offset;
@@ -20,7 +20,7 @@ pub(super) struct Redeeming {
     ends_lock: bool,
     now_ms: i64,
     /// The judgement of `result`, which counts only if the leader gets to send it.
-    verdict: Verdict,
+    outcome: CheckResult,
 }
 
 impl World {
@@ -51,24 +51,24 @@ impl World {
         let locks = state.counts(Offset::ZERO).acquired;
         let result = state.redeem(&[ack], now_ms).unwrap()[0];
         let ends_lock = state.counts(Offset::ZERO).acquired < locks;
-        let verdict = match result {
-            Redemption::Lost => self.judge.may_be_lost(holder, offset, now_ms),
-            _ if ends_lock => self.judge.may_end_lock(holder, offset),
+        let outcome = match result {
+            Redemption::Lost => self.checker.may_be_lost(holder, offset, now_ms),
+            _ if ends_lock => self.checker.may_end_lock(holder, offset),
             _ => Ok(()),
         };
         if ends_lock {
-            self.judge.end_receipt((id, holder, offset), verb == Verb::Accept, now_ms);
-            self.judge.given_up.extend((verb == Verb::Reject).then_some(offset));
+            self.checker.end_receipt((id, holder, offset), verb == Verb::Accept, now_ms);
+            self.checker.given_up.extend((verb == Verb::Reject).then_some(offset));
         }
-        let redeeming = Redeeming { receipt, verb, result, ends_lock, now_ms, verdict };
+        let redeeming = Redeeming { receipt, verb, result, ends_lock, now_ms, outcome };
         self.leader(id).tickets.push(Ticket::Receipt(redeeming));
     }
 
     /// The call to the store has succeeded.
     pub(super) fn redeemed(&mut self, id: usize, redeeming: Redeeming) {
-        let Redeeming { receipt, verb, result, ends_lock, now_ms, verdict } = redeeming;
+        let Redeeming { receipt, verb, result, ends_lock, now_ms, outcome } = redeeming;
         let Receipt { leader, holder, offset } = receipt;
-        self.verdicts.push(verdict);
+        self.outcomes.push(outcome);
         if ends_lock && leader != id {
             self.reach("a receipt outlives its leader");
         }
@@ -78,9 +78,9 @@ impl World {
                 self.reach("a receipt waits for its earlier acknowledgement");
                 self.redeem(id, receipt, verb);
             }
-            (_, Verb::Accept) => self.judge.confirm((id, holder, offset), true, self.step),
+            (_, Verb::Accept) => self.checker.confirm((id, holder, offset), true, self.step),
             (_, Verb::Renew) => {
-                self.judge.renew_receipt(holder, offset, now_ms + self.policy.lock_ms);
+                self.checker.renew_receipt(holder, offset, now_ms + self.policy.lock_ms);
             }
             _ => {}
         }

@@ -64,9 +64,9 @@ async fn high_watermarks(context: &Context, topic: &Topic) -> Vec<Option<Offset>
                 .push(TopicPartition::new(topic.name.clone(), index));
         }
     }
-    let asked = by_leader.iter().map(|(leader, names)| ask(context, *leader, names));
+    let requests = by_leader.iter().map(|(leader, names)| query(context, *leader, names));
     let mut ends = vec![None; topic.partition_count()];
-    for (names, found) in by_leader.values().zip(join_all(asked).await) {
+    for (names, found) in by_leader.values().zip(join_all(requests).await) {
         for (name, end) in names.iter().zip(found) {
             ends[name.partition.0 as usize] = end;
         }
@@ -74,7 +74,7 @@ async fn high_watermarks(context: &Context, topic: &Topic) -> Vec<Option<Offset>
     ends
 }
 
-async fn ask(context: &Context, leader: NodeId, names: &[TopicPartition]) -> Vec<Option<Offset>> {
+async fn query(context: &Context, leader: NodeId, names: &[TopicPartition]) -> Vec<Option<Offset>> {
     if leader != context.node_id {
         return context.metadata.high_watermarks_on(leader, names.to_vec()).await;
     }

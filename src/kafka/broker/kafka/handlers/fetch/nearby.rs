@@ -98,7 +98,7 @@ mod tests {
     }
 
     /// Whether the leader offers node 2, and whether that serves a consumer with a rack, and without.
-    fn verdicts(cluster: &Cluster, state: &Partition, has_lost_leader: bool) -> [bool; 3] {
+    fn decisions(cluster: &Cluster, state: &Partition, has_lost_leader: bool) -> [bool; 3] {
         let image = cluster.image();
         let follower = cluster.view(&image, 2);
         [
@@ -111,22 +111,22 @@ mod tests {
     #[test]
     fn a_follower_serves_consumers_only_while_it_keeps_up() {
         let (cluster, state) = three_nodes();
-        assert_eq!(verdicts(&cluster, &state, false), [true; 3]);
-        assert_eq!(verdicts(&cluster, &state, true), [true, false, false]);
+        assert_eq!(decisions(&cluster, &state, false), [true; 3]);
+        assert_eq!(decisions(&cluster, &state, true), [true, false, false]);
         let without = |node: i32| {
             let mut state = state.clone();
             state.isr.retain(|member| member.0 != node);
             state
         };
-        assert_eq!(verdicts(&cluster, &without(2), false), [false; 3]);
-        assert_eq!(verdicts(&cluster, &without(3), false), [true; 3]);
+        assert_eq!(decisions(&cluster, &without(2), false), [false; 3]);
+        assert_eq!(decisions(&cluster, &without(3), false), [true; 3]);
     }
 
     #[test]
     fn a_follower_that_is_about_to_go_keeps_only_consumers_without_a_rack() {
         let (mut cluster, state) = three_nodes();
         let moving = Partition { removing: vec![FOLLOWER], ..state.clone() };
-        assert_eq!(verdicts(&cluster, &moving, false), [false, false, true]);
+        assert_eq!(decisions(&cluster, &moving, false), [false, false, true]);
 
         for (value, is_wanted) in [("true", false), ("false", true)] {
             let op = ConfigOp {
@@ -140,11 +140,11 @@ mod tests {
             }];
             let command = Command::AlterConfigs(AlterConfigs { resources, validate_only: false });
             assert_eq!(cluster.apply(command), Response::AlterConfigs(vec![Ok(())]));
-            assert_eq!(verdicts(&cluster, &state, false), [is_wanted, is_wanted, true]);
+            assert_eq!(decisions(&cluster, &state, false), [is_wanted, is_wanted, true]);
         }
 
         cluster.fence(2);
-        assert_eq!(verdicts(&cluster, &state, false)[..2], [false; 2]);
+        assert_eq!(decisions(&cluster, &state, false)[..2], [false; 2]);
     }
 
     #[test]

@@ -13,26 +13,27 @@ pub(super) struct Pass<'a> {
     /// One for each of `plan.wanted`; `None` until it is read.
     rows: Vec<Option<Row>>,
     /// Positions in `rows`. Filled only once the fetch has waited.
-    places: HashMap<PartitionKey, usize>,
+    row_indexes: HashMap<PartitionKey, usize>,
     /// Pays for the records.
     lease: Option<Lease>,
 }
 
 impl<'a> Pass<'a> {
     pub(super) fn new(plan: &'a mut Plan) -> Self {
-        Self { plan, rows: Vec::new(), places: HashMap::default(), lease: None }
+        Self { plan, rows: Vec::new(), row_indexes: HashMap::default(), lease: None }
     }
 
     /// Reads the partitions that have no row, or have changed.
     pub(super) async fn read(&mut self, reader: &Reader<'_>, limits: &Limits) {
         let due = self.plan.watch.take_due(reader.basis());
         let keys = self.plan.wanted.iter().enumerate().take(self.rows.len());
-        self.places.extend(keys.skip(self.places.len()).map(|(at, (key, _))| (key.clone(), at)));
+        self.row_indexes
+            .extend(keys.skip(self.row_indexes.len()).map(|(at, (key, _))| (key.clone(), at)));
         match &due {
             Due::All => self.rows.clear(),
             Due::Only(keys) => {
-                for place in keys.iter().filter_map(|key| self.places.get(key)) {
-                    self.rows[*place] = None;
+                for index in keys.iter().filter_map(|key| self.row_indexes.get(key)) {
+                    self.rows[*index] = None;
                 }
             }
         }
@@ -40,7 +41,7 @@ impl<'a> Pass<'a> {
         if self.plan.wanted.is_empty() {
             self.plan.wanted = selected;
         } else {
-            selected.retain(|(key, _)| !self.places.contains_key(key));
+            selected.retain(|(key, _)| !self.row_indexes.contains_key(key));
             self.plan.wanted.append(&mut selected);
         }
         self.rows.resize_with(self.plan.wanted.len(), || None);

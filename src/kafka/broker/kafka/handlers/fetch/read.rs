@@ -27,7 +27,7 @@ use purlin_base::types::version::Feature;
 use purlin_base::types::{NodeId, Offset, TopicPartition};
 use purlin_metadata::{Image, state};
 use purlin_replication::partition::{
-    Error, Isolation, Offsets, Partition, ReadAnswer, ReadRequest, Reads, Records,
+    Error, Isolation, Offsets, Partition, ReadRequest, ReadResult, Reads, Records,
 };
 use purlin_security::access::{Operation, Resource};
 
@@ -57,7 +57,7 @@ pub(super) struct Limits {
 }
 
 /// What the remaining partitions may add to a response.
-struct Room {
+struct FetchBudget {
     left: usize,
     /// Bytes on their way from the bucket. No download starts for much more than one response holds.
     loading: usize,
@@ -67,7 +67,7 @@ struct Room {
     may_end_early: bool,
 }
 
-impl Room {
+impl FetchBudget {
     fn new(left: usize, at_least_one: bool) -> Self {
         Self { left, loading: 0, at_least_one, taken: 0, may_end_early: true }
     }
@@ -154,7 +154,7 @@ impl Reader<'_> {
         wanted: &[(PartitionKey, Wanted)],
         rows: &mut [Option<Row>],
     ) -> Option<Lease> {
-        let asked = wanted
+        let requested = wanted
             .iter()
             .zip(&*rows)
             .filter(|(_, row)| row.is_none())
@@ -163,12 +163,13 @@ impl Reader<'_> {
         // A batch that is larger than all limits is returned alone, so one batch is paid for.
         let mut least = purlin_base::limits::BATCH_BYTES_MAX_DEFAULT as usize;
         let budget = &self.broker.hooks.pools.responses;
-        let mut lease = budget.try_take_some(asked.min(limits.bytes_max).max(least), least);
+        let mut lease = budget.try_take_some(requested.min(limits.bytes_max).max(least), least);
         if lease.is_none() {
             // A reader that is nearly caught up does not queue behind those with a backlog.
             let left = limits.bytes_max.min(SMALL_RESPONSE_BYTES);
-            let room = Room { may_end_early: false, ..Room::new(left, false) };
-            Box::pin(self.fill(wanted, rows, room)).await;
+            let fetch_budget =
+                FetchBudget { may_end_early: false, ..FetchBudget::new(left, false) };
+            Box::pin(self.fill(wanted, rows, fetch_budget)).await;
             rows.iter().flatten().find(|row| row.backlog.is_some())?;
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
             lease = timeout_at(limits.memory_deadline, budget.take(0, least)).await.ok();
@@ -177,11 +178,11 @@ impl Reader<'_> {
         let mut takes_any = !limits.is_over_quota;
         let total = loop {
             // Without memory nothing is read; with little, less than was asked for.
-            let paid = lease.as_ref().map_or(0, Lease::bytes);
+            let leased_bytes = lease.as_ref().map_or(0, Lease::bytes);
             let at_least_one = lease.is_some() && takes_any;
-            let room = Room::new(limits.bytes_max.min(paid), at_least_one);
-            self.batch_limit.allow(paid.max(least));
-            let total = self.fill(wanted, rows, room).await;
+            let fetch_budget = FetchBudget::new(limits.bytes_max.min(leased_bytes), at_least_one);
+            self.batch_limit.allow(leased_bytes.max(least));
+            let total = self.fill(wanted, rows, fetch_budget).await;
             let Some(larger) = self.batch_limit.refused() else { break total };
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
             drop(lease);
@@ -190,7 +191,8 @@ impl Reader<'_> {
                 least = larger;
             } else {
                 // The other partitions need not wait for that batch.
-                (takes_any, lease) = (false, budget.try_take_some(asked.min(limits.bytes_max), 0));
+                (takes_any, lease) =
+                    (false, budget.try_take_some(requested.min(limits.bytes_max), 0));
             }
         };
         if let Some(lease) = &mut lease {
@@ -204,16 +206,17 @@ impl Reader<'_> {
         &self,
         wanted: &[(PartitionKey, Wanted)],
         rows: &mut [Option<Row>],
-        mut room: Room,
+        mut fetch_budget: FetchBudget,
     ) -> usize {
         let image = self.broker.context.metadata.image();
         let mode = Mode::of(self.broker, self.call);
         for ((key, wanted), slot) in wanted.iter().zip(rows).filter(|(_, row)| row.is_none()) {
-            let row = self.read_partition(&image, mode.as_ref(), key, wanted, &mut room).await;
-            room.take(row.record_bytes());
+            let row =
+                self.read_partition(&image, mode.as_ref(), key, wanted, &mut fetch_budget).await;
+            fetch_budget.take(row.record_bytes());
             *slot = Some(row);
         }
-        room.taken
+        fetch_budget.taken
     }
 
     async fn read_partition(
@@ -222,7 +225,7 @@ impl Reader<'_> {
         mode: Option<&Mode<'_>>,
         key: &PartitionKey,
         wanted: &Wanted,
-        room: &mut Room,
+        fetch_budget: &mut FetchBudget,
     ) -> Row {
         let (name, topic) = match resolve(image, key) {
             Ok(found) if self.call.access.may_read(&found.0.topic) => found,
@@ -232,8 +235,8 @@ impl Reader<'_> {
         let limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
         let mut request = ReadRequest {
             offset: wanted.fetch_offset,
-            bytes_max: limit.min(room.left),
-            at_least_one: room.at_least_one,
+            bytes_max: limit.min(fetch_budget.left),
+            at_least_one: fetch_budget.at_least_one,
             isolation: self.isolation,
             current_leader_epoch: wanted.current_leader_epoch,
         };
@@ -249,7 +252,7 @@ impl Reader<'_> {
             return self.failed(image, key, &name, wanted, ErrorCode::NotLeaderOrFollower);
         }
         let seen = partition.changes.count();
-        if room.loading >= room.left.max(FETCH_LOADING_BYTES_MIN)
+        if fetch_budget.loading >= fetch_budget.left.max(FETCH_LOADING_BYTES_MIN)
             && partition.tiered().missing_bytes(request.offset).is_some()
         {
             (request.bytes_max, request.at_least_one) = (0, false);
@@ -261,7 +264,7 @@ impl Reader<'_> {
             _ => {
                 let elsewhere =
                     state.and_then(|state| self.preferred(image, state, key, &partition, wanted));
-                let allows_disk = room.allows_disk(limit);
+                let allows_disk = fetch_budget.allows_disk(limit);
                 self.read_hosted(&partition, key, wanted, request, elsewhere, allows_disk).await
             }
         };
@@ -272,7 +275,7 @@ impl Reader<'_> {
                 let is_loading =
                     has_more && next.is_none() && partition.tiered().is_remote(request.offset);
                 if is_loading {
-                    room.loading +=
+                    fetch_budget.loading +=
                         limit
                             .min(partition.tiered().missing_bytes(request.offset).unwrap_or(0)
                                 as usize);
@@ -313,11 +316,11 @@ impl Reader<'_> {
             let diverges = ended.is_some_and(|(_, end)| end < wanted.fetch_offset);
             if diverges { Err(Error::NotLeader) } else { self.reads(partition).read_known(request) }
         });
-        let answer = read.map_err(|error| {
+        let response = read.map_err(|error| {
             mode.refer(partition.topic_partition());
             errors::fetch_code(&error, self.version)
         })?;
-        self.load(partition, answer).await
+        self.load(partition, response).await
     }
 
     async fn read_hosted(
@@ -348,8 +351,8 @@ impl Reader<'_> {
         } else {
             reads.read(request)
         };
-        let mut answer = match read {
-            Ok(answer) => answer,
+        let mut response = match read {
+            Ok(response) => response,
             // What diverged may also lie beyond the end of the log: the divergence says it all.
             Err(Error::OffsetOutOfRange { .. }) if diverges => {
                 let mut row = only_offsets(key, partition.offsets().map_err(code)?);
@@ -365,8 +368,8 @@ impl Reader<'_> {
                 return Ok((only_offsets(key, offsets), None));
             }
             // A consumer that comes from the source may be ahead of the copy.
-            Err(Error::OffsetOutOfRange { asked, end, .. })
-                if asked > end
+            Err(Error::OffsetOutOfRange { requested, end, .. })
+                if requested > end
                     && self
                         .broker
                         .context
@@ -383,11 +386,11 @@ impl Reader<'_> {
             }
             Err(error) => return Err(code(error)),
         };
-        let needs_disk = matches!(&answer.records, Records::Cold(plan) if !plan.is_cached());
+        let needs_disk = matches!(&response.records, Records::Cold(plan) if !plan.is_cached());
         if without_records || (needs_disk && !allows_disk) {
-            answer.records = Records::Ready(Bytes::new());
+            response.records = Records::Ready(Bytes::new());
         }
-        let (mut row, next) = self.load(partition, answer).await?;
+        let (mut row, next) = self.load(partition, response).await?;
         row.data.diverging_epoch = diverging.unwrap_or_default();
         row.data.preferred_read_replica = elsewhere.unwrap_or(NodeId::NONE);
         Ok((row, next))
@@ -401,16 +404,16 @@ impl Reader<'_> {
         partition.reads_for(self.audience).in_parts(cursors)
     }
 
-    async fn load(&self, partition: &Partition, answer: ReadAnswer) -> Result<Found, ErrorCode> {
+    async fn load(&self, partition: &Partition, response: ReadResult) -> Result<Found, ErrorCode> {
         let loaded =
-            self.reads(partition).load_parts(answer.records.within(&self.batch_limit)).await;
+            self.reads(partition).load_parts(response.records.within(&self.batch_limit)).await;
         let Outgoing { first, rest, next } =
             loaded.map_err(|error| errors::fetch_code(&error, self.version))?;
         if self.version < ZSTD_SINCE && has_zstd(&first) {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
         // The list reaches to the last stable offset, which may be far beyond these records.
-        let aborted = answer.aborted.map(|aborted| {
+        let aborted = response.aborted.map(|aborted| {
             let row = |(producer_id, first_offset)| AbortedTransaction {
                 producer_id,
                 first_offset,
@@ -420,9 +423,9 @@ impl Reader<'_> {
         });
         let data = PartitionData {
             partition_index: partition.topic_partition().partition,
-            high_watermark: answer.high_watermark,
-            last_stable_offset: answer.last_stable_offset,
-            log_start_offset: answer.log_start_offset,
+            high_watermark: response.high_watermark,
+            last_stable_offset: response.last_stable_offset,
+            log_start_offset: response.log_start_offset,
             aborted_transactions: aborted,
             records: Some(first),
             ..Default::default()
@@ -487,7 +490,7 @@ impl Reader<'_> {
         }
         let (epoch, end_offset) = partition
             .epoch_end_offset_from_any(wanted.current_leader_epoch, wanted.last_fetched_epoch)?;
-        let place = (partition.topic_id(), partition.topic_partition().partition);
+        let partition_id = (partition.topic_id(), partition.topic_partition().partition);
         let at_source = self
             .broker
             .context
@@ -495,7 +498,7 @@ impl Reader<'_> {
             .image()
             .state()
             .mirrors()
-            .source_epoch_end(place, wanted.last_fetched_epoch);
+            .source_epoch_end(partition_id, wanted.last_fetched_epoch);
         let (epoch, end_offset) =
             at_source.map_or((epoch, end_offset), |end| (wanted.last_fetched_epoch, end));
         if !epoch.is_known() || end_offset == Offset::NONE {
@@ -604,14 +607,14 @@ mod tests {
 
     #[test]
     fn files_are_read_until_the_response_is_nearly_full() {
-        assert!(Room::new(0, true).allows_disk(100), "the first batch exceeds any limit");
-        let mut room = Room::new(1_000, true);
-        room.take(900);
-        assert!(room.allows_disk(500));
-        room.take(90);
-        assert!(!room.allows_disk(500));
-        assert!(room.allows_disk(10), "all that the partition may add fits");
-        assert!(Room { may_end_early: false, ..room }.allows_disk(500));
+        assert!(FetchBudget::new(0, true).allows_disk(100), "the first batch exceeds any limit");
+        let mut fetch_budget = FetchBudget::new(1_000, true);
+        fetch_budget.take(900);
+        assert!(fetch_budget.allows_disk(500));
+        fetch_budget.take(90);
+        assert!(!fetch_budget.allows_disk(500));
+        assert!(fetch_budget.allows_disk(10), "all that the partition may add fits");
+        assert!(FetchBudget { may_end_early: false, ..fetch_budget }.allows_disk(500));
     }
 
     #[test]

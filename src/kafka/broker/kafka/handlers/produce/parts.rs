@@ -46,22 +46,22 @@ impl Parts {
         if 2 * large <= unstored_bytes {
             return Self::default();
         }
-        let (mut batches, mut places) = (VecDeque::new(), Vec::new());
+        let (mut batches, mut byte_ranges) = (VecDeque::new(), Vec::new());
         for data in topics.iter_mut().flat_map(|it| &mut it.partition_data) {
             let mut batch = data.records.take().unwrap_or_default();
             if batch.len() >= part_bytes_min {
                 let start = batch.as_ptr().addr() - body.as_ptr().addr();
-                places.push((batches.len(), start..start + batch.len()));
+                byte_ranges.push((batches.len(), start..start + batch.len()));
                 batch.clear();
             }
             batches.push_back(Incoming::from(batch).detached());
         }
         // A copy only if a tagged field still holds it.
         let (mut rest, mut passed) = (bytes::BytesMut::from(body), 0);
-        for (at, place) in places {
-            rest.advance(place.start - passed);
-            batches[at] = Incoming::part(rest.split_to(place.len()));
-            passed = place.end;
+        for (at, byte_range) in byte_ranges {
+            rest.advance(byte_range.start - passed);
+            batches[at] = Incoming::part(rest.split_to(byte_range.len()));
+            passed = byte_range.end;
         }
         Self { batches, part_bytes_min, unstored_bytes, holder: None }
     }
@@ -86,7 +86,7 @@ impl Drop for Parts {
     fn drop(&mut self) {
         self.holder
             .iter()
-            .for_each(|it| it.ask_log(|log| log.home().charge_tail(self.unstored_bytes)));
+            .for_each(|it| it.inspect_log(|log| log.home().charge_tail(self.unstored_bytes)));
     }
 }
 
@@ -125,20 +125,20 @@ mod tests {
     fn large_batches_stay_where_they_are_unless_the_buffer_is_shared() {
         const LARGE: usize = PRODUCE_PART_BYTES_MIN;
         let sent = Vec::from_iter((0..3 * LARGE).map(|at| (at % 251) as u8));
-        let places = [5..5 + LARGE, 0..0, LARGE + 9..LARGE + 99, 2 * LARGE..3 * LARGE];
+        let byte_ranges = [5..5 + LARGE, 0..0, LARGE + 9..LARGE + 99, 2 * LARGE..3 * LARGE];
         for is_shared in [false, true] {
             let body = Bytes::from(sent.clone());
             let (start, _other) = (body.as_ptr().addr(), is_shared.then(|| body.clone()));
             let row =
                 |at| PartitionProduceData { records: Some(body.slice(at)), ..Default::default() };
-            let partition_data = places.clone().map(row).into();
+            let partition_data = byte_ranges.clone().map(row).into();
             let mut parts =
                 Parts::of(body, &mut [TopicProduceData { partition_data, ..Default::default() }]);
-            for place in places.clone() {
+            for byte_range in byte_ranges.clone() {
                 let batch = parts.next(None);
-                let is_in_place = batch.bytes().as_ptr().addr() == start + place.start;
-                assert_eq!(is_in_place, place.len() == LARGE && !is_shared);
-                assert!(parts.is_own(&batch) && batch.bytes() == &sent[place]);
+                let is_in_place = batch.bytes().as_ptr().addr() == start + byte_range.start;
+                assert_eq!(is_in_place, byte_range.len() == LARGE && !is_shared);
+                assert!(parts.is_own(&batch) && batch.bytes() == &sent[byte_range]);
             }
         }
     }

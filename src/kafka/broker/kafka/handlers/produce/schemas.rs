@@ -15,11 +15,11 @@ pub(super) async fn validate(
     batch: &[u8],
     decoder: Decoder<'_>,
 ) -> Result<(), ProduceFailure> {
-    let verdict = match &broker.hooks.registry {
+    let result = match &broker.hooks.registry {
         Some(registry) => registry.validate(name, rules, batch, decoder).await,
         None => Err(Rejection::Unavailable("this node has none".to_owned())),
     };
-    verdict.map_err(failure)
+    result.map_err(failure)
 }
 
 fn failure(rejection: Rejection) -> ProduceFailure {

@@ -24,7 +24,7 @@ const ADDS_PARTITIONS_SINCE: i16 = 12;
 /// The verdict on each partition with a transactional batch.
 #[derive(Debug, Default)]
 pub(super) struct Verified {
-    verdicts: BTreeMap<TopicPartition, Result<TxnGuard, ProduceFailure>>,
+    results: BTreeMap<TopicPartition, Result<TxnGuard, ProduceFailure>>,
     writer: Option<Writer>,
     /// Whether the client's retries repeat their timestamps.
     keeps_times: bool,
@@ -42,7 +42,7 @@ impl Verified {
         image: &Image,
         request: &ProduceRequest,
     ) -> Self {
-        let mut verdicts = BTreeMap::new();
+        let mut results = BTreeMap::new();
         let Some(transactional_id) = &request.transactional_id else { return Self::default() };
         let mut writer = None;
         let mut unopened = Vec::new();
@@ -51,7 +51,7 @@ impl Verified {
             let partition = match target.writable(broker, call, image, index) {
                 Ok(partition) => partition,
                 Err(failure) => {
-                    verdicts.insert(name, Err(failure));
+                    results.insert(name, Err(failure));
                     continue;
                 }
             };
@@ -74,18 +74,19 @@ impl Verified {
             if guard.as_ref().is_ok_and(|guard| !guard.is_open()) {
                 unopened.push(name.clone());
             }
-            verdicts.insert(name, guard);
+            results.insert(name, guard);
         }
-        let Some(asking) = writer.as_ref().filter(|_| !unopened.is_empty()) else {
-            return Self { verdicts, writer, keeps_times: call.can_repeat };
+        let Some(transactional_writer) = writer.as_ref().filter(|_| !unopened.is_empty()) else {
+            return Self { results, writer, keeps_times: call.can_repeat };
         };
         let coordinator = broker.context.coordinators.transactions();
-        let (rejected, why) = match coordinator.enlist(asking, unopened.clone()).await {
+        let (rejected, why) = match coordinator.enlist(transactional_writer, unopened.clone()).await
+        {
             Ok(missing) => (missing, explain(ErrorCode::TransactionAbortable, call.version)),
             Err(error) => (unopened, explain(error, call.version)),
         };
-        verdicts.extend(rejected.into_iter().map(|name| (name, Err(why.clone()))));
-        Self { verdicts, writer, keeps_times: call.can_repeat }
+        results.extend(rejected.into_iter().map(|name| (name, Err(why.clone()))));
+        Self { results, writer, keeps_times: call.can_repeat }
     }
 
     /// Fails if the partition's transactional batch was rejected.
@@ -94,10 +95,10 @@ impl Verified {
         topic: &TopicName,
         index: PartitionIndex,
     ) -> Result<(), ProduceFailure> {
-        if self.verdicts.is_empty() {
+        if self.results.is_empty() {
             return Ok(());
         }
-        self.verdicts.get(&TopicPartition::new(topic.clone(), index)).cloned().transpose().map(drop)
+        self.results.get(&TopicPartition::new(topic.clone(), index)).cloned().transpose().map(drop)
     }
 
     /// The guard under which a batch is appended; `None` outside of a transaction.
@@ -113,7 +114,7 @@ impl Verified {
         // A request may name a partition twice, with different producers.
         let is_own =
             |guard: &TxnGuard| guard.producer() == (header.producer_id, header.producer_epoch);
-        let guard = self.verdicts.get(partition.topic_partition()).cloned().transpose()?;
+        let guard = self.results.get(partition.topic_partition()).cloned().transpose()?;
         match guard.filter(is_own).zip(self.writer.as_ref()) {
             Some((mut guard, writer)) => {
                 let repeats = |stored: &Bytes| have_same_records(batch, stored, self.keeps_times);

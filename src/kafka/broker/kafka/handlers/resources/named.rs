@@ -86,10 +86,10 @@ pub(super) async fn alter(
         let image = context.metadata.image();
         let statics = context.statics();
         let broker = image.config_layers(None, context.node_id, &statics);
-        let (mut places, mut updates) = (Vec::new(), Vec::new());
+        let (mut indexes, mut updates) = (Vec::new(), Vec::new());
         let count = image.state().named_resources().count();
-        for place in std::mem::take(&mut pending) {
-            let (resource, change) = &changes[place];
+        for index in std::mem::take(&mut pending) {
+            let (resource, change) = &changes[index];
             let checked = async {
                 let mut update = named::validate(image.state(), &broker, resource, change)?;
                 if update.is_first() && !validate_only && call.access.is_restricted() {
@@ -104,10 +104,10 @@ pub(super) async fn alter(
             };
             match checked.await {
                 Ok(update) => {
-                    places.push(place);
+                    indexes.push(index);
                     updates.push(update);
                 }
-                Err(refusal) => outcomes[place] = Err(refusal),
+                Err(refusal) => outcomes[index] = Err(refusal),
             }
         }
         if validate_only || updates.is_empty() {
@@ -115,16 +115,16 @@ pub(super) async fn alter(
         }
         match context.metadata.set_named_configs(updates).await {
             Ok(results) => {
-                for (place, result) in places.into_iter().zip(results) {
+                for (index, result) in indexes.into_iter().zip(results) {
                     if result.as_ref().is_err_and(|why| why.kind == RefusalKind::NotAttempted) {
-                        pending.push(place);
+                        pending.push(index);
                     }
-                    outcomes[place] = result.map_err(Refused::from);
+                    outcomes[index] = result.map_err(Refused::from);
                 }
             }
             Err(error) => {
                 let refused = Refused::from(error);
-                places.into_iter().for_each(|place| outcomes[place] = Err(refused.clone()));
+                indexes.into_iter().for_each(|index| outcomes[index] = Err(refused.clone()));
             }
         }
     }

@@ -52,7 +52,7 @@ impl Kind {
 }
 
 /// What a fetch asks for.
-pub(super) struct Wish {
+pub(super) struct AcquireParams {
     pub(super) records_max: i64,
     pub(super) is_exact: bool,
     pub(super) bytes_min: usize,
@@ -145,11 +145,14 @@ impl Slot {
 }
 
 /// Returns the partitions with their outcomes, and the lease that pays for their records.
-pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Option<Lease>) {
+pub(super) async fn acquire(
+    scope: &Scope<'_>,
+    params: &AcquireParams,
+) -> (Vec<Slot>, Option<Lease>) {
     let slot = |&(id, is_new)| Slot {
         id,
         outcome: None,
-        kind: wish.kind,
+        kind: params.kind,
         is_new,
         queue: None,
         has_records: false,
@@ -170,15 +173,16 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
             break;
         }
         let has_failed = slots.iter().any(|slot| slot.outcome.is_some());
-        let is_last = has_failed || Instant::now() >= wish.deadline;
-        if wish.kind == Kind::Watch {
+        let is_last = has_failed || Instant::now() >= params.deadline;
+        if params.kind == Kind::Watch {
             announce(&mut slots);
-        } else if slots.iter().any(|slot| slot.has_records) && (is_last || has_enough(&slots, wish))
+        } else if slots.iter().any(|slot| slot.has_records)
+            && (is_last || has_enough(&slots, params))
         {
             // A batch that is larger than all limits is returned alone, so one batch is paid for.
             let mut least = BATCH_BYTES_MAX_DEFAULT as usize;
             lease = loop {
-                match take(scope, wish, &mut slots, &wake, least).await {
+                match take(scope, params, &mut slots, &wake, least).await {
                     Ok(lease) => break lease,
                     Err(larger) => least = larger,
                 }
@@ -187,7 +191,7 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
         if is_last || slots.iter().any(|slot| slot.outcome.is_some()) {
             break;
         }
-        let mut until = wish.deadline;
+        let mut until = params.deadline;
         for slot in &slots {
             if slot.needs_poll || slot.queue.as_ref().is_none_or(|(_, it)| !it.watch_log()) {
                 until = until.min(Instant::now() + Duration::from_millis(RETRY_MS));
@@ -219,9 +223,9 @@ fn announce(slots: &mut [Slot]) {
     }
 }
 
-fn has_enough(slots: &[Slot], wish: &Wish) -> bool {
-    let mut missing = wish.bytes_min;
-    wish.bytes_min <= 1
+fn has_enough(slots: &[Slot], params: &AcquireParams) -> bool {
+    let mut missing = params.bytes_min;
+    params.bytes_min <= 1
         || slots.iter().filter_map(Slot::ready).any(|queue| {
             // Taking the records reports the error.
             missing = missing.saturating_sub(queue.bytes_ready(missing).unwrap_or(missing));
@@ -232,14 +236,14 @@ fn has_enough(slots: &[Slot], wish: &Wish) -> bool {
 /// Fails with the size of the first batch, if that exceeds both `least` and what it paid for.
 async fn take(
     scope: &Scope<'_>,
-    wish: &Wish,
+    params: &AcquireParams,
     slots: &mut [Slot],
     wake: &Notify,
     least: usize,
 ) -> Result<Option<Lease>, usize> {
-    let paying = scope.broker.hooks.pools.responses.take(wish.bytes_max, least);
-    let until = wish.deadline.max(Instant::now() + Duration::from_millis(MEMORY_WAIT_MS));
-    let Ok(mut lease) = timeout_at(until, paying).await else {
+    let reserving = scope.broker.hooks.pools.responses.take(params.bytes_max, least);
+    let until = params.deadline.max(Instant::now() + Duration::from_millis(MEMORY_WAIT_MS));
+    let Ok(mut lease) = timeout_at(until, reserving).await else {
         let ready = slots.iter_mut().filter(|slot| slot.has_records);
         ready.for_each(|slot| slot.unreadable = Some(Error::Unavailable));
         return Ok(None);
@@ -248,10 +252,10 @@ async fn take(
     batch.allow(lease.bytes().max(least));
     let mut limits = Limits {
         batch,
-        records_max: wish.records_max,
-        is_exact: wish.is_exact,
-        bytes_max: wish.bytes_max.min(lease.bytes()),
-        is_first: wish.is_first,
+        records_max: params.records_max,
+        is_exact: params.is_exact,
+        bytes_max: params.bytes_max.min(lease.bytes()),
+        is_first: params.is_first,
     };
     let mut total = 0;
     for slot in &mut *slots {

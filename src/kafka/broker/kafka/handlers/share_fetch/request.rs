@@ -126,8 +126,8 @@ fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, 
     for batch in batches {
         let (first, last, types) =
             (batch.first_offset, batch.last_offset, &batch.acknowledge_types);
-        let floor = acks.last().map_or(Offset::ZERO, |(offsets, _)| offsets.end);
-        if first < floor || last < first || last.0 == i64::MAX {
+        let min_offset = acks.last().map_or(Offset::ZERO, |(offsets, _)| offsets.end);
+        if first < min_offset || last < first || last.0 == i64::MAX {
             return Err(Refusal::invalid("acknowledged offsets must ascend, and must not overlap"));
         }
         let count = last.next().since(first);

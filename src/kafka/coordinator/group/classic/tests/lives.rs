@@ -27,14 +27,14 @@ struct Client {
 }
 
 struct Life {
-    room: Room,
+    fixture: GroupFixture,
     rng: Seeded,
     clients: Vec<Client>,
     /// Clients that were given up, and may still speak.
     zombies: Vec<Client>,
     waiting: BTreeSet<Ticket>,
     /// The protocol of each generation, as its members were told.
-    told: BTreeMap<i32, Option<Str>>,
+    reported: BTreeMap<i32, Option<Str>>,
     /// Who owns a partition in a generation: a static name, or an id.
     owners: BTreeMap<(i32, String), Str>,
     assigned: usize,
@@ -67,12 +67,12 @@ fn live(seed: u64, steps: usize) -> usize {
     let initial_rebalance_delay_ms = if rng.chance(50) { 0 } else { 3_000 };
     let config = GroupConfig { initial_rebalance_delay_ms, ..GroupConfig::default() };
     let mut life = Life {
-        room: Room::new(config),
+        fixture: GroupFixture::new(config),
         clients: (0..2 + rng.below(5)).map(client).collect(),
         rng,
         zombies: Vec::new(),
         waiting: BTreeSet::new(),
-        told: BTreeMap::new(),
+        reported: BTreeMap::new(),
         owners: BTreeMap::new(),
         assigned: 0,
     };
@@ -81,14 +81,15 @@ fn live(seed: u64, steps: usize) -> usize {
         life.check();
     }
     // All fall silent: whoever waits is answered, and the group ends.
-    life.room.script.advance(3_600_000);
+    life.fixture.script.advance(3_600_000);
     life.check();
-    let unanswered = life.waiting.iter().find(|ticket| life.room.script.answer(**ticket).is_none());
-    assert_eq!(unanswered, None);
-    if let Some(Group::Classic(group)) = life.room.script.groups.groups.get("g") {
+    let pending =
+        life.waiting.iter().find(|ticket| life.fixture.script.response(**ticket).is_none());
+    assert_eq!(pending, None);
+    if let Some(Group::Classic(group)) = life.fixture.script.groups.groups.get("g") {
         assert_eq!((group.state.name(), group.size()), ("Empty", 0));
     }
-    assert_eq!(life.room.script.groups.members_bytes, 0);
+    assert_eq!(life.fixture.script.groups.members_bytes, 0);
     life.assigned
 }
 
@@ -98,13 +99,13 @@ impl Life {
             0..=9 => {
                 let longest = if self.rng.chance(20) { 70_000 } else { 4_000 };
                 let by_ms = self.rng.below(longest);
-                self.room.script.advance(by_ms as i64);
+                self.fixture.script.advance(by_ms as i64);
             }
             10..=11 => {
-                self.room.script.fail_over();
+                self.fixture.script.fail_over();
                 // What was not stored may be told anew, and those who waited wait for ever.
                 self.zombies.retain(|zombie| matches!(zombie.doing, Doing::Member(_)));
-                self.told.clear();
+                self.reported.clear();
                 self.waiting.clear();
                 for client in &mut self.clients {
                     if matches!(client.doing, Doing::Joining(_) | Doing::Syncing(..)) {
@@ -139,7 +140,7 @@ impl Life {
     fn act(&mut self, client: &mut Client) {
         client.doing = match client.doing.clone() {
             Doing::Nothing => Doing::Joining(self.join(client)),
-            Doing::Joining(ticket) => match self.room.joined(ticket) {
+            Doing::Joining(ticket) => match self.fixture.joined(ticket) {
                 None => return,
                 Some(joined) => self.hear_of_generation(client, joined),
             },
@@ -147,11 +148,11 @@ impl Life {
                 let assignments = self.split(&joined);
                 let pairs: Vec<(&Str, &str)> =
                     assignments.iter().map(|(id, text)| (id, text.as_str())).collect();
-                let ticket = self.room.sync(&joined, &pairs);
+                let ticket = self.fixture.sync(&joined, &pairs);
                 self.waiting.insert(ticket);
                 Doing::Syncing(joined, ticket)
             }
-            Doing::Syncing(joined, ticket) => match self.room.synced(ticket) {
+            Doing::Syncing(joined, ticket) => match self.fixture.synced(ticket) {
                 None => return,
                 Some(synced) if synced.error_code == ErrorCode::None => {
                     self.own(client, joined.generation_id, &synced.assignment);
@@ -173,7 +174,7 @@ impl Life {
             group_instance_id: client.instance.clone(),
             ..with_protocols(&client.id, "consumer", &protocols)
         };
-        let ticket = self.room.join(client.version, request);
+        let ticket = self.fixture.join(client.version, request);
         self.waiting.insert(ticket);
         ticket
     }
@@ -188,8 +189,9 @@ impl Life {
         }
         client.id = joined.member_id.clone();
         let protocol = joined.protocol_name.clone();
-        let told = self.told.entry(joined.generation_id).or_insert_with(|| protocol.clone());
-        assert_eq!(*told, protocol);
+        let reported =
+            self.reported.entry(joined.generation_id).or_insert_with(|| protocol.clone());
+        assert_eq!(*reported, protocol);
         Doing::Joined(joined)
     }
 
@@ -217,7 +219,7 @@ impl Life {
     fn live_on(&mut self, client: &mut Client, generation: i32) -> Doing {
         if self.rng.chance(5) {
             let id = client.id.clone();
-            self.room.leave(5, &[(&id, client.instance.as_deref())]);
+            self.fixture.leave(5, &[(&id, client.instance.as_deref())]);
             client.id = Str::EMPTY;
             return Doing::Nothing;
         }
@@ -225,14 +227,14 @@ impl Life {
             return Doing::Nothing;
         }
         let id = client.id.clone();
-        match self.room.beat_as(&id, client.instance.as_deref(), generation) {
+        match self.fixture.beat_as(&id, client.instance.as_deref(), generation) {
             ErrorCode::None => Doing::Member(generation),
             error => refused(client, error),
         }
     }
 
     fn check(&mut self) {
-        let groups = &self.room.script.groups;
+        let groups = &self.fixture.script.groups;
         let Some(Group::Classic(group)) = groups.groups.get("g") else { return };
         group.assert_sound();
         let is_set = |timer: Timer| groups.timers.due_ms(&timer).is_some();

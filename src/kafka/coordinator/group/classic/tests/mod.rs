@@ -32,11 +32,11 @@ const REBALANCE_MS: i32 = 60_000;
 const DELAY_MS: i64 = 3_000;
 
 /// The script of one group, `g`.
-struct Room {
+struct GroupFixture {
     script: Script,
 }
 
-impl Default for Room {
+impl Default for GroupFixture {
     fn default() -> Self {
         Self::new(GroupConfig::default())
     }
@@ -77,7 +77,7 @@ fn with_protocols(
     }
 }
 
-impl Room {
+impl GroupFixture {
     fn new(config: GroupConfig) -> Self {
         Self { script: Script::new(config) }
     }
@@ -95,7 +95,7 @@ impl Room {
 
     /// What a JoinGroup was answered, if it was.
     fn joined(&self, ticket: Ticket) -> Option<JoinGroupResponse> {
-        match self.script.answer(ticket)? {
+        match self.script.response(ticket)? {
             Response::JoinGroup(response) => Some(response),
             other => panic!("{other:?}"),
         }
@@ -135,7 +135,7 @@ impl Room {
     }
 
     fn synced(&self, ticket: Ticket) -> Option<SyncGroupResponse> {
-        match self.script.answer(ticket)? {
+        match self.script.response(ticket)? {
             Response::SyncGroup(response) => Some(response),
             other => panic!("{other:?}"),
         }
@@ -195,15 +195,15 @@ impl Room {
         let joined = tickets.into_iter().map(|ticket| self.joined(ticket).expect("an answer"));
         let mut joined: Vec<JoinGroupResponse> = joined.collect();
         joined.sort_by_key(|response| response.leader != response.member_id);
-        let places: Vec<String> = (0..joined.len()).map(|place| place.to_string()).collect();
+        let shares: Vec<String> = (0..joined.len()).map(|index| index.to_string()).collect();
         let ids = joined.iter().map(|response| &response.member_id);
-        let assignments: Vec<(&Str, &str)> = ids.zip(places.iter().map(String::as_str)).collect();
-        for (response, place) in joined.iter().zip(&places) {
+        let assignments: Vec<(&Str, &str)> = ids.zip(shares.iter().map(String::as_str)).collect();
+        for (response, index) in joined.iter().zip(&shares) {
             assert_eq!(response.error_code, ErrorCode::None);
             let is_leader = response.leader == response.member_id;
             let ticket = self.sync(response, if is_leader { &assignments } else { &[] });
             let synced = self.synced(ticket).expect("the leader came first");
-            assert_eq!(synced.assignment, place.as_bytes());
+            assert_eq!(synced.assignment, index.as_bytes());
         }
         joined
     }

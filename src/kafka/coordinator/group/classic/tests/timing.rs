@@ -6,65 +6,65 @@ use super::*;
 /// JoinGroup waits five minutes at most; who joins and never syncs is put out.
 #[test]
 fn trap_7_timing_members_that_wait_do_not_expire() {
-    let mut room = Room::default();
-    let joined = room.form(3);
+    let mut fixture = GroupFixture::default();
+    let joined = fixture.form(3);
     let ids: Vec<Str> = joined.iter().map(|one| one.member_id.clone()).collect();
-    let waiting = room.join(9, consumer(&ids[0]));
+    let waiting = fixture.join(9, consumer(&ids[0]));
     for _ in 0..5 {
         // The third goes on sending heartbeats, and takes its time to join.
-        room.script.advance(i64::from(SESSION_MS) - 1);
-        assert_eq!(room.beat(&ids[2], 1), ErrorCode::RebalanceInProgress);
+        fixture.script.advance(i64::from(SESSION_MS) - 1);
+        assert_eq!(fixture.beat(&ids[2], 1), ErrorCode::RebalanceInProgress);
     }
-    assert_eq!(room.group().members().len(), 2, "the silent one is out");
-    assert_eq!(room.joined(waiting), None);
-    let third = room.join(9, consumer(&ids[2]));
-    let leader = room.joined(waiting).expect("all have come");
+    assert_eq!(fixture.group().members().len(), 2, "the silent one is out");
+    assert_eq!(fixture.joined(waiting), None);
+    let third = fixture.join(9, consumer(&ids[2]));
+    let leader = fixture.joined(waiting).expect("all have come");
     assert_eq!(leader.generation_id, 2);
 
     // The leader is slow to assign, but alive; the other waits in SyncGroup, and stays in.
-    let third = room.joined(third).expect("all have come");
-    let sync = room.sync(&third, &[]);
+    let third = fixture.joined(third).expect("all have come");
+    let sync = fixture.sync(&third, &[]);
     for _ in 0..5 {
-        room.script.advance(i64::from(SESSION_MS) - 1);
-        assert_eq!(room.beat(&leader.member_id, 2), ErrorCode::None);
+        fixture.script.advance(i64::from(SESSION_MS) - 1);
+        assert_eq!(fixture.beat(&leader.member_id, 2), ErrorCode::None);
     }
-    assert_eq!(room.synced(sync), None);
-    room.sync(&leader, &[(&third.member_id, "x")]);
-    assert_eq!(room.synced(sync).expect("an answer").assignment, "x");
-    room.script.advance(i64::from(SESSION_MS) - 1);
-    assert_eq!(room.beat(&third.member_id, 2), ErrorCode::None);
+    assert_eq!(fixture.synced(sync), None);
+    fixture.sync(&leader, &[(&third.member_id, "x")]);
+    assert_eq!(fixture.synced(sync).expect("an answer").assignment, "x");
+    fixture.script.advance(i64::from(SESSION_MS) - 1);
+    assert_eq!(fixture.beat(&third.member_id, 2), ErrorCode::None);
 }
 
 #[test]
 fn who_joins_and_never_fetches_its_assignment_is_put_out() {
-    let mut room = Room::default();
-    let joined = room.form(2);
-    let tickets = [&joined[0], &joined[1]].map(|one| room.join(9, consumer(&one.member_id)));
-    let joined = tickets.map(|ticket| room.joined(ticket).expect("all have come"));
-    room.sync(&joined[0], &[]);
+    let mut fixture = GroupFixture::default();
+    let joined = fixture.form(2);
+    let tickets = [&joined[0], &joined[1]].map(|one| fixture.join(9, consumer(&one.member_id)));
+    let joined = tickets.map(|ticket| fixture.joined(ticket).expect("all have come"));
+    fixture.sync(&joined[0], &[]);
     for _ in 0..7 {
-        room.script.advance(i64::from(SESSION_MS) - 1);
-        room.beat(&joined[0].member_id, 2);
-        room.beat(&joined[1].member_id, 2);
+        fixture.script.advance(i64::from(SESSION_MS) - 1);
+        fixture.beat(&joined[0].member_id, 2);
+        fixture.beat(&joined[1].member_id, 2);
     }
-    assert_eq!(room.beat(&joined[0].member_id, 2), ErrorCode::RebalanceInProgress);
-    assert_eq!(room.beat(&joined[1].member_id, 2), ErrorCode::UnknownMemberId);
+    assert_eq!(fixture.beat(&joined[0].member_id, 2), ErrorCode::RebalanceInProgress);
+    assert_eq!(fixture.beat(&joined[1].member_id, 2), ErrorCode::UnknownMemberId);
 }
 
 #[test]
 fn a_new_member_waits_five_minutes_at_most() {
-    let mut room = Room::default();
+    let mut fixture = GroupFixture::default();
     let patient = |id: &Str| JoinGroupRequest { rebalance_timeout_ms: 1_000_000, ..consumer(id) };
-    let first = room.admit();
-    let joined = room.settle(vec![patient(&first)]).remove(0);
-    let second = room.admit();
-    let waiting = room.join(9, patient(&second));
+    let first = fixture.admit();
+    let joined = fixture.settle(vec![patient(&first)]).remove(0);
+    let second = fixture.admit();
+    let waiting = fixture.join(9, patient(&second));
     for _ in 0..31 {
-        assert_eq!(room.joined(waiting), None);
-        room.beat(&joined.member_id, 1);
-        room.script.advance(i64::from(SESSION_MS) - 1);
+        assert_eq!(fixture.joined(waiting), None);
+        fixture.beat(&joined.member_id, 1);
+        fixture.script.advance(i64::from(SESSION_MS) - 1);
     }
-    let refused = room.joined(waiting).expect("the time is over");
+    let refused = fixture.joined(waiting).expect("the time is over");
     assert_eq!(refused.error_code, ErrorCode::UnknownMemberId);
 }
 
@@ -72,62 +72,65 @@ fn a_new_member_waits_five_minutes_at_most() {
 /// rebalance timeout; later rounds end once all are there.
 #[test]
 fn trap_7_timing_initial_delay() {
-    let mut room = Room::default();
-    let first = room.join(3, consumer(&Str::EMPTY));
-    room.script.advance(DELAY_MS - 1);
-    assert_eq!(room.joined(first), None);
-    room.script.advance(1);
-    let joined = room.joined(first).expect("nobody else has come");
+    let mut fixture = GroupFixture::default();
+    let first = fixture.join(3, consumer(&Str::EMPTY));
+    fixture.script.advance(DELAY_MS - 1);
+    assert_eq!(fixture.joined(first), None);
+    fixture.script.advance(1);
+    let joined = fixture.joined(first).expect("nobody else has come");
     assert_eq!(joined.generation_id, 1);
-    let second = room.join(3, consumer(&Str::EMPTY));
-    let again = room.join(3, consumer(&joined.member_id));
-    assert!(room.joined(second).is_some() && room.joined(again).is_some(), "no delay any more");
+    let second = fixture.join(3, consumer(&Str::EMPTY));
+    let again = fixture.join(3, consumer(&joined.member_id));
+    assert!(
+        fixture.joined(second).is_some() && fixture.joined(again).is_some(),
+        "no delay any more"
+    );
 
     // With somebody new in every delay it goes on, but not for ever.
-    let mut room = Room::default();
-    let first = room.join(3, consumer(&Str::EMPTY));
+    let mut fixture = GroupFixture::default();
+    let first = fixture.join(3, consumer(&Str::EMPTY));
     let mut rounds = 0;
-    while room.joined(first).is_none() {
-        room.join(3, consumer(&Str::EMPTY));
-        room.script.advance(DELAY_MS);
+    while fixture.joined(first).is_none() {
+        fixture.join(3, consumer(&Str::EMPTY));
+        fixture.script.advance(DELAY_MS);
         rounds += 1;
     }
     assert_eq!(rounds * DELAY_MS, i64::from(REBALANCE_MS));
 
-    let mut room =
-        Room::new(GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::default() });
-    let first = room.join(3, consumer(&Str::EMPTY));
-    assert!(room.joined(first).is_some());
+    let mut fixture =
+        GroupFixture::new(GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::default() });
+    let first = fixture.join(3, consumer(&Str::EMPTY));
+    assert!(fixture.joined(first).is_some());
 }
 
 /// compat-traps 7, timing: version 0 has no rebalance timeout; its session timeout stands in.
 #[test]
 fn trap_7_timing_rebalance_timeout_of_version_0() {
-    let mut room = Room::default();
+    let mut fixture = GroupFixture::default();
     let request = JoinGroupRequest { rebalance_timeout_ms: -1, ..consumer(&Str::EMPTY) };
-    let ticket = room.join(0, request);
-    let member = room.group().members().values().next().expect("a member");
+    let ticket = fixture.join(0, request);
+    let member = fixture.group().members().values().next().expect("a member");
     assert_eq!(member.rebalance_timeout_ms, SESSION_MS);
-    room.script.advance(DELAY_MS);
-    assert!(room.joined(ticket).is_some());
+    fixture.script.advance(DELAY_MS);
+    assert!(fixture.joined(ticket).is_some());
 }
 
 #[test]
 fn who_does_not_join_again_in_time_is_out() {
-    let mut room = Room::default();
-    let joined = room.form(2);
-    let leader = room.join(9, consumer(&joined[0].member_id));
+    let mut fixture = GroupFixture::default();
+    let joined = fixture.form(2);
+    let leader = fixture.join(9, consumer(&joined[0].member_id));
     for _ in 0..7 {
-        assert_eq!(room.joined(leader), None);
-        room.beat(&joined[1].member_id, 1);
-        room.script.advance(i64::from(SESSION_MS) - 1);
+        assert_eq!(fixture.joined(leader), None);
+        fixture.beat(&joined[1].member_id, 1);
+        fixture.script.advance(i64::from(SESSION_MS) - 1);
     }
-    let leader = room.joined(leader).expect("the time to join is over");
+    let leader = fixture.joined(leader).expect("the time to join is over");
     assert_eq!(leader.members.len(), 1);
-    assert_eq!(room.beat(&joined[1].member_id, 1), ErrorCode::UnknownMemberId);
+    assert_eq!(fixture.beat(&joined[1].member_id, 1), ErrorCode::UnknownMemberId);
     // Silence ends the last one, too; what is left is stored.
-    room.script.advance(2 * i64::from(REBALANCE_MS));
-    assert_eq!(room.group().state.name(), "Empty");
-    room.script.fail_over();
-    assert_eq!(room.group().generation, 3);
+    fixture.script.advance(2 * i64::from(REBALANCE_MS));
+    assert_eq!(fixture.group().state.name(), "Empty");
+    fixture.script.fail_over();
+    assert_eq!(fixture.group().generation, 3);
 }

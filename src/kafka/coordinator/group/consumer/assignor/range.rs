@@ -35,8 +35,8 @@ pub(in crate::group::consumer) fn range(problem: &Problem<'_>) -> Vec<Partitions
         let count = i32::try_from(subscribers.len()).unwrap_or(i32::MAX).max(1);
         let (each, extra) = (partition_count / count, partition_count % count);
         let mut next = 0;
-        for (place, member) in (0..).zip(&subscribers) {
-            let end = next + each + i32::from(place < extra);
+        for (member_index, member) in (0..).zip(&subscribers) {
+            let end = next + each + i32::from(member_index < extra);
             if next == end {
                 break;
             }

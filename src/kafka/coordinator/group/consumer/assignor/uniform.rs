@@ -162,17 +162,17 @@ impl Balance {
         }
         owned.sort_unstable();
         let mut most: BTreeSet<(usize, usize, usize)> = BTreeSet::new();
-        for (place, (member, _)) in owned.iter().enumerate() {
+        for (index, (member, _)) in owned.iter().enumerate() {
             // The last partition of each member stands for all of them: those before it follow.
-            if owned.get(place + 1).is_none_or(|(next, _)| next != member) {
-                most.insert((self.loads[*member], *member, place));
+            if owned.get(index + 1).is_none_or(|(next, _)| next != member) {
+                most.insert((self.loads[*member], *member, index));
             }
         }
         let mut has_moved = false;
-        while let Some((load, member, place)) = most.pop_last() {
+        while let Some((load, member, index)) = most.pop_last() {
             if load != self.loads[member] {
                 // It got or gave partitions since it was put here.
-                most.insert((self.loads[member], member, place));
+                most.insert((self.loads[member], member, index));
                 continue;
             }
             let Some((least_load, receiver)) = least.first().copied() else { break };
@@ -185,13 +185,13 @@ impl Balance {
                 break;
             }
             least.pop_first();
-            self.owners[topic][owned[place].1] = to_owner(receiver);
+            self.owners[topic][owned[index].1] = to_owner(receiver);
             self.set_load(member, load - 1);
             self.set_load(receiver, least_load + 1);
             least.extend(self.by_load[self.class_of[receiver]].first());
             has_moved = true;
-            if place > 0 && owned[place - 1].0 == member {
-                most.insert((load - 1, member, place - 1));
+            if index > 0 && owned[index - 1].0 == member {
+                most.insert((load - 1, member, index - 1));
             }
         }
         has_moved

@@ -106,7 +106,7 @@ impl Classic {
             ..Default::default()
         };
         let ticket = self.send(script, 4, Request::Heartbeat(request));
-        match script.answer(ticket) {
+        match script.response(ticket) {
             Some(Response::Heartbeat(response)) => response.error_code,
             other => panic!("{other:?}"),
         }
@@ -195,12 +195,12 @@ impl Classic {
     pub(super) fn turn(&mut self, script: &mut Script) {
         match self.phase.clone() {
             Phase::Join => self.join(script),
-            Phase::Joining(ticket) => match script.answer(ticket) {
+            Phase::Joining(ticket) => match script.response(ticket) {
                 Some(Response::JoinGroup(response)) => self.joined(script, response),
                 None => {}
                 other => panic!("{other:?}"),
             },
-            Phase::Syncing(ticket) => match script.answer(ticket) {
+            Phase::Syncing(ticket) => match script.response(ticket) {
                 Some(Response::SyncGroup(response)) if response.error_code == ErrorCode::None => {
                     let (_, assignment) =
                         Assignment::parse(&response.assignment).unwrap_or_default();
@@ -222,7 +222,7 @@ impl Classic {
     }
 
     /// The answers that it waits for are lost, as after a failover: it asks again.
-    pub(super) fn lose_answers(&mut self) {
+    pub(super) fn lose_responses(&mut self) {
         if !matches!(self.phase, Phase::Settled) {
             self.phase = Phase::Join;
         }
@@ -260,9 +260,9 @@ fn assign(script: &Script, response: &JoinGroupResponse) -> Vec<SyncGroupAssignm
         })
         .collect();
     let mut holders: BTreeMap<Named, usize> = BTreeMap::new();
-    for (place, (_, subscription)) in subscriptions.iter().enumerate() {
+    for (member_index, (_, subscription)) in subscriptions.iter().enumerate() {
         for partition in from_named(&subscription.owned) {
-            holders.insert(partition, place);
+            holders.insert(partition, member_index);
         }
     }
     let topics: BTreeSet<&Str> = subscriptions.iter().flat_map(|(_, it)| &it.topics).collect();
@@ -273,13 +273,14 @@ fn assign(script: &Script, response: &JoinGroupResponse) -> Vec<SyncGroupAssignm
             continue;
         };
         for index in 0..topic.partition_count {
-            let wants = |place: &usize| subscriptions[*place].1.topics.contains(name);
-            let mut places = (next..next + shares.len()).map(|place| place % shares.len());
-            let Some(place) = places.find(wants) else { continue };
-            next = place + 1;
+            let wants = |member_index: &usize| subscriptions[*member_index].1.topics.contains(name);
+            let mut indexes =
+                (next..next + shares.len()).map(|member_index| member_index % shares.len());
+            let Some(member_index) = indexes.find(wants) else { continue };
+            next = member_index + 1;
             let partition = (name.clone(), PartitionIndex(index));
-            if holders.get(&partition).is_none_or(|holder| *holder == place) {
-                shares[place].insert(partition);
+            if holders.get(&partition).is_none_or(|holder| *holder == member_index) {
+                shares[member_index].insert(partition);
             }
         }
     }

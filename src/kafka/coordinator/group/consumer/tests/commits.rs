@@ -94,9 +94,9 @@ fn a_second_revocation_keeps_the_epoch_and_protects_the_new_owner() {
     for _ in 0..2 {
         assert_eq!(script.beat(owning(beat("a", 1), &[(t, &three)])).member_epoch, 1);
     }
-    let told = script.beat(beat("b", 2));
-    let given = numbers(&told.assignment.expect("what `a` gave up first"))[0];
-    assert_eq!(commit(&mut script, "b", told.member_epoch, given, 20), OK);
+    let response = script.beat(beat("b", 2));
+    let given = numbers(&response.assignment.expect("what `a` gave up first"))[0];
+    assert_eq!(commit(&mut script, "b", response.member_epoch, given, 20), OK);
     script.fail_over();
     assert_eq!(commit(&mut script, "a", 1, given, 10), STALE);
     for offset in [10, 5] {

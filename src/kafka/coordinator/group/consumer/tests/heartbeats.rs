@@ -19,9 +19,9 @@ fn partitions_go_from_one_member_to_the_next() {
     assert_eq!(second.member_epoch, 2);
     assert!(numbers(&second.assignment.expect("nothing yet, but that")).is_empty());
     assert_eq!(script.state(), "Reconciling");
-    let told = script.beat(beat("a", 1));
-    assert_eq!(told.member_epoch, 1);
-    let left = numbers(&told.assignment.expect("it has to give up two"));
+    let response = script.beat(beat("a", 1));
+    assert_eq!(response.member_epoch, 1);
+    let left = numbers(&response.assignment.expect("it has to give up two"));
     assert_eq!(left.len(), 2);
     assert_eq!(script.beat(beat("a", 1)).assignment, None);
     assert_eq!(script.beat(beat("b", 2)).assignment, None);
@@ -275,8 +275,8 @@ fn trap_8_topics_that_change_are_assigned_anew() {
     assert!(numbers(&nothing.assignment.expect("full")).is_empty());
     script.create_topic("t", 1);
     script.create_topic("other", 1);
-    let told = script.beat(beat("a", 1));
-    assert_eq!((told.member_epoch, numbers(&told.assignment.expect("t"))), (2, vec![0]));
+    let response = script.beat(beat("a", 1));
+    assert_eq!((response.member_epoch, numbers(&response.assignment.expect("t"))), (2, vec![0]));
     assert_eq!(script.beat(beat("a", 2)).member_epoch, 2);
     // The client may not know the topic's id yet, and says that it has nothing: it is not lost to it.
     assert_eq!(script.beat(owning(beat("a", 2), &[])).assignment, None);

@@ -23,13 +23,13 @@ struct Modern {
     /// What of that it has to give up.
     revoking: BTreeSet<(TopicId, PartitionIndex)>,
     /// What it has said that it has.
-    told: Option<BTreeSet<(TopicId, PartitionIndex)>>,
+    reported: Option<BTreeSet<(TopicId, PartitionIndex)>>,
 }
 
 impl Modern {
     fn new(id: String, instance: Option<String>) -> Self {
         let held = BTreeSet::new();
-        Self { id, instance, epoch: 0, revoking: held.clone(), held, told: None }
+        Self { id, instance, epoch: 0, revoking: held.clone(), held, reported: None }
     }
 
     fn abandon_all(&mut self) {
@@ -44,7 +44,7 @@ impl Modern {
         }
         let mut request = beat(&self.id, self.epoch);
         request.instance_id = self.instance.as_deref().map(Str::from);
-        if self.told.is_none() {
+        if self.reported.is_none() {
             // It joins, or does not know whether the last heartbeat arrived: it says everything.
             request = ConsumerGroupHeartbeatRequest {
                 member_epoch: self.epoch,
@@ -52,7 +52,7 @@ impl Modern {
                 ..join(&self.id, topics)
             };
         }
-        if self.told.as_ref() != Some(&self.held) {
+        if self.reported.as_ref() != Some(&self.held) {
             let owned = self.held.iter().map(|(topic_id, index)| AssignedTopicPartitions {
                 topic_id: *topic_id,
                 partitions: vec![*index],
@@ -62,7 +62,7 @@ impl Modern {
         }
         let response = script.beat_in(1, request);
         if is_lost {
-            self.told = None;
+            self.reported = None;
             return;
         }
         match response.error_code {
@@ -75,7 +75,7 @@ impl Modern {
         }
         assert!(response.member_epoch >= self.epoch, "{self:?}: {response:?}");
         self.epoch = response.member_epoch;
-        self.told = Some(self.held.clone());
+        self.reported = Some(self.held.clone());
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
             let assigned: BTreeSet<_> = topics
@@ -267,7 +267,7 @@ impl World {
                 }
                 let Self { script, classic, .. } = self;
                 script.fail_over();
-                classic.values_mut().for_each(Classic::lose_answers);
+                classic.values_mut().for_each(Classic::lose_responses);
             }
             // Everybody is away for long, and comes back as a zombie.
             12 if dice.below(3) == 0 => {

@@ -44,8 +44,8 @@ fn trap_8_migrate_there_and_back() {
     for _ in 0..6 {
         a.turn(&mut script);
         b.turn(&mut script);
-        let told = script.beat(beat("n", joined.member_epoch));
-        given = told.assignment.as_ref().map_or(given, |it| numbers(it).len());
+        let response = script.beat(beat("n", joined.member_epoch));
+        given = response.assignment.as_ref().map_or(given, |it| numbers(it).len());
         assert!(a.held.len() + b.held.len() + given <= 4);
     }
     assert_eq!(given, 1);

@@ -67,17 +67,17 @@ impl Reading {
     fn acknowledge(&mut self, request: &OffsetCommitRequest) {
         for topic in &request.topics {
             for row in &topic.partitions {
-                let place = (topic.name.clone(), row.partition_index.0);
-                self.acknowledged.insert(place, row.committed_offset.0);
+                let topic_partition = (topic.name.clone(), row.partition_index.0);
+                self.acknowledged.insert(topic_partition, row.committed_offset.0);
             }
         }
     }
 
     fn check(&self, script: &mut Script) {
         let committed = committed(script);
-        for (place, offset) in &self.acknowledged {
-            let now = committed.get(place);
-            assert!(now >= Some(offset), "{place:?} went back from {offset} to {now:?}");
+        for (topic_partition, offset) in &self.acknowledged {
+            let now = committed.get(topic_partition);
+            assert!(now >= Some(offset), "{topic_partition:?} went back from {offset} to {now:?}");
         }
     }
 }
