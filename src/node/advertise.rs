@@ -87,7 +87,8 @@ pub(super) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
     let Some(wanted) = config.advertise_rpc.as_ref().filter(|wanted| wanted.port != 0) else {
         return Ok(());
     };
-    let (address, limit) = (wanted.to_string(), Duration::from_millis(TAKEN_ADDRESS_CHECK_MS_MAX));
+    let address = wanted.to_string();
+    let limit = Duration::from_millis(TAKEN_ADDRESS_CHECK_MS_MAX);
     let Ok(Ok(other)) = tokio::time::timeout(limit, purlin_rpc::identify(&address, None)).await
     else {
         return Ok(());
@@ -138,7 +139,8 @@ fn is_same_address(one: &Endpoint, other: &Endpoint) -> bool {
 /// Reports this node's addresses that another live node advertises too. A node that is down does
 /// not count, because its replacement may take over its address.
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
-    let (image, node) = (services.metadata.image(), services.broker.node_id());
+    let image = services.metadata.image();
+    let node = services.broker.node_id();
     let statics = services.reconciler.statics();
     let has_proxy = ADVERTISED_PROXY_ENABLE.get(&image.config_layers(None, node, &statics));
     let Some(own) = image.broker(node).filter(|own| !own.fenced && !has_proxy) else {

@@ -11,7 +11,10 @@ fn main() {
     let found = env::var("PURLIN_COMMIT").ok().filter(|commit| !commit.is_empty());
     let found = found.or_else(|| is_optimised.then(|| packaged().or_else(checked_out)).flatten());
     let commit: String = found.unwrap_or_default().chars().take(7).collect();
-    assert!(commit.chars().all(|it| it.is_ascii_hexdigit()), "PURLIN_COMMIT is no commit id");
+    assert!(
+        commit.chars().all(|character| character.is_ascii_hexdigit()),
+        "PURLIN_COMMIT is no commit id"
+    );
     let suffix = if commit.is_empty() { String::new() } else { format!(" ({commit})") };
     // `cargo run` passes these on to the node, which rejects unknown `PURLIN_` variables.
     println!("cargo::rustc-env=BUILD_COMMIT={commit}");
@@ -30,7 +33,7 @@ fn checked_out() -> Option<String> {
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
     for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
         // Cargo would run the script on every build for a path that does not exist.
-        let path = git(&["rev-parse", "--git-path", name]).filter(|it| Path::new(it).exists());
+        let path = git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists());
         if let Some(path) = path {
             println!("cargo::rerun-if-changed={path}");
         }

@@ -74,7 +74,8 @@ impl Update<'_> {
     }
 
     fn topic(&mut self, old: &Topic, new: &Topic, indexes: &BTreeSet<PartitionIndex>) {
-        let (from, to) = (old.partition_count(), new.partition_count());
+        let from = old.partition_count();
+        let to = new.partition_count();
         if from != to && self.admits("topic") {
             purlin_base::info!(topic = %new.name, from, to, "partitions added");
         }
@@ -91,7 +92,8 @@ impl Update<'_> {
             return;
         }
         if old.leader != new.leader && self.admits("leader") {
-            let (from, to) = (list(old.leader.as_slice()), list(new.leader.as_slice()));
+            let from = list(old.leader.as_slice());
+            let to = list(new.leader.as_slice());
             let epoch = new.leader_epoch.0;
             if new.leader.is_none() {
                 purlin_base::warn!(partition, %from, epoch, "partition has no leader");
@@ -105,7 +107,8 @@ impl Update<'_> {
             purlin_base::info!(partition, from = %list(&old.isr), to = %list(&new.isr), "ISR changed");
         }
         if old.replicas != new.replicas && self.admits("replicas") {
-            let (from, to) = (list(&old.replicas), list(&new.replicas));
+            let from = list(&old.replicas);
+            let to = list(&new.replicas);
             purlin_base::info!(partition, %from, %to, "replicas changed");
         }
     }

@@ -70,9 +70,11 @@ pub(super) fn keys_bytes_max(services: &Services) -> usize {
 
 /// Compacts whatever is due, until the shutdown.
 pub(super) async fn clean(services: Arc<Services>, mut shutdown: Shutdown) {
-    let (reconciler, metadata, conditions) =
-        (&services.reconciler, &services.metadata, &services.vitals.conditions);
-    let (mut unfinished, mut last_scan) = (Vec::new(), Instant::now());
+    let reconciler = &services.reconciler;
+    let metadata = &services.metadata;
+    let conditions = &services.vitals.conditions;
+    let mut unfinished = Vec::new();
+    let mut last_scan = Instant::now();
     let mut usable_before = 0;
     loop {
         let backoff = Settings::look_up(reconciler, metadata).backoff;
@@ -88,7 +90,8 @@ pub(super) async fn clean(services: Arc<Services>, mut shutdown: Shutdown) {
         }
         usable_before = usable_before.max(usable);
         if !unfinished.is_empty() {
-            let (services, stopping) = (Arc::clone(&services), shutdown.clone());
+            let services = Arc::clone(&services);
+            let stopping = shutdown.clone();
             let turn = move || take_turn(&services, unfinished, &stopping);
             unfinished = spawn::blocking("cleaner", turn).await.unwrap_or_default();
         }
@@ -102,9 +105,11 @@ fn take_turn(
     partitions: Vec<Arc<Partition>>,
     stopping: &Shutdown,
 ) -> Vec<Arc<Partition>> {
-    let (Services { reconciler, auditor, .. }, metadata) = (services, &services.metadata);
+    let Services { reconciler, auditor, .. } = services;
+    let metadata = &services.metadata;
     let may_go = || !stopping.has_begun() && Settings::look_up(reconciler, metadata).enabled;
-    let (mut due, mut unfinished) = (Vec::new(), Vec::new());
+    let mut due = Vec::new();
+    let mut unfinished = Vec::new();
     if !may_go() {
         return unfinished;
     }
@@ -150,9 +155,10 @@ fn take_turn(
 
 /// One round. Returns whether it was done.
 fn compact(services: &Services, partition: &Partition, stopping: &Shutdown) -> bool {
-    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
-    let (counts, settings) =
-        (&reconciler.controller_requests.counts, Settings::look_up(reconciler, metadata));
+    let reconciler = &services.reconciler;
+    let metadata = &services.metadata;
+    let counts = &reconciler.controller_requests.counts;
+    let settings = Settings::look_up(reconciler, metadata);
     let began = Instant::now();
     let mut throttle = Throttle::new(settings.bytes_per_second);
     let mut pace = |bytes: u64| {

@@ -215,7 +215,8 @@ impl CheckedClock {
 
     /// The earliest and the latest time that it can be, by the readings so far.
     fn bounds(&self) -> [TimestampMs; 2] {
-        let (own, elapsed_ms) = (self.own.now(), self.own.elapsed_ms());
+        let own = self.own.now();
+        let elapsed_ms = self.own.elapsed_ms();
         let origin_ms = own.0.saturating_sub(elapsed_ms);
         if self.is_undisputed(origin_ms) {
             return [own; 2];
@@ -238,7 +239,8 @@ impl CheckedClock {
 
     /// The readings, once they know of any jump, and the own origin.
     fn followed(&self) -> (MutexGuard<'_, Readings>, i64) {
-        let (mut readings, origin_ms) = (self.readings.lock(), self.own_origin_ms());
+        let mut readings = self.readings.lock();
+        let origin_ms = self.own_origin_ms();
         if readings.follow(origin_ms, self.own.monotonic_ms()) {
             self.jumped.notify_one();
         }
@@ -270,7 +272,8 @@ impl CheckedClock {
     pub(super) fn due(&self, image: &Image, node: NodeId) -> Vec<NodeId> {
         let ids = image.brokers().map(|broker| broker.id);
         let mut others: Vec<NodeId> = ids.filter(|id| *id != node).collect();
-        let (at_ms, is_trusted) = (self.own.monotonic_ms(), self.status() == ClockStatus::Trusted);
+        let at_ms = self.own.monotonic_ms();
+        let is_trusted = self.status() == ClockStatus::Trusted;
         let age_ms = |reading: &Reading| at_ms - reading.taken_at_ms;
 
         let mut readings = self.readings.lock();
@@ -407,7 +410,8 @@ pub(super) async fn compare(
 
 async fn read(clock: &CheckedClock, image: &Image, pool: &Pool, node: NodeId) {
     let Some(peer) = image.broker(node).map(|peer| pool.control(node, &peer.rpc)) else { return };
-    let (requested_at, requested_at_ms) = (clock.own_time(), clock.monotonic_ms());
+    let requested_at = clock.own_time();
+    let requested_at_ms = clock.monotonic_ms();
     match peer.clock(Duration::from_millis(CLOCK_CALL_MS)).await {
         // After a pause or a jump, the response says little about the present.
         Ok(_) if clock.own_time().0.abs_diff(requested_at.0) > CLOCK_CALL_MS => {}

@@ -39,7 +39,8 @@ impl Wanted {
 pub(super) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<AdvanceBounds> {
     let advance = |partition: Arc<Partition>| {
         let commit = partition.withheld_commit()?;
-        let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
+        let topic_id = partition.topic_id();
+        let index = partition.topic_partition().partition;
         let is_new = image.topic_by_id(topic_id)?.bounds(index).commit < Some(commit);
         is_new.then(|| Advance::commit(topic_id, index, commit))
     };

@@ -35,14 +35,12 @@ async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
 impl Host for Probes {
     fn local(&self) -> Result<Local, &'static str> {
         let services = self.services.get().ok_or(self.stage)?;
-        let (node, image, registered) = (
-            services.broker.node_id(),
-            services.metadata.image(),
-            &services.broker.registration.endpoints,
-        );
-        let own = image.broker(node).filter(|it| it.endpoints == *registered);
-        let current = |it: &Endpoint| {
-            Some(advertised::endpoint(image.state(), own?, &it.listener)?.into_owned())
+        let node = services.broker.node_id();
+        let image = services.metadata.image();
+        let registered = &services.broker.registration.endpoints;
+        let own = image.broker(node).filter(|broker| broker.endpoints == *registered);
+        let current = |endpoint: &Endpoint| {
+            Some(advertised::endpoint(image.state(), own?, &endpoint.listener)?.into_owned())
         };
         let handles = Arc::clone(&services.handles);
         Ok(Local {
@@ -56,7 +54,7 @@ impl Host for Probes {
             config: Arc::clone(&services.reconciler.config),
             endpoints: registered
                 .iter()
-                .map(|it| current(it).unwrap_or_else(|| it.clone()))
+                .map(|endpoint| current(endpoint).unwrap_or_else(|| endpoint.clone()))
                 .collect(),
         })
     }
@@ -75,7 +73,7 @@ impl Host for Probes {
             match self.services.get() {
                 Some(services) => {
                     let all = purlin_mirror::status::describe_all(&services.mirrors).await;
-                    all.iter().map(|it| serde_json::json!(it)).collect()
+                    all.iter().map(|mirror| serde_json::json!(mirror)).collect()
                 }
                 None => Vec::new(),
             }

@@ -35,7 +35,8 @@ pub(super) async fn publish(reconciler: &Reconciler, metadata: &purlin_metadata:
 
 /// Publishes again after a reload, until the shutdown.
 pub(super) async fn maintain(services: Arc<Services>, mut shutdown: Shutdown) {
-    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
+    let reconciler = &services.reconciler;
+    let metadata = &services.metadata;
     let publishing = async {
         loop {
             let failed = reconciler.shared.wal_stats().is_unread.then_some(Condition::Failed);

@@ -26,8 +26,9 @@ impl AsCaller {
         }
         let image = self.handles.metadata.image();
         let found = image.brokers().filter(|broker| {
-            advertised::endpoint(image.state(), broker, &self.caller.listener)
-                .is_some_and(|it| it.host == address.host && it.port == address.port)
+            advertised::endpoint(image.state(), broker, &self.caller.listener).is_some_and(
+                |endpoint| endpoint.host == address.host && endpoint.port == address.port,
+            )
         });
         found
             .map(|broker| broker.id)

@@ -171,8 +171,10 @@ pub(super) async fn report(
 ) {
     let reporting = async {
         loop {
-            let (shared, table) = (Arc::clone(evidence), Arc::clone(table));
-            let (node, epoch) = (broker.node_id(), broker.epoch());
+            let shared = Arc::clone(evidence);
+            let table = Arc::clone(table);
+            let node = broker.node_id();
+            let epoch = broker.epoch();
             // A partition's lock can be held across a hung write.
             let gather = move || shared.reports(&table, node, epoch);
             for reports in spawn::blocking("log reports", gather).await.unwrap_or_default() {

@@ -171,7 +171,8 @@ fn warn_of_losses(facts: &StopFacts<'_>, began: Instant) {
 /// finds the connection closed must ask for metadata, which franz-go does only once in 5 s.
 pub(super) async fn redirect_producers(services: &Services, sockets: &ClientSockets) {
     let is_useful = || {
-        let (image, own) = (services.metadata.image(), services.broker.node_id());
+        let image = services.metadata.image();
+        let own = services.broker.node_id();
         let is_successor = |id| id != own && image.state().is_active(id);
         sockets.has_producers() && image.brokers().any(|broker| is_successor(broker.id))
     };

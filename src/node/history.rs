@@ -22,19 +22,22 @@ use tokio::time::Instant;
 
 /// Applies retention at each interval, until the shutdown.
 pub(super) async fn run_retention(services: Arc<Services>, mut shutdown: Shutdown) {
-    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
+    let reconciler = &services.reconciler;
+    let metadata = &services.metadata;
     let interval = Duration::from_millis(services.config.retention_check_interval_ms());
     while super::maintenance::sleep(interval, &mut shutdown).await {
         let saved = tokio::select! {
             () = shutdown.wait() => return,
             saved = retention_limits(&services) => saved,
         };
-        let (node, handle) = (Arc::clone(reconciler), metadata.clone());
+        let node = Arc::clone(reconciler);
+        let handle = metadata.clone();
         let decide =
             move || retain(&node, &handle.image(), !handle.may_be_fenced(), saved.as_ref());
         let commands = spawn::blocking("retention", decide).await.unwrap_or_default();
         if commit(metadata, commands, &mut shutdown).await {
-            let (partitions, image) = (Arc::clone(&reconciler.table), metadata.image());
+            let partitions = Arc::clone(&reconciler.table);
+            let image = metadata.image();
             spawn::blocking("retention", move || adopt(&partitions, &image)).await;
         }
     }
@@ -47,7 +50,8 @@ pub(super) async fn advance_horizons(
     metadata: &purlin_metadata::Handle,
     shutdown: &mut Shutdown,
 ) {
-    let (table, image) = (Arc::clone(table), metadata.image());
+    let table = Arc::clone(table);
+    let image = metadata.image();
     let commands = spawn::blocking("horizons", move || horizons(&table, &image)).await;
     commit(metadata, commands.unwrap_or_default(), shutdown).await;
 }
@@ -78,11 +82,13 @@ pub(super) fn retain<P>(
     has_lease: bool,
     saved: Option<&SavedEnds>,
 ) -> Vec<AdvanceBounds> {
-    let (table, letters) = (&node.table, DeadLetterTopics::of(image, node.node, &node.statics));
+    let table = &node.table;
+    let letters = DeadLetterTopics::of(image, node.node, &node.statics);
     adopt(table, image);
     let mut advances = Vec::new();
     for partition in table.all().iter().filter(|one| has_lease && one.is_leader()) {
-        let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
+        let topic_id = partition.topic_id();
+        let index = partition.topic_partition().partition;
         // Its retention spans both tiers, and waits for uploads.
         let Some(topic) = image.topic_by_id(topic_id).filter(|topic| !image.is_tiered(topic))
         else {

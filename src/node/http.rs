@@ -148,7 +148,8 @@ impl Gateway {
 
     pub(super) fn export_metrics(&self, out: &mut Page) {
         let Some(port) = self.port.get() else { return };
-        let (open, (most, _)) = (self.node.delegated.sockets(), self.node.connection_caps(None));
+        let open = self.node.delegated.sockets();
+        let (most, _) = self.node.connection_caps(None);
         out.gauge("purlin_http_connections", "Open connections of the HTTP port.", open);
         out.gauge("purlin_http_connections_max", "Connections that the HTTP port may have.", most);
         port.export_metrics(out);
@@ -206,7 +207,13 @@ impl Host for Node {
 
     fn leader_epochs(&self, topic: TopicId) -> Option<Vec<LeaderEpoch>> {
         let image = self.handles.metadata.image();
-        Some(image.topic_by_id(topic)?.partitions().map(|(_, it)| it.leader_epoch).collect())
+        Some(
+            image
+                .topic_by_id(topic)?
+                .partitions()
+                .map(|(_, partition)| partition.leader_epoch)
+                .collect(),
+        )
     }
 
     fn topics(&self) -> &dyn purlin_http::Topics {
@@ -220,7 +227,8 @@ impl Host for Node {
     }
 
     fn allows_origin(&self, origin: &str) -> bool {
-        let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
+        let image = self.handles.metadata.image();
+        let statics = self.handles.statics();
         broker::HTTP_ALLOWED_ORIGINS
             .has(&image.config_layers(None, self.handles.node, &statics), origin)
     }
@@ -238,7 +246,8 @@ impl Host for Node {
     }
 
     fn advertised_url(&self) -> Option<String> {
-        let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
+        let image = self.handles.metadata.image();
+        let statics = self.handles.statics();
         let layers = image.config_layers(None, self.handles.node, &statics);
         broker::HTTP_ADVERTISED_URL.get(&layers).filter(|url| !url.is_empty())
     }
@@ -248,13 +257,14 @@ impl Host for Node {
     }
 
     fn connection_caps(&self, address: Option<IpAddr>) -> (usize, usize) {
-        let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
+        let image = self.handles.metadata.image();
+        let statics = self.handles.statics();
         let layers = image.config_layers(None, self.handles.node, &statics);
         let per_address = address
             .map_or(layers.connection_limits().1, |address| layers.connection_limit_of(address));
         // Kafka clients can always have half of the descriptors, and keep any more that they hold.
-        let (shared, kafka) =
-            (Shares::current().clients(), kafka::Metrics::get(&self.kafka.connections_open));
+        let shared = Shares::current().clients();
+        let kafka = kafka::Metrics::get(&self.kafka.connections_open);
         let descriptors = (shared / 2).min(shared.saturating_sub(kafka as usize));
         let memory = self.config().memory_budget().bytes() / BUDGET_BYTES_PER_CONNECTION;
         (

@@ -63,7 +63,8 @@ pub(super) fn lifetime_ms(node: &Handles) -> i64 {
 }
 
 fn sweep(services: &Services) {
-    let (node, lifetime_ms) = (&services.reconciler, lifetime_ms(services));
+    let node = &services.reconciler;
+    let lifetime_ms = lifetime_ms(services);
     let partitions = node.table.all();
     let mut usage = Usage::default();
     let mut counts = Vec::with_capacity(partitions.len());

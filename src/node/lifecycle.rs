@@ -336,7 +336,7 @@ async fn await_open_logs(reconciler: &Reconciler) -> bool {
 /// Whether this node can write to a bucket. Soon after its start, it may still be finding out.
 async fn await_bucket(services: &Services, deadline: Instant) -> bool {
     let image = services.metadata.image();
-    let is_needed = image.topics().any(|it| image.uses_bucket(it));
+    let is_needed = image.topics().any(|topic| image.uses_bucket(topic));
     while is_needed && services.tiering.bucket().is_none() {
         let status = services.tiering.status();
         let url =
@@ -355,7 +355,7 @@ async fn await_bucket(services: &Services, deadline: Instant) -> bool {
 async fn flush_to_bucket(services: &Arc<Services>, deadline: Instant) {
     let image = services.metadata.image();
     let is_needed =
-        image.state().broker_count() > 1 && image.topics().any(|it| image.uses_bucket(it));
+        image.state().broker_count() > 1 && image.topics().any(|topic| image.uses_bucket(topic));
     let linger =
         tokio::time::sleep(Duration::from_millis(if is_needed { FLUSH_LINGER_MS } else { 0 }));
     let flushed = async {

@@ -177,7 +177,8 @@ impl Listeners {
     pub(super) fn warn(&self, rpc: Option<HostPort>) {
         let is_remote = |ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified();
         for Bound { config, address, advertised, acceptor, .. } in &self.kafka {
-            let (name, security) = (&config.name, &config.security);
+            let name = &config.name;
+            let security = &config.security;
             let demands_certificate = security
                 .tls
                 .as_ref()

@@ -158,7 +158,8 @@ async fn tick(
         reconciler.table.tick();
         if reconciler.failed_count() > 0 && tried.elapsed() >= UPKEEP_INTERVAL {
             tried = Instant::now();
-            let (reconciler, metadata) = (Arc::clone(&reconciler), metadata.clone());
+            let reconciler = Arc::clone(&reconciler);
+            let metadata = metadata.clone();
             let retry = move || reconciler.retry_failed(|| metadata.image());
             spawn::blocking("open partition", retry).await;
         }
@@ -211,7 +212,8 @@ mod tests {
             let result = job.run();
             log.finish_flush(job, result).expect("flush");
         };
-        let (mut one, mut two) = (open("one-0"), open("two-0"));
+        let mut one = open("one-0");
+        let mut two = open("two-0");
         append(&mut one);
         let mut wait = std::pin::pin!(flushed(2000, &logs));
         assert_eq!(futures::poll!(&mut wait), Poll::Pending);

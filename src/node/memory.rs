@@ -54,8 +54,11 @@ fn own_usage() -> usage::Usage {
 /// Runs until the shutdown.
 pub(super) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
     let half = services.reconciler.config.memory_budget().bytes() / 2;
-    let (mut settled, mut trimmed, mut was_high) = (0, Instant::now(), false);
-    let (mut swept, mut swept_cpu_ms) = (Instant::now(), 0);
+    let mut settled = 0;
+    let mut trimmed = Instant::now();
+    let mut was_high = false;
+    let mut swept = Instant::now();
+    let mut swept_cpu_ms = 0;
     // A burst may go on after its trim, by too little to start another.
     let mut was_growing = false;
     while sleep(CHECK_INTERVAL, &mut shutdown).await {
@@ -98,12 +101,15 @@ fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage
 
 pub(super) fn producer_bytes(services: &Services) -> usize {
     let partitions = services.reconciler.table.all();
-    partitions.iter().map(|it| it.inspect_log(|log| log.producer_state().memory()).1).sum()
+    partitions
+        .iter()
+        .map(|partition| partition.inspect_log(|log| log.producer_state().memory()).1)
+        .sum()
 }
 
 fn coordinator_bytes(services: &Services) -> usize {
     services.coordinators.memory_bytes()
-        + services.registry.get().map_or(0, |it| it.registry.memory_bytes())
+        + services.registry.get().map_or(0, |service| service.registry.memory_bytes())
 }
 
 fn listing_bytes(services: &Services) -> usize {
@@ -115,12 +121,15 @@ fn limit_state(services: &Services, resident: u64) {
     let budget = services.reconciler.config.memory_budget();
     let partitions = services.reconciler.table.all();
     if producer_bytes(services) > budget.share(Pool::PRODUCERS) {
-        partitions.iter().for_each(|it| it.pack_producers());
+        partitions.iter().for_each(|partition| partition.pack_producers());
     }
-    let (counts, bytes): (Vec<_>, Vec<_>) =
-        partitions.iter().map(|it| it.inspect_log(|log| log.producer_state().memory())).unzip();
-    let (coordinators, producers) = (coordinator_bytes(services), bytes.iter().sum::<usize>());
-    let anonymous = usage::anonymous_bytes().map_or(resident, |it| it.min(resident));
+    let (counts, bytes): (Vec<_>, Vec<_>) = partitions
+        .iter()
+        .map(|partition| partition.inspect_log(|log| log.producer_state().memory()))
+        .unzip();
+    let coordinators = coordinator_bytes(services);
+    let producers = bytes.iter().sum::<usize>();
+    let anonymous = usage::anonymous_bytes().map_or(resident, |anonymous| anonymous.min(resident));
     let shortage = shortage(budget.bytes(), resident, anonymous, (coordinators + producers) as u64);
     let shortage_of =
         |pool, held| if held > budget.share(pool) { shortage } else { Shortage::None };
@@ -134,7 +143,7 @@ fn limit_state(services: &Services, resident: u64) {
     };
     services.reconciler.shared.limit_producers(limit);
     let mut crowded = Vec::new();
-    for (partition, count) in partitions.iter().zip(counts).filter(|it| it.1 >= limit) {
+    for (partition, count) in partitions.iter().zip(counts).filter(|entry| entry.1 >= limit) {
         partition.forget_producers(PRODUCER_IDLE_MS);
         crowded.push(format!("{} ({count})", partition.topic_partition()));
     }
@@ -159,7 +168,8 @@ fn heavy_owners(services: &Services) -> Vec<(String, usize, bool)> {
 }
 
 pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + use<> {
-    let owners = heavy_owners(services).into_iter().filter(|it| it.2).map(|it| printable(&it.0));
+    let owners =
+        heavy_owners(services).into_iter().filter(|owner| owner.2).map(|owner| printable(&owner.0));
     let refused = [
         (
             "clients that may add no more groups, members, offsets, transactional ids or schemas",
@@ -182,7 +192,8 @@ pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + u
 
 /// Takes every partition's lock.
 pub(super) fn metrics(out: &mut Page, services: &Services) {
-    let (logs, budget) = (&services.reconciler, services.reconciler.config.memory_budget());
+    let logs = &services.reconciler;
+    let budget = services.reconciler.config.memory_budget();
     let (audit_bytes, is_compacting) = services.auditor.sessions.memory();
     let state = [
         (Pool::COORDINATORS, coordinator_bytes(services)),
@@ -206,16 +217,16 @@ pub(super) fn metrics(out: &mut Page, services: &Services) {
         "The value of purlin.memory.bytes in force.",
         budget.bytes(),
     );
-    let rows = pools.iter().map(|it| ([it.0.name.to_owned()], it.1));
+    let rows = pools.iter().map(|pool| ([pool.0.name.to_owned()], pool.1));
     out.gauges(
         "purlin_memory_held_bytes",
         "Memory that a pool uses or has granted.",
         ["pool"],
         rows,
     );
-    let rows = pools.iter().map(|it| ([it.0.name.to_owned()], it.2));
+    let rows = pools.iter().map(|pool| ([pool.0.name.to_owned()], pool.2));
     out.gauges("purlin_memory_share_bytes", "A pool's part of the budget.", ["pool"], rows);
-    let rows = heavy_owners(services).into_iter().map(|it| ([it.0], it.1));
+    let rows = heavy_owners(services).into_iter().map(|owner| ([owner.0], owner.1));
     let help = "Groups, transactional ids and schemas that a user or address created lately, from 1 MiB on.";
     out.gauges("purlin_memory_created_bytes", help, ["owner"], rows);
     let help = "Stalled connections that were closed because others needed their memory.";

@@ -100,7 +100,8 @@ fn process(out: &mut Page, started: Instant) {
         spawn::panics_caught(),
     );
     if let Some(usage) = usage::of(None) {
-        let (bytes, seconds) = (usage.resident_bytes, usage.cpu_ms as f64 / 1000.0);
+        let bytes = usage.resident_bytes;
+        let seconds = usage.cpu_ms as f64 / 1000.0;
         out.gauge("process_resident_memory_bytes", "Resident memory of the process.", bytes);
         out.seconds("process_cpu_seconds", "User and system CPU time of the process.", seconds);
     }
@@ -267,23 +268,28 @@ fn share_groups(out: &mut Page, services: &Services) {
     let sums = |value| rows(value, u64::saturating_add);
     let labels = ["group", "topic"];
     let help = "Records that a share group has not finished; on their leaders.";
-    out.gauges("purlin_share_backlog_records", help, labels, sums(|it| it.backlog));
+    out.gauges("purlin_share_backlog_records", help, labels, sums(|queue| queue.backlog));
     let help = "Records that a worker holds.";
-    out.gauges("purlin_share_in_flight_records", help, labels, sums(|it| it.in_flight));
+    out.gauges("purlin_share_in_flight_records", help, labels, sums(|queue| queue.in_flight));
     let help = "Records that wait for their next delivery.";
-    out.gauges("purlin_share_backing_off_records", help, labels, sums(|it| it.backing_off));
+    out.gauges("purlin_share_backing_off_records", help, labels, sums(|queue| queue.backing_off));
     let help = "Records that wait for their delivery time.";
-    out.gauges("purlin_share_delayed_records", help, labels, sums(|it| it.waits.delayed));
+    out.gauges("purlin_share_delayed_records", help, labels, sums(|queue| queue.waits.delayed));
     let help = "Records that wait for an earlier one of their key.";
-    out.gauges("purlin_share_behind_key_records", help, labels, sums(|it| it.waits.behind_key));
+    out.gauges(
+        "purlin_share_behind_key_records",
+        help,
+        labels,
+        sums(|queue| queue.waits.behind_key),
+    );
     let help = "Records whose dead letter is not written yet.";
     out.gauges(
         "purlin_share_dead_letters_waiting",
         help,
         labels,
-        sums(|it| it.dead_letters_waiting),
+        sums(|queue| queue.dead_letters_waiting),
     );
-    let ages = rows(|it| it.oldest_age_ms.unwrap_or(0), u64::max);
+    let ages = rows(|queue| queue.oldest_age_ms.unwrap_or(0), u64::max);
     let ages = ages.into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0));
     let help = "Age of the oldest unfinished record, by its timestamp.";
     out.gauges("purlin_share_oldest_record_age_seconds", help, labels, ages);
@@ -292,13 +298,13 @@ fn share_groups(out: &mut Page, services: &Services) {
         largest(totals.iter().map(|(row, totals)| (row.clone(), value(totals))))
     };
     let help = "Records that workers have accepted.";
-    out.counters("purlin_share_accepted_records", help, labels, counts(|it| it.accepted));
+    out.counters("purlin_share_accepted_records", help, labels, counts(|totals| totals.accepted));
     let help = "Deliveries of a record after its first.";
-    out.counters("purlin_share_redeliveries", help, labels, counts(|it| it.redelivered));
+    out.counters("purlin_share_redeliveries", help, labels, counts(|totals| totals.redelivered));
     let help = "Unfinished offsets that retention, compaction or DeleteRecords removed.";
-    out.counters("purlin_share_expired_records", help, labels, counts(|it| it.expired));
+    out.counters("purlin_share_expired_records", help, labels, counts(|totals| totals.expired));
     let help = "Dead letters that were written.";
-    out.counters("purlin_share_dead_letters", help, labels, counts(|it| it.dead_lettered));
+    out.counters("purlin_share_dead_letters", help, labels, counts(|totals| totals.dead_lettered));
 }
 
 /// The mirrored partitions that this node leads.
@@ -306,14 +312,14 @@ fn mirrors(out: &mut Page, services: &Services) {
     let purlin_mirror::status::Overview { lags, bytes, .. } =
         purlin_mirror::status::Overview::of(&services.mirrors);
     let labels = ["mirror", "topic"];
-    let records = largest(lags.iter().map(|(row, it)| (row.clone(), it.lag_records)));
+    let records = largest(lags.iter().map(|(row, lag)| (row.clone(), lag.lag_records)));
     out.gauges(
         "purlin_mirror_lag_records",
         "Offsets up to the source's last known end; on the leaders.",
         labels,
         records,
     );
-    let ages = largest(lags.into_iter().map(|(row, it)| (row, (it.lag_seconds * 1000.0) as u64)));
+    let ages = largest(lags.into_iter().map(|(row, lag)| (row, (lag.lag_seconds * 1000.0) as u64)));
     out.gauges(
         "purlin_mirror_lag_seconds",
         "The copy has all that the source had this long ago.",
@@ -343,17 +349,23 @@ fn tiering(out: &mut Page, Status { url, problem, fenced, partitions, counts, ..
     };
     let sums = |value| rows(value, u64::saturating_add);
     let help = "Bytes of records in the object store, by topic; on their leaders.";
-    out.gauges("purlin_remote_bytes", help, ["topic"], sums(|it| it.remote_bytes));
+    out.gauges("purlin_remote_bytes", help, ["topic"], sums(|partition| partition.remote_bytes));
     let help = "Bytes of tiered partitions that are not uploaded.";
-    out.gauges("purlin_remote_upload_lag_bytes", help, ["topic"], sums(|it| it.lag_bytes));
-    let lags =
-        rows(|it| it.lag_ms, u64::max).into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0));
+    out.gauges(
+        "purlin_remote_upload_lag_bytes",
+        help,
+        ["topic"],
+        sums(|partition| partition.lag_bytes),
+    );
+    let lags = rows(|partition| partition.lag_ms, u64::max)
+        .into_iter()
+        .map(|(row, ms)| (row, ms as f64 / 1000.0));
     let help = "The longest time for which an upload has been due.";
     out.gauges("purlin_remote_upload_lag_seconds", help, ["topic"], lags);
-    let failing = partitions.iter().filter(|it| it.problem.is_some()).count();
+    let failing = partitions.iter().filter(|partition| partition.problem.is_some()).count();
     let help = "Led partitions whose uploads or remote expiry fail.";
     out.gauge("purlin_remote_failing_partitions", help, failing);
-    let unreadable = partitions.iter().filter(|it| it.unreadable.is_some()).count();
+    let unreadable = partitions.iter().filter(|partition| partition.unreadable.is_some()).count();
     let help = "Led partitions with remote records that could not be read.";
     out.gauge("purlin_remote_unreadable_partitions", help, unreadable);
     let help = "0 while this node cannot open the object store, or find its cluster there.";

@@ -148,7 +148,8 @@ async fn probe(services: &Services) {
 }
 
 async fn switch(services: &Services) {
-    let (state, mut was_lost) = (&services.outage, false);
+    let state = &services.outage;
+    let mut was_lost = false;
     let mut seen_alive = BTreeSet::new();
     loop {
         pulse::sleep(Duration::from_millis(CHECK_MS)).await;
@@ -196,7 +197,8 @@ async fn release_waiting(services: &Services) {
     loop {
         pulse::sleep(Duration::from_millis(CHECK_MS)).await;
         if services.metadata.may_be_fenced() && services.metadata.has_caught_up() {
-            let (table, began) = (Arc::clone(&services.reconciler.table), Instant::now());
+            let table = Arc::clone(&services.reconciler.table);
+            let began = Instant::now();
             let release = move || {
                 table.active().iter().for_each(|one| one.release_stalled(LEASELESS_WAIT_MS_MAX));
             };
@@ -223,7 +225,9 @@ fn outage(services: &Services) -> Option<Outage> {
 /// them at once, and also writes the checkpoints, which are durable.
 pub(super) async fn record_watermarks(services: Arc<Services>, mut shutdown: Shutdown) {
     let look = Duration::from_millis(WATERMARKS_MS_MIN);
-    let (mut file, mut pace, mut was_lost) = (WatermarkFile::default(), Pace::default(), false);
+    let mut file = WatermarkFile::default();
+    let mut pace = Pace::default();
+    let mut was_lost = false;
     while super::maintenance::next_round(look, &mut shutdown).await {
         let is_lost = services.is_without_quorum();
         let checkpoint = !std::mem::replace(&mut was_lost, is_lost) && is_lost;

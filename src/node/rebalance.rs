@@ -54,7 +54,8 @@ impl LocalNode for Local {
 
 /// Runs until the shutdown.
 pub(super) async fn run(services: &Services, mut shutdown: Shutdown) {
-    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
+    let reconciler = &services.reconciler;
+    let metadata = &services.metadata;
     metadata.enable_rebalancing(Arc::new(Local(Arc::downgrade(reconciler))));
     let work = async {
         tokio::join!(remove_moved(reconciler, metadata), disk::report(reconciler, metadata))
@@ -69,7 +70,8 @@ pub(super) async fn run(services: &Services, mut shutdown: Shutdown) {
 async fn remove_moved(reconciler: &Arc<Reconciler>, metadata: &purlin_metadata::Handle) {
     loop {
         tokio::time::sleep(Duration::from_millis(LEFTOVER_CHECK_MS)).await;
-        let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());
+        let reconciler = Arc::clone(reconciler);
+        let metadata = metadata.clone();
         let check = move || reconciler.remove_moved(|| metadata.image());
         spawn::blocking("moved replicas", check).await;
     }

@@ -103,7 +103,8 @@ impl Stopped {
 
     /// Reads the metadata.
     pub fn metadata(&self) -> Result<Survivor, Refused> {
-        let (raft, state) = (data_dir::raft_dir(&self.root), data_dir::state_dir(&self.root));
+        let raft = data_dir::raft_dir(&self.root);
+        let state = data_dir::state_dir(&self.root);
         let elsewhere = "recover on another survivor, or restore a backup";
         let found = Survivor::read(&*self.disk, &raft, &state, &self.identity)
             .map_err(|error| Refused(error, elsewhere.to_owned()))?;
@@ -186,7 +187,10 @@ impl Stopped {
             removed: members.difference(&survivors).copied().collect(),
             restores_replication: true,
             corrupt: corrupt.iter().map(ToString::to_string).collect(),
-            topics: state.topics().map(|it| self.plan_topic(it, &survivors, corrupt)).collect(),
+            topics: state
+                .topics()
+                .map(|topic| self.plan_topic(topic, &survivors, corrupt))
+                .collect(),
             survivors: survivors.into_iter().filter(|id| *id != own).collect(),
             bucket: Vec::new(),
             adoptions: Vec::new(),
@@ -207,9 +211,12 @@ impl Stopped {
                 let others = unknown.values().chain(unfit.values());
                 (plan.adoptions, plan.bucket) = (adoptions, effects.sentences);
                 plan.bucket.extend(others.map(|name| Comparison::advice(url, prefix, name)));
-                let saved = state.topics().filter(|it| tier::has_snapshots(state, &it.name));
-                plan.bucket.extend(saved.map(|it| {
-                    format!("the snapshot of {}", Comparison::advice(url, prefix, it.name.as_str()))
+                let saved = state.topics().filter(|topic| tier::has_snapshots(state, &topic.name));
+                plan.bucket.extend(saved.map(|topic| {
+                    format!(
+                        "the snapshot of {}",
+                        Comparison::advice(url, prefix, topic.name.as_str())
+                    )
                 }));
             }
             Err(cause) => plan.bucket.push(format!(
@@ -252,7 +259,9 @@ impl Stopped {
                 // A node that runs must not be given up for lost because TLS fails.
                 Err(error @ purlin_rpc::Error::Unreachable { .. }) if self.trust.is_some() => {
                     let found = purlin_rpc::identify(&node.rpc, None).await;
-                    if found.is_ok_and(|it| (it.cluster_id, it.node_id) == (cluster_id, node.id)) {
+                    if found.is_ok_and(|identity| {
+                        (identity.cluster_id, identity.node_id) == (cluster_id, node.id)
+                    }) {
                         let next = format!("stop node {0}, and add --keep {0}", node.id);
                         return refused(format!("node {} is running, but {error}", node.id), next);
                     }
@@ -368,10 +377,12 @@ impl Stopped {
         let MetaProperties { node_id, directory_id, .. } = self.identity;
         let admission =
             Admission { directory: directory_id, wanted: Some(node_id), rpc: rpc.clone() };
-        let (address, call) = (seed.to_string(), purlin_metadata::admission_call(&admission));
+        let address = seed.to_string();
+        let call = purlin_metadata::admission_call(&admission);
         let within = Duration::from_millis(FORCED_CALL_MS_MAX);
         let retry = |cause: String| Refused(cause, "try again once the seed is ready".to_owned());
-        let (incarnation, trust) = (IncarnationId(rng::id_bytes()), self.trust.as_deref());
+        let incarnation = IncarnationId(rng::id_bytes());
+        let trust = self.trust.as_deref();
         let not_kept =
             "see \"A node that was not kept\" in docs/operating/RECOVERY.md for its records";
         let response =

@@ -44,7 +44,8 @@ pub(super) fn launch(
     let task = spawn::spawn("schema registry", async move {
         let serving = async {
             let Some((port, guard)) = port else { return };
-            let (acceptor, mut shutdown) = (guard.tls.clone(), shutdown.clone());
+            let acceptor = guard.tls.clone();
+            let mut shutdown = shutdown.clone();
             tokio::select! {
                 () = http::serve(Arc::clone(&own), port.socket, guard) => {}
                 () = shutdown.wait() => {}
@@ -57,7 +58,8 @@ pub(super) fn launch(
 }
 
 fn url(config: &NodeConfig, address: SocketAddr, guard: &Guard) -> Url {
-    let (scheme, port) = (if guard.tls.is_some() { "https" } else { "http" }, address.port());
+    let scheme = if guard.tls.is_some() { "https" } else { "http" };
+    let port = address.port();
     let advertised = config.broker.get(broker::SCHEMA_REGISTRY_ADVERTISED_URL.name);
     match (advertised.filter(|url| !url.is_empty()), REGISTRY.wanted(config)) {
         (Some(url), _) => Url::Fixed(url.to_owned()),

@@ -29,7 +29,8 @@ impl Saver for Services {
         mut removals: Vec<Removal>,
         within: Duration,
     ) -> BoxFuture<'static, Receipts> {
-        let (image, deadline) = (self.metadata.image(), Instant::now() + within);
+        let image = self.metadata.image();
+        let deadline = Instant::now() + within;
         let is_enabled = self.tiering.saves_deletions(&image);
         let deleted = if self.tiering.keeps_receipts(&image) {
             topics_with_traces(&image, &removals)
@@ -38,7 +39,8 @@ impl Saver for Services {
         };
         removals.retain(|removal| is_enabled && removal.is_undoable(&image));
         Box::pin(async move {
-            let states = removals.into_iter().map(|it| (it, Saving::Blocked(Obstacle::NoLeader)));
+            let states =
+                removals.into_iter().map(|removal| (removal, Saving::Blocked(Obstacle::NoLeader)));
             let mut job = Job {
                 services: self,
                 deadline,
@@ -57,7 +59,8 @@ impl Saver for Services {
 /// The topics to be deleted whose name a restore may find in the bucket. Snapshots that were turned
 /// off leave no trace here, so a restore trusts those only with a receipt.
 fn topics_with_traces(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
-    let names = BTreeSet::of(image.state().receipts().values().map(|it| it.name.as_str()));
+    let names =
+        BTreeSet::of(image.state().receipts().values().map(|receipt| receipt.name.as_str()));
     let found = removals.iter().filter(|removal| removal.upto.is_none()).filter(|removal| {
         image.topic_by_id(removal.topic).is_some_and(|topic| {
             image.uses_bucket(topic)
@@ -92,12 +95,13 @@ impl Job {
     }
 
     async fn query_leaders(&mut self) {
-        let (services, image) = (&self.services, self.services.metadata.image());
+        let services = &self.services;
+        let image = self.services.metadata.image();
         let mut by_leader = BTreeMap::<NodeId, Vec<Removal>>::new();
         self.states.retain(|removal, _| image.topic_by_id(removal.topic).is_some());
         for removal in self.states.keys() {
             let topic = image.topic_by_id(removal.topic);
-            if let Some(leader) = topic.and_then(|it| it.partition(removal.index)?.leader) {
+            if let Some(leader) = topic.and_then(|topic| topic.partition(removal.index)?.leader) {
                 by_leader.entry(leader).or_default().push(*removal);
             }
         }
@@ -139,19 +143,21 @@ impl Job {
 
     /// For the `deleted` topics, and for all whose records were not saved.
     fn receipts(&self, deleted: &BTreeSet<TopicId>) -> Receipts {
-        let (image, at) = (self.services.metadata.image(), self.services.reconciler.clock.now());
-        let awaited = BTreeSet::of(self.states.keys().map(|it| it.topic));
+        let image = self.services.metadata.image();
+        let at = self.services.reconciler.clock.now();
+        let awaited = BTreeSet::of(self.states.keys().map(|removal| removal.topic));
         let unsaved = self
             .obstacles()
-            .map(|(it, obstacle)| (it.topic, Coverage::Unsaved(it.index, obstacle)));
+            .map(|(removal, obstacle)| (removal.topic, Coverage::Unsaved(removal.index, obstacle)));
         let others = deleted.iter().map(|id| {
             (*id, if awaited.contains(id) { Coverage::Saved } else { Coverage::Skipped })
         });
         let mut all = Receipts::new();
         for (id, coverage) in unsaved.chain(others) {
             let Some(topic) = image.topic_by_id(id) else { continue };
-            let (name, created, deletes_topic) =
-                (topic.name.clone(), topic.created_at, deleted.contains(&id));
+            let name = topic.name.clone();
+            let created = topic.created_at;
+            let deletes_topic = deleted.contains(&id);
             all.entry(id).or_insert(Receipt { name, created, coverage, deletes_topic, at });
         }
         all
@@ -178,7 +184,8 @@ async fn ends_in_point(
 /// How far retention may go in the led partitions that have snapshots; `None` if it need not wait.
 /// It causes no restore point: the next one lets retention go on.
 pub(super) async fn retention_limits(services: &Arc<Services>) -> Option<SavedEnds> {
-    let (image, mut wanted) = (services.metadata.image(), Vec::new());
+    let image = services.metadata.image();
+    let mut wanted = Vec::new();
     services.tiering.saves_deletions(&image).then_some(())?;
     for topic in image.topics().filter(|topic| image.has_snapshots(topic)) {
         let led = topic.partitions().filter(|(_, state)| state.leader == Some(services.node));

@@ -91,7 +91,9 @@ impl SeedCheck {
 
     pub(super) fn finding(&self, broker: &Broker) -> Option<Finding> {
         let conflict = self.conflict.lock().clone();
-        conflict.filter(|_| was_always_alone(broker)).map(|it| SEED_CONFLICT.finding(it.message()))
+        conflict
+            .filter(|_| was_always_alone(broker))
+            .map(|conflict| SEED_CONFLICT.finding(conflict.message()))
     }
 }
 

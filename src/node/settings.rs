@@ -35,13 +35,13 @@ pub fn is_reloadable(key: &str) -> bool {
 /// every release has, because applying it would stop running groups. The controller sees a cordon only in the
 /// metadata, so that line is ignored too.
 pub fn definitions() -> impl Iterator<Item = &'static Setting> {
-    let is_given = |it: &&Setting| {
-        it.owner != Owner::Derived
+    let is_given = |setting: &&Setting| {
+        setting.owner != Owner::Derived
             && ![
                 GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name,
                 purlin_settings::broker::CORDONED_LOG_DIRS.name,
             ]
-            .contains(&it.name())
+            .contains(&setting.name())
     };
     purlin_settings::listed(purlin_settings::BROKER).filter(is_given)
 }
@@ -182,7 +182,8 @@ pub fn serve(
     if only_checks {
         return Ok(super::check_certificates(&config)?);
     }
-    let (data_dir, running) = (config.data_dir.clone(), config.values());
+    let data_dir = config.data_dir.clone();
+    let running = config.values();
     let root = data_dir.clone();
     let seeds = config.seeds.clone();
     super::run(config, security, seeding, move |parts| {
@@ -191,7 +192,8 @@ pub fn serve(
         }
         // A new node has just saved all its settings.
         save(&data_dir, to_save.filter(|_| mode == StartMode::Start));
-        let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());
+        let reconciler = Arc::clone(&parts.reconciler);
+        let metadata = parts.metadata.clone();
         let reloader = Reloader { flags, is_image, file, data_dir, running, reconciler, metadata };
         spawn::spawn("reload", reloader.run(hangups));
     })

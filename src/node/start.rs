@@ -406,7 +406,8 @@ impl Startup {
         let services = Arc::clone(probes.services.get_or_init(|| Arc::new(services)));
         services.http.topics().use_registry(&registry.registry);
         services.registry.get_or_init(|| registry);
-        let (trust, accepts) = (self.trust(), services.outage.accepts_clients.subscribe());
+        let trust = self.trust();
+        let accepts = services.outage.accepts_clients.subscribe();
         services.http.open(&self.config, trust.as_deref(), &mut self.listeners, accepts)?;
         control.services.get_or_init(|| Arc::downgrade(&services));
         let monitoring = outage::monitor(Arc::clone(&services), stop_background.clone());
@@ -445,7 +446,11 @@ impl Startup {
     fn hosts(&self) -> Vec<String> {
         let others =
             HostPort::parse(&self.advertised_rpc).into_iter().chain([self.config.admin.clone()]);
-        self.listeners.advertised_hosts().into_iter().chain(others.map(|it| it.host)).collect()
+        self.listeners
+            .advertised_hosts()
+            .into_iter()
+            .chain(others.map(|address| address.host))
+            .collect()
     }
 
     fn spawn_control(
@@ -674,7 +679,8 @@ impl Startup {
 
     /// The coordinators among them serve once this node leads their partitions.
     fn handles(&self, membership: &Membership, stop: &Shutdown) -> Handles {
-        let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
+        let control = self.control.handle().clone();
+        let data = self.data.handle().clone();
         let addresses = Arc::new(membership.metadata.clone());
         let peers = Peers::new(membership.pool.clone(), addresses, control, data);
         let partitions = Arc::new(Table::new());
@@ -780,7 +786,8 @@ impl Startup {
             Arc::clone(&reconciler.table),
             stop(),
         );
-        let (disk, root) = (Arc::clone(&self.disk), self.dir.root().to_owned());
+        let disk = Arc::clone(&self.disk);
+        let root = self.dir.root().to_owned();
         tasks.extend([
             self.spawn_control("disk reserve", data_dir::reserve::maintain(disk, root, stop())),
             self.spawn_control("reconcile", following),
@@ -818,7 +825,11 @@ impl Startup {
             metrics: Arc::clone(&parts.services.kafka),
         };
         let hooks = kafka::Hooks {
-            registry: parts.services.registry.get().map(|it| Arc::clone(&it.registry) as _),
+            registry: parts
+                .services
+                .registry
+                .get()
+                .map(|service| Arc::clone(&service.registry) as _),
             sockets: Arc::clone(&parts.sockets),
             delegated: parts.services.http.delegated(),
             pools: Arc::clone(&parts.services.pools),
@@ -846,8 +857,10 @@ impl Startup {
 
     /// Starts the background health checks.
     fn monitor_health(&self, parts: &mut Parts) -> Result<(), Error> {
-        let (services, stop) = (Arc::clone(&parts.services), parts.stop_background.clone());
-        let (root, activity) = (self.dir.root().to_owned(), Arc::clone(&self.disk_activity));
+        let services = Arc::clone(&parts.services);
+        let stop = parts.stop_background.clone();
+        let root = self.dir.root().to_owned();
+        let activity = Arc::clone(&self.disk_activity);
         health::disk_monitor::start(
             &services,
             root,
@@ -968,7 +981,8 @@ impl Launched {
         startup.monitor_health(parts)?;
         {
             let _inside = startup.data.enter();
-            let (services, stop) = (|| Arc::clone(&parts.services), || parts.services.stop.clone());
+            let services = || Arc::clone(&parts.services);
+            let stop = || parts.services.stop.clone();
             let Services { handles, delivery, mirrors, .. } = &*parts.services;
             let notices = Arc::clone(&parts.notices);
             parts.tasks.extend([

@@ -72,7 +72,8 @@ impl WebPort {
         trust: Option<&Trust>,
         address: SocketAddr,
     ) -> Result<Guard, Error> {
-        let (guard, title) = (guard(self.name, config, listeners, trust)?, self.title);
+        let guard = guard(self.name, config, listeners, trust)?;
+        let title = self.title;
         let is_remote = !address.ip().to_canonical().is_loopback();
         if is_remote && !guard.needs_login {
             purlin_base::warn!(%address, "{title} needs no login; on a shared network, use --secure");
@@ -110,15 +111,17 @@ fn guard(
 ) -> Result<Guard, Error> {
     let all: Vec<&ListenerConfig> = listeners.configs().collect();
     let client_auth_of =
-        |it: &ListenerConfig| it.security.tls.as_ref().map(|tls| tls.files.client_auth);
-    let demands = |it: &&ListenerConfig| client_auth_of(it) == Some(ClientAuth::Required);
+        |listener: &ListenerConfig| listener.security.tls.as_ref().map(|tls| tls.files.client_auth);
+    let demands =
+        |listener: &&ListenerConfig| client_auth_of(listener) == Some(ClientAuth::Required);
     // As on the Kafka port, a certificate is a login only on a listener without SASL.
-    let identifying = all.iter().find(|it| {
-        it.security.sasl.is_none()
-            && client_auth_of(it).is_some_and(|auth| auth != ClientAuth::None)
+    let identifying = all.iter().find(|listener| {
+        listener.security.sasl.is_none()
+            && client_auth_of(listener).is_some_and(|auth| auth != ClientAuth::None)
     });
-    let identifying = identifying.and_then(|it| it.security.tls.as_ref());
-    let chosen = identifying.or_else(|| all.iter().find_map(|it| it.security.tls.as_ref()));
+    let identifying = identifying.and_then(|listener| listener.security.tls.as_ref());
+    let chosen =
+        identifying.or_else(|| all.iter().find_map(|listener| listener.security.tls.as_ref()));
     let client_auth = match identifying {
         _ if all.iter().all(demands) => ClientAuth::Required,
         Some(_) => ClientAuth::Requested,
@@ -133,12 +136,13 @@ fn guard(
             .map(Arc::new)
             .map_err(|error| bad_setting(broker::SSL_KEYSTORE_LOCATION.name, &path, error))
     };
-    let sasl = all.iter().filter_map(|it| it.security.sasl.as_ref());
+    let sasl = all.iter().filter_map(|listener| listener.security.sasl.as_ref());
     let mut mechanisms = sasl.flat_map(|sasl| &sasl.mechanisms);
-    let has_passwords = trust.is_some() || mechanisms.any(|it| *it != Mechanism::OAuthBearer);
+    let has_passwords =
+        trust.is_some() || mechanisms.any(|mechanism| *mechanism != Mechanism::OAuthBearer);
     let allows_plaintext = trust.is_some_and(Trust::allows_plaintext);
-    let has_logins =
-        trust.is_some() || all.iter().any(|it| it.security.sasl.is_some() || demands(it));
+    let has_logins = trust.is_some()
+        || all.iter().any(|listener| listener.security.sasl.is_some() || demands(listener));
     Ok(Guard {
         name,
         tls: files.map(load).transpose()?,

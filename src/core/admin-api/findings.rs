@@ -36,7 +36,7 @@ impl Code {
 
     /// `None` for a code of a later release.
     pub fn named(name: &str) -> Option<Self> {
-        ALL.iter().copied().find(|it| it.name == name)
+        ALL.iter().copied().find(|code| code.name == name)
     }
 
     /// For a case that is milder than usual.
@@ -76,7 +76,8 @@ pub struct Explanation {
 
 /// Replaces each link by its text, and names the pages at the end.
 fn plain(mut markdown: &str) -> String {
-    let (mut text, mut pages) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut pages = Vec::new();
     while let Some((before, rest)) = markdown.split_once('[')
         && let Some((label, rest)) = rest.split_once("](")
         && let Some((target, rest)) = rest.split_once(')')

@@ -24,7 +24,7 @@ impl Done {
     pub fn add(&mut self, Range { mut start, mut end }: Range<Offset>) {
         if start < end {
             while let Some((&first, &after)) =
-                self.0.range(..=end).next_back().filter(|it| *it.1 >= start)
+                self.0.range(..=end).next_back().filter(|range| *range.1 >= start)
             {
                 self.0.remove(&first);
                 (start, end) = (start.min(first), end.max(after));
@@ -80,7 +80,8 @@ impl Intent {
             letters,
             omitted,
         } = self;
-        let list = |all: &[Offset]| String::from_iter(all.iter().map(|it| format!(" {it}")));
+        let list =
+            |all: &[Offset]| String::from_iter(all.iter().map(|offset| format!(" {offset}")));
         let comma = if omitted.is_empty() { "" } else { "," };
         format!(
             "{topic} {partition} {} {} {min_offset}{}{comma}{}",
@@ -93,7 +94,8 @@ impl Intent {
 
     pub fn parse(text: &str) -> Option<Self> {
         let numbers = |text: &str| -> Option<Vec<Offset>> {
-            let number = |word: &str| word.parse().ok().filter(|it| (0..i64::MAX).contains(it));
+            let number =
+                |word: &str| word.parse().ok().filter(|number| (0..i64::MAX).contains(number));
             text.split_whitespace().map(|word| number(word).map(Offset)).collect()
         };
         let (topic, rest) = text.split_once(' ')?;
@@ -152,7 +154,8 @@ impl Attempt {
         let (id, epoch) = intent.producer;
         let can_fence = own.is_some_and(|own| own.0 == id && own.1 > epoch);
         let is_open = intent.all_letters().any(|at| done.next_open(at) == at);
-        let (has_sent, is_in_flight) = (!can_fence, can_fence);
+        let has_sent = !can_fence;
+        let is_in_flight = can_fence;
         is_open.then_some(Self { intent, step: Step::Search, has_sent, is_in_flight })
     }
 

@@ -25,7 +25,7 @@ impl TierUsage {
 
     /// Takes another replica's report if that is the leader's, or else newer.
     pub fn merge(&mut self, other: Self) {
-        let rank = |it: &Self| (it.pending_bytes.is_some(), it.remote_end_offset);
+        let rank = |usage: &Self| (usage.pending_bytes.is_some(), usage.remote_end_offset);
         *self = std::cmp::max_by_key(*self, other, rank);
     }
 }

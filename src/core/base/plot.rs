@@ -88,7 +88,8 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
         let name = escaped(name);
         let point = |(index, value): (usize, &Option<f64>)| {
             // In the middle of the time that it stands for.
-            let (x, y) = ((index as f64 + 0.5) / values.len() as f64 * WIDTH, y_of((*value)?));
+            let x = (index as f64 + 0.5) / values.len() as f64 * WIDTH;
+            let y = y_of((*value)?);
             Some(format!("{x:.1},{y:.1}"))
         };
         let points: Vec<Option<String>> = values.iter().enumerate().map(point).collect();

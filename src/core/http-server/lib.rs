@@ -203,7 +203,8 @@ pub fn serve_until(
             let (total, each) = port.handler.connection_caps(ip);
             let is_surplus = !open.admit(ip, (total.min((limits.connections)()), each)).await;
             let activity = Arc::new(Activity::new());
-            let (port, own) = (Arc::clone(&port), Arc::clone(&activity));
+            let port = Arc::clone(&port);
+            let own = Arc::clone(&activity);
             let task = spawn::spawn("http connection", async move {
                 let Some(_admission) = port.handler.admit(ip).await else { return };
                 tokio::select! {
@@ -262,7 +263,8 @@ impl Port {
         peer: &Peer,
         activity: &Arc<Activity>,
     ) {
-        let (tail, buffered) = (&stray::Tail::default(), &delivery::Buffered::default());
+        let tail = &stray::Tail::default();
+        let buffered = &delivery::Buffered::default();
         let stream = tap::Tap::new(stream, socket, &*self.handler, activity, tail, buffered);
         let service = service_fn(|request: Request<hyper::body::Incoming>| {
             let busy = self.handler.protects_requests().then(|| activity.begin_request());

@@ -198,14 +198,16 @@ impl Guard {
         address: IpAddr,
         header: &[u8],
     ) -> Result<Option<Login>, LoginError> {
-        let bearer = header.split_at_checked(7).filter(|it| it.0.eq_ignore_ascii_case(b"bearer "));
+        let bearer =
+            header.split_at_checked(7).filter(|parts| parts.0.eq_ignore_ascii_case(b"bearer "));
         if let Some((_, token)) = bearer {
             let Some(tokens) = &self.tokens else { return Ok(None) };
             return match self.with_token(tokens, address, token).await {
                 Ok(login) => Ok(Some(login)),
                 Err(rejection) => {
                     metrics::authentication_failed("bearer", rejection.reason);
-                    let (user, cause) = (rejection.user.as_deref(), &rejection.message);
+                    let user = rejection.user.as_deref();
+                    let cause = &rejection.message;
                     audit::login_failed(address, self.name, "bearer", user, cause);
                     Err(unauthenticated(cause))
                 }

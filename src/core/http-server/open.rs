@@ -44,14 +44,16 @@ impl Open {
         if served.len() < total.min(each).min(served.capacity()) {
             return true;
         }
-        served.retain(|it| !it.task.is_finished());
+        served.retain(|connection| !connection.task.is_finished());
         served.reserve(served.len() / 4);
-        let has_its_share = served.iter().filter(|it| it.address == address).count() >= each;
+        let has_its_share =
+            served.iter().filter(|connection| connection.address == address).count() >= each;
         if served.len() < total && !has_its_share {
             return true;
         }
-        let may_yield =
-            |it: &Connection| !it.activity.is_busy() && (!has_its_share || it.address == address);
+        let may_yield = |connection: &Connection| {
+            !connection.activity.is_busy() && (!has_its_share || connection.address == address)
+        };
         let candidates = (0..served.len()).filter(|at| may_yield(&served[*at]));
         let Some(idlest) = candidates.min_by_key(|at| served[*at].activity.last()) else {
             return false;
@@ -64,7 +66,7 @@ impl Open {
         if !is_surplus {
             return self.served.push(connection);
         }
-        self.surplus.retain(|it| !it.task.is_finished());
+        self.surplus.retain(|connection| !connection.task.is_finished());
         self.surplus.push_back(connection);
         if self.surplus.len() > SURPLUS_MAX
             && let Some(oldest) = self.surplus.pop_front()

@@ -32,7 +32,8 @@ async fn connect(address: SocketAddr) -> TcpStream {
 #[tokio::test]
 async fn a_new_connection_replaces_the_idlest_and_not_the_oldest() {
     let address = start(Limits { connections: || 2, ..Limits::DEFAULT }).await;
-    let (mut busy, mut idle) = (connect(address).await, connect(address).await);
+    let mut busy = connect(address).await;
+    let mut idle = connect(address).await;
     assert_eq!(status(&mut idle, "\r\n").await, Some(200));
     assert_eq!(status(&mut busy, "\r\n").await, Some(200));
     assert_eq!(status(&mut connect(address).await, "\r\n").await, Some(200));
@@ -61,7 +62,8 @@ async fn a_response_before_the_body_keeps_the_connection_or_says_that_it_closes(
         ("content-length: 1000000\r\n\r\na", true),
         ("transfer-encoding: chunked\r\n\r\n1\r\na\r\n", true),
     ] {
-        let (mut socket, mut response) = (connect(address).await, [0; 1024]);
+        let mut socket = connect(address).await;
+        let mut response = [0; 1024];
         socket.write_all(format!("GET / HTTP/1.1\r\n{rest}").as_bytes()).await.expect("open");
         let count = socket.read(&mut response).await.expect("a response");
         let response = String::from_utf8_lossy(&response[..count]);

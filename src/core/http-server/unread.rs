@@ -40,7 +40,7 @@ impl Unread {
     /// Discards the rest, or else tells the client that the connection closes.
     pub(super) async fn settle(mut self, response: &mut Response) {
         let Ok(mut body) = self.body.try_recv() else { return };
-        let is_small = body.size_hint().exact().is_some_and(|it| it <= DISCARDED_BYTES_MAX);
+        let is_small = body.size_hint().exact().is_some_and(|bytes| bytes <= DISCARDED_BYTES_MAX);
         let discard = async {
             while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
             {

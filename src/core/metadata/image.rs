@@ -64,7 +64,8 @@ impl Image {
         if let Some(digest) = self.digest.get() {
             return Ok(*digest);
         }
-        let (cell, state) = (Arc::clone(&self.digest), self.state.clone());
+        let cell = Arc::clone(&self.digest);
+        let state = self.state.clone();
         let compute = move || *cell.get_or_init(|| record::digest(&state));
         spawn::blocking("metadata digest", compute).await.ok_or(super::Error::Stopped)
     }
@@ -259,7 +260,8 @@ impl Image {
     /// The node that writes the catalog and removes deleted topics: the controller, unless it is cut
     /// off from the bucket.
     pub fn bucket_keeper(&self) -> Option<NodeId> {
-        let (controller, others) = (self.controller?, self.brokers().map(|it| it.id));
+        let controller = self.controller?;
+        let others = self.brokers().map(|broker| broker.id);
         let mut all = std::iter::once(controller).chain(others.filter(|id| self.is_alive(*id)));
         all.find(|id| !self.state.bucket().is_cut_off(*id)).or(self.controller)
     }

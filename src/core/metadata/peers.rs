@@ -98,7 +98,8 @@ impl Peers for purlin_rpc::Pool {
     }
 
     fn probe(&self, address: &str) -> BoxFuture<'static, Alive> {
-        let (pool, address) = (self.clone(), address.to_owned());
+        let pool = self.clone();
+        let address = address.to_owned();
         Box::pin(async move { Self::probe(&pool, &address).await })
     }
 

@@ -99,7 +99,9 @@ mod tests {
             bytes(&ControlResponse::failed(&lost)),
             bytes(&ControlResponse::TakenUp),
         ];
-        let (i, d, c) = ("i".repeat(16), "d".repeat(16), "c".repeat(16));
+        let i = "i".repeat(16);
+        let d = "d".repeat(16);
+        let c = "c".repeat(16);
         let expected = [
             r"\x01\x00\x06\x06\x12".to_owned(),
             format!(r"\x01\x01\x06\x12{i}\xfb,\x01\x01\x00"),

@@ -68,7 +68,8 @@ pub struct Request<T> {
 impl<T: DeserializeOwned> Request<T> {
     pub fn new<M: Message>(message: impl FnOnce(Reply<T>) -> M) -> Self {
         let message = message(Reply(PhantomData));
-        let (payload, limit) = (Payload::encode(&message), message.limit());
+        let payload = Payload::encode(&message);
+        let limit = message.limit();
         Self { service: M::SERVICE, payload, limit, slot: None, response: PhantomData }
     }
 

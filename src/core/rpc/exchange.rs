@@ -139,7 +139,8 @@ pub(super) async fn serve_join(
     let ip = from.ip().to_canonical();
     let request: Request = receive(&mut stream, JOIN_REQUEST_BYTES_MAX).await?;
     let keyring = trust.keyring().ok_or(io::ErrorKind::Unsupported)?;
-    let (binding, mechanism) = (binding(stream.get_ref().1)?, request.mechanism());
+    let binding = binding(stream.get_ref().1)?;
+    let mechanism = request.mechanism();
     if !throttle.admit(ip) {
         metrics::authentication_failed(mechanism, "throttled");
         return send(&mut stream, &JoinResponse::Throttled).await;

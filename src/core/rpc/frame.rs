@@ -147,7 +147,9 @@ impl Frame {
         bytes.advance(LENGTH_BYTES);
         let kind = Kind::from_number(bytes.get_u8())
             .ok_or(FrameError::Malformed("its kind is unknown"))?;
-        let (call, id, deadline_ms) = (bytes.get_u8(), bytes.get_u64(), bytes.get_u32());
+        let call = bytes.get_u8();
+        let id = bytes.get_u64();
+        let deadline_ms = bytes.get_u32();
         let head_length = bytes.get_u32() as usize;
         if head_length > bytes.len() {
             return Err(FrameError::Malformed("its head is longer than the frame"));

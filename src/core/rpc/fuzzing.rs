@@ -44,7 +44,7 @@ pub fn trust(data: &[u8]) {
     }
     if let Ok(parsed) = Keyring::parse(data) {
         assert_eq!(
-            Keyring::parse(&parsed.to_bytes()).map(|it| it.revision()),
+            Keyring::parse(&parsed.to_bytes()).map(|keyring| keyring.revision()),
             Ok(parsed.revision())
         );
     }

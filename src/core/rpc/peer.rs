@@ -282,7 +282,8 @@ impl<Req, Resp> State<Req, Resp> {
 /// Refuses what the other side would refuse to read.
 pub(super) fn fits(payload: &Payload, class: Class) -> Result<(), Error> {
     // A little is left for the frame around it.
-    let (bytes, bytes_max) = (payload.length(), frame_bytes_max(class) - 1024);
+    let bytes = payload.length();
+    let bytes_max = frame_bytes_max(class) - 1024;
     if bytes > bytes_max { Err(Error::TooLarge { bytes, bytes_max }) } else { Ok(()) }
 }
 
@@ -371,7 +372,8 @@ pub(super) async fn call_over<Req: WireRequest, Resp: WireResponse>(
     let call = make(Call { payload: payload.clone(), ticket: ticket.clone() });
     let context = context_until(until.into_std());
     let lost = |ticket: &Ticket, reason: &str| {
-        let (address, reason) = (address.to_owned(), reason.to_owned());
+        let address = address.to_owned();
+        let reason = reason.to_owned();
         if ticket.withdraw() {
             Error::Unreachable { address, reason }
         } else {

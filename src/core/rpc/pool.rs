@@ -124,7 +124,8 @@ impl Pool {
 
     /// With `trust`, the pool and its [`Server`](super::Server) use mutual TLS.
     pub fn with_trust(own: Own, trust: Option<Arc<Trust>>) -> Self {
-        let (own, live) = (Arc::new(own), Live::new(trust));
+        let own = Arc::new(own);
+        let live = Live::new(trust);
         let relay = Relay::new(Arc::clone(&own), Arc::clone(&live));
         Self { own, live, relay, tunnels: Arc::default(), slots: Arc::default() }
     }

@@ -87,7 +87,8 @@ pub(super) struct Relay {
 
 impl Relay {
     pub(super) fn new(own: Arc<Own>, live: Arc<Live>) -> Arc<Self> {
-        let (routes, tickets) = (Mutex::default(), Mutex::default());
+        let routes = Mutex::default();
+        let tickets = Mutex::default();
         Arc::new(Self { own, live, direct: SlotsOf::default(), routes, tickets })
     }
 
@@ -193,7 +194,8 @@ pub fn preface(ticket: &[u8; 16], rpc: &str) -> Vec<u8> {
 pub async fn read_preface(
     socket: &mut (dyn AsyncRead + Unpin + Send),
 ) -> io::Result<([u8; 16], String)> {
-    let (mut magic, mut ticket) = ([0; 4], [0; 16]);
+    let mut magic = [0; 4];
+    let mut ticket = [0; 16];
     socket.read_exact(&mut magic).await?;
     if magic != MAGIC {
         return Err(io::Error::other("it does not speak the protocol of nodes"));

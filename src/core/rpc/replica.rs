@@ -294,8 +294,8 @@ impl FetchResponse {
     pub fn into_partitions(self) -> Result<Vec<(FetchedPartition, Bytes)>, Error> {
         let frame_bytes: usize = self.records.iter().map(Bytes::len).sum();
         // A large batch may be too large to be cached, and its neighbours must not keep it in memory.
-        let mut fetched = self.partitions.iter().flat_map(|it| &it.outcome);
-        let has_large = fetched.any(|it| it.record_bytes > CACHED_RECORD_BYTES_MAX);
+        let mut fetched = self.partitions.iter().flat_map(|partition| &partition.outcome);
+        let has_large = fetched.any(|partition| partition.record_bytes > CACHED_RECORD_BYTES_MAX);
         let mut pieces = Pieces { rest: self.records.into_iter(), current: Bytes::new() };
         let mut partitions = Vec::with_capacity(self.partitions.len());
         for partition in self.partitions {
@@ -371,7 +371,8 @@ mod tests {
     #[test]
     fn a_topic_id_travels_as_its_bytes_in_order() {
         let id = *b"0123456789abcdef";
-        let (partition, outcome) = (PartitionIndex(3), Err(ReplicaError::Busy));
+        let partition = PartitionIndex(3);
+        let outcome = Err(ReplicaError::Busy);
         let row = FetchedPartition { topic_id: TopicId(id), partition, outcome };
         let plain = Payload::encode(&(id, partition, &row.outcome));
         assert_eq!(Payload::encode(&row), plain);

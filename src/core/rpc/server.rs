@@ -89,7 +89,9 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     #[must_use]
     pub fn bulk_on(self, runtime: runtime::Handle) -> Self {
         let Inner { pool, identity, handlers, .. } = &*self.0;
-        let (pool, identity, handlers) = (pool.clone(), Arc::clone(identity), handlers.clone());
+        let pool = pool.clone();
+        let identity = Arc::clone(identity);
+        let handlers = handlers.clone();
         let crowd = Mutex::new(Crowd { share: self.0.crowd.lock().share, ..Crowd::default() });
         Self(Arc::new(Inner {
             pool,
@@ -484,7 +486,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         mut shutdown: Shutdown,
     ) {
         let Handlers { raft, control, replica } = self.handlers.clone();
-        let (own, relay) = (Arc::clone(&self.identity), Arc::clone(&self.pool.relay));
+        let own = Arc::clone(&self.identity);
+        let relay = Arc::clone(&self.pool.relay);
         // Nothing else would close it when its certificate is no longer trusted.
         let is_temporary = caller.node.is_none() && self.pool.live.trust.is_some();
         let serving = async {
@@ -500,8 +503,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                 Class::Bulk => {
                     let calls = Calls { handler: replica, caller, own, relay };
                     let service = calls.serve();
-                    let serve = move |it: Request<ReplicaRequest>| {
-                        service.clone().serve(it.context, it.message).boxed()
+                    let serve = move |request: Request<ReplicaRequest>| {
+                        service.clone().serve(request.context, request.message).boxed()
                     };
                     bulk::Connection::new(socket, end.clone(), Box::new(serve)).await;
                 }

@@ -118,7 +118,8 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         if self.is_full() {
             return self.break_off("the peer sends unknown calls and reads no responses", cx);
         }
-        let (call, id) = (request.call, request.id);
+        let call = request.call;
+        let id = request.id;
         let head = format!("call {call} is unknown to this node; upgrade it").into();
         self.writer.push(Frame { kind: Kind::Declined, call, id, head, ..Frame::ping() });
         let _ = self.poll_send(cx);

@@ -121,7 +121,7 @@ impl<T: Value, S> Key<T, S> {
     /// Whether the value in force is `entry`, or a list with it. Copies nothing.
     pub fn has(&self, source: &dyn Source<S>, entry: &str) -> bool {
         let text = source.lookup(self.row).or_else(|| source.fallback(self.row));
-        text.is_some_and(|text| entries(&text).any(|it| it.eq_ignore_ascii_case(entry)))
+        text.is_some_and(|text| entries(&text).any(|listed| listed.eq_ignore_ascii_case(entry)))
     }
 }
 

@@ -49,13 +49,14 @@ pub fn topic(name: &str) -> Option<&'static Setting> {
 
 /// Who sets a broker setting, or the topic config of the same name.
 pub fn owner(name: &str) -> Owner {
-    broker(name).map_or(Owner::Node, |it| it.owner)
+    broker(name).map_or(Owner::Node, |setting| setting.owner)
 }
 
 /// Lets configs from several layers stand together on one topic. The cleaner obeys a minimum lag that
 /// exceeds the maximum, but a topic cannot be given both.
 pub fn reconcile(configs: &mut BTreeMap<String, String>) {
-    let (own, maximum) = (Only(Some(configs)), topic::MAX_COMPACTION_LAG_MS);
+    let own = Only(Some(configs));
+    let maximum = topic::MAX_COMPACTION_LAG_MS;
     if let Some((least, most)) = topic::MIN_COMPACTION_LAG_MS.given(&own).zip(maximum.given(&own)) {
         configs.insert(maximum.to_string(), most.max(least).to_string());
     }
@@ -75,7 +76,9 @@ mod tests {
     fn rows_are_sorted_and_their_defaults_are_valid() {
         for rows in [BROKER, TOPIC, GROUP, group::CLIENT_METRICS] {
             assert_eq!(
-                rows.windows(2).find(|it| it[0].name() >= it[1].name()).map(|it| it[1].name()),
+                rows.windows(2)
+                    .find(|pair| pair[0].name() >= pair[1].name())
+                    .map(|pair| pair[1].name()),
                 None
             );
             for row in rows {

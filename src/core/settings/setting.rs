@@ -283,7 +283,7 @@ impl Setting {
             }
         }
         if name == super::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name
-            && super::value::entries(value).all(|it| it != "classic")
+            && super::value::entries(value).all(|protocol| protocol != "classic")
         {
             return Err(format!(
                 "{name} cannot be '{value}': the classic protocol cannot be left out"
@@ -302,7 +302,8 @@ impl Setting {
 
     /// The topic config that a broker setting is the default of.
     pub fn topic_config(&self) -> Option<&'static Self> {
-        let is_default = |topic: &&Self| topic.synonyms.iter().any(|it| it.name == self.name());
+        let is_default =
+            |topic: &&Self| topic.synonyms.iter().any(|synonym| synonym.name == self.name());
         super::TOPIC.iter().find(is_default)
     }
 
@@ -313,8 +314,8 @@ impl Setting {
 
     /// Whether another cluster's default for a topic config could delete records that this one keeps.
     pub fn protects_records(&self) -> bool {
-        let mut defaults = self.synonyms.iter().filter_map(|it| super::broker(it.name));
-        !self.is_local && defaults.any(|it| it.safer.is_some())
+        let mut defaults = self.synonyms.iter().filter_map(|synonym| super::broker(synonym.name));
+        !self.is_local && defaults.any(|setting| setting.safer.is_some())
     }
 
     /// Whether a mirror's copy gets a topic config even where the source has its default.

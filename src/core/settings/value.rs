@@ -49,7 +49,10 @@ fn is_origin(entry: &str) -> bool {
     let entry = entry.to_ascii_lowercase();
     let Some((scheme, host)) = entry.split_once("://") else { return ["*", ""].contains(&&*entry) };
     let is_made_of = |text: &str, signs: &str| {
-        !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
+        !text.is_empty()
+            && text
+                .chars()
+                .all(|character| character.is_ascii_alphanumeric() || signs.contains(character))
     };
     let port = host.rsplit_once(':').map(|(_, port)| port);
     let has_default_port = matches!((scheme, port), ("http", Some("80")) | ("https", Some("443")));

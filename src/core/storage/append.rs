@@ -133,7 +133,8 @@ impl Log {
         }
         let bytes = bytes.freeze();
         let at = 0..bytes.len();
-        let (base_offset, last_offset) = (header.base_offset, header.last_offset());
+        let base_offset = header.base_offset;
+        let last_offset = header.last_offset();
         let route = Route { may_queue, is_follower: false };
         self.write(&bytes, &[Planned { header, marker, at }], route, now)?;
         if is_key {
@@ -165,7 +166,8 @@ impl Log {
         let (Some(first), Some(last)) = (planned.first(), planned.last()) else {
             return Err(AppendError::Corrupt("there is no record batch".to_owned()));
         };
-        let (base_offset, last_offset) = (first.header.base_offset, last.header.last_offset());
+        let base_offset = first.header.base_offset;
+        let last_offset = last.header.last_offset();
         self.dir.shared.space.admit(batches.len(), origin).map_err(AppendError::DiskFull)?;
         let mut from = 0;
         while from < planned.len() {
@@ -353,19 +355,22 @@ impl Log {
             }
         }
         let gap_file = self.open_gap_index(run)?;
-        let offsets = run.iter().map(|it| (it.header.base_offset, it.header.last_offset()));
+        let offsets =
+            run.iter().map(|batch| (batch.header.base_offset, batch.header.last_offset()));
         let admitted = self.segments.admit(offsets, bytes.len() as u64);
         self.dir.require_order(admitted).map_err(|error| AppendError::Failed(error.to_string()))?;
         self.store(bytes, route).map_err(|error| self.refused("appending", error))?;
         self.unsynced.note_append(bytes.len());
         let interval = u64::from(self.config.index_interval_bytes);
-        let (mut gap_rows, mut begun) = (Vec::new(), Vec::new());
+        let mut gap_rows = Vec::new();
+        let mut begun = Vec::new();
         for batch in run {
             let header = &batch.header;
             if self.epochs.epoch_for(self.segments.end().plus(-1)) != Some(header.leader_epoch) {
                 begun.push((header.leader_epoch, header.base_offset));
             }
-            let (next, active) = (self.segments.end(), self.segments.active());
+            let next = self.segments.end();
+            let active = self.segments.active();
             gap_rows.extend(active.gaps.pass(active.size, header, next));
             active.note(header, interval);
             self.epochs.assign(header.leader_epoch, header.base_offset);
@@ -378,7 +383,8 @@ impl Log {
                 spawn::in_place(|| self.note_aborted(&completed))?;
             }
             let stored = bytes.slice(batch.at.clone());
-            let (base, last) = (header.base_offset, header.last_offset());
+            let base = header.base_offset;
+            let last = header.last_offset();
             self.dir.shared.tails.push(&self.tail, base, last, stored);
         }
         let active = self.segments.back().expect("invariant: it was just written to");
@@ -422,8 +428,12 @@ impl Log {
         gap_file: Option<Arc<dyn DiskFile>>,
         gap_rows: &[gap_index::Row],
     ) -> Result<(), Error> {
-        let saved_upto =
-            self.dir.shared.durable.get(self.dir.key)?.map_or(Offset::ZERO, |it| it.recovery_point);
+        let saved_upto = self
+            .dir
+            .shared
+            .durable
+            .get(self.dir.key)?
+            .map_or(Offset::ZERO, |durable| durable.recovery_point);
         for epoch in begun.iter().filter(|(epoch, _)| epoch.is_known()) {
             if self.dir.shared.epoch_starts.record(key, *epoch, saved_upto)? {
                 self.unsynced.note_epoch();

@@ -41,7 +41,8 @@ impl<E: Entry> Column<E> {
 
     /// The last of the file's first `count` entries. Trouble means "none".
     pub(super) fn last_of(&self, files: &SegmentFiles, count: u64) -> Option<E> {
-        let (position, mut bytes) = (count.checked_sub(1)? * E::SIZE as u64, vec![0; E::SIZE]);
+        let position = count.checked_sub(1)? * E::SIZE as u64;
+        let mut bytes = vec![0; E::SIZE];
         let read = files.index(self.kind).and_then(|file| file.read_at(&mut bytes, position));
         (read.ok()? == E::SIZE).then(|| E::decode(&bytes, files.base))
     }

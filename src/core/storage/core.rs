@@ -241,7 +241,8 @@ impl Log {
 
     /// Expires idempotency keys. Returns how many are left, and whether new ones were being refused.
     pub fn expire_keys(&mut self, lifetime_ms: i64) -> (usize, bool) {
-        let (keys, count_max) = (&mut self.producers.keys, self.dir.shared.keys_max());
+        let keys = &mut self.producers.keys;
+        let count_max = self.dir.shared.keys_max();
         let was_full = keys.is_full(count_max);
         if keys.count() > 0
             && let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now())

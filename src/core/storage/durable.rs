@@ -62,7 +62,8 @@ impl Row for Durable {
         let key = get_key(&mut rest);
         let [start, first_base, flushed, recovery_point] =
             [(); 4].map(|()| Offset(rest.get_i64_le()));
-        let (last_epoch, epochs_crc) = (LeaderEpoch(rest.get_i32_le()), rest.get_u32_le());
+        let last_epoch = LeaderEpoch(rest.get_i32_le());
+        let epochs_crc = rest.get_u32_le();
         (key, Self { start, first_base, flushed, last_epoch, recovery_point, epochs_crc })
     }
 }
@@ -157,7 +158,8 @@ impl LogDir {
     pub(super) fn lower_durable(&self, end: Offset) -> Result<(), Error> {
         self.change_durable(|old| {
             let last_epoch = if end < old.flushed { LeaderEpoch::NONE } else { old.last_epoch };
-            let (flushed, recovery_point) = (old.flushed.min(end), old.recovery_point.min(end));
+            let flushed = old.flushed.min(end);
+            let recovery_point = old.recovery_point.min(end);
             Some(Durable { flushed, last_epoch, recovery_point, ..old })
         })?;
         self.shared.epoch_starts.withdraw(self.key, end)

@@ -101,9 +101,13 @@ impl EpochReader {
     pub(super) fn observe(&mut self, segment: Offset, item: &Item) {
         match item {
             Item::Batch { position, header } => {
-                let (base, epoch) = (header.base_offset, header.leader_epoch);
-                let (from, previous) =
-                    self.pending.as_ref().map(|it| (it.span.offsets.end, it.epoch)).unzip();
+                let base = header.base_offset;
+                let epoch = header.leader_epoch;
+                let (from, previous) = self
+                    .pending
+                    .as_ref()
+                    .map(|batch| (batch.span.offsets.end, batch.epoch))
+                    .unzip();
                 let from = if *position == 0 { segment } else { from.unwrap_or(base) };
                 let bytes = *position..position + header.total_bytes() as u64;
                 let span =
@@ -165,8 +169,11 @@ impl EpochReader {
     }
 
     fn infer_epoch(&self, batch: &Pending, after: Option<LeaderEpoch>) -> InferredEpoch {
-        let (found, end, before) = (batch.epoch, batch.span.offsets.end, self.epochs.latest());
-        let flushed = self.durable.filter(|it| it.flushed == end).map(|it| it.last_epoch);
+        let found = batch.epoch;
+        let end = batch.span.offsets.end;
+        let before = self.epochs.latest();
+        let flushed =
+            self.durable.filter(|durable| durable.flushed == end).map(|durable| durable.last_epoch);
         let recorded = self.starts.get(&batch.base).copied().or(flushed);
         let is_too_old = !found.is_known() || Some(found) < before;
         match (recorded, before) {
@@ -185,12 +192,16 @@ impl EpochReader {
             covering == Some(found) || self.in_file.epoch_for(batch.base) == Some(found);
         let starts_later = self.starts.range(end..).any(|(_, epoch)| *epoch == found);
         let is_too_new = (after.is_some_and(|after| after < found) && before <= after)
-            || self.durable.is_some_and(|it| end < it.flushed && it.last_epoch < found);
+            || self
+                .durable
+                .is_some_and(|durable| end < durable.flushed && durable.last_epoch < found);
         if !is_too_old && (is_confirmed || (after == Some(found) && !starts_later)) {
             InferredEpoch::Certain(found)
         } else if is_too_old || is_too_new || starts_later {
-            let newest =
-                self.durable.filter(|it| end < it.flushed).map_or(found, |it| it.last_epoch);
+            let newest = self
+                .durable
+                .filter(|durable| end < durable.flushed)
+                .map_or(found, |durable| durable.last_epoch);
             InferredEpoch::Contradicted(before.unwrap_or(if found <= newest {
                 found
             } else {
@@ -224,7 +235,8 @@ mod tests {
 
     /// The epochs and the doubted offsets of a log that has nothing but its batches.
     fn read(fields: &[i32], has_peers: bool) -> (Vec<(i32, i64)>, Vec<i64>) {
-        let (start, end) = (Offset::ZERO, Offset(99));
+        let start = Offset::ZERO;
+        let end = Offset(99);
         let mut reader = EpochReader::new(
             Epochs::default(),
             start,
@@ -240,7 +252,7 @@ mod tests {
             reader.observe(start, &Item::Batch { position: at as u64 * 61, header });
         }
         let unverified =
-            reader.take_unverified().iter().map(|it| it.hole.offsets.start.0).collect();
+            reader.take_unverified().iter().map(|suspect| suspect.hole.offsets.start.0).collect();
         let epochs = reader.finish(end).between(start, end);
         (epochs.iter().map(|(epoch, start)| (epoch.0, start.0)).collect(), unverified)
     }

@@ -117,7 +117,8 @@ mod tests {
     #[test]
     fn a_power_loss_does_not_bring_back_the_epochs_of_a_removed_replica() {
         for seed in 0..8 {
-            let (disk, log) = (MemoryDisk::new(), (TopicId([1; 16]), PartitionIndex(0)));
+            let disk = MemoryDisk::new();
+            let log = (TopicId([1; 16]), PartitionIndex(0));
             let open = || EpochStarts::new(Arc::new(disk.clone()), Path::new("/"));
             let starts = open();
             starts.record(log, (LeaderEpoch(1), Offset::ZERO), Offset::ZERO).expect("written");
@@ -130,7 +131,8 @@ mod tests {
 
     #[test]
     fn an_entry_is_durable_after_a_sync_that_follows_a_failed_one() {
-        let (disk, log) = (MemoryDisk::new(), (TopicId([1; 16]), PartitionIndex(0)));
+        let disk = MemoryDisk::new();
+        let log = (TopicId([1; 16]), PartitionIndex(0));
         let open = || EpochStarts::new(Arc::new(disk.clone()), Path::new("/"));
         let starts = open();
         starts.record(log, (LeaderEpoch(3), Offset(7)), Offset::ZERO).expect("written");

@@ -37,7 +37,8 @@ pub(super) fn is_foreign(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader)
 
 /// Whether `successor` shows that only the epoch field of a foreign batch is corrupt.
 pub(super) fn vouches(entries: &[(LeaderEpoch, Offset)], successor: Option<BatchHeader>) -> bool {
-    successor.is_some_and(|it| epoch_at(entries, it.base_offset) == Some(it.leader_epoch))
+    successor
+        .is_some_and(|header| epoch_at(entries, header.base_offset) == Some(header.leader_epoch))
 }
 
 /// The epochs of one log.
@@ -112,7 +113,8 @@ impl Epochs {
 
     /// Adds the entries of `later`, which follow those that are here.
     pub(super) fn continue_with(&mut self, later: &Self) {
-        let (dirty, unsaved_from) = (self.dirty, self.unsaved_from);
+        let dirty = self.dirty;
+        let unsaved_from = self.unsaved_from;
         for (epoch, start) in &later.entries {
             self.assign(*epoch, *start);
         }

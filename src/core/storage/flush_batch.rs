@@ -31,8 +31,10 @@ impl Drop for Release {
     fn drop(&mut self) {
         let held = HELD.take().unwrap_or_default();
         for run in held.chunk_by(|one, next| one.flusher.is(&next.flusher)) {
-            let can_wait = run.iter().all(|it| it.can_wait);
-            run[0].flusher.enqueue(run.iter().map(|it| (&it.target, it.bytes)), can_wait);
+            let can_wait = run.iter().all(|request| request.can_wait);
+            run[0]
+                .flusher
+                .enqueue(run.iter().map(|request| (&request.target, request.bytes)), can_wait);
         }
     }
 }

@@ -34,7 +34,7 @@ impl FlushDelay {
     pub(super) fn end_group(&self) {
         let micros = self.micros.load(Relaxed);
         let notes = [&self.has_leader, &self.has_timed_out, &self.was_last];
-        let micros = match notes.map(|it| it.swap(false, Relaxed)) {
+        let micros = match notes.map(|flag| flag.swap(false, Relaxed)) {
             [false, ..] => micros,
             [_, true, true] => micros.saturating_sub(FLUSH_DELAY_DECREASE_MICROS),
             _ => (micros + FLUSH_DELAY_GROWTH_MICROS).min(*FLUSH_DELAY_MICROS.end()),

@@ -251,14 +251,16 @@ impl Flusher {
         targets: impl Iterator<Item = (&'a Target, u64)>,
         can_wait: bool,
     ) {
-        let (work, now) = (&self.0.0, RunningInstant::now());
+        let work = &self.0.0;
+        let now = RunningInstant::now();
         let mut queue = work.queue.lock();
         // Otherwise a thread is on its way, or will look again when it is done.
         let was_idle = !queue.is_collecting && !queue.can_collect();
         if can_wait && queue.requested.is_empty() {
             queue.due = work.delay.get().map(|delay| now + delay);
         }
-        let (mut logs, mut total) = (0, 0);
+        let mut logs = 0;
+        let mut total = 0;
         for (target, bytes) in targets {
             (logs, total) = (logs + 1, bytes.saturating_add(total));
             match queue.phases.get_mut(&identity(target)) {
@@ -300,7 +302,9 @@ impl Flusher {
         let work = &self.0.0;
         let mut queue = work.queue.lock();
         let requested = take(&mut queue.requested).into_iter();
-        queue.streams.impose(requested.map(|it| (identity(&it.1), it)), Duration::ZERO);
+        queue
+            .streams
+            .impose(requested.map(|request| (identity(&request.1), request)), Duration::ZERO);
         loop {
             match queue.streams.next(Duration::ZERO) {
                 Next::Flush(turn) => work.flush_stream(queue, turn),
@@ -466,7 +470,7 @@ impl Work {
     /// Waits as the collecting thread, unless there is other work.
     fn wait_until_due(&self, queue: &mut MutexGuard<'_, Queue>) {
         let due = queue.due().filter(|_| queue.can_collect() && !queue.can_sync(self.threads));
-        let Some(rest) = due.and_then(|it| it.remaining()) else {
+        let Some(rest) = due.and_then(|due| due.remaining()) else {
             return;
         };
         (queue.is_collecting, queue.is_delaying) = (true, true);
@@ -530,7 +534,8 @@ impl Work {
         mut requested: VecDeque<(RunningInstant, Target)>,
         mut small: Vec<(Target, FlushJob)>,
     ) {
-        let (mut done, mut others) = (Group::new(), Vec::new());
+        let mut done = Group::new();
+        let mut others = Vec::new();
         for (since, target) in requested.drain(..) {
             match guarded(|| target.start_small_flush()) {
                 Some(Poll::Ready(Some(job))) => small.push((target, job)),

@@ -115,7 +115,8 @@ impl GapIndex {
 
 /// A block of rows that includes the first at or after `position`.
 fn rows_from(file: &dyn DiskFile, position: u64) -> io::Result<Vec<Row>> {
-    let (mut low, mut high) = (0, file.len()? / ROW_BYTES as u64);
+    let mut low = 0;
+    let mut high = file.len()? / ROW_BYTES as u64;
     while high - low > BLOCK_ROWS as u64 / 2 {
         let middle = low.midpoint(high);
         match read_rows(file, middle, 1)?.first() {
@@ -209,7 +210,8 @@ mod tests {
 
     #[test]
     fn every_row_of_a_large_index_is_found() {
-        let (disk, path) = (Arc::new(MemoryDisk::new()), PathBuf::from("/index"));
+        let disk = Arc::new(MemoryDisk::new());
+        let path = PathBuf::from("/index");
         let batch = |base: u64| {
             let base = Offset(base as i64);
             BatchHeader::parse(&filler(base..base.next(), LeaderEpoch(0))).expect("a header")

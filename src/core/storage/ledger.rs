@@ -67,7 +67,8 @@ impl Ledger {
         if self.known == self.saved {
             return Ok(());
         }
-        let (disk, path) = (&*dir.disk, dir.join(FILE));
+        let disk = &*dir.disk;
+        let path = dir.join(FILE);
         let saved = match self.known.encode() {
             Some(text) => files::replace_small(disk, &path, text.as_bytes()),
             None => {
@@ -208,7 +209,8 @@ impl Content {
         for row in ranges {
             let fields: Vec<&str> = row.split(' ').collect();
             let [label, from, upto, _] = fields[..] else { return None };
-            let (from, upto) = (offset(from)?, offset(upto)?);
+            let from = offset(from)?;
+            let upto = offset(upto)?;
             match label {
                 "reported" => found.reported = Some(from),
                 "epochs" => found.epochs_proven_upto = Some(upto),

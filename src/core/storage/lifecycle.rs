@@ -89,7 +89,8 @@ impl Log {
             return Ok(None);
         }
         self.checkpoints.begin_writing();
-        let (disk, dir) = (Arc::clone(&self.dir.disk), self.dir.to_path_buf());
+        let disk = Arc::clone(&self.dir.disk);
+        let dir = self.dir.to_path_buf();
         Ok(Some(CheckpointJob { disk, dir, epochs, resume }))
     }
 

@@ -65,7 +65,9 @@ impl Log {
             }
             bounds.push((max, Reverse(at)));
         }
-        while let Some((max, Reverse(at))) = bounds.pop().filter(|it| it.0 > TimestampMs::NONE) {
+        while let Some((max, Reverse(at))) =
+            bounds.pop().filter(|bound| bound.0 > TimestampMs::NONE)
+        {
             let segment = &self.segments[at];
             let entry = segment.time_entry(|entry| entry.timestamp < max)?;
             let start = entry.map_or(0, |(_, position)| position);

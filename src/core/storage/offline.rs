@@ -194,7 +194,8 @@ impl OfflineLogs {
 
     /// Replays the write-ahead log and empties it, as a start does.
     pub fn replay_wal(&self, clock: Arc<dyn Clock>) -> Result<(), Error> {
-        let (env, dirs) = ((Arc::clone(&self.disk), clock), (&*self.data_dir, &*self.dir));
+        let env = (Arc::clone(&self.disk), clock);
+        let dirs = (&*self.data_dir, &*self.dir);
         Arc::clone(&self.shared).with_wal(env, dirs, WalBounds::NODE).clear_wal()?;
         *self.wal.lock() = Contents::default();
         Ok(())

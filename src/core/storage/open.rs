@@ -134,7 +134,8 @@ impl Log {
         };
         let evidence = Evidence::new(&hints, durable, jumps);
         let corruption = Ledger::read(&shared, &*disk, dir)?;
-        let (path, has_peers) = (dir.to_owned(), hints.redundancy == Redundancy::Replicated);
+        let path = dir.to_owned();
+        let has_peers = hints.redundancy == Redundancy::Replicated;
         let log = Self {
             dir: LogDir { disk, path, clock, shared, key, has_peers, failure: Default::default() },
             config,

@@ -199,8 +199,10 @@ mod tests {
     #[test]
     fn what_was_written_last_stays_over_all_logs() {
         let window = PageWindow::new(3 * MIB);
-        let (one, two) = (Arc::default(), Arc::default());
-        let (one, two) = (("one", &one), ("two", &two));
+        let one = Arc::default();
+        let two = Arc::default();
+        let one = ("one", &one);
+        let two = ("two", &two);
         assert_eq!(pass(&window, one, Written, 0), []);
         assert_eq!(pass(&window, two, Written, 0), []);
         assert_eq!(pass(&window, one, Written, 1), []);
@@ -211,8 +213,10 @@ mod tests {
     #[test]
     fn what_is_written_to_a_log_stays_while_somebody_reads_from_its_files() {
         let window = PageWindow::new(2 * MIB);
-        let (one, two) = (Arc::default(), Arc::default());
-        let (one, two) = (("one", &one), ("two", &two));
+        let one = Arc::default();
+        let two = Arc::default();
+        let one = ("one", &one);
+        let two = ("two", &two);
         assert_eq!(pass(&window, one, Written, 10), []);
         assert_eq!(pass(&window, two, Written, 10), []);
         assert_eq!(pass(&window, one, Read, 3), [], "one is behind and will want 10");

@@ -69,7 +69,9 @@ mod tests {
     /// producer sends its next request during each sync that leaves it room for one.
     fn syncs(in_flight: u32, logs: usize, bytes: u64) -> (f64, u32) {
         let mut pipelining = Pipelining::default();
-        let (mut queued, mut total, mut in_vain) = (0, 0, 0);
+        let mut queued = 0;
+        let mut total = 0;
+        let mut in_vain = 0;
         for _ in 0..100 {
             while queued == 0 || (queued < in_flight && pipelining.due().is_some()) {
                 pipelining.note_request(logs, bytes, NOW);

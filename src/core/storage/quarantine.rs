@@ -135,7 +135,7 @@ pub fn list_quarantine(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Vec<Quara
 pub fn list_strays(disk: &dyn Disk, logs_dir: &Path) -> io::Result<Vec<Quarantined>> {
     let mut files = Vec::new();
     for dir in disk.list(logs_dir)? {
-        let Some((log, _)) = dir.name.strip_suffix(".stray").and_then(|it| it.rsplit_once('.'))
+        let Some((log, _)) = dir.name.strip_suffix(".stray").and_then(|stem| stem.rsplit_once('.'))
         else {
             continue;
         };
@@ -149,9 +149,11 @@ pub fn list_segments(disk: &dyn Disk, dir: &Path, log: &str) -> io::Result<Vec<Q
     let mut files = Vec::new();
     for entry in disk.list(dir)? {
         if let Some((from, FileKind::Log)) = parse_name(&entry.name) {
-            let (log, path) = (log.to_owned(), dir.join(&entry.name));
+            let log = log.to_owned();
+            let path = dir.join(&entry.name);
             let bytes = disk.open(&path, OpenMode::Read)?.len()?;
-            let (time, reason) = (TimestampMs::NONE, Reason::Divergent);
+            let time = TimestampMs::NONE;
+            let reason = Reason::Divergent;
             files.push(Quarantined { log, from, upto: from, time, reason, bytes, path });
         }
     }
@@ -265,7 +267,8 @@ impl Quarantine {
         time: TimestampMs,
         reason: Reason,
     ) -> Quarantined {
-        let (from, upto) = (offsets.start, offsets.end);
+        let from = offsets.start;
+        let upto = offsets.end;
         let path = self.dir.join(log).join(format!("{from}-{upto}-{}.{}", time.0, reason.name()));
         Quarantined { log: log.to_owned(), from, upto, time, reason, bytes: 0, path }
     }
@@ -280,7 +283,8 @@ impl Quarantine {
     ) -> Result<(), Error> {
         match self.add(log, &offsets, (now, reason), pieces) {
             Err(error) if is_full(&error) => {
-                let (from, upto) = (offsets.start.0, offsets.end.0);
+                let from = offsets.start.0;
+                let upto = offsets.end.0;
                 purlin_base::error!(%log, from, upto, ?reason, "the disk is full; nothing was quarantined");
                 Ok(())
             }

@@ -343,7 +343,7 @@ impl ReadPlan {
     ) -> io::Result<Option<Bytes>> {
         let need = first.total_bytes();
         if need > self.bytes_max
-            && !(self.at_least_one && self.limit.as_ref().is_none_or(|it| it.admits(need)))
+            && !(self.at_least_one && self.limit.as_ref().is_none_or(|limit| limit.admits(need)))
         {
             return Ok(Some(Bytes::new()));
         }
@@ -386,7 +386,8 @@ impl ReadPlan {
         view: &View,
     ) -> Option<usize> {
         let path = || view.files.path(FileKind::Log);
-        let (mut taken, mut next) = (0, first.base_offset);
+        let mut taken = 0;
+        let mut next = first.base_offset;
         let mut gaps = GapIndex::of(&view.files);
         while let Some(rest) = bytes.get_mut(taken..) {
             let header = match BatchHeader::parse_checked(rest) {
@@ -412,7 +413,9 @@ impl ReadPlan {
             if let Some(epoch) =
                 self.epoch_of(&header).filter(|epoch| *epoch != header.leader_epoch)
             {
-                let (path, offset, found) = (path(), header.base_offset, header.leader_epoch);
+                let path = path();
+                let offset = header.base_offset;
+                let found = header.leader_epoch;
                 purlin_base::warn!(path = %path.display(), %offset, %epoch, %found, "repaired a corrupt leader epoch");
                 BatchHeader::stamp(rest, offset, epoch);
             }
@@ -431,7 +434,8 @@ fn read_fitting(
     first_bytes: usize,
 ) -> io::Result<usize> {
     let large = LARGE_BATCH_BYTES.max(buffer.len() / 4);
-    let (mut read, mut batch) = (0, 0..first_bytes);
+    let mut read = 0;
+    let mut batch = 0..first_bytes;
     loop {
         let upto = if batch.len() < large { usize::MAX } else { batch.end + BatchHeader::SIZE };
         let upto = upto.min(buffer.len());

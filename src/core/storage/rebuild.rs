@@ -94,7 +94,8 @@ impl Derived<'_> {
         segment_index: usize,
         resume: Resume,
     ) -> Result<(), Error> {
-        let (base, now) = (self.segments[segment_index].base(), self.dir.clock.now());
+        let base = self.segments[segment_index].base();
+        let now = self.dir.clock.now();
         self.dir.remove_snapshots(|offset| offset > base)?;
         *self.producers = resume.producers;
         self.dir.list_keys(self.producers);
@@ -184,7 +185,8 @@ impl Derived<'_> {
         let segment = &self.segments[segment_index];
         let file = segment.files.log().map_err(segment.io())?;
         let mut walker = Walker::resume(&*file, self.segments.extent(segment_index), cursor);
-        let (index, mut found) = (earlier.is_some(), earlier.unwrap_or_default());
+        let index = earlier.is_some();
+        let mut found = earlier.unwrap_or_default();
         while let Some(item) = walker.step().map_err(segment.io())? {
             let (position, header) = match item {
                 Item::Batch { position, header } => (position, header),
@@ -286,8 +288,8 @@ impl Segments {
     /// Where the open transaction of `id` begins if compacted batches do not count. `None` if no batch is left.
     fn surviving_start(&self, id: ProducerId, start: Offset) -> Result<Option<Offset>, Error> {
         let first = self.index_of(start);
-        let (mut next, mut is_compacted) =
-            (self.get(first).map_or(start, Segment::base).max(start), false);
+        let mut next = self.get(first).map_or(start, Segment::base).max(start);
+        let mut is_compacted = false;
         for (segment_index, segment) in self.iter().enumerate().skip(first) {
             let file = segment.files.log().map_err(segment.io())?;
             let from = if next > segment.base() {

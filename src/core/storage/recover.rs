@@ -191,8 +191,8 @@ impl Recovery {
     }
 
     fn truncate_at(&mut self, finding: &Finding, plan: &Plan) -> Result<(), Error> {
-        let (segment_index, position) =
-            (self.log.segments.index_of(finding.base), finding.hole.bytes.start);
+        let segment_index = self.log.segments.index_of(finding.base);
+        let position = finding.hole.bytes.start;
         let segment = &self.log.segments[segment_index];
         let file = segment.files.log().map_err(segment.io())?;
         let mut pieces = self.log.segments.pieces_from(segment_index, position);

@@ -143,7 +143,8 @@ impl Recovery {
         verified_upto: Offset,
     ) -> Result<EpochReader, Error> {
         let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.key)?;
-        let (start, has_peers) = (self.log.segments.start(), self.log.dir.has_peers);
+        let start = self.log.segments.start();
+        let has_peers = self.log.dir.has_peers;
         let last = self.log.segments.back().map_or(start, Segment::base);
         let reader =
             EpochReader::new(in_file, verified_upto, self.durable, starts, start, last, has_peers);
@@ -152,14 +153,15 @@ impl Recovery {
 
     /// The offset from which the log may hold other records than were flushed, as an older copy does.
     pub(super) fn departure(&self, durable: Durable, starts: &Starts) -> Option<Offset> {
-        let (log_start, log_end) = (self.log.segments.start(), self.log.segments.end());
+        let log_start = self.log.segments.start();
+        let log_end = self.log.segments.end();
         let last = durable.flushed.min(log_end).plus(-1);
         let own = self.log.epochs.epoch_for(last).filter(|_| last >= log_start)?;
         let covering = starts.range(..=last).next_back().map(|(_, epoch)| *epoch);
         let flushed = Some(durable.last_epoch).filter(|epoch| epoch.is_known());
         let recorded = if log_end < durable.flushed { covering.or(flushed) } else { flushed };
-        let agrees =
-            (flushed == Some(own) || recorded.is_none_or(|it| it == own)) && covering <= Some(own);
+        let agrees = (flushed == Some(own) || recorded.is_none_or(|epoch| epoch == own))
+            && covering <= Some(own);
         let ended = starts.iter().skip_while(|(_, epoch)| **epoch != own).nth(1);
         (!agrees).then(|| ended.map_or(log_start, |(start, _)| log_start.max(*start)))
     }
@@ -172,8 +174,9 @@ impl Segments {
         let segment = &self[self.index_of(upto.plus(-1))];
         let log = segment.files.log().map_err(segment.io())?;
         let start = segment.scan_start(upto.plus(-1)).map_err(segment.io())?;
-        let (mut walker, epochs, mut agrees) =
-            (segment.walk(&*log, start)?, file.between(self.start(), upto), true);
+        let mut walker = segment.walk(&*log, start)?;
+        let epochs = file.between(self.start(), upto);
+        let mut agrees = true;
         while walker.cursor().1 < upto
             && let Some((_, header)) = walker.next_batch().map_err(segment.io())?
             && header.base_offset < upto

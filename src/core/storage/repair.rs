@@ -79,7 +79,8 @@ impl RepairJob {
             let checked =
                 batch.and_then(|(_, bytes)| Ok((BatchHeader::parse_checked(bytes)?, bytes)));
             let (header, bytes) = checked.map_err(|error| self.rejected(&error.to_string()))?;
-            let (base, next) = (header.base_offset, header.next_offset());
+            let base = header.base_offset;
+            let next = header.next_offset();
             let overlaps = base < self.written_upto;
             let advances = base < next && self.wanted.start < next && next <= self.wanted.end;
             if !advances || (overlaps && header.record_count > 0) {
@@ -164,8 +165,8 @@ impl Log {
     }
 
     fn repair_job(&self, segment_index: usize, hole: Hole) -> Result<RepairJob, Error> {
-        let (source, extent) =
-            (Arc::clone(&self.segments[segment_index].files), self.segments.extent(segment_index));
+        let source = Arc::clone(&self.segments[segment_index].files);
+        let extent = self.segments.extent(segment_index);
         let disk = Arc::clone(&self.dir.disk);
         if disk.space(&self.dir).map_err(Error::io(&self.dir))?.available_bytes < extent.size {
             return Err(Error::io(&self.dir)(io::ErrorKind::StorageFull.into()));
@@ -208,7 +209,8 @@ impl Log {
         let has_new_epochs =
             job.epochs.iter().any(|(epoch, start)| self.epochs.epoch_for(*start) != Some(*epoch));
         self.editor().swap_in(&mut job, has_new_epochs)?;
-        let (base, from) = (job.extent.base, job.hole.offsets.start);
+        let base = job.extent.base;
+        let from = job.hole.offsets.start;
         self.corruption.retain_holes(|start| start != from);
         let has_empty_epoch =
             self.epochs.latest() != self.epochs.epoch_for(self.segments.end().plus(-1));
@@ -266,7 +268,9 @@ impl Log {
 impl Editor<'_> {
     fn swap_in(&mut self, job: &mut RepairJob, has_new_epochs: bool) -> Result<(), Error> {
         let segment_index = self.index_if_unchanged(&job.source, &job.moves)?;
-        let (base, written, upto) = (job.extent.base, job.written_upto, job.hole.offsets.end);
+        let base = job.extent.base;
+        let written = job.written_upto;
+        let upto = job.hole.offsets.end;
         self.dir.require(
             written <= upto,
             format_args!("a repair of segment {base} reaches {written}, beyond its hole at {upto}"),

@@ -36,7 +36,9 @@ impl RestoredBatches {
 
     fn new(bytes: BytesMut, is_mirrored: bool) -> Result<Self, AppendError> {
         let corrupt = |error: BatchError| AppendError::Corrupt(error.to_string());
-        let (mut starts, mut position, mut end) = (Vec::new(), 0, None);
+        let mut starts = Vec::new();
+        let mut position = 0;
+        let mut end = None;
         for batch in BatchIter::new(&bytes) {
             let (header, batch) = batch.map_err(corrupt)?;
             if !is_mirrored {
@@ -71,7 +73,8 @@ fn check_batch(header: &BatchHeader, batch: &[u8]) -> Result<(), AppendError> {
     if !has_allowed_producer {
         return Err(invalid(format!("producer {} cannot be restored", header.producer_id)));
     }
-    let (mut previous, mut ascends) = (-1, true);
+    let mut previous = -1;
+    let mut ascends = true;
     scan_records(batch, purlin_base::limits::DECOMPRESSED_BYTES_MAX, |record| {
         ascends &= previous < record.offset_delta;
         previous = record.offset_delta;
@@ -111,7 +114,8 @@ impl Log {
             )));
         };
         // A batch of 61 bytes can span a whole segment's offsets, and each segment has four files.
-        let (size, bytes_max) = (bytes.len() - starts[first].1, self.config.segment_bytes as usize);
+        let size = bytes.len() - starts[first].1;
+        let bytes_max = self.config.segment_bytes as usize;
         let segments = size / bytes_max.max(1)
             + (end.since(self.segments.end()) / i64::from(i32::MAX)) as usize;
         if !is_mirrored && segments.min(starts.len() - first) > SEGMENTS_PER_REQUEST {

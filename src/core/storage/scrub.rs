@@ -107,8 +107,10 @@ impl ScrubJob {
         let mut walker = Walker::new(&*file, self.extent)
             .checked(GapIndex::of(&self.files))
             .in_epochs(&self.epochs);
-        let (mut gaps, mut rows, mut next, mut lacks_rows) =
-            (Gaps::default(), GapIndex::of(&self.files), self.extent.base, false);
+        let mut gaps = Gaps::default();
+        let mut rows = GapIndex::of(&self.files);
+        let mut next = self.extent.base;
+        let mut lacks_rows = false;
         let mut indexes = IndexCheck::load(&self.files, self.extent);
         let mut paced = 0;
         while let Some(item) = walker.step().map_err(Error::io(&path))? {
@@ -281,7 +283,8 @@ impl Editor<'_> {
         hole: &Hole,
         reason: Reason,
     ) -> Result<(), Error> {
-        let (from, upto) = (hole.offsets.start, hole.offsets.end);
+        let from = hole.offsets.start;
+        let upto = hole.offsets.end;
         let is_new = self.corruption.add_hole(from, upto);
         if hole.has_placeholder {
             return Ok(());
@@ -293,7 +296,8 @@ impl Editor<'_> {
         }
         purlin_base::error!(dir = %self.dir.display(), %from, %upto, ?reason, "found an unreadable range");
         self.corruption.save(self.dir)?;
-        let (mut segment_index, mut bytes) = (self.segments.index_of(base), hole.bytes.clone());
+        let mut segment_index = self.segments.index_of(base);
+        let mut bytes = hole.bytes.clone();
         self.dir.quarantine(
             from..upto,
             reason,

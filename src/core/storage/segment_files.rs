@@ -71,7 +71,8 @@ impl Drop for SegmentFiles {
 
 impl SegmentFiles {
     pub(super) fn new(dir: &LogDir, base: Offset) -> Self {
-        let (disk, shared) = (Arc::clone(&dir.disk), Arc::clone(&dir.shared));
+        let disk = Arc::clone(&dir.disk);
+        let shared = Arc::clone(&dir.shared);
         Self {
             id: shared.next_segment_id(),
             bad_blocks: BadBlocks::new(

@@ -59,8 +59,8 @@ impl Segments {
     /// About the bytes from the log start on. The first segment counts by its share of offsets.
     pub fn live_bytes(&self) -> u64 {
         let segment_index = self.index_of(self.start());
-        let (first, end) =
-            (&self[segment_index], self.get(segment_index + 1).map_or(self.end(), Segment::base));
+        let first = &self[segment_index];
+        let end = self.get(segment_index + 1).map_or(self.end(), Segment::base);
         let share = end.since(self.start()) as f64 / end.since(first.base()).max(1) as f64;
         let later: u64 = self.iter().skip(segment_index + 1).map(|segment| segment.size).sum();
         later + (first.size as f64 * share) as u64
@@ -97,7 +97,8 @@ impl Segments {
     ) -> Result<(), Disorder> {
         let before = segment_index.checked_sub(1).map(|segment_index| self[segment_index].base());
         let after = self.get(segment_index).map(Segment::base);
-        let fits = before.is_none_or(|it| it < base) && after.is_none_or(|it| base < it);
+        let fits =
+            before.is_none_or(|previous| previous < base) && after.is_none_or(|next| base < next);
         require!(fits, "segment {base} between {before:?} and {after:?}")
     }
 
@@ -113,7 +114,8 @@ impl Segments {
 
     /// Puts a rewritten segment in the `indexes` of its sources.
     pub(super) fn replace(&mut self, indexes: Range<usize>, new: Segment) -> Result<(), Disorder> {
-        let (old, base) = (self[indexes.start].base(), new.base());
+        let old = self[indexes.start].base();
+        let base = new.base();
         require!(old == base, "segment {base} in the place of {old}")?;
         self.list.drain(indexes.start + 1..indexes.end);
         self.list[indexes.start] = new;
@@ -122,8 +124,12 @@ impl Segments {
 
     /// Takes out the first segment, which must lie below the start. The caller deletes its files.
     pub(super) fn take_first(&mut self) -> Result<Segment, Disorder> {
-        let (start, next) = (self.start, self.get(1).map(Segment::base));
-        require!(next.is_some_and(|it| it <= start), "removing up to {next:?} from start {start}")?;
+        let start = self.start;
+        let next = self.get(1).map(Segment::base);
+        require!(
+            next.is_some_and(|next| next <= start),
+            "removing up to {next:?} from start {start}"
+        )?;
         Ok(self.list.pop_front().expect("invariant: there are two segments"))
     }
 
@@ -155,9 +161,12 @@ impl Segments {
         batches: impl Iterator<Item = (Offset, Offset)>,
         bytes: u64,
     ) -> Result<(), Disorder> {
-        let (start, flushed, mut next) = (self.start, self.flushed, self.end);
+        let start = self.start;
+        let flushed = self.flushed;
+        let mut next = self.end;
         let active = self.active();
-        let (base, size) = (active.base(), active.size);
+        let base = active.base();
+        let size = active.size;
         require!(
             start <= next && flushed <= next && size + bytes <= u64::from(u32::MAX),
             "{bytes} bytes at position {size} of a log from {start} to {next}, flushed to {flushed}"
@@ -178,14 +187,16 @@ impl Segments {
     }
 
     pub(super) fn raise_flushed(&mut self, upto: Offset) -> Result<(), Disorder> {
-        let (flushed, end) = (self.flushed.max(upto), self.end);
+        let flushed = self.flushed.max(upto);
+        let end = self.end;
         require!(flushed <= end, "flushed to {flushed}, but the end is {end}")?;
         self.flushed = flushed;
         Ok(())
     }
 
     pub(super) fn raise_start(&mut self, start: Offset) -> Result<(), Disorder> {
-        let (old, end) = (self.start, self.end);
+        let old = self.start;
+        let end = self.end;
         require!(old <= start && start <= end, "start {start} for a log from {old} to {end}")?;
         self.start = start;
         Ok(())
@@ -211,7 +222,9 @@ impl Segments {
     /// All that recovery found is durable now.
     pub(super) fn finish_recovery(&mut self) -> Result<(), Disorder> {
         self.flushed = self.end;
-        let (first, start, end) = (self[0].base(), self.start, self.end);
+        let first = self[0].base();
+        let start = self.start;
+        let end = self.end;
         require!(first <= start && start <= end, "a log from {start} to {end} in segment {first}")
     }
 }

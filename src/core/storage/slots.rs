@@ -173,7 +173,8 @@ impl<R: Row> Slots<R> {
         for (key, change) in updates {
             let Some((slot, entry)) = table.entries.get_mut(&key) else { continue };
             *entry = change(*entry);
-            let (slot, bytes) = (*slot, encode(key, entry));
+            let slot = *slot;
+            let bytes = encode(key, entry);
             table.set_image(slot, &bytes);
             slots.push(slot * ENTRY_BYTES);
         }

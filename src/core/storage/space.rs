@@ -159,7 +159,8 @@ impl Space {
     /// Tells the operator when the disk becomes full, and when there is room again.
     fn report(&self, enough: bool, available_bytes: u64) {
         let was_full = self.full.swap(!enough, Ordering::Relaxed);
-        let (dir, reserve_bytes) = (self.dir.display(), self.reserve_bytes);
+        let dir = self.dir.display();
+        let reserve_bytes = self.reserve_bytes;
         match (was_full, enough) {
             (false, false) => purlin_base::error!(
                 %dir, available_bytes, reserve_bytes,

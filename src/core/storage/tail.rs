@@ -234,7 +234,8 @@ mod tests {
 
     #[test]
     fn old_batches_leave_with_their_bookkeeping_and_recent_ones_stay() {
-        let (budget, tail) = (TailBudget::new(1 << 20), Arc::<Tail>::default());
+        let budget = TailBudget::new(1 << 20);
+        let tail = Arc::<Tail>::default();
         let push = |at| budget.push(&tail, Offset(at), Offset(at), bytes(1));
         let has = |at| tail.read(Offset(at), Offset(at + 1), 9, true).is_some();
         (0..1000).for_each(push);
@@ -248,7 +249,8 @@ mod tests {
 
     #[test]
     fn memory_that_batches_only_hold_evicts_them_too() {
-        let (budget, tail) = (TailBudget::new(1_000), Arc::<Tail>::default());
+        let budget = TailBudget::new(1_000);
+        let tail = Arc::<Tail>::default();
         budget.push(&tail, Offset(0), Offset(0), Bytes::from_static(b"batch"));
         for is_cached in [true, false] {
             budget.charge(500);
@@ -259,7 +261,8 @@ mod tests {
     #[test]
     fn a_tail_serves_whole_batches_and_the_budget_spans_logs() {
         let budget = TailBudget::new(4 * (100 + OVERHEAD_BYTES));
-        let (one, two) = (Arc::new(Tail::default()), Arc::new(Tail::default()));
+        let one = Arc::new(Tail::default());
+        let two = Arc::new(Tail::default());
         budget.push(&one, Offset(10), Offset(14), bytes(100));
         budget.push(&one, Offset(15), Offset(19), bytes(100));
         let read = |from, upto, max, forced| {

@@ -20,13 +20,13 @@ impl Segments {
         Ok(Position {
             offset,
             segment: segment.base(),
-            bytes: found.map_or(segment.size, |it| it.0),
+            bytes: found.map_or(segment.size, |located| located.0),
         })
     }
 
     /// The bytes from a position to the log end.
     pub fn bytes_from(&self, position: Position) -> u64 {
-        let later = self.iter().rev().take_while(|it| it.base() >= position.segment);
+        let later = self.iter().rev().take_while(|segment| segment.base() >= position.segment);
         let skipped = |base| if base == position.segment { position.bytes } else { 0 };
         later.map(|segment| segment.size.saturating_sub(skipped(segment.base()))).sum()
     }

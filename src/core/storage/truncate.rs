@@ -85,7 +85,8 @@ impl Log {
     fn truncate_from(&mut self, offset: Offset) -> Result<(), Error> {
         let segment_index = self.last_place(offset)?;
         let (position, end) = self.truncation_point(segment_index, offset)?;
-        let (base, size) = (self.segments[segment_index].base(), self.segments[segment_index].size);
+        let base = self.segments[segment_index].base();
+        let size = self.segments[segment_index].size;
         self.dir.require(
             end <= offset && position <= size,
             format_args!("truncating to {offset} at {end}, position {position} of segment {base}"),
@@ -175,7 +176,7 @@ impl Log {
             self.truncate_txn_index(offset)?;
         } else {
             // An empty last segment may have the name of the fresh one.
-            let below = self.segments.iter().take_while(|it| it.base() < offset).count();
+            let below = self.segments.iter().take_while(|segment| segment.base() < offset).count();
             if below > 0 {
                 self.segments.delete_back_to(below, &mut self.unsynced)?;
             }

@@ -207,7 +207,8 @@ impl Derived<'_> {
             return Ok(());
         }
         self.segments[segment_index].files.set_txn_index_suspect(true);
-        let (path, text) = (self.dir.join(CHECKSUMS_FILE), self.segments.txn_checksums_text());
+        let path = self.dir.join(CHECKSUMS_FILE);
+        let text = self.segments.txn_checksums_text();
         self.txn_basis.checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
         replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))
     }

@@ -83,7 +83,8 @@ impl Log {
             return Ok(None);
         };
         let now = self.dir.clock.now();
-        let (mut first, mut producers) = (0, Producers::default());
+        let mut first = 0;
+        let mut producers = Producers::default();
         for before in (0..=segment_index).rev() {
             let path = path_of(&self.dir, self.segments[before].base(), FileKind::Snapshot);
             let bytes = self.dir.read_derived(&path)?;
@@ -92,7 +93,8 @@ impl Log {
                 break;
             }
         }
-        let (from, upto) = (self.segments[first].base(), self.segments.end_of(segment_index));
+        let from = self.segments[first].base();
+        let upto = self.segments.end_of(segment_index);
         if self.holes().any(|hole| hole.from < upto && from < hole.upto) {
             return Ok(None);
         }

@@ -100,7 +100,7 @@ impl Unsynced {
     }
 
     pub(super) fn truncate(&mut self, end: Offset) {
-        self.in_flight = self.in_flight.map(|it| it.min(end));
+        self.in_flight = self.in_flight.map(|offset| offset.min(end));
     }
 
     pub(super) fn end_flush(&mut self) -> Option<Offset> {

@@ -300,7 +300,8 @@ fn without_stalling<T>(
     header: &BatchHeader,
     scan: impl Fn(usize) -> Result<T, BatchError>,
 ) -> Result<T, BatchError> {
-    let (is_slow, bytes) = (Incoming::is_slow_to_read(header), header.total_bytes());
+    let is_slow = Incoming::is_slow_to_read(header);
+    let bytes = header.total_bytes();
     if is_slow && bytes <= QUICK_VALIDATION_BYTES_MAX {
         match scan(QUICK_OUTPUT_BYTES_MAX.min(QUICK_RATIO_MAX * bytes)) {
             Err(BatchError::TooLarge(_)) => {}
@@ -469,7 +470,8 @@ mod tests {
             for (value_bytes, is_quick) in [(1_000, true), (4 << 20, false)] {
                 let mut builder = BatchBuilder::new(codec);
                 builder.append(TimestampMs(1), None, Some(&vec![0; value_bytes]), &[]);
-                let (batch, records) = (builder.build(), Cell::new(0));
+                let batch = builder.build();
+                let records = Cell::new(0);
                 let scan = |bytes_max| {
                     scan_records(&batch, bytes_max, |_| records.set(records.get() + 1))?;
                     Ok(is_worker().is_err())

@@ -173,7 +173,8 @@ impl<'a> Walker<'a> {
             let end = self.extent.end.offset().unwrap_or(from).min(self.extent.reach()).max(from);
             (self.position, self.next) = self.resynchronise()?.unwrap_or((self.extent.size, end));
         }
-        let (bytes, offsets) = (position..self.position, from..self.next);
+        let bytes = position..self.position;
+        let offsets = from..self.next;
         Ok(Some(Item::Hole(Hole { bytes, offsets, has_placeholder })))
     }
 
@@ -299,7 +300,8 @@ impl<'a> Walker<'a> {
     fn resynchronise(&mut self) -> io::Result<Option<(u64, Offset)>> {
         let bad = self.header(self.position)?.filter(|header| header.base_offset == self.next);
         let bad_end = self.position + bad.as_ref().map_or(0, |header| header.total_bytes() as u64);
-        let (mut crc, mut crc_upto) = (0, self.position + BatchHeader::CRC_COVERS_FROM as u64);
+        let mut crc = 0;
+        let mut crc_upto = self.position + BatchHeader::CRC_COVERS_FROM as u64;
         let mut at = self.position + HEADER_BYTES;
         while let Some(candidate) = self.next_magic(at)? {
             at = candidate + 1;

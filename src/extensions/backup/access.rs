@@ -68,7 +68,8 @@ pub(super) struct Additions<'a> {
 
 impl Access {
     pub(super) fn of_rules(rules: &Rules) -> Self {
-        let credentials = rules.credentials().map(|(user, by, it)| Credential::new(user, by, it));
+        let credentials =
+            rules.credentials().map(|(user, by, stored)| Credential::new(user, by, stored));
         Self {
             credentials: credentials.collect(),
             acls: rules.acls().iter().map(|acl| Acl::clone(acl)).collect(),
@@ -82,7 +83,11 @@ impl Access {
     }
 
     pub(super) fn user_count(&self) -> usize {
-        self.credentials.iter().map(|it| &it.user).collect_tree::<BTreeSet<_>>().len()
+        self.credentials
+            .iter()
+            .map(|credential| &credential.user)
+            .collect_tree::<BTreeSet<_>>()
+            .len()
     }
 
     pub(super) fn quota_count(&self) -> usize {
@@ -108,7 +113,8 @@ impl Access {
 
 impl Credential {
     fn new(user: &str, mechanism: ScramMechanism, stored: &ScramCredential) -> Self {
-        let (mechanism, keys) = (mechanism.name().to_owned(), BASE64.encode(stored.export()));
+        let mechanism = mechanism.name().to_owned();
+        let keys = BASE64.encode(stored.export());
         Self { user: user.to_owned(), mechanism, iterations: stored.iterations, keys }
     }
 
@@ -175,10 +181,11 @@ impl Session<'_> {
             self.meter
                 .warn("this cluster does not export passwords; users were not saved".to_owned());
         }
-        let credentials = users
-            .iter()
-            .filter_map(|it| Some(Credential::new(&it.user, it.mechanism, it.stored.as_ref()?)));
-        let quotas = Quotas::group(quotas.iter().map(|it| (&it.entity, it.kind, it.rate.get())));
+        let credentials = users.iter().filter_map(|user| {
+            Some(Credential::new(&user.user, user.mechanism, user.stored.as_ref()?))
+        });
+        let quotas =
+            Quotas::group(quotas.iter().map(|quota| (&quota.entity, quota.kind, quota.rate.get())));
         Ok(Access { credentials: credentials.collect(), acls, quotas, memberships })
     }
 
@@ -200,13 +207,15 @@ impl Session<'_> {
         };
         let (users, quotas) = self.retrying(Some(&[]), read).await.map_err(explain)?;
 
-        let stored: BTreeMap<_, _> =
-            users.iter().map(|it| ((&*it.user, it.mechanism), it.stored.as_ref())).collect_tree();
+        let stored: BTreeMap<_, _> = users
+            .iter()
+            .map(|user| ((&*user.user, user.mechanism), user.stored.as_ref()))
+            .collect_tree();
         // An interrupted run may have stored only some of a user's mechanisms.
         let saved: BTreeMap<_, _> = additions
             .credentials
             .iter()
-            .map(|(user, by, it)| ((*user, *by), Some(it)))
+            .map(|(user, by, credential)| ((*user, *by), Some(credential)))
             .collect_tree();
         let differing = stored.iter().filter(|(key, own)| saved.get(*key) != Some(*own));
         let differing: BTreeSet<&str> = differing.map(|((user, _), _)| *user).collect_tree();
@@ -219,7 +228,7 @@ impl Session<'_> {
         }
 
         let rates: BTreeMap<_, _> =
-            quotas.iter().map(|it| ((&it.entity, it.kind), it.rate)).collect_tree();
+            quotas.iter().map(|quota| ((&quota.entity, quota.kind), quota.rate)).collect_tree();
         let mut kept = 0;
         for (entity, values) in &mut additions.quotas {
             values.retain(|(kind, saved)| {

@@ -84,7 +84,8 @@ async fn between_redrives(
     session: &Session<'_>,
     filter: &TopicFilter,
 ) -> Result<(Snapshot, bool), Error> {
-    let (deadline, mut latest) = (Instant::now() + REDRIVE_WAIT, session.redrives().await?);
+    let deadline = Instant::now() + REDRIVE_WAIT;
+    let mut latest = session.redrives().await?;
     let mut running = async |snapshot: &Snapshot| {
         let earlier = std::mem::replace(&mut latest, session.redrives().await?);
         Ok::<_, Error>(latest.running_since(&earlier, snapshot).map(str::to_owned))
@@ -119,13 +120,14 @@ async fn try_capture(
 ) -> Result<(Snapshot, bool), Error> {
     let taken_ms = SystemClock.now();
     let listed = session.retrying(Some(&[]), async || session.all_topics().await).await?;
-    let infos: Vec<_> = listed.topics.into_values().filter(|it| is_wanted(it, filter)).collect();
+    let infos: Vec<_> =
+        listed.topics.into_values().filter(|topic| is_wanted(topic, filter)).collect();
     let names: Vec<&str> = infos.iter().map(|topic| topic.name.as_str()).collect();
     let mut topic_configs =
         session.describe(Resource::Topic, &names, None, TopicConfigs::from).await?;
     let restoring = topic_configs
         .iter_mut()
-        .filter_map(|(name, it)| it.own.remove(RESTORE_CONFIG).map(|_| name.clone()));
+        .filter_map(|(name, configs)| configs.own.remove(RESTORE_CONFIG).map(|_| name.clone()));
     let restoring = Vec::from_iter(restoring);
     // One tenant's restore must not prevent the backup of the others.
     if let Some(name) = restoring.first().filter(|_| restoring.len() == topic_configs.len()) {
@@ -137,7 +139,8 @@ async fn try_capture(
     for name in restoring {
         session.meter.warn(format!("topic '{name}' is being restored, so it may be incomplete"));
     }
-    let (mut snapshot, mut listed) = (Snapshot { taken_ms, ..Default::default() }, Vec::new());
+    let mut snapshot = Snapshot { taken_ms, ..Default::default() };
+    let mut listed = Vec::new();
     for kind in INVENTORY {
         match kind {
             Kind::Settings => {
@@ -201,10 +204,11 @@ async fn read_bounds(
             topics.push(topic(info, configs, (&starts, &ends), now)?);
         }
     }
-    let saved: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it.partitions.len())).collect_tree();
-    let has_all_partitions = current
-        .values()
-        .all(|it| !is_wanted(it, filter) || saved.get(&saved_id(it)) == Some(&it.partitions.len()));
+    let saved: BTreeMap<_, _> =
+        topics.iter().map(|topic| (topic.id, topic.partitions.len())).collect_tree();
+    let has_all_partitions = current.values().all(|topic| {
+        !is_wanted(topic, filter) || saved.get(&saved_id(topic)) == Some(&topic.partitions.len())
+    });
     // A transaction may have written to a partition that is not saved.
     let atomic =
         between_commits && (has_all_partitions || !current.contains_key(TRANSACTIONS_TOPIC));

@@ -72,7 +72,8 @@ impl ChunkWriter {
                 Sink::File { disk, file }
             }
             Files::Remote(remote) => {
-                let (bucket, name) = (remote.bucket.clone(), remote.name(&path));
+                let bucket = remote.bucket.clone();
+                let name = remote.name(&path);
                 Sink::Object { bucket, name, buffer: Vec::new() }
             }
         };
@@ -134,7 +135,7 @@ impl Source<'_> {
             Self::Object { bucket, name } => bucket
                 .head(name)
                 .await?
-                .map(|it| it.bytes)
+                .map(|object| object.bytes)
                 .ok_or_else(|| ErrorKind::NotFound.into()),
         }
     }

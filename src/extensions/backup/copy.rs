@@ -189,7 +189,8 @@ impl<'a> Copier<'a> {
             return Ok(false);
         };
         self.burst.get_or_insert(0);
-        let (mut position, mut records) = (self.partition.start, 0);
+        let mut position = self.partition.start;
+        let mut records = 0;
         while position < gaps.last {
             let fetched = self.source.fetch(None, Some(position), self.request_bytes()).await?;
             let Fetched::Batches(batches) = fetched else { return Ok(false) };
@@ -282,12 +283,14 @@ impl<'a> Copier<'a> {
     }
 
     fn corrupt(&self, offset: Offset, cause: BatchError) -> purlin_client_core::Error {
-        let (topic, partition) = (self.topic.name.clone(), self.index);
+        let topic = self.topic.name.clone();
+        let partition = self.index;
         purlin_client_core::Error::Corrupt { topic, partition, offset, cause }
     }
 
     fn outrun(&self, how: &str, remedy: &str) -> Error {
-        let (name, index) = (&self.topic.name, self.index);
+        let name = &self.topic.name;
+        let index = self.index;
         Error::refused(
             format!("compaction {how} of {name}-{index} faster than the backup reads them"),
             format!("{remedy} of this topic, or --max-rate; then run this command again"),

@@ -78,7 +78,8 @@ impl Directory {
 
     /// Durably creates the directories of the manifests, and those of these topics.
     pub(super) fn prepare(&self, topics: impl Iterator<Item = PathBuf>) -> Result<(), Error> {
-        let (records, snapshots) = (self.root.join(RECORDS), self.root.join(SNAPSHOTS));
+        let records = self.root.join(RECORDS);
+        let snapshots = self.root.join(SNAPSHOTS);
         for path in [records.clone(), snapshots].into_iter().chain(topics) {
             self.disk.create_dir_all(&path).map_err(Error::io(&path))?;
         }

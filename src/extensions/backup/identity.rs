@@ -30,14 +30,17 @@ pub(super) async fn drop_unproven(
     plan: &Snapshot,
     base: &mut Snapshot,
 ) -> Result<(), Error> {
-    for saved in base.topics.iter_mut().filter(|it| it.source_id().is_zero()) {
-        let Some(topic) = plan.topics.iter().find(|it| it.id == saved.id) else { continue };
+    for saved in base.topics.iter_mut().filter(|topic| topic.source_id().is_zero()) {
+        let Some(topic) = plan.topics.iter().find(|topic| topic.id == saved.id) else { continue };
         for ((index, old), current) in (0..).zip(&mut saved.partitions).zip(&topic.partitions) {
             let known = match late_batch(store, (topic.id, index), old, current.start).await {
                 Err(Error::Corrupt { .. }) => None,
                 known => known?,
             };
-            let offset = known.as_ref().map(|it| it.base_offset).filter(|it| *it < current.end);
+            let offset = known
+                .as_ref()
+                .map(|batch| batch.base_offset)
+                .filter(|offset| *offset < current.end);
             let found = match Source::new(session, topic, index).fetch(None, offset, 1).await {
                 Ok(Fetched::Batches(batches)) => BatchHeader::parse(&batches.bytes).ok(),
                 // The copy reports a failure that lasts.

@@ -56,7 +56,8 @@ impl KeyBytes {
 pub(super) async fn broker_configs(session: &Session<'_>) -> Result<Described, Error> {
     let describe = async || {
         let brokers = session.admin.describe_cluster().await?.brokers;
-        let Some(node) = brokers.iter().find(|it| !it.fenced).map(|it| it.id) else {
+        let Some(node) = brokers.iter().find(|broker| !broker.fenced).map(|broker| broker.id)
+        else {
             return Ok(Default::default());
         };
         // Every release with these routes has the second.
@@ -80,7 +81,8 @@ pub(super) async fn plan(
     target_cluster: &str,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Change>, Error> {
-    let (session, snapshot) = (job.session, job.snapshot);
+    let session = job.session;
+    let snapshot = job.snapshot;
     let (wanted, was_set) = KeyBytes::of_source(snapshot);
     // An older command's backup of a new cluster lacks the value, so the cluster itself knows better.
     if wanted == KeyBytes::Unknown || (!was_set && snapshot.cluster == target_cluster) {

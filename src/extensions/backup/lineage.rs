@@ -23,7 +23,8 @@ impl Session<'_> {
     ) -> Result<(), purlin_client_core::Error> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let keys = [&HIDDEN_CONFIGS[..], &[REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG]].concat();
-        let mut found = self.describe(Resource::Topic, &names, Some(&keys), |it| it.own).await?;
+        let mut found =
+            self.describe(Resource::Topic, &names, Some(&keys), |configs| configs.own).await?;
         for topic in topics {
             topic.configs.extend(found.remove(&topic.name).unwrap_or_default());
             let target = topic.configs.remove(REPLICAS_TARGET_CONFIG);
@@ -60,7 +61,7 @@ impl Session<'_> {
                 Ancestor { id: topic.source_id(), ends }.value(inherited, CONFIG_VALUE_BYTES_MAX);
             let mut values = vec![(LINEAGE_CONFIG.to_owned(), Some(value))];
             let growths = topic.configs.get(GROWTH_CONFIG);
-            values.extend(growths.map(|it| (GROWTH_CONFIG.to_owned(), Some(it.clone()))));
+            values.extend(growths.map(|growth| (GROWTH_CONFIG.to_owned(), Some(growth.clone()))));
             Change { resource: Resource::Topic, name: topic.name.clone(), values }
         };
         let changes: Vec<Change> = topics.iter().map(change).collect();

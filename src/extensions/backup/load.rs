@@ -65,7 +65,8 @@ impl Loader<'_> {
         rewriter: &mut Rewriter,
         batches: &[u8],
     ) -> Result<u64, purlin_client_core::Error> {
-        let (mut rest, mut sent_bytes) = (batches, 0);
+        let mut rest = batches;
+        let mut sent_bytes = 0;
         loop {
             rest = rewriter.push_within(rest, self.session.request_bytes());
             if rest.is_empty() {
@@ -95,7 +96,7 @@ impl Loader<'_> {
             let Err(error) = self.produce(part.clone(), None).await else { continue };
             // The broker bounds the segments that one request creates.
             let sizes: Vec<usize> =
-                BatchIter::new(&part).flatten().map(|(_, it)| it.len()).collect();
+                BatchIter::new(&part).flatten().map(|(_, batch)| batch.len()).collect();
             if error.code() != Some(ErrorCode::RecordListTooLarge) || sizes.len() < 2 {
                 return Err(error);
             }
@@ -119,7 +120,8 @@ impl Loader<'_> {
         batches: Bytes,
         attachment: Option<&Attachment>,
     ) -> Result<(), purlin_client_core::Error> {
-        let (id, index) = (self.target_id, self.index);
+        let id = self.target_id;
+        let index = self.index;
         let mut request = requests::produce("", id, index, batches, BROKER_TIMEOUT_MS);
         request.unknown_tagged_fields.push(RESTORE_TAG, Bytes::from(self.marker.to_owned()));
         if let Some(attachment) = attachment {
@@ -128,7 +130,8 @@ impl Loader<'_> {
         let produce = async || {
             let (node, _) = self.session.leader(&self.topic.name, self.index)?;
             let response = self.session.call(node, &request).await?;
-            let row = response.responses.first().and_then(|it| it.partition_responses.first());
+            let row =
+                response.responses.first().and_then(|topic| topic.partition_responses.first());
             let row = row.ok_or_else(|| omitted(self.what()))?;
             check(row.error_code, row.error_message.as_deref(), || self.what())
         };

@@ -103,7 +103,7 @@ pub(super) fn has_flag(configs: &Configs, flag: Key<bool, purlin_settings::Topic
 
 /// A topic's `purlin.restore`. In a live tier, a name may mean another topic by the next run.
 pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
-    let edition = topic.edition.map(|it| format!(":{it:08x}")).unwrap_or_default();
+    let edition = topic.edition.map(|edition| format!(":{edition:08x}")).unwrap_or_default();
     match marker.starts_with(ATTACH_MARKER) {
         true => format!("{marker}:{}{edition}", topic.id),
         false => format!("{marker}{edition}"),
@@ -218,7 +218,8 @@ impl<'a> Job<'a> {
             })
             .await?;
         let mut target_topics = TargetTopics::default();
-        let (mut unmarked, mut resized) = (Vec::new(), false);
+        let mut unmarked = Vec::new();
+        let mut resized = false;
         for topic in &self.snapshot.topics {
             let (Some(info), Some(marker)) =
                 (target.topics.get(&topic.name), markers.get(&topic.name))
@@ -285,13 +286,18 @@ impl<'a> Job<'a> {
 
     /// Offsets can be set only for a group of the same kind, without members.
     async fn check_groups(&self) -> Result<(), Error> {
-        let shared = self.snapshot.share_groups.iter().map(|it| (&it.name, true));
-        let saved: BTreeMap<&String, bool> =
-            self.snapshot.groups.iter().map(|it| (&it.name, false)).chain(shared).collect_tree();
+        let shared = self.snapshot.share_groups.iter().map(|group| (&group.name, true));
+        let saved: BTreeMap<&String, bool> = self
+            .snapshot
+            .groups
+            .iter()
+            .map(|group| (&group.name, false))
+            .chain(shared)
+            .collect_tree();
         let groups = self.session.list_groups().await?;
         let other_kind =
-            groups.iter().filter(|it| saved.get(&it.group) == Some(&!is_share_group(it)));
-        let other_kind: Vec<&str> = other_kind.map(|it| it.group.as_str()).collect();
+            groups.iter().filter(|group| saved.get(&group.group) == Some(&!is_share_group(group)));
+        let other_kind: Vec<&str> = other_kind.map(|group| group.group.as_str()).collect();
         if !other_kind.is_empty() {
             return Err(Error::refused(
                 format!(
@@ -306,9 +312,9 @@ impl<'a> Job<'a> {
         }
         let active: Vec<&str> = groups
             .iter()
-            .filter(|it| !matches!(it.state.as_deref(), Some("Empty" | "Dead")))
-            .filter(|it| saved.contains_key(&it.group))
-            .map(|it| it.group.as_str())
+            .filter(|group| !matches!(group.state.as_deref(), Some("Empty" | "Dead")))
+            .filter(|group| saved.contains_key(&group.group))
+            .map(|group| group.group.as_str())
             .collect();
         if active.is_empty() {
             return Ok(());
@@ -323,7 +329,8 @@ impl<'a> Job<'a> {
     async fn config_changes(&self, warnings: &mut Vec<String>) -> Result<Vec<Change>, Error> {
         let mut changes = Vec::new();
         for saved in &self.snapshot.configs {
-            let (resource, name) = (saved.resource, saved.name.clone());
+            let resource = saved.resource;
+            let name = saved.name.clone();
             let current: BTreeMap<String, Configs> =
                 self.session.describe(resource, &[&name], None, |configs| configs.own).await?;
             let mut values = Vec::new();
@@ -339,7 +346,7 @@ impl<'a> Job<'a> {
             }
             if !self.snapshot.access.is_empty()
                 && let Some((_, Some(topic))) =
-                    values.iter().find(|it| it.0 == DEAD_LETTER_TOPIC.name)
+                    values.iter().find(|config| config.0 == DEAD_LETTER_TOPIC.name)
             {
                 let group = resource.label(&name);
                 warnings.push(format!("{group} will write dead letters to {topic:?} with your rights, until its owner sets that topic again"));

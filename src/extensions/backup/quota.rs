@@ -53,7 +53,7 @@ impl Quota {
             None => None,
         };
         // Kafka never sends a response that alone exceeds the quota of its whole window.
-        let halvings = turn.as_ref().map_or(0, |it| it.refusals.min(30));
+        let halvings = turn.as_ref().map_or(0, |turn| turn.refusals.min(30));
         request.max_bytes = (request.max_bytes >> halvings).max(1);
         let (row, delay) = match send(bulk, node, &request, &what).await {
             // It may have timed out behind the first throttled request.
@@ -92,7 +92,7 @@ async fn send(
     request: &FetchRequest,
     what: impl Fn() -> String,
 ) -> Result<(Option<PartitionData>, Duration), Error> {
-    let lacks_id = request.topics.iter().any(|it| it.topic_id.is_zero());
+    let lacks_id = request.topics.iter().any(|topic| topic.topic_id.is_zero());
     let timeout = Duration::from_millis(bulk.cluster.options().request_timeout_ms);
     let connection = bulk.cluster.connection(node, Purpose::Fetch).await?;
     let call =
@@ -100,14 +100,14 @@ async fn send(
     let response = bulk.cluster.unless_gone(&connection, Vec::new, call).await?;
     check(response.error_code, None, what)?;
     let delay = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
-    Ok((response.responses.into_iter().flat_map(|it| it.partitions).next(), delay))
+    Ok((response.responses.into_iter().flat_map(|topic| topic.partitions).next(), delay))
 }
 
 /// Kafka leaves a throttled partition out of its response, but Purlin only its records.
 fn is_withheld(request: &FetchRequest, row: &PartitionData) -> bool {
-    let mut requested = request.topics.iter().flat_map(|it| &it.partitions);
+    let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
     request.min_bytes > 0
         && row.error_code.is_ok()
         && row.records.as_ref().is_none_or(Bytes::is_empty)
-        && requested.any(|it| it.fetch_offset < row.high_watermark)
+        && requested.any(|partition| partition.fetch_offset < row.high_watermark)
 }

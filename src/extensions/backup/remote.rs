@@ -95,7 +95,7 @@ impl Remote {
     pub(super) async fn sizes(&self, directory: &str) -> Result<HashMap<PathBuf, u64>, Error> {
         let list = async {
             let objects = self.bucket.list(directory)?;
-            objects.map_ok(|it| (self.root.join(it.name), it.bytes)).try_collect().await
+            objects.map_ok(|object| (self.root.join(object.name), object.bytes)).try_collect().await
         };
         list.await.map_err(Error::io(&self.root))
     }
@@ -109,7 +109,8 @@ impl Remote {
         };
         let mut unneeded = vec![PENDING.to_owned()];
         for directory in [SNAPSHOTS, RECORDS] {
-            let paths = self.sizes(directory).await?.into_keys().filter(|it| !needed.contains(it));
+            let paths =
+                self.sizes(directory).await?.into_keys().filter(|path| !needed.contains(path));
             unneeded.extend(paths.map(|path| self.name(&path)).filter(is_ours));
         }
         self.check_lease().await?;

@@ -155,7 +155,8 @@ pub(super) fn apply_options(
     }
     if let Some(name) = &options.rename {
         let [topic] = &mut snapshot.topics[..] else {
-            let names: Vec<&str> = snapshot.topics.iter().map(|it| it.name.as_str()).collect();
+            let names: Vec<&str> =
+                snapshot.topics.iter().map(|topic| topic.name.as_str()).collect();
             let cause = format!("--as renames one topic, but --topic matches {}", listed(&names));
             return Err(Error::refused(cause, "one --topic, with the whole name"));
         };
@@ -206,16 +207,16 @@ impl<'a> Job<'a> {
     ) -> Result<RestoreReport, Error> {
         let dry_run = self.options.dry_run;
         let loaded = if dry_run { Vec::new() } else { self.run(origin, &plan).await? };
-        let offsets = self.snapshot.partitions().map(|(topic, partition, it)| RestoredOffsets {
+        let offsets = self.snapshot.partitions().map(|(topic, partition, saved)| RestoredOffsets {
             topic: topic.name.clone(),
             partition,
-            start: it.start,
-            end: it.end,
+            start: saved.start,
+            end: saved.end,
         });
         Ok(RestoreReport {
             summary: self.snapshot.summary(),
-            sent_bytes: loaded.iter().map(|it| it.sent_bytes).sum(),
-            aborted_transactions: loaded.iter().map(|it| it.aborted_transactions).sum(),
+            sent_bytes: loaded.iter().map(|load| load.sent_bytes).sum(),
+            aborted_transactions: loaded.iter().map(|load| load.aborted_transactions).sum(),
             resumed: !plan.target_topics.loading.is_empty(),
             target_cluster: plan.target_cluster,
             dry_run,
@@ -227,7 +228,8 @@ impl<'a> Job<'a> {
 
     async fn run(&self, origin: Origin<'_>, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
         let session = self.session;
-        let (mut topics, mut loaded) = (Vec::new(), Vec::new());
+        let mut topics = Vec::new();
+        let mut loaded = Vec::new();
         for kind in INVENTORY {
             match kind {
                 Kind::Memberships => session.restore_memberships(&plan.access).await?,
@@ -265,7 +267,8 @@ impl<'a> Job<'a> {
         // A key's id depends on its topic's name.
         let keeps_keys = self.options.rename.is_none();
 
-        let (summary, ends) = (self.snapshot.summary(), &ends);
+        let summary = self.snapshot.summary();
+        let ends = &ends;
         match origin {
             Origin::Backup(_) => session.meter.begin("restoring", summary.bytes),
             Origin::Tier(_) => session.meter.begin("attaching", summary.partitions as u64),

@@ -106,7 +106,8 @@ impl Job<'_> {
             return Ok(());
         }
         let now = SystemClock.now();
-        let (mut overdue, mut shortened) = (Vec::new(), Vec::new());
+        let mut overdue = Vec::new();
+        let mut shortened = Vec::new();
         for topic in self.snapshot.topics.iter().filter(|topic| topic.retention_ms >= 0) {
             let all = self.pauses(topic, now);
             let left_ms = |time| topic.retention_ms.saturating_sub(now.since(time).0);

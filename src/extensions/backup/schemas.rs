@@ -31,7 +31,8 @@ impl Session<'_> {
     /// Runs after the records are copied, so that it has every schema that they name.
     pub(super) async fn read_schemas(&self) -> Result<Vec<Value>, Error> {
         let registry = Registry::through(&self.cluster);
-        let (mut entries, mut next) = (Vec::new(), Some(0));
+        let mut entries = Vec::new();
+        let mut next = Some(0);
         while let Some(after) = next {
             let (page, following) = match registry.export(after).await {
                 Err(schemas::Error::Absent) if after == 0 => break,

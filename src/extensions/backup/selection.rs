@@ -23,7 +23,9 @@ impl TopicFilter {
 
     /// The first pattern that matches no topic of the snapshot.
     pub(super) fn unmatched(&self, snapshot: &Snapshot) -> Option<&Pattern> {
-        self.0.iter().find(|pattern| !snapshot.topics.iter().any(|it| pattern.matches(&it.name)))
+        self.0
+            .iter()
+            .find(|pattern| !snapshot.topics.iter().any(|topic| pattern.matches(&topic.name)))
     }
 
     /// Reduces a snapshot to the selected topics, with their group offsets and the schemas. Users
@@ -75,7 +77,8 @@ impl TopicFilter {
 
     async fn newest_match(&self, store: &Store) -> Option<u32> {
         for entry in store.index().await.ok()?.snapshots.iter().rev() {
-            if store.snapshot(entry).await.is_ok_and(|it| self.unmatched(&it).is_none()) {
+            if store.snapshot(entry).await.is_ok_and(|snapshot| self.unmatched(&snapshot).is_none())
+            {
                 return Some(entry.number);
             }
         }

@@ -76,7 +76,8 @@ impl<'a> Source<'a> {
         offset: Option<Offset>,
         max_bytes: usize,
     ) -> Result<Fetched, Error> {
-        let (session, name) = (self.session, self.topic.name.as_str());
+        let session = self.session;
+        let name = self.topic.name.as_str();
         loop {
             let fetch = async || self.try_fetch(tail, offset, max_bytes).await;
             if let Some(fetched) = session.retrying(Some(&[name]), fetch).await? {
@@ -87,7 +88,8 @@ impl<'a> Source<'a> {
 
     /// `None` if the topic was deleted.
     pub(super) async fn latest(&mut self) -> Result<Option<Latest>, Error> {
-        let (session, name) = (self.session, self.topic.name.as_str());
+        let session = self.session;
+        let name = self.topic.name.as_str();
         session.retrying(Some(&[name]), async || self.try_latest().await).await
     }
 
@@ -101,7 +103,8 @@ impl<'a> Source<'a> {
         // ListOffsets names the topic, so the response may be that of a successor.
         self.session.cluster.refresh(Some(&[name])).await?;
         let horizon = row.unknown_tagged_fields.get(HORIZON_TAG);
-        let horizon = horizon.and_then(|bytes| Horizon::decode(bytes)).map(|it| it.offset);
+        let horizon =
+            horizon.and_then(|bytes| Horizon::decode(bytes)).map(|horizon| horizon.offset);
         Ok((!self.is_deleted()?).then_some(Latest { high_watermark: row.offset, horizon }))
     }
 

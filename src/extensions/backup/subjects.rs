@@ -13,8 +13,9 @@ const SUBJECT_FIELDS: [&str; 3] = ["/version/subject", "/config/scope", "/mode/s
 /// a record can name any id.
 pub(super) fn select(snapshot: &mut Snapshot, rename: Option<&str>, target: &str) {
     let own = |entry: &Value| {
-        let (field, subject) =
-            SUBJECT_FIELDS.iter().find_map(|it| Some((it, entry.pointer(it)?.as_str()?)))?;
+        let (field, subject) = SUBJECT_FIELDS
+            .iter()
+            .find_map(|field| Some((field, entry.pointer(field)?.as_str()?)))?;
         let suffix = snapshot.topics.iter().find_map(|topic| suffix(topic, subject))?;
         let mut entry = entry.clone();
         if let Some(name) = rename {
@@ -45,12 +46,14 @@ fn suffix<'a>(topic: &Topic, subject: &'a str) -> Option<&'a str> {
 
 /// The schemas of these versions, with all that they refer to. An entry follows what it needs.
 fn needed_by(own: &[Value], all: &[Value]) -> Vec<Value> {
-    let name = |it: &Value| (it["subject"].to_string(), it["version"].as_i64());
+    let name = |version: &Value| (version["subject"].to_string(), version["version"].as_i64());
     let mut ids: BTreeSet<_> =
-        own.iter().filter_map(|it| it["version"]["id"].as_i64()).collect_tree();
-    let (mut versions, mut needed) = (BTreeSet::new(), Vec::new());
+        own.iter().filter_map(|entry| entry["version"]["id"].as_i64()).collect_tree();
+    let mut versions = BTreeSet::new();
+    let mut needed = Vec::new();
     for entry in all.iter().rev() {
-        let (schema, version) = (&entry["schema"], &entry["version"]);
+        let schema = &entry["schema"];
+        let version = &entry["version"];
         if schema["id"].as_i64().is_some_and(|id| ids.contains(&id)) {
             versions
                 .extend(schema["content"]["references"].as_array().into_iter().flatten().map(name));

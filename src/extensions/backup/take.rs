@@ -109,7 +109,9 @@ async fn backup_unboxed(
     let full = options.full || base.as_ref().is_none_or(|base| resumed && base.full);
     let id = TopicId(rng::id_bytes()).to_string();
     let is_restricted = session.is_restricted().await;
-    let (mut passes, mut copied_records, mut copied_bytes) = (0, 0, 0);
+    let mut passes = 0;
+    let mut copied_records = 0;
+    let mut copied_bytes = 0;
     // Only a commit that this run has copied can be split. What an interrupted run copied is unknown.
     let mut has_markers = resumed;
     let mut snapshot = loop {
@@ -265,7 +267,9 @@ async fn copy_all(
     store: &Store,
     plan: &Snapshot,
 ) -> Result<(Snapshot, Copied), Error> {
-    let missing = plan.partitions().map(|(_, _, it)| it.end.since(it.copied).unsigned_abs());
+    let missing = plan
+        .partitions()
+        .map(|(_, _, partition)| partition.end.since(partition.copied).unsigned_abs());
     session.meter.begin("copying", missing.sum());
     let pending = Pending { store, snapshot: plan.clone().into(), checkpoint_due: None.into() };
     pending.checkpoint().await?;

@@ -67,7 +67,8 @@ fn snapshot(number: u32, partition: Partition) -> Snapshot {
         edition: None,
         partitions: vec![partition],
     };
-    let (id, cluster) = (format!("id{number}"), "c".to_owned());
+    let id = format!("id{number}");
+    let cluster = "c".to_owned();
     Snapshot { number, id, cluster, topics: vec![topic], ..Snapshot::default() }
 }
 
@@ -170,7 +171,8 @@ async fn an_outage_of_the_bucket_at_any_request_leaves_a_snapshot_and_the_next_r
 async fn a_paused_run_never_damages_the_run_that_took_its_lock() {
     let original = Server::default();
     run_in(&original, Fault::None).await.unwrap();
-    let (minute, mut deposed) = (Duration::from_secs(60), 0);
+    let minute = Duration::from_secs(60);
+    let mut deposed = 0;
     for (first, second) in (0..40).flat_map(|first| (0..70).map(move |second| (first, second))) {
         let server = original.fork();
         // The first run wakes up while the second is paused, or after it has ended.
@@ -250,7 +252,7 @@ async fn random_input_never_panics_a_parser() {
         let header = format!("purlin-backup 1 {:08x}\n", crc32c::crc32c(&body));
         let decoded =
             format::decode::<Snapshot>(&[header.as_bytes(), &body].concat(), Path::new(""));
-        accepted += usize::from(decoded.and_then(|it| it.check(Path::new(""))).is_ok());
+        accepted += usize::from(decoded.and_then(|snapshot| snapshot.check(Path::new(""))).is_ok());
     }
     assert!(accepted > 0, "no mutation reached the checks");
 }
@@ -353,7 +355,8 @@ fn a_rewritten_log_is_contiguous_and_has_no_open_transaction() {
     assert!(all.windows(2).all(|pair| pair[0].next_offset() == pair[1].base_offset));
     let moved = |id: i64| RESTORED_PRODUCER_MIN.0 + id;
     let kept = all.iter().filter(|header| header.record_count > 0);
-    let kept: Vec<_> = kept.map(|it| (it.base_offset.0 - far, it.producer_id.0)).collect();
+    let kept: Vec<_> =
+        kept.map(|header| (header.base_offset.0 - far, header.producer_id.0)).collect();
     assert_eq!(kept, [(0, -1), (2, moved(2)), (6, moved(3)), (8, moved(2)), (12, moved(3))]);
 
     let last = Bytes::copy_from_slice(BatchIter::new(&log).last().unwrap().unwrap().1);
@@ -404,7 +407,8 @@ fn a_manifest_of_format_1_is_readable() {
 #[test]
 fn a_gap_is_harmless_only_if_no_tombstone_can_have_expired_in_it() {
     let harmless = |origin, age_ms, horizon: Option<i64>| {
-        let (first, last) = (Offset(10), Offset(20));
+        let first = Offset(10);
+        let last = Offset(20);
         let gaps = Gaps { first, last, records_before_last: 0, age_ms, origin };
         gaps.are_harmless(1_000, horizon.map(Offset))
     };

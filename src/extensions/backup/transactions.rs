@@ -51,10 +51,12 @@ impl Redrives {
         earlier: &Self,
         snapshot: &'a Snapshot,
     ) -> Option<&'a str> {
-        let saved = snapshot.share_groups.iter().filter(|it| !it.partitions.is_empty());
-        saved.map(|it| it.name.as_str()).find(|group| {
+        let saved = snapshot.share_groups.iter().filter(|group| !group.partitions.is_empty());
+        saved.map(|group| group.name.as_str()).find(|group| {
             let id = format!("{REDRIVE_PREFIX}{group}");
-            self.0.get(&id).is_some_and(|it| it.is_committing() || earlier.0.get(&id) != Some(it))
+            self.0.get(&id).is_some_and(|transaction| {
+                transaction.is_committing() || earlier.0.get(&id) != Some(transaction)
+            })
         })
     }
 }

@@ -80,7 +80,8 @@ pub async fn verify(
         None => store.index().await?.snapshots.iter().map(|entry| entry.number).collect(),
     };
     warn_of_pending(store, meter).await;
-    let (mut verified, mut summaries) = (HashSet::new(), Vec::new());
+    let mut verified = HashSet::new();
+    let mut summaries = Vec::new();
     for number in numbers {
         let snapshot = store.select(Some(number)).await?;
         verify_snapshot(store, &snapshot, meter, &mut verified).await?;

@@ -56,7 +56,7 @@ impl Client {
 
     fn reread_keys(&mut self) {
         let interval = Duration::from_millis(KEY_FILES_CHECK_MS);
-        if self.source.as_ref().is_some_and(|it| it.checked.elapsed() >= interval) {
+        if self.source.as_ref().is_some_and(|source| source.checked.elapsed() >= interval) {
             self.change(Settings::reread_files);
         }
     }

@@ -53,7 +53,7 @@ pub fn aws_credentials(
     let builder = settings.s3_builder(ClientOptions::new())?.with_bucket_name("unused");
     let region = builder.get_config_value(&AmazonS3ConfigKey::Region);
     let store =
-        builder.build().map_err(|it| super::redacted(it.to_string(), &settings.secrets()))?;
+        builder.build().map_err(|error| super::redacted(error.to_string(), &settings.secrets()))?;
     Ok((Arc::clone(store.credentials()), region))
 }
 
@@ -104,7 +104,7 @@ impl Settings {
             let words =
                 ["KEY", "SECRET", "TOKEN", "CREDENTIAL", "ROLE", "CLIENT", "SERVICE_ACCOUNT"];
             let stays =
-                |name: &str| name.contains("SSE") || !words.iter().any(|it| name.contains(it));
+                |name: &str| name.contains("SSE") || !words.iter().any(|word| name.contains(word));
             self.values.retain(|name, _| stays(name));
             self.files.retain(|name, _| stays(name));
         }
@@ -121,7 +121,8 @@ impl Settings {
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<Self, String> {
         let known = |name: &str| {
-            let name = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |it| it.1);
+            let name =
+                ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |alias| alias.1);
             let (prefix, is_key) = match provider {
                 Provider::S3 => ("AWS_", key_of::<AmazonS3ConfigKey>(name).is_some()),
                 Provider::Google => ("GOOGLE_", key_of::<GoogleConfigKey>(name).is_some()),
@@ -129,7 +130,8 @@ impl Settings {
             };
             (is_key && name.starts_with(prefix)).then(|| name.to_owned())
         };
-        let (mut values, mut files) = (BTreeMap::new(), BTreeMap::new());
+        let mut values = BTreeMap::new();
+        let mut files = BTreeMap::new();
         for (name, value) in variables.filter(|(_, value)| !value.trim().is_empty()) {
             let (key, value) = if let Some(key) = known(&name) {
                 (key, value.trim().to_owned())
@@ -154,7 +156,7 @@ impl Settings {
     /// A file that is missing or empty, as during its rotation, keeps its value.
     pub(super) fn reread_files(&mut self) {
         for (key, path) in &self.files {
-            if let Some(value) = read_secret(path).ok().filter(|it| is_usable(key, it)) {
+            if let Some(value) = read_secret(path).ok().filter(|value| is_usable(key, value)) {
                 self.values.insert(key.clone(), value);
             }
         }
@@ -185,9 +187,10 @@ impl Settings {
     pub(super) fn secrets(&self) -> Vec<String> {
         let is_secret = |name: &str| {
             !name.ends_with("_FILE")
-                && ["KEY", "SECRET", "TOKEN"].iter().any(|it| name.contains(it))
+                && ["KEY", "SECRET", "TOKEN"].iter().any(|word| name.contains(word))
         };
-        let secrets = self.values.iter().filter(|(name, _)| is_secret(name)).map(|(_, it)| it);
+        let secrets =
+            self.values.iter().filter(|(name, _)| is_secret(name)).map(|(_, value)| value);
         secrets.filter(|value| value.len() >= SECRET_BYTES_MIN).cloned().collect()
     }
 
@@ -270,7 +273,7 @@ impl Settings {
         let builder = AmazonS3Builder::new()
             .with_client_options(client)
             .with_unsigned_payload(!self.has_plain_endpoint()?);
-        Ok(self.typed().fold(builder, |it, (key, to)| it.with_config(key, to)))
+        Ok(self.typed().fold(builder, |builder, (key, to)| builder.with_config(key, to)))
     }
 
     pub(super) fn build(
@@ -292,7 +295,7 @@ impl Settings {
         let built: object_store::Result<Arc<dyn CloudStore>> = match self.provider {
             Provider::S3 => {
                 let builder = self.s3_builder(client)?.with_retry(retry);
-                builder.with_bucket_name(&url.bucket).build().map(|it| Arc::new(it) as _)
+                builder.with_bucket_name(&url.bucket).build().map(|store| Arc::new(store) as _)
             }
             Provider::Google => {
                 // Batches need Google's JSON API, which compatible stores and proxies often lack. Every
@@ -301,14 +304,16 @@ impl Settings {
                     .with_client_options(client)
                     .with_retry(retry)
                     .with_disable_bulk_delete(true);
-                let builder = self.typed().fold(builder, |it, (key, to)| it.with_config(key, to));
-                builder.with_bucket_name(&url.bucket).build().map(|it| Arc::new(it) as _)
+                let builder =
+                    self.typed().fold(builder, |builder, (key, to)| builder.with_config(key, to));
+                builder.with_bucket_name(&url.bucket).build().map(|store| Arc::new(store) as _)
             }
             Provider::Azure => {
                 let builder =
                     MicrosoftAzureBuilder::new().with_client_options(client).with_retry(retry);
-                let builder = self.typed().fold(builder, |it, (key, to)| it.with_config(key, to));
-                builder.with_container_name(&url.bucket).build().map(|it| Arc::new(it) as _)
+                let builder =
+                    self.typed().fold(builder, |builder, (key, to)| builder.with_config(key, to));
+                builder.with_container_name(&url.bucket).build().map(|store| Arc::new(store) as _)
             }
         };
         built.map_err(|error| error.to_string())

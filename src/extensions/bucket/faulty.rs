@@ -54,7 +54,9 @@ impl Server {
     }
 
     fn connect(&self, fault: Fault, script: Option<Arc<dyn Script>>) -> Bucket {
-        let (objects, requests, gate) = (Arc::clone(&self.0), Arc::default(), Arc::default());
+        let objects = Arc::clone(&self.0);
+        let requests = Arc::default();
+        let gate = Arc::default();
         let store = Arc::new(Client { objects, fault, script, requests, gate });
         Bucket::new(super::Client::fixed(store, vec![SECRET.to_owned()]), Key::from("some/prefix"))
     }
@@ -107,7 +109,9 @@ impl fmt::Display for Client {
 impl ObjectStore for Client {
     async fn put_opts(&self, key: &Key, body: PutPayload, how: PutOptions) -> Result<PutResult> {
         self.admit().await?;
-        if let Some((is_stored, succeeds)) = self.script.as_ref().map(|it| it.put(key.as_ref())) {
+        if let Some((is_stored, succeeds)) =
+            self.script.as_ref().map(|script| script.put(key.as_ref()))
+        {
             let objects = if is_stored { &*self.objects } else { &InMemory::new() };
             return objects
                 .put_opts(key, body, how)
@@ -152,7 +156,8 @@ impl ObjectStore for Client {
     }
 
     fn list(&self, prefix: Option<&Key>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (client, prefix) = (self.clone(), prefix.cloned());
+        let client = self.clone();
+        let prefix = prefix.cloned();
         let admitted =
             async move { client.admit().await.map(|()| client.objects.list(prefix.as_ref())) };
         stream::once(admitted).try_flatten().boxed()

@@ -47,13 +47,16 @@ impl Holder {
     /// The lease's version, if it is ours.
     async fn current(&self) -> io::Result<Option<Version>> {
         let found = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
-        Ok(found.filter(|(text, _)| text.starts_with(self.id.as_bytes())).map(|(_, it)| it))
+        Ok(found
+            .filter(|(text, _)| text.starts_with(self.id.as_bytes()))
+            .map(|(_, version)| version))
     }
 
     /// Returns whether the lease was free or abandoned, and is now ours.
     async fn take(&self) -> io::Result<bool> {
         let mut seen = self.bucket.get(self.name, LEASE_BYTES_MAX).await?;
-        let is_free = |seen: &Option<(Bytes, Version)>| seen.as_ref().is_none_or(|it| it.0 == FREE);
+        let is_free =
+            |seen: &Option<(Bytes, Version)>| seen.as_ref().is_none_or(|lease| lease.0 == FREE);
         let deadline = Instant::now() + Duration::from_millis(LEASE_MS);
         while !is_free(&seen) && Instant::now() < deadline {
             sleep(POLL).await;
@@ -63,7 +66,9 @@ impl Holder {
             }
             seen = now;
         }
-        let Some(first) = self.write(0, seen.map(|(_, it)| it)).await? else { return Ok(false) };
+        let Some(first) = self.write(0, seen.map(|(_, version)| version)).await? else {
+            return Ok(false);
+        };
         if self.write(1, Some(first.clone())).await?.is_none() {
             return Ok(false);
         }

@@ -129,7 +129,7 @@ impl Bucket {
 
     /// The objects in one of its directories.
     pub fn below(&self, name: &str) -> io::Result<Self> {
-        let directory = self.directory.as_ref().map(|it| it.join(name));
+        let directory = self.directory.as_ref().map(|directory| directory.join(name));
         Ok(Self { prefix: self.key(name)?, directory, ..self.clone() })
     }
 
@@ -172,8 +172,9 @@ impl Bucket {
         };
         // Only the innermost error tells a refused connection from a bad certificate.
         let outermost: &dyn std::error::Error = &error;
-        let innermost = std::iter::successors(Some(outermost), |it| it.source()).last();
-        let (mut text, cause) = (error.to_string(), innermost.unwrap_or(outermost).to_string());
+        let innermost = std::iter::successors(Some(outermost), |error| error.source()).last();
+        let mut text = error.to_string();
+        let cause = innermost.unwrap_or(outermost).to_string();
         if !text.contains(&cause) {
             text = format!("{text}: {cause}");
         }
@@ -193,7 +194,7 @@ impl Bucket {
     async fn meta(&self, name: &str) -> io::Result<Option<ObjectMeta>> {
         match waits::noted(self.store().head(&self.key(name)?)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            found => found.map(Some).map_err(|it| self.explain(it)),
+            found => found.map(Some).map_err(|error| self.explain(error)),
         }
     }
 
@@ -201,14 +202,14 @@ impl Bucket {
     pub async fn get(&self, name: &str, limit: u64) -> io::Result<Option<(Bytes, Version)>> {
         let found = match waits::noted(self.store().get(&self.key(name)?)).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            found => found.map_err(|it| self.explain(it))?,
+            found => found.map_err(|error| self.explain(error))?,
         };
         let object = self.object(found.meta.clone());
         if object.bytes > limit {
             return Err(ErrorKind::FileTooLarge.into());
         }
         Ok(Some((
-            waits::noted(found.bytes()).await.map_err(|it| self.explain(it))?,
+            waits::noted(found.bytes()).await.map_err(|error| self.explain(error))?,
             object.version,
         )))
     }
@@ -216,7 +217,7 @@ impl Bucket {
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
         waits::noted(self.store().get_range(&self.key(name)?, range))
             .await
-            .map_err(|it| self.explain(it))
+            .map_err(|error| self.explain(error))
     }
 
     /// For names that are never used for other content, so that the request can be repeated.
@@ -229,12 +230,12 @@ impl Bucket {
         self.prepare(name).await;
         let result =
             self.send(&self.key(name)?, chunks.into_iter().collect(), PutMode::Overwrite).await;
-        result.map(drop).map_err(|it| self.explain(it))
+        result.map(drop).map_err(|error| self.explain(error))
     }
 
     /// As [`Self::put`]. In a directory, only this user can read the object and its siblings.
     pub async fn put_private(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        let Some(path) = self.directory.as_ref().map(|it| it.join(name)) else {
+        let Some(path) = self.directory.as_ref().map(|directory| directory.join(name)) else {
             return self.put(name, bytes).await;
         };
         // Some shared file systems have no modes.
@@ -285,8 +286,9 @@ impl Bucket {
         expected: Option<Version>,
     ) -> io::Result<Option<Version>> {
         self.prepare(name).await;
-        let mode = expected.map_or(PutMode::Create, |Version(it)| PutMode::Update(it));
-        let (key, payload) = (self.key(name)?, bytes.clone().into());
+        let mode = expected.map_or(PutMode::Create, |Version(version)| PutMode::Update(version));
+        let key = self.key(name)?;
+        let payload = bytes.clone().into();
         let error = match self.send(&key, payload, mode).await {
             Ok(written) => return Ok(Some(Version(written.into()))),
             Err(error) => error,
@@ -328,7 +330,7 @@ impl Bucket {
         };
         stream::unfold(listed, next)
             .map_ok(|meta| self.object(meta))
-            .map_err(|it| self.explain(it))
+            .map_err(|error| self.explain(error))
             .boxed()
     }
 
@@ -336,7 +338,7 @@ impl Bucket {
     pub async fn directories(&self, directory: &str) -> io::Result<Vec<String>> {
         let listed =
             waits::noted(self.store().list_with_delimiter(Some(&self.key(directory)?))).await;
-        let found = listed.map_err(|it| self.explain(it))?.common_prefixes;
+        let found = listed.map_err(|error| self.explain(error))?.common_prefixes;
         Ok(found.iter().filter_map(Key::filename).map(str::to_owned).collect())
     }
 
@@ -344,15 +346,20 @@ impl Bucket {
     pub async fn files(&self, directory: &str) -> io::Result<Vec<String>> {
         let listed =
             waits::noted(self.store().list_with_delimiter(Some(&self.key(directory)?))).await;
-        let found = listed.map_err(|it| self.explain(it))?.objects;
-        Ok(found.iter().filter_map(|it| it.location.filename()).map(str::to_owned).collect())
+        let found = listed.map_err(|error| self.explain(error))?.objects;
+        Ok(found
+            .iter()
+            .filter_map(|object| object.location.filename())
+            .map(str::to_owned)
+            .collect())
     }
 
     /// Replaces `to` atomically.
     pub async fn copy(&self, from: &str, to: &str) -> io::Result<()> {
         self.prepare(to).await;
-        let (from, to) = (self.key(from)?, self.key(to)?);
-        waits::noted(self.store().copy(&from, &to)).await.map_err(|it| self.explain(it))
+        let from = self.key(from)?;
+        let to = self.key(to)?;
+        waits::noted(self.store().copy(&from, &to)).await.map_err(|error| self.explain(error))
     }
 
     /// An object that is already gone is no error. Some stores that are otherwise like S3 refuse bulk

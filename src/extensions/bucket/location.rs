@@ -53,7 +53,9 @@ pub enum Location {
 pub fn url_scheme(text: &str) -> Option<&str> {
     let (scheme, _) = text.trim_start().split_once(":/")?;
     let is_valid = scheme.starts_with(|letter: char| letter.is_ascii_alphabetic())
-        && scheme.chars().all(|it| it.is_ascii_alphanumeric() || "+-.:".contains(it));
+        && scheme
+            .chars()
+            .all(|character| character.is_ascii_alphanumeric() || "+-.:".contains(character));
     is_valid.then_some(scheme)
 }
 
@@ -90,8 +92,10 @@ impl Location {
             "file" => return Err("a file URL has the form file:///ABSOLUTE/PATH".to_owned()),
             _ => return Err(unknown()),
         };
-        let is_name = host.starts_with(|it: char| it.is_ascii_alphanumeric())
-            && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it));
+        let is_name = host.starts_with(|character: char| character.is_ascii_alphanumeric())
+            && host
+                .chars()
+                .all(|character| character.is_ascii_alphanumeric() || "-._".contains(character));
         if !is_name || prefix.contains(['?', '#']) {
             return Err(format!(
                 "expected {scheme}://BUCKET/PREFIX; keys, region and endpoint come from \

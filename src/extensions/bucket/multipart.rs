@@ -36,7 +36,7 @@ impl Multipart {
                 .map(|id| Parts::Cloud(id, Vec::new())),
             None => bucket.store().put_multipart(&key).await.map(Parts::Local),
         };
-        Ok(Self { key, parts: parts.map_err(|it| bucket.explain(it))? })
+        Ok(Self { key, parts: parts.map_err(|error| bucket.explain(error))? })
     }
 
     /// All parts but the last must have one size, of at least 5 MiB.
@@ -50,7 +50,7 @@ impl Multipart {
             }
             Parts::Local(upload) => upload.put_part(body).await,
         };
-        result.map_err(|it| bucket.explain(it))
+        result.map_err(|error| bucket.explain(error))
     }
 
     pub async fn complete(&mut self, bucket: &Bucket) -> io::Result<()> {
@@ -61,7 +61,7 @@ impl Multipart {
             }
             Parts::Local(upload) => upload.complete().await,
         };
-        result.map(drop).map_err(|it| bucket.explain(it))
+        result.map(drop).map_err(|error| bucket.explain(error))
     }
 
     /// Discards the parts. An object that was completed stays.
@@ -73,7 +73,7 @@ impl Multipart {
             }
             Parts::Local(mut upload) => upload.abort().await,
         };
-        result.map_err(|it| bucket.explain(it))
+        result.map_err(|error| bucket.explain(error))
     }
 }
 
@@ -85,7 +85,7 @@ impl Bucket {
         directory: &str,
         is_dead: &(dyn Fn(&str) -> bool + Sync),
     ) -> io::Result<()> {
-        let Some(root) = self.directory.as_ref().map(|it| it.join(directory)) else {
+        let Some(root) = self.directory.as_ref().map(|root| root.join(directory)) else {
             return Ok(());
         };
         let found = spawn::blocking("unfinished files", move || unfinished(root)).await;
@@ -103,7 +103,8 @@ impl Bucket {
 
 /// The library writes to `NAME#1`, and renames that file.
 fn unfinished(root: PathBuf) -> io::Result<Vec<(PathBuf, String)>> {
-    let (mut directories, mut found) = (vec![root], Vec::new());
+    let mut directories = vec![root];
+    let mut found = Vec::new();
     while let Some(directory) = directories.pop() {
         let entries = match std::fs::read_dir(directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,

@@ -128,7 +128,8 @@ async fn an_error_quotes_no_secret() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_has_one_holder_and_only_a_dead_one_costs_a_wait() {
-    let (server, time) = (Server::default(), Duration::from_millis(LEASE_MS));
+    let server = Server::default();
+    let time = Duration::from_millis(LEASE_MS);
     let acquire = async |fault| Lease::acquire(&server.client(fault), "lock").await;
     let first = acquire(Fault::LoseResponses).await.unwrap().unwrap();
     tokio::time::sleep(time * 10).await;
@@ -147,7 +148,8 @@ async fn a_lease_has_one_holder_and_only_a_dead_one_costs_a_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn a_put_without_a_response_is_sent_again() {
-    let (server, limit) = (Server::default(), std::time::Duration::from_secs(30));
+    let server = Server::default();
+    let limit = std::time::Duration::from_secs(30);
     let [plain, conditional] = [(); 2].map(|()| server.client(Fault::HangAt(0)));
     tokio::time::timeout(limit, plain.put("a", "1".into())).await.unwrap().unwrap();
     let written = tokio::time::timeout(limit, conditional.put_if("b", "2".into(), None)).await;

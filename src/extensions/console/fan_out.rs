@@ -90,7 +90,7 @@ pub(super) async fn disks(cluster: &Cluster) -> Disks {
                     let size = sizes.entry(one.partition_index.0).or_default();
                     *size = one.partition_size.max(*size);
                     let usage = one.unknown_tagged_fields.get(TIER_USAGE_TAG);
-                    if let Some(usage) = usage.and_then(|it| TierUsage::decode(it)) {
+                    if let Some(usage) = usage.and_then(|bytes| TierUsage::decode(bytes)) {
                         let tiers = disks.tiers.topic_mut(&topic.name);
                         tiers.entry(one.partition_index.0).or_default().merge(usage);
                     }

@@ -17,7 +17,7 @@ fn invalid(error: &purlin_http::Error) -> Error {
 impl Form {
     pub(super) fn parse(uri: &Uri, known: &[&'static str]) -> Result<Self, Error> {
         let params = Params::parse(uri.query().unwrap_or_default(), known);
-        Ok(Self(params.map_err(|it| invalid(&it))?.lenient()))
+        Ok(Self(params.map_err(|error| invalid(&error))?.lenient()))
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {
@@ -29,7 +29,7 @@ impl Form {
         name: &str,
         range: RangeInclusive<usize>,
     ) -> Result<Option<usize>, Error> {
-        self.0.number(name, range).map_err(|it| invalid(&it))
+        self.0.number(name, range).map_err(|error| invalid(&error))
     }
 
     /// One of `choices`; the first by default.
@@ -38,11 +38,11 @@ impl Form {
         name: &str,
         choices: &[&'static str],
     ) -> Result<&'static str, Error> {
-        Ok(self.0.choice(name, choices).map_err(|it| invalid(&it))?.unwrap_or(choices[0]))
+        Ok(self.0.choice(name, choices).map_err(|error| invalid(&error))?.unwrap_or(choices[0]))
     }
 
     pub(super) fn flag(&self, name: &str) -> Result<bool, Error> {
-        self.0.flag(name).map_err(|it| invalid(&it))
+        self.0.flag(name).map_err(|error| invalid(&error))
     }
 
     pub(super) fn limit(&self) -> Result<usize, Error> {
@@ -58,7 +58,8 @@ impl Form {
     /// The part of `all` that `skip` and `limit` select.
     pub(super) fn page<T>(&self, all: Vec<T>) -> Result<Page<T>, Error> {
         let skip = self.number("skip", 0..=u32::MAX as usize)?.unwrap_or(0);
-        let (total, limit) = (all.len(), self.limit()?);
+        let total = all.len();
+        let limit = self.limit()?;
         Ok(Page { total, skip, limit, items: all.into_iter().skip(skip).take(limit).collect() })
     }
 }

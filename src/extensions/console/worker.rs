@@ -83,7 +83,8 @@ impl Worker {
 
     fn start(&self) -> mpsc::Sender<Job> {
         let (sender, jobs) = mpsc::channel(REQUESTS_MAX);
-        let (host, shutdown) = (Arc::clone(&self.host), self.shutdown.clone());
+        let host = Arc::clone(&self.host);
+        let shutdown = self.shutdown.clone();
         spawn::runtime_thread(
             "purlin-console",
             Box::new(move || serve(host, jobs, shutdown).boxed_local()),

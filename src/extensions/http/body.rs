@@ -93,7 +93,8 @@ fn too_large() -> Error {
 }
 
 pub(crate) fn too_slow() -> Error {
-    let (message, next) = ("the body arrived too slowly", "Send it again, or in smaller parts.");
+    let message = "the body arrived too slowly";
+    let next = "Send it again, or in smaller parts.";
     Error::new(StatusCode::REQUEST_TIMEOUT, "body_timeout", message, next)
 }
 
@@ -248,7 +249,8 @@ mod tests {
     #[tokio::test]
     async fn gzip_is_read_in_any_chunks_and_never_when_truncated() {
         let plain = "tea and biscuits ".repeat(9_000);
-        let (member, memory) = (gzip(plain.as_bytes()), memory());
+        let member = gzip(plain.as_bytes());
+        let memory = memory();
         for size in [1, 2, 7, 100, 10_000] {
             let chunks: Vec<_> = member.repeat(2).chunks(size).map(<[u8]>::to_vec).collect();
             let body = Body::from_stream(stream::iter(chunks).map(io::Result::Ok));
@@ -279,7 +281,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_upload_yields_only_if_it_has_stopped_and_others_wait() {
         let memory = memory();
-        let (stopped, moving) = (2 * TRANSFER_MAX, STALL - STALL_CHECK);
+        let stopped = 2 * TRANSFER_MAX;
+        let moving = STALL - STALL_CHECK;
         for (pause, competitor_bytes, lasts) in [
             (stopped, 1_000, TRANSFER_MAX),
             (stopped, 500_000, TRANSFER_MAX),

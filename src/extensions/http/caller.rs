@@ -73,7 +73,8 @@ impl Caller {
         if policy.authorize(enforced, self.identity(), operation, resource, "HTTP") {
             return Ok(());
         }
-        let (user, Resource { kind, name }) = (self.principal(), resource);
+        let user = self.principal();
+        let Resource { kind, name } = resource;
         Err(Error::forbidden(format!("{user} needs {operation} on {kind} '{name}'")))
     }
 

@@ -186,7 +186,8 @@ impl Error {
 
     /// The response in the form of Confluent's API.
     pub fn into_confluent_response(self, media_type: &'static str) -> Response {
-        let (code, message) = (self.confluent_code().into(), self.message().into());
+        let code = self.confluent_code().into();
+        let message = self.message().into();
         self.with("error_code", code).with("message", message).members_as(media_type)
     }
 

@@ -86,7 +86,8 @@ pub(crate) async fn send(
     let exchange = async {
         let Pipe { mut reader, mut writer } =
             call.host().forward(node, call.caller().identity()).await?;
-        let (target, scheme) = (call.uri().to_string(), if is_tls { "https" } else { "http" });
+        let target = call.uri().to_string();
+        let scheme = if is_tls { "https" } else { "http" };
         let start = [call.method().as_str(), &target, scheme];
         let mut headers = call.headers().clone();
         headers.remove(ADVERTISED_URL);
@@ -151,10 +152,8 @@ async fn respond(
     drop(charge);
     let mut request: Request = Request::builder().method(&**method).uri(target).body(body).ok()?;
     *request.headers_mut() = headers;
-    let (form, arrival) = (
-        routes::ErrorForm::of(&request),
-        Arrival { is_tls: scheme == "https", is_forwarded: true },
-    );
+    let form = routes::ErrorForm::of(&request);
+    let arrival = Arrival { is_tls: scheme == "https", is_forwarded: true };
     let route = routes::find_forwarded(request.method(), request.uri().path())?;
     let result = tokio::select! {
         result = route.call(request, caller, arrival) => result,

@@ -36,7 +36,8 @@ struct Listener {
 pub fn listen(port: &Arc<Port>, socket: TcpListener, guard: Guard) {
     let tls = guard.to_tls(USE_HTTPS);
     let listener = Arc::new(Listener { port: Arc::clone(port), guard });
-    let (mut stop, delay) = (port.shutdown(), port.delay_stop());
+    let mut stop = port.shutdown();
+    let delay = port.delay_stop();
     spawn::spawn("http port", async move {
         let serving = purlin_http_server::serve_until(socket, listener, tls, LIMITS, stop.clone());
         tokio::select! {
@@ -51,8 +52,8 @@ impl Handler for Listener {
     fn call(self: Arc<Self>, request: Request, peer: &Peer) -> BoxFuture<'static, Response> {
         let peer = peer.clone();
         Box::pin(async move {
-            let (route, form) =
-                (routes::find(request.method(), request.uri().path()), ErrorForm::of(&request));
+            let route = routes::find(request.method(), request.uri().path());
+            let form = ErrorForm::of(&request);
             let (result, page) = match self.page(request.headers()) {
                 Ok(page) => (self.handle(request, route, &peer, &page).await, page),
                 Err(error) => (Err(error), Page::None),
@@ -153,8 +154,9 @@ impl Listener {
         let rules = || self.port.host().rules();
         let login = self.guard.authenticate(&rules, peer, header).await?;
         // A browser adds passwords and certificates by itself, but never a token.
-        let has_token =
-            header.and_then(|it| it.get(..7)).is_some_and(|it| it.eq_ignore_ascii_case(b"bearer "));
+        let has_token = header
+            .and_then(|header| header.get(..7))
+            .is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer "));
         if *page == Page::Unlisted && !has_token && !login.session.principal.is_anonymous() {
             return Err(origin::cross_site("a page that only * allows must log in with a token"));
         }

@@ -28,10 +28,11 @@ pub(crate) fn representative(rules: &Rules, caller: &Session, topic: &str) -> Se
             })
         })
     };
-    let (own, width) = (decisions(caller), if caller.address.is_ipv4() { 32 } else { 128 });
+    let own = decisions(caller);
+    let width = if caller.address.is_ipv4() { 32 } else { 128 };
     let networks = (1..=width).rev().step_by(4).map(|bits| network(caller.address, bits));
     let mut candidates = networks.map(|address| Session { address, ..caller.clone() });
-    candidates.find(|it| decisions(it) == own).unwrap_or_else(|| caller.clone())
+    candidates.find(|candidate| decisions(candidate) == own).unwrap_or_else(|| caller.clone())
 }
 
 #[cfg(test)]

@@ -65,7 +65,8 @@ impl Page {
 
 /// The response to an allowed page's preflight, which never has a login.
 pub(crate) fn preflight(request: &HeaderMap) -> Response {
-    let (mut response, text) = (no_content(), HeaderValue::from_static);
+    let mut response = no_content();
+    let text = HeaderValue::from_static;
     let headers = response.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, text("GET, POST, DELETE"));
     headers.insert(header::ACCESS_CONTROL_MAX_AGE, text("600"));

@@ -47,7 +47,7 @@ impl Params {
         let given = last.into_iter().filter(|(_, value)| !value.is_empty());
         Self(
             given
-                .map(|(name, it)| (name, String::from_utf8_lossy(&it).as_bytes().to_vec()))
+                .map(|(name, value)| (name, String::from_utf8_lossy(&value).as_bytes().to_vec()))
                 .collect(),
         )
     }
@@ -137,7 +137,9 @@ mod tests {
         assert_eq!((key("&key=&"), key("")), (Some(Vec::new()), None));
         assert!(parse("key=%ff").text("key").is_err());
         assert!(parse("key=a&key=b").bytes("key").is_err());
-        assert!(Params::parse("kye=a", &["key"]).is_err_and(|it| it.message().contains("kye")));
+        assert!(
+            Params::parse("kye=a", &["key"]).is_err_and(|error| error.message().contains("kye"))
+        );
     }
 
     #[test]
@@ -149,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_wait_needs_a_unit_and_is_bounded() {
-        let wait = |text| parse(&format!("wait={text}")).wait().ok().map(|it| it.as_millis());
+        let wait = |text| parse(&format!("wait={text}")).wait().ok().map(|wait| wait.as_millis());
         assert_eq!(["0", "1.5s", "30s"].map(wait), [Some(0), Some(1_500), Some(30_000)]);
         assert_eq!(["3", "31s", "-1s", ""].map(wait), [None; 4]);
     }

@@ -55,7 +55,8 @@ pub struct StopDelay {
 impl Port {
     /// Starts its upkeep on the current runtime.
     pub fn start(host: Arc<dyn Host>) -> Arc<Self> {
-        let (budget, (trigger, shutdown)) = (host.config().memory_budget(), shutdown::channel());
+        let budget = host.config().memory_budget();
+        let (trigger, shutdown) = shutdown::channel();
         let sessions_max = (budget.bytes() / BUDGET_BYTES_PER_SESSION).min(SESSIONS_MAX);
         let port = Arc::new(Self {
             policy: host.config().access_policy(),
@@ -143,8 +144,8 @@ impl Port {
         if self.is_stopping() {
             return;
         }
-        let (caller, delay) =
-            (Caller::new(Arc::clone(self), Login::delegated(caller)), self.delay_stop());
+        let caller = Caller::new(Arc::clone(self), Login::delegated(caller));
+        let delay = self.delay_stop();
         spawn::spawn("forwarded request", async move {
             forward::serve(caller, pipe).await;
             drop(delay);

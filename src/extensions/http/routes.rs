@@ -152,7 +152,9 @@ impl Route {
     fn matches(&self, path: &str) -> bool {
         let mut given = segments(path);
         let fits = |wanted| {
-            given.next().is_some_and(|it| it == wanted || (wanted == "*" && !it.is_empty()))
+            given
+                .next()
+                .is_some_and(|segment| segment == wanted || (wanted == "*" && !segment.is_empty()))
         };
         segments(self.pattern).all(fits) && given.next().is_none()
     }
@@ -181,14 +183,16 @@ fn routed(method: &Method) -> &str {
 
 /// The response to a request that has no route.
 pub(crate) fn unknown(request: &Request) -> Response {
-    let (form, next) = (ErrorForm::of(request), "/v1/openapi.json lists the routes.");
+    let form = ErrorForm::of(request);
+    let next = "/v1/openapi.json lists the routes.";
     let others = ROUTES.iter().filter(|route| route.matches(request.uri().path()));
     let methods =
         others.map(|route| route.method).collect::<Vec<_>>().join(", ").replace("GET", "GET, HEAD");
     if methods.is_empty() {
         return form.render(Error::not_found("there is no such route").next(next));
     }
-    let (status, message) = (StatusCode::METHOD_NOT_ALLOWED, format!("this route takes {methods}"));
+    let status = StatusCode::METHOD_NOT_ALLOWED;
+    let message = format!("this route takes {methods}");
     let mut response = form.render(Error::new(status, "method_not_allowed", message, next));
     response
         .headers_mut()

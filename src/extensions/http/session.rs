@@ -36,7 +36,8 @@ impl Session {
 
     /// Another client of the same caller, whose waiting requests do not hold up this one's.
     pub async fn connect(&self) -> Result<Arc<Cluster>, Error> {
-        let (options, security) = (self.cluster.options(), self.cluster.security());
+        let options = self.cluster.options();
+        let security = self.cluster.security();
         Ok(Cluster::connect_with(options.clone(), security.clone()).await?)
     }
 }
@@ -119,12 +120,15 @@ mod tests {
 
     #[test]
     fn a_new_caller_replaces_only_sessions_that_nothing_holds() {
-        let (sessions, now) = (Sessions::new(2), Instant::now());
+        let sessions = Sessions::new(2);
+        let now = Instant::now();
         let slot = |host: u8| {
-            let (principal, address) = (Principal::anonymous(), [127, 0, 0, host].into());
+            let principal = Principal::anonymous();
+            let address = [127, 0, 0, host].into();
             sessions.slot(&access::Session::new(principal, address, "http".into()), now)
         };
-        let (first, second) = (slot(1).expect("free"), slot(2).expect("free"));
+        let first = slot(1).expect("free");
+        let second = slot(2).expect("free");
         assert!(slot(3).is_err_and(|error| error.is_retriable()));
         drop(second);
         assert!((3..=255).all(|host| slot(host).is_ok()));

@@ -41,7 +41,7 @@ fn exclusion(acl: &Acl) -> Option<&'static str> {
 pub(super) async fn has_acls(source: &Source) -> Result<bool> {
     match or_empty(source.admin.acls(&AclFilter::default()).await) {
         Err(error) if is_denied(&error) => Ok(true),
-        acls => Ok(acls?.iter().any(|it| it.check().is_err() || exclusion(it).is_none())),
+        acls => Ok(acls?.iter().any(|acl| acl.check().is_err() || exclusion(acl).is_none())),
     }
 }
 
@@ -77,11 +77,11 @@ struct Plan<'a> {
 impl<'a> Plan<'a> {
     fn new(mirror: &'a Mirror, rules: &'a Rules, shared: &Notes) -> Self {
         let users = rules.credentials().map(|(user, ..)| format!("user:{user}"));
-        let present = users.chain(rules.acls().iter().map(|it| name_of(it)));
+        let present = users.chain(rules.acls().iter().map(|acl| name_of(acl)));
         let present = present.chain(rules.memberships().iter().map(memberships::name_of));
         let shared = present
-            .filter(|it| shared.contains_key(it))
-            .map(|it| (it, String::new()))
+            .filter(|name| shared.contains_key(name))
+            .map(|name| (name, String::new()))
             .collect_tree();
         Self { mirror, rules, shared, changes: Vec::new(), items: Vec::new() }
     }
@@ -93,7 +93,8 @@ impl<'a> Plan<'a> {
 
     /// The teams of the `opened` topics have moved, and may clean up or fence the source.
     fn acls(&mut self, theirs: &BTreeSet<Acl>, selected: &BTreeSet<&str>, opened: &BTreeSet<&str>) {
-        let (mirror, own) = (self.mirror, self.rules.acls());
+        let mirror = self.mirror;
+        let own = self.rules.acls();
         let follows =
             |acl: &&Acl| acl.resource_type != ResourceType::Topic || !covered(acl, opened);
         let is_relevant = |acl: &&Acl| match acl.pattern_type {
@@ -107,7 +108,7 @@ impl<'a> Plan<'a> {
         };
         // Denials first, because a long list takes several entries.
         let mut wanted = Vec::from_iter(theirs.iter().filter(follows).filter(is_relevant));
-        wanted.sort_dyn_by_key(|it| it.permission == Permission::Allow);
+        wanted.sort_dyn_by_key(|acl| acl.permission == Permission::Allow);
         for acl in wanted {
             match exclusion(acl).filter(|_| !own.contains(acl)) {
                 Some(cause) if acl.check().is_err() => {
@@ -125,8 +126,8 @@ impl<'a> Plan<'a> {
             .extend(mirror.acls.difference(theirs).filter(follows).cloned().map(Change::RemoveAcl));
         let kept = own
             .iter()
-            .map(|it| &**it)
-            .filter(|it| !theirs.contains(*it) && !mirror.acls.contains(*it));
+            .map(|acl| &**acl)
+            .filter(|acl| !theirs.contains(*acl) && !mirror.acls.contains(*acl));
         for name in kept.filter(follows).filter(is_relevant).map(name_of) {
             let cause = "the source has removed it, but this mirror did not add it; remove it here with purlin acl remove";
             self.items.extend(self.shared.contains_key(&name).then(|| Item::left_out(name, cause)));
@@ -154,12 +155,13 @@ impl<'a> Plan<'a> {
     }
 
     fn users(&mut self, theirs: &BTreeMap<String, Credentials>, is_super: impl Fn(&str) -> bool) {
-        let (mut own, none) = (BTreeMap::<_, Credentials>::new(), Credentials::new());
+        let mut own = BTreeMap::<_, Credentials>::new();
+        let none = Credentials::new();
         for (user, mechanism, stored) in self.rules.credentials() {
             own.entry(user.to_owned()).or_default().insert(mechanism, Some(stored.clone()));
         }
         for user in BTreeSet::of(own.keys().chain(theirs.keys())) {
-            let [own, theirs] = [&own, theirs].map(|it| it.get(user).unwrap_or(&none));
+            let [own, theirs] = [&own, theirs].map(|users| users.get(user).unwrap_or(&none));
             if !is_super(user) {
                 self.user(user, own, theirs);
             } else if own.is_empty() {
@@ -170,21 +172,23 @@ impl<'a> Plan<'a> {
     }
 
     fn user(&mut self, user: &str, own: &Credentials, theirs: &Credentials) {
-        let (name, word) = (format!("user:{user}"), shell_word(user));
+        let name = format!("user:{user}");
+        let word = shell_word(user);
         let is_ours = own.is_empty() || self.mirror.users.contains(user);
-        let is_readable =
-            theirs.iter().all(|(by, it)| it.as_ref().is_some_and(|it| it.check(*by).is_ok()));
+        let is_readable = theirs.iter().all(|(by, credential)| {
+            credential.as_ref().is_some_and(|stored| stored.check(*by).is_ok())
+        });
         if is_ours && is_readable && own != theirs {
             // A removal gives up the user, and its other credential claims it again.
-            let gone = own.keys().filter(|it| !theirs.contains_key(*it));
+            let gone = own.keys().filter(|mechanism| !theirs.contains_key(*mechanism));
             self.changes.extend(
                 gone.map(|by| Change::RemoveCredential { user: user.to_owned(), mechanism: *by }),
             );
-            self.changes.extend(theirs.iter().filter_map(|(by, it)| {
+            self.changes.extend(theirs.iter().filter_map(|(by, credential)| {
                 Some(Change::SetCredential {
                     user: user.to_owned(),
                     mechanism: *by,
-                    credential: it.clone()?,
+                    credential: credential.clone()?,
                 })
             }));
         }
@@ -246,7 +250,8 @@ pub(super) async fn copy(
         Box::pin(memberships::read(source))
     );
     source.confirm().await?;
-    let (image, policy) = (task.node.image(), task.node.host.config.access_policy());
+    let image = task.node.image();
+    let policy = task.node.host.config.access_policy();
     let shared = image.state().mirrors().rights_shared_with(&source.id);
     let (mirror, added) = match preview {
         Some(preview) => (&preview.mirror, &preview.added_memberships),
@@ -293,7 +298,7 @@ pub(super) async fn copy(
     }
     if preview.is_none() {
         if plan.rules.decoy_key().is_none()
-            && plan.changes.iter().any(|it| matches!(it, Change::SetCredential { .. }))
+            && plan.changes.iter().any(|change| matches!(change, Change::SetCredential { .. }))
         {
             plan.changes.insert(0, Change::SetDecoyKey(Some(DecoyKey::generate())));
         }
@@ -329,12 +334,14 @@ mod tests {
         let mut plan = Plan::new(&mirror, &rules, &Notes::new());
         plan.shared.extend(was_shared.then(|| ("user:u".to_owned(), String::new())));
         plan.user("u", own, theirs);
-        [plan.changes.len(), plan.items.iter().filter(|it| it.is_gap()).count()]
+        [plan.changes.len(), plan.items.iter().filter(|finding| finding.is_gap()).count()]
     }
 
     #[test]
     fn a_user_follows_or_is_named() {
-        let (none, old, new) = (Credentials::new(), password(1), password(2));
+        let none = Credentials::new();
+        let old = password(1);
+        let new = password(2);
         let hidden = old.keys().map(|by| (*by, None)).collect();
         assert_eq!(plan(&none, &new, false, false), [1, 0]);
         assert_eq!(plan(&old, &new, true, true), [1, 0]);

@@ -298,14 +298,16 @@ pub async fn share_history(
             )
             .await?;
         Ok(batches::first(&row.records.unwrap_or_default())?
-            .map(|it| batches::digests(&it.1))
+            .map(|batch| batches::digests(&batch.1))
             .transpose()?
             .unwrap_or_default())
     };
     let (one, other) = Box::pin(futures::future::try_join(read(clusters[0]), read(clusters[1])))
         .await
         .map_err(|error| error.0)?;
-    Ok(one.iter().filter(|it| it.offset < end).all(|it| {
-        other.binary_search_by_key(&it.offset, |it| it.offset).map_or(true, |at| other[at] == *it)
+    Ok(one.iter().filter(|record| record.offset < end).all(|record| {
+        other
+            .binary_search_by_key(&record.offset, |candidate| candidate.offset)
+            .map_or(true, |at| other[at] == *record)
     }))
 }

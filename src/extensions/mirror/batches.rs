@@ -25,7 +25,8 @@ pub(super) fn digests(batch: &Bytes) -> Result<Vec<Digest>, BatchError> {
     let mut all = Vec::new();
     for record in decode_records(batch, DECOMPRESSED_BYTES_MAX)? {
         let record = record?;
-        let headers: Vec<_> = record.headers.iter().map(|it| (&it.key, &it.value)).collect();
+        let headers: Vec<_> =
+            record.headers.iter().map(|header| (&header.key, &header.value)).collect();
         all.push(Digest {
             offset: header.base_offset.plus(record.offset_delta.into()),
             key: record.key.as_ref().map(hash),
@@ -43,8 +44,8 @@ pub(super) fn digests(batch: &Bytes) -> Result<Vec<Digest>, BatchError> {
 /// The batch without its records below `start`, which the source has deleted. `None` if none remain.
 pub(super) fn trimmed(batch: &Bytes, start: Offset) -> Result<Option<Vec<u8>>, BatchError> {
     let header = BatchHeader::parse(batch)?;
-    let (mut builder, dropped) =
-        (BatchBuilder::new(header.compression()?), start.since(header.base_offset) as i32);
+    let mut builder = BatchBuilder::new(header.compression()?);
+    let dropped = start.since(header.base_offset) as i32;
     builder.set_position(start, header.leader_epoch);
     builder.set_producer(header.producer_id, header.producer_epoch, header.base_sequence);
     builder.set_transactional(header.is_transactional());

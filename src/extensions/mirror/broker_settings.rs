@@ -112,16 +112,15 @@ impl Need {
     fn is_met(self, own: &str, theirs: &str) -> bool {
         let number = |text: &str| text.trim().parse::<i64>().ok();
         let numbers = number(own).zip(number(theirs));
-        let limit = |it: i64| if it < 0 { i64::MAX } else { it };
+        let limit = |value: i64| if value < 0 { i64::MAX } else { value };
         own.eq_ignore_ascii_case(theirs)
             || match self {
                 Self::AtLeast => numbers.is_some_and(|(own, theirs)| limit(own) >= limit(theirs)),
                 Self::AtMost => numbers.is_some_and(|(own, theirs)| own <= theirs),
                 Self::Enabled => own.eq_ignore_ascii_case("true"),
-                Self::Includes => theirs
-                    .split(',')
-                    .map(str::trim)
-                    .all(|entry| entry.is_empty() || own.split(',').any(|it| it.trim() == entry)),
+                Self::Includes => theirs.split(',').map(str::trim).all(|entry| {
+                    entry.is_empty() || own.split(',').any(|listed| listed.trim() == entry)
+                }),
                 Self::Same | Self::Any => false,
             }
     }
@@ -140,7 +139,7 @@ fn modernised(mut values: Values) -> Values {
     }
     if let Some(old) = values.remove(DIFFERENCE) {
         for key in BOUNDS {
-            if values.get(key).is_none_or(|it| !it.is_set) {
+            if values.get(key).is_none_or(|value| !value.is_set) {
                 values.insert(key.to_owned(), old.clone());
             }
         }
@@ -160,7 +159,7 @@ fn modernised(mut values: Values) -> Values {
 
 fn command(key: &str, value: &str) -> String {
     let pair = shell_word(format!("{key}={value}"));
-    match purlin_settings::broker(key).map(|it| it.dynamic) {
+    match purlin_settings::broker(key).map(|setting| setting.dynamic) {
         Some(Dynamic::ClusterWide) => format!("run purlin cluster config set {pair}"),
         _ => format!(
             "put it into each node's config file and restart, or use purlin node start --set {pair}"
@@ -169,19 +168,20 @@ fn command(key: &str, value: &str) -> String {
 }
 
 fn has_authorizer(values: &Values) -> bool {
-    values.get(AUTHORIZER).is_some_and(|it| !it.text.is_empty())
+    values.get(AUTHORIZER).is_some_and(|value| !value.text.is_empty())
 }
 
 fn may_deny_by_default(values: &Values) -> bool {
     values
         .get(ALLOW_EVERYONE)
-        .is_none_or(|it| it.is_guessed || !it.text.eq_ignore_ascii_case("true"))
+        .is_none_or(|value| value.is_guessed || !value.text.eq_ignore_ascii_case("true"))
 }
 
 /// A difference between two products' defaults is only noted, since nobody has asked for either value.
 /// So is a value that is less strict here, since every application works with it.
 fn compare_values(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
-    let (own, mut theirs) = (modernised(own), modernised(theirs));
+    let own = modernised(own);
+    let mut theirs = modernised(theirs);
     let authorises = [&own, &theirs].map(has_authorizer);
     // Kafka lists it only where it is set.
     theirs.entry(ALLOW_EVERYONE.to_owned()).or_insert(Value {
@@ -227,7 +227,9 @@ fn compare_values(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
         } else {
             ItemState::Noted
         };
-        let (here, there, command) = (&own.text, &theirs.text, command(key, &theirs.text));
+        let here = &own.text;
+        let there = &theirs.text;
+        let command = command(key, &theirs.text);
         let here = if here.is_empty() { "empty" } else { here.as_str() };
         let cause = match theirs.is_guessed {
             true => format!(
@@ -242,8 +244,8 @@ fn compare_values(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
 
 pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let others = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([DIFFERENCE, AUTHORIZER, KEPT]);
-    let (keys, session) =
-        (Vec::from_iter(RULES.iter().map(|(key, ..)| *key).chain(others)), source.session());
+    let keys = Vec::from_iter(RULES.iter().map(|(key, ..)| *key).chain(others));
+    let session = source.session();
     let read = async || {
         let what = || "the source's broker settings".to_owned();
         let node = source.cluster.snapshot().brokers.into_keys().next().unwrap_or(NodeId::NONE);
@@ -264,15 +266,16 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         }
         configs => configs?,
     };
-    let theirs = configs.iter().filter_map(|it| {
-        let is_guessed = it.value.is_none() && it.name.as_str() == ALLOW_EVERYONE;
-        let text = it.value.as_deref().or(is_guessed.then_some("true"))?.to_owned();
+    let theirs = configs.iter().filter_map(|config| {
+        let is_guessed = config.value.is_none() && config.name.as_str() == ALLOW_EVERYONE;
+        let text = config.value.as_deref().or(is_guessed.then_some("true"))?.to_owned();
         Some((
-            it.name.to_string(),
-            Value { text, is_set: is_guessed || it.config_source != DEFAULT, is_guessed },
+            config.name.to_string(),
+            Value { text, is_set: is_guessed || config.config_source != DEFAULT, is_guessed },
         ))
     });
-    let (image, host) = (task.node.image(), &task.node.host);
+    let image = task.node.image();
+    let host = &task.node.host;
     let layers = image.config_layers(None, host.node, &host.statics);
     let own = keys.iter().filter_map(|key| {
         if *key == CONFLUENT_BYTES {

@@ -30,10 +30,9 @@ const MIRRORS_MAX: usize = 32;
 /// Both the request and the reply are JSON.
 pub fn serve(node: &Arc<Node>, session: Arc<Session>, json: &[u8]) -> BoxFuture<'static, Vec<u8>> {
     // The parser's message could quote a secret.
-    let (node, request) = (
-        Arc::clone(node),
-        (json.len() <= 4 * SETTINGS_BYTES_MAX).then(|| serde_json::from_slice(json).ok()).flatten(),
-    );
+    let node = Arc::clone(node);
+    let request =
+        (json.len() <= 4 * SETTINGS_BYTES_MAX).then(|| serde_json::from_slice(json).ok()).flatten();
     Box::pin(async move {
         let reply = authorised(&node, &session, request)
             .await
@@ -110,7 +109,9 @@ async fn authorised(
 
 async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
     if changes {
-        task.node.call_controller(async |it| it.alter_access(Vec::new()).await).await?;
+        task.node
+            .call_controller(async |controller| controller.alter_access(Vec::new()).await)
+            .await?;
     } else if !task.name.is_empty() && task.mirror(&task.node.image()).is_err() {
         // Another node may just have created the mirror. Without a quorum, this node's view stands.
         drop(task.node.host.catch_up(ROUND_INTERVAL).await);
@@ -124,13 +125,13 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         Command::List => return Ok(json!(status::describe_all(&task.node).await)),
         Command::Describe => return Ok(json!(status::describe(task).await?)),
         Command::Lineages => {
-            let lineage = |(id, it): (&TopicId, &Link)| {
+            let lineage = |(id, link): (&TopicId, &Link)| {
                 Some(Lineage {
                     topic: *id,
-                    clusters: it.lineage.clone(),
-                    is_mirrored: it.phase != Phase::Open,
+                    clusters: link.lineage.clone(),
+                    is_mirrored: link.phase != Phase::Open,
                     refusal: image.state().mirror_refusal(image.topic_by_id(*id)?.name.as_str()),
-                    moved: it.moved.clone(),
+                    moved: link.moved.clone(),
                 })
             };
             return Ok(json!(Vec::from_iter(image.state().mirrors().links().filter_map(lineage))));
@@ -146,7 +147,9 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             return Ok(json!(problems));
         }
         Command::Access => {
-            return task.mirror(&image).map(|it| json!((&it.acls, &it.users, &it.group_configs)));
+            return task
+                .mirror(&image)
+                .map(|mirror| json!((&mirror.acls, &mirror.users, &mirror.group_configs)));
         }
         Command::AddedMemberships => {
             return Ok(json!(readiness::notes(task, Sheet::AddedMemberships)));
@@ -172,7 +175,8 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         }
         Command::Failback { settings, cluster, forks, starts, dry_run } => {
             return with_source(task, settings, async move |task, source| {
-                let (source, split) = (source.expecting(&cluster)?, site::Split { forks, starts });
+                let source = source.expecting(&cluster)?;
+                let split = site::Split { forks, starts };
                 Ok(json!(Box::pin(failback::run(task, &source, &split, dry_run)).await?))
             })
             .await;
@@ -216,7 +220,8 @@ async fn check_selection(task: &Task, mirror: &Mirror, patterns: &[String]) -> R
     if patterns.is_empty() || mirror.intake == Intake::Closed {
         return Ok(());
     }
-    let (id, scope) = (mirror.source.clone(), readiness::scope(task, patterns.to_vec()));
+    let id = mirror.source.clone();
+    let scope = readiness::scope(task, patterns.to_vec());
     let check = async move |task: &Task, source: Source| {
         let source_topics = Box::pin(SourceTopics::take(task, &source.expecting(&id)?)).await?;
         if !source_topics.uncreated(&task.node.image()).is_empty() {
@@ -241,7 +246,8 @@ async fn with_source(
     work: impl AsyncFnOnce(&Task, Source) -> Result<Value> + Send + 'static,
 ) -> Result<Value> {
     check(&settings)?;
-    let (_turn, own) = (task.node.jobs.acquire().await?, task.clone());
+    let _turn = task.node.jobs.acquire().await?;
+    let own = task.clone();
     on_thread(move || {
         async move { work(&own, Source::reach(&settings).await?).await }.boxed_local()
     })
@@ -252,27 +258,29 @@ fn check(settings: &Settings) -> Result<()> {
     if state::codec::encoded_bytes(settings) > SETTINGS_BYTES_MAX {
         return fail(format!("the settings exceed {SETTINGS_BYTES_MAX} bytes"));
     }
-    if settings.max_rate.is_some_and(|it| it < 1024) {
+    if settings.max_rate.is_some_and(|rate| rate < 1024) {
         return fail("the rate must be at least 1024 bytes a second");
     }
-    settings.patterns.iter().try_for_each(|it| Ok(glob::Pattern::new(it).map(drop)?))
+    settings.patterns.iter().try_for_each(|pattern| Ok(glob::Pattern::new(pattern).map(drop)?))
 }
 
 async fn expected(task: &Task, mirror: &Mirror) -> Result<Value> {
-    let (id, is_open) = (mirror.source.clone(), mirror.intake != Intake::Closed);
+    let id = mirror.source.clone();
+    let is_open = mirror.intake != Intake::Closed;
     with_source(task, mirror.settings.clone(), async move |task, source| {
         let topics = Box::pin(SourceTopics::take(task, &source.expecting(&id)?)).await?.selected;
         Ok(topics
             .into_iter()
             .filter(|_| is_open)
-            .map(|(name, it)| (name, it.partitions.len()))
+            .map(|(name, topic)| (name, topic.partitions.len()))
             .collect())
     })
     .await
 }
 
 pub(super) async fn admit(task: &Task, source: &Source) -> Result<SourceTopics> {
-    let (name, image) = (&task.name, task.node.image());
+    let name = &task.name;
+    let image = task.node.image();
     if name.len() > NAME_BYTES_MAX || purlin_base::types::TopicName::new(name).is_err() {
         return fail(format!(
             "a mirror's name has 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' or '-'"
@@ -320,14 +328,14 @@ pub(super) async fn add(
 async fn create(task: &Task, source: &Source, dry_run: bool) -> Result<Report> {
     let report = Box::pin(report::write(task, source, &admit(task, source).await?)).await?;
     if !dry_run {
-        add(task, source, Mirror::default(), |it| Step::Create(it, Vec::new())).await?;
+        add(task, source, Mirror::default(), |mirror| Step::Create(mirror, Vec::new())).await?;
     }
     Ok(report)
 }
 
 async fn updated(task: &Task, mirror: &Mirror, update: Update) -> Result<Settings> {
     let old = mirror.settings.clone();
-    if update.from.as_ref().is_some_and(|it| *it != old.from)
+    if update.from.as_ref().is_some_and(|from| *from != old.from)
         && update.login.is_none()
         && !old.login.0.is_empty()
     {
@@ -338,7 +346,7 @@ async fn updated(task: &Task, mirror: &Mirror, update: Update) -> Result<Setting
         from: update.from.unwrap_or(old.from),
         login: update.login.unwrap_or(old.login),
         patterns: update.patterns.unwrap_or(old.patterns),
-        max_rate: update.max_rate.or(old.max_rate).filter(|it| *it > 0),
+        max_rate: update.max_rate.or(old.max_rate).filter(|rate| *rate > 0),
         without_access: update.without_access.unwrap_or(old.without_access),
         without_schemas: update.without_schemas.unwrap_or(old.without_schemas),
     };
@@ -358,15 +366,20 @@ fn deletion(task: &Task, image: &Image) -> Result<Step> {
         .state()
         .mirrors()
         .links()
-        .filter(|(_, it)| it.moved.as_ref().is_some_and(|it| it.0 == task.name))
-        .map(|it| *it.0)
+        .filter(|(_, link)| {
+            link.moved.as_ref().is_some_and(|destination| destination.0 == task.name)
+        })
+        .map(|entry| *entry.0)
         .collect();
     match task.mirror(image) {
         Err(_) if !moved.is_empty() => Ok(Step::Move(moved, None)),
         Ok(it)
             if it.intake != Intake::Closed
                 || it.holds_registry
-                || image.state().mirrored(&task.name).any(|it| it.1.phase != Phase::Open) =>
+                || image
+                    .state()
+                    .mirrored(&task.name)
+                    .any(|mirrored| mirrored.1.phase != Phase::Open) =>
         {
             fail("the mirror is not cut over yet")
         }
@@ -378,13 +391,14 @@ fn chosen(task: &Task, image: &Image, patterns: Vec<String>) -> Result<Option<Ve
     task.mirror(image)?;
     let mut ids = Vec::new();
     for text in &patterns {
-        let (pattern, before) = (glob::Pattern::new(text)?, ids.len());
+        let pattern = glob::Pattern::new(text)?;
+        let before = ids.len();
         ids.extend(
             image
                 .state()
                 .mirrored(&task.name)
-                .filter(|it| pattern.matches(it.0.name.as_str()))
-                .map(|it| it.0.id),
+                .filter(|mirrored| pattern.matches(mirrored.0.name.as_str()))
+                .map(|mirrored| mirrored.0.id),
         );
         if ids.len() == before {
             return fail(format!("mirror '{}' has no topic that matches '{text}'", task.name));
@@ -405,7 +419,7 @@ async fn move_away(
     let image = task.node.image();
     for topic in ids.iter().filter_map(|id| image.topic_by_id(*id)) {
         if let Some((_, cluster)) =
-            image.state().mirrors().link(topic.id).and_then(|it| it.moved.as_ref())
+            image.state().mirrors().link(topic.id).and_then(|link| link.moved.as_ref())
             && to.as_ref().is_some_and(|to| to != cluster)
         {
             return fail(format!("topic '{}' has already moved to cluster {cluster}", topic.name));
@@ -429,8 +443,8 @@ pub(super) async fn settled_ends(
             .map(|topic| {
                 let own = topic.partitions().map(|(index, _)| {
                     ends.get(&(topic.id, index))
-                        .filter(|it| it.is_settled)
-                        .map(|it| it.committed)
+                        .filter(|end| end.is_settled)
+                        .map(|end| end.committed)
                         .ok_or_else(|| {
                             Error(format!(
                                 "{}-{index} of the source waits for its replicas",

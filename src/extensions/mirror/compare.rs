@@ -61,10 +61,10 @@ struct Bounds {
 impl Log<'_> {
     async fn bounds(self) -> Result<Bounds> {
         match self {
-            Self::Copy(partition) => Ok(partition.offsets().map(|it| Bounds {
-                start: it.log_start,
-                stable: it.last_stable,
-                end: it.high_watermark,
+            Self::Copy(partition) => Ok(partition.offsets().map(|offsets| Bounds {
+                start: offsets.log_start,
+                stable: offsets.last_stable,
+                end: offsets.high_watermark,
             })?),
             Self::Source(_, source, topic, index) => {
                 let topic_partition = [(&*topic.name, index)];
@@ -112,7 +112,9 @@ impl Log<'_> {
                 Ok((
                     row.records.unwrap_or_default(),
                     row.aborted_transactions.map(|all| {
-                        all.iter().map(|it| (it.producer_id, it.first_offset)).collect()
+                        all.iter()
+                            .map(|aborted| (aborted.producer_id, aborted.first_offset))
+                            .collect()
                     }),
                 ))
             }
@@ -149,7 +151,7 @@ impl<'a> Reader<'a> {
                 Some(batch) => self.records.extend(
                     batches::digests(&batch)?
                         .into_iter()
-                        .filter(|it| self.offsets.contains(&it.offset)),
+                        .filter(|record| self.offsets.contains(&record.offset)),
                 ),
                 None if self.fetched < self.offsets.end => self.fetch().await?,
                 None => break,
@@ -159,9 +161,10 @@ impl<'a> Reader<'a> {
     }
 
     async fn fetch(&mut self) -> Result<()> {
-        let (from, mut empty_since) = (self.fetched, None::<RunningInstant>);
+        let from = self.fetched;
+        let mut empty_since = None::<RunningInstant>;
         while self.fetched == from {
-            if empty_since.as_ref().is_some_and(|it| it.elapsed() > STALL_TIMEOUT) {
+            if empty_since.as_ref().is_some_and(|since| since.elapsed() > STALL_TIMEOUT) {
                 return unreadable(from);
             }
             let (bytes, aborted) = self.log.read(from).await?;
@@ -205,8 +208,10 @@ pub(super) async fn partition(
         Log::Copy(&partition),
         Log::Source(task, source, same_topic(&topics, name, link.source_id)?, index.0),
     ];
-    let (mut own, theirs) = (logs[0].bounds().await?, logs[1].bounds().await?);
-    let (mut copy, mut moved) = (link.fork(index).unwrap_or(own.end), RunningInstant::now());
+    let mut own = logs[0].bounds().await?;
+    let theirs = logs[1].bounds().await?;
+    let mut copy = link.fork(index).unwrap_or(own.end);
+    let mut moved = RunningInstant::now();
     while copy != theirs.end {
         if let Some(cause) = super::status::stop_of(task, (id, index)) {
             return fail(cause);
@@ -263,14 +268,15 @@ impl Comparison<'_> {
         let mut unmatched = BTreeMap::new();
         loop {
             let heads = [own.peek().await?, theirs.peek().await?];
-            let Some(record) = heads.into_iter().flatten().min_by_key(|it| it.offset) else {
+            let Some(record) = heads.into_iter().flatten().min_by_key(|record| record.offset)
+            else {
                 break;
             };
             let pair = [&mut own, &mut theirs].map(|reader| {
                 reader
                     .records
                     .front()
-                    .is_some_and(|it| it.offset == record.offset)
+                    .is_some_and(|head| head.offset == record.offset)
                     .then(|| reader.records.pop_front())
             });
             record.key.and_then(|key| unmatched.remove(&key));
@@ -309,7 +315,7 @@ impl Comparison<'_> {
                 later
                     .records
                     .drain(..)
-                    .filter_map(|it| it.key)
+                    .filter_map(|record| record.key)
                     .for_each(|key| _ = unmatched.remove(&key));
             }
         }

@@ -47,7 +47,7 @@ pub(super) async fn read(
         for (name, found) in listed {
             let mut configs = sort(found, state);
             // Offsets are kept, so dead letters and sinks' positions from before a restore hold for the copy too.
-            let own = hidden.remove(&name).into_iter().flat_map(|it| it.own);
+            let own = hidden.remove(&name).into_iter().flat_map(|configs| configs.own);
             configs.copied.extend(own.filter(|(key, value)| {
                 HIDDEN_CONFIGS.contains(&key.as_str()) && state.accepts_topic_config(key, value)
             }));
@@ -63,7 +63,7 @@ async fn describe(
     keys: Option<&[&'static str]>,
 ) -> Result<BTreeMap<String, Described>> {
     let mut response = source.cluster.call_any(&Resource::Topic.request(names, keys)).await?;
-    response.results.retain(|it| it.error_code != ErrorCode::TopicAuthorizationFailed);
+    response.results.retain(|result| result.error_code != ErrorCode::TopicAuthorizationFailed);
     Ok(described(Resource::Topic, response)?)
 }
 
@@ -71,7 +71,7 @@ async fn describe(
 fn split_timestamp_bound(effective: &mut ConfigMap) {
     let Some(both) = effective.remove("message.timestamp.difference.max.ms") else { return };
     for key in [MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS] {
-        if effective.get(key).is_none_or(|it| it.parse() == Ok(i64::MAX)) {
+        if effective.get(key).is_none_or(|value| value.parse() == Ok(i64::MAX)) {
             effective.insert(key.to_owned(), both.clone());
         }
     }
@@ -86,7 +86,7 @@ fn sort(Described { own, of_broker, mut effective }: Described, state: &State) -
             || of_broker.contains_key(key)
     }) {
         let reason = match () {
-            () if purlin_settings::topic(&key).is_some_and(|it| it.is_local) => {
+            () if purlin_settings::topic(&key).is_some_and(|setting| setting.is_local) => {
                 "this cluster decides it"
             }
             () if (&*key, &*value) == (MAX_MESSAGE_BYTES, "0") => "it fences the source",

@@ -77,27 +77,34 @@ impl Copier {
             let progress = slots
                 .borrow()
                 .iter()
-                .map(|(partition_id, it)| (*partition_id, it.progress()))
+                .map(|(partition_id, slot)| (*partition_id, slot.progress()))
                 .collect_tree();
-            task.board(|it| it.partitions = progress);
+            task.board(|board| board.partitions = progress);
             sleep(TICK).await;
         }
     }
 
     /// Gives each partition that this node leads a slot. Returns whether all have one.
     fn adopt(&self, image: &Image) -> bool {
-        let (task, host) = (&self.shared.task, &self.shared.task.node.host);
-        let (mut before, mut is_complete) = (self.shared.slots.take(), true);
-        for (topic, link) in image.state().mirrored(&task.name).filter(|it| it.1.phase.copies()) {
+        let task = &self.shared.task;
+        let host = &self.shared.task.node.host;
+        let mut before = self.shared.slots.take();
+        let mut is_complete = true;
+        for (topic, link) in
+            image.state().mirrored(&task.name).filter(|mirrored| mirrored.1.phase.copies())
+        {
             let tombstone_ms = compare::tombstone_ms(image, topic);
-            for (index, decided) in topic.partitions().filter(|it| it.1.leader == Some(host.node)) {
+            for (index, decided) in
+                topic.partitions().filter(|partition| partition.1.leader == Some(host.node))
+            {
                 let slot = host.table.by_id(topic.id, index).and_then(|partition| {
-                    let kept = before.remove(&(topic.id, index)).filter(|it| {
-                        it.epoch == decided.leader_epoch && Arc::ptr_eq(&it.partition, &partition)
+                    let kept = before.remove(&(topic.id, index)).filter(|slot| {
+                        slot.epoch == decided.leader_epoch
+                            && Arc::ptr_eq(&slot.partition, &partition)
                     });
                     kept.or_else(|| Slot::new(partition, link, tombstone_ms, task.now()).ok())
                 });
-                let Some(mut slot) = slot.filter(|it| it.epoch == decided.leader_epoch) else {
+                let Some(mut slot) = slot.filter(|slot| slot.epoch == decided.leader_epoch) else {
                     is_complete = false;
                     continue;
                 };
@@ -110,11 +117,12 @@ impl Copier {
 
     /// Looks up the source's leaders, and starts a fetcher for each.
     async fn route(&self, mut starts: mpsc::Sender<(Rc<Source>, NodeId)>) {
-        let (slots, mut connected) = (&self.shared.slots, None);
+        let slots = &self.shared.slots;
+        let mut connected = None;
         loop {
             let now = Instant::now();
             let names: BTreeSet<_> =
-                slots.borrow().values().filter_map(|it| it.unrouted(now)).collect_tree();
+                slots.borrow().values().filter_map(|slot| slot.unrouted(now)).collect_tree();
             if !names.is_empty() {
                 let found: Result<_> = async {
                     let source = match connected.take() {
@@ -122,13 +130,15 @@ impl Copier {
                         None => Rc::new(Source::of(&self.shared.task).await?),
                     };
                     source.cluster.forget_topics();
-                    let topics =
-                        source.topics(Some(&Vec::from_iter(names.iter().map(|it| &**it)))).await?;
+                    let topics = source
+                        .topics(Some(&Vec::from_iter(names.iter().map(|name| &**name))))
+                        .await?;
                     connected = Some(source);
                     Ok(topics)
                 }
                 .await;
-                for slot in slots.borrow_mut().values_mut().filter(|it| it.unrouted(now).is_some())
+                for slot in
+                    slots.borrow_mut().values_mut().filter(|slot| slot.unrouted(now).is_some())
                 {
                     match &found {
                         Ok(topics) => slot.route(topics),
@@ -167,8 +177,11 @@ impl Copier {
     }
 
     async fn save_checkpoints(&self, is_due: bool) -> Result<()> {
-        let (task, image) = (&self.shared.task, self.shared.task.node.image());
-        let (mut rows, mut steps, none) = (Vec::new(), Vec::new(), Checkpoint::default());
+        let task = &self.shared.task;
+        let image = self.shared.task.node.image();
+        let mut rows = Vec::new();
+        let mut steps = Vec::new();
+        let none = Checkpoint::default();
         for (partition_id, slot) in self.shared.slots.borrow_mut().iter_mut() {
             let Some((topic, link)) =
                 image.topic_by_id(partition_id.0).zip(image.state().mirrors().link(partition_id.0))
@@ -189,14 +202,12 @@ impl Copier {
             } else if slot.must_copy_afresh {
                 steps.push(Step::CopyAfresh(*partition_id, slot.epoch));
             }
-            let (old, new) = (
-                link.checkpoints.get(&partition_id.1).unwrap_or(&none),
-                slot.follower.checkpoint(),
-            );
+            let old = link.checkpoints.get(&partition_id.1).unwrap_or(&none);
+            let new = slot.follower.checkpoint();
             let is_urgent = old.stopped != new.stopped
                 || old.skipped != new.skipped
                 || old.is_doubted != new.is_doubted
-                || old.tail.map(|it| it.0) != new.tail.map(|it| it.0);
+                || old.tail.map(|tail| tail.0) != new.tail.map(|tail| tail.0);
             let is_old = new.synced_at
                 > old
                     .synced_at
@@ -219,13 +230,14 @@ impl Copier {
 
     /// Stores the ids that the source has given to its topics since their copies began.
     async fn save_source_ids(&self) -> Result<()> {
-        let (task, image) = (&self.shared.task, self.shared.task.node.image());
+        let task = &self.shared.task;
+        let image = self.shared.task.node.image();
         let lacks_id = |topic| {
             image
                 .state()
                 .mirrors()
                 .link(topic)
-                .is_some_and(|it| it.source_id == Some(TopicId::ZERO))
+                .is_some_and(|link| link.source_id == Some(TopicId::ZERO))
         };
         let found: BTreeMap<_, _> = (self.shared.slots.borrow().iter())
             .filter(|((topic, _), _)| lacks_id(*topic))
@@ -240,10 +252,11 @@ impl Copier {
     async fn raise_log_starts(&self) -> Result<()> {
         let node = &self.shared.task.node;
         let bounds = |(topic, index): PartitionId| {
-            node.image().topic_by_id(topic).map(|it| it.bounds(index)).unwrap_or_default()
+            node.image().topic_by_id(topic).map(|topic| topic.bounds(index)).unwrap_or_default()
         };
         let image = node.image();
-        let (mut advances, mut raised) = (Vec::new(), Vec::new());
+        let mut advances = Vec::new();
+        let mut raised = Vec::new();
         for (partition_id, slot) in self.shared.slots.borrow().iter() {
             slot.partition.source_start.set_offset(slot.follower.source_start());
             if image
@@ -258,8 +271,9 @@ impl Copier {
         if raised.is_empty() {
             return Ok(());
         }
-        node.call_controller(async |it| {
-            it.advance_bounds(AdvanceBounds::batches(advances), Instant::now() + RETRY_TIMEOUT)
+        node.call_controller(async |controller| {
+            controller
+                .advance_bounds(AdvanceBounds::batches(advances), Instant::now() + RETRY_TIMEOUT)
                 .await
         })
         .await?;
@@ -278,9 +292,9 @@ impl Copier {
             let unverified: Vec<_> = slots
                 .borrow()
                 .iter()
-                .filter(|it| !it.1.must_copy_afresh)
-                .filter_map(|(partition_id, it)| {
-                    Some((*partition_id, it.epoch, it.follower.unverified_gap()?))
+                .filter(|entry| !entry.1.must_copy_afresh)
+                .filter_map(|(partition_id, slot)| {
+                    Some((*partition_id, slot.epoch, slot.follower.unverified_gap()?))
                 })
                 .collect();
             for (partition_id, epoch, unverified_gap) in unverified {
@@ -296,7 +310,7 @@ impl Copier {
                 let mut slots = slots.borrow_mut();
                 let Some(slot) = slots
                     .get_mut(&partition_id)
-                    .filter(|it| it.epoch == epoch && it.follower.is_current())
+                    .filter(|slot| slot.epoch == epoch && slot.follower.is_current())
                 else {
                     continue;
                 };

@@ -12,11 +12,12 @@ use std::collections::BTreeMap;
 
 /// Fails with what it waits for.
 pub(super) async fn advance(task: &Task) -> Result<()> {
-    let (ended, released) = (end(task).await, schemas::release(task).await);
+    let ended = end(task).await;
+    let released = schemas::release(task).await;
     let returning = task.topics_in(Phase::Returning);
     if !returning.is_empty() {
         groups::fit(task, &returning, true).await?;
-        task.commit(Step::Returned(returning.iter().map(|it| it.id).collect())).await?;
+        task.commit(Step::Returned(returning.iter().map(|topic| topic.id).collect())).await?;
     }
     ended.and(released)
 }
@@ -31,19 +32,23 @@ async fn end(task: &Task) -> Result<()> {
                 link.phase == Phase::Ending
                     && (link.forks.len() == topic.partition_count()) == is_forked
             })
-            .map(|it| it.0.clone())
+            .map(|mirrored| mirrored.0.clone())
             .collect()
     };
     let image = task.node.image();
     let settled = peers::ends(task, &ending(false), false).await.into_iter().filter(
         |((topic, index), end)| {
             end.is_settled
-                && image.state().mirrors().link(*topic).is_some_and(|it| it.fork(*index).is_none())
+                && image
+                    .state()
+                    .mirrors()
+                    .link(*topic)
+                    .is_some_and(|link| link.fork(*index).is_none())
         },
     );
     let forks: Vec<_> = settled
-        .map(|(partition_id, it)| {
-            (partition_id, it.epoch, Fork { offset: it.committed, aborted: it.open })
+        .map(|(partition_id, end)| {
+            (partition_id, end.epoch, Fork { offset: end.committed, aborted: end.open })
         })
         .collect();
     if !forks.is_empty() {
@@ -54,7 +59,7 @@ async fn end(task: &Task) -> Result<()> {
     let ends = peers::ends(task, &ready, true).await;
     ready.retain(|topic| {
         topic.partitions().all(|(index, _)| {
-            ends.get(&(topic.id, index)).is_some_and(|it| it.is_settled && it.open.is_empty())
+            ends.get(&(topic.id, index)).is_some_and(|end| end.is_settled && end.open.is_empty())
         })
     });
     if !ready.is_empty() {
@@ -63,7 +68,7 @@ async fn end(task: &Task) -> Result<()> {
     let refused = pauses::record_outages(task, &ready).await?;
     ready.retain(|topic| !refused.contains_key(topic.name.as_str()));
     if !ready.is_empty() {
-        task.commit(Step::Open(ready.iter().map(|it| it.id).collect())).await?;
+        task.commit(Step::Open(ready.iter().map(|topic| topic.id).collect())).await?;
         purlin_base::info!(
             mirror = task.name,
             topics = ready.len(),
@@ -75,8 +80,8 @@ async fn end(task: &Task) -> Result<()> {
             "topic '{topic}' stays read-only, because its records would expire early: {cause}"
         ));
     }
-    task.topics_in(Phase::Ending).first().map_or(Ok(()), |it| {
-        fail(format!("topic '{}' waits for its replicas; see purlin cluster health", it.name))
+    task.topics_in(Phase::Ending).first().map_or(Ok(()), |topic| {
+        fail(format!("topic '{}' waits for its replicas; see purlin cluster health", topic.name))
     })
 }
 
@@ -92,10 +97,10 @@ pub(super) async fn release(
     let ids = image
         .state()
         .mirrored(&task.name)
-        .filter(|it| it.1.phase == phase)
-        .filter_map(|it| it.1.source_id);
+        .filter(|mirrored| mirrored.1.phase == phase)
+        .filter_map(|mirrored| mirrored.1.source_id);
     let topics: Vec<_> =
-        ids.filter(|id| lineages.get(id).is_some_and(|it| it.moved == own)).collect();
+        ids.filter(|id| lineages.get(id).is_some_and(|lineage| lineage.moved == own)).collect();
     if !topics.is_empty() && task.node.directs(&image) {
         source.ask::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to: None }).await?;
     }
@@ -108,19 +113,22 @@ pub(super) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
     let links: BTreeMap<_, _> = image
         .state()
         .mirrored(&task.name)
-        .filter(|it| it.1.is_promoted)
+        .filter(|mirrored| mirrored.1.is_promoted)
         .map(|(topic, link)| (topic.name.as_str(), (topic.id, link)))
         .collect_tree();
     let listed = source.topics(Some(&Vec::from_iter(links.keys().copied()))).await?;
     let same = links
         .iter()
         .filter_map(|(name, (_, link))| same_topic(&listed, name, link.source_id).ok())
-        .map(|it| (it.name.clone(), it.clone()))
+        .map(|topic| (topic.name.clone(), topic.clone()))
         .collect_tree();
-    let (mut problems, mut overrun) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut overrun = Vec::new();
     for ((topic, index), end) in source.offsets(&same, Bound::HighWatermark).await? {
         let Some((id, link)) = links.get(&*topic) else { continue };
-        let Some(fork) = link.fork(PartitionIndex(index)).filter(|it| *it < end) else { continue };
+        let Some(fork) = link.fork(PartitionIndex(index)).filter(|fork| *fork < end) else {
+            continue;
+        };
         let offsets = format!("at offsets {fork} to {}", end.plus(-1));
         problems.push(format!(
             "the source's {topic}-{index} was written after the promotion, {offsets}"

@@ -28,7 +28,7 @@ pub(super) struct Director {
 }
 
 pub(super) async fn run(task: Task) {
-    task.board(|it| (it.problems, it.sections) = Default::default());
+    task.board(|board| (board.problems, board.sections) = Default::default());
     let director = Director {
         task,
         turn: Default::default(),
@@ -47,15 +47,15 @@ pub(super) async fn run(task: Task) {
 
 /// Waits for a whole round, and returns what it could not copy.
 pub(super) async fn sync_now(task: &Task) -> Result<Vec<String>> {
-    let asked = task.board(|it| {
-        it.asked += 1;
-        it.asked
+    let asked = task.board(|board| {
+        board.asked += 1;
+        board.asked
     });
     // A large registry takes longer than a command may. Its subjects are then listed as behind.
     let began = Instant::now();
     let mut directed = began;
-    while task.board(|it| {
-        it.served < asked || (it.schemas_served < asked && began.elapsed() < RETRY_TIMEOUT)
+    while task.board(|board| {
+        board.served < asked || (board.schemas_served < asked && began.elapsed() < RETRY_TIMEOUT)
     }) {
         // A busy controller can lose its lease for a moment, and then directs again.
         if task.node.directs(&task.node.image()) {
@@ -82,7 +82,7 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     // Some services that speak Kafka's protocol cannot tell these at all, so a failure can be waived.
     let items =
         [or_gap(source, "settings", settings).await?, or_gap(source, "quotas", quotas).await?];
-    Ok(items.concat().into_iter().map(|it| Item { is_waivable: true, ..it }).collect())
+    Ok(items.concat().into_iter().map(|finding| Item { is_waivable: true, ..finding }).collect())
 }
 
 /// Rounds take at most a fifth of the time, unless that would make them rare.
@@ -109,14 +109,21 @@ impl Director {
     }
 
     async fn rounds(&self) {
-        let (task, mut connected) = (&self.task, None);
+        let task = &self.task;
+        let mut connected = None;
         loop {
-            let (began, asked) = (Instant::now(), task.board(|it| it.asked));
-            let is_open = self.is(|it| it.intake != Intake::Closed);
+            let began = Instant::now();
+            let asked = task.board(|board| board.asked);
+            let is_open = self.is(|mirror| mirror.intake != Intake::Closed);
             let mut next = began + ROUND_INTERVAL;
-            if self.is(|it| !it.is_paused)
+            if self.is(|mirror| !mirror.is_paused)
                 && (is_open
-                    || task.node.image().state().mirrored(&task.name).any(|it| it.1.is_promoted))
+                    || task
+                        .node
+                        .image()
+                        .state()
+                        .mirrored(&task.name)
+                        .any(|mirrored| mirrored.1.is_promoted))
             {
                 let _turn = self.turn.lock().await;
                 let outcome = async {
@@ -135,8 +142,8 @@ impl Director {
                     self.note(Duty::Source, outcome);
                 }
             }
-            task.board(|it| it.served = asked);
-            while Instant::now() < next && task.board(|it| it.asked) == asked {
+            task.board(|board| board.served = asked);
+            while Instant::now() < next && task.board(|board| board.asked) == asked {
                 sleep(POLL).await;
             }
         }
@@ -150,7 +157,7 @@ impl Director {
         }
         if !is_open {
             let late = Box::pin(topics::latecomers(task, source)).await?;
-            task.board(|it| it.sections.insert(Duty::Watch, late.into()));
+            task.board(|board| board.sections.insert(Duty::Watch, late.into()));
             // After a cut-over, only positions follow the source.
             return groups::copy(task, source, &[]).await.map(drop);
         }
@@ -177,25 +184,27 @@ impl Director {
     }
 
     async fn schema_rounds(&self) {
-        let (task, mut connected) = (&self.task, None);
+        let task = &self.task;
+        let mut connected = None;
         loop {
-            let (began, asked) = (Instant::now(), task.board(|it| it.asked));
-            if self.is(|it| !it.is_paused && it.intake != Intake::Closed)
+            let began = Instant::now();
+            let asked = task.board(|board| board.asked);
+            if self.is(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed)
                 && self.schema_round(&mut connected).await.is_err()
             {
                 // The other rounds report a lost source.
-                task.board(|it| it.sections.remove(&Duty::Schemas));
+                task.board(|board| board.sections.remove(&Duty::Schemas));
             }
-            task.board(|it| it.schemas_served = asked);
+            task.board(|board| board.schemas_served = asked);
             let next = next_round(began);
-            while Instant::now() < next && task.board(|it| it.asked) == asked {
+            while Instant::now() < next && task.board(|board| board.asked) == asked {
                 sleep(POLL).await;
             }
         }
     }
 
     async fn schema_round(&self, connected: &mut Option<Source>) -> Result<()> {
-        if self.is(|it| it.settings.without_schemas) {
+        if self.is(|mirror| mirror.settings.without_schemas) {
             return publish(&self.task, Duty::Schemas, Vec::new()).await;
         }
         let source = match connected.take() {
@@ -216,13 +225,15 @@ impl Director {
     /// Notes when the source's topics are written, from what the copiers know anyway.
     async fn watch_ends(&self) {
         let task = &self.task;
-        while self.is(|it| !it.is_paused && it.intake != Intake::Closed) {
+        while self.is(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed) {
             let began = Instant::now();
-            let (board, image) = (status::gather(task).await, task.node.image());
+            let board = status::gather(task).await;
+            let image = task.node.image();
             let ends = image.state().mirrored(&task.name).filter_map(|(topic, _)| {
                 let end = |index| board.partitions.get(&(topic.id, index))?.known.source_end;
-                let ends =
-                    topic.partitions().map(|(index, _)| end(index).map(|it| i128::from(it.0)));
+                let ends = topic
+                    .partitions()
+                    .map(|(index, _)| end(index).map(|offset| i128::from(offset.0)));
                 Some((topic.name.to_string(), ends.sum::<Option<i128>>()?))
             });
             self.sightings
@@ -235,7 +246,7 @@ impl Director {
     async fn promotions(&self) {
         loop {
             let image = self.task.node.image();
-            if (self.is(|it| it.intake == Intake::Closing)
+            if (self.is(|mirror| mirror.intake == Intake::Closing)
                 || !self.task.topics_in(Phase::Promoting).is_empty())
                 && let Err(error) = super::promotion::run(self).await
             {

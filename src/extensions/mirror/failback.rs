@@ -60,12 +60,14 @@ impl OldLog {
 
 fn plan(image: &Image, split: &Split, log_ends: &TopicOffsets) -> Vec<Truncation> {
     let plan_topic = |topic: &Topic, forks: &[Offset]| {
-        let (name, mut ends, mut afresh) = (topic.name.to_string(), Vec::new(), Vec::new());
+        let name = topic.name.to_string();
+        let mut ends = Vec::new();
+        let mut afresh = Vec::new();
         let is_compacted = compare::tombstone_ms(image, topic).is_some();
         for (at, (index, _)) in topic.partitions().enumerate() {
-            let (bounds, entry) =
-                (topic.bounds(index), |all: &TopicOffsets| all.get(&name)?.get(at).copied());
-            let uploaded = bounds.pointer().map(|it| it.end);
+            let bounds = topic.bounds(index);
+            let entry = |all: &TopicOffsets| all.get(&name)?.get(at).copied();
+            let uploaded = bounds.pointer().map(|pointer| pointer.end);
             let log = OldLog {
                 start: bounds.start(),
                 end: entry(log_ends).unwrap_or(Offset::ZERO),
@@ -92,7 +94,8 @@ pub(super) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
     let found = peers::ends(task, &topics, false).await;
     let ends = topics.iter().map(|topic| {
         // A leader that does not respond may have records beyond the fork.
-        let end = |index| found.get(&(topic.id, index)).map_or(Offset(i64::MAX), |it| it.committed);
+        let end =
+            |index| found.get(&(topic.id, index)).map_or(Offset(i64::MAX), |end| end.committed);
         (topic.name.to_string(), topic.partitions().map(|(index, _)| end(index)).collect())
     });
     plan(&image, split, &ends.collect_tree())
@@ -105,8 +108,10 @@ fn check(
     planned: &Truncation,
     dry_run: bool,
 ) -> Result<()> {
-    let (name, count, mirrors) = (&planned.topic, planned.ends.len(), image.state().mirrors());
-    let moved = mirrors.link(planned.id).and_then(|it| it.moved.as_ref());
+    let name = &planned.topic;
+    let count = planned.ends.len();
+    let mirrors = image.state().mirrors();
+    let moved = mirrors.link(planned.id).and_then(|link| link.moved.as_ref());
     if mirrors.is_mirrored(planned.id) || moved.map_or(!dry_run, |(_, to)| *to != source.id) {
         return fail(format!("topic '{name}' of the source belongs to another mirror"));
     }
@@ -129,7 +134,8 @@ pub(super) async fn run(
     split: &Split,
     dry_run: bool,
 ) -> Result<Vec<String>> {
-    let (source_topics, listed) = (admit(task, source).await?, source.topics(None).await?);
+    let source_topics = admit(task, source).await?;
+    let listed = source.topics(None).await?;
     let (acls, users, group_configs) =
         source.ask(&task.name, Command::Access).await?.unwrap_or_default();
     let inherited = Mirror { acls, users, group_configs, ..Mirror::default() };
@@ -140,7 +146,7 @@ pub(super) async fn run(
         let ends = settled_ends(task, &ids).await?;
         plan(&task.node.image(), split, &ends)
     };
-    let returning = Vec::from_iter(truncations.iter().map(|it| it.topic.clone()));
+    let returning = Vec::from_iter(truncations.iter().map(|truncation| truncation.topic.clone()));
     let added_memberships = Box::pin(memberships::added_by(source, &task.name)).await?;
     let preview =
         Preview { mirror: inherited.clone(), added_memberships: added_memberships.clone() };
@@ -157,7 +163,7 @@ pub(super) async fn run(
     }
     if dry_run {
         if !split_tiers(&image, &returns).is_empty() {
-            let probed = in_bucket(task, |it| async move { it.probe().await }).await;
+            let probed = in_bucket(task, |tiering| async move { tiering.probe().await }).await;
             probed
                 .map_err(|Error(cause)| Error(format!("it cannot write to its bucket: {cause}")))?;
         }
@@ -175,7 +181,8 @@ async fn truncate(
     inherited: &Mirror,
     returns: &[Return],
 ) -> Result<()> {
-    let (mut tiers, mut cause) = (BTreeMap::new(), None);
+    let mut tiers = BTreeMap::new();
+    let mut cause = None;
     for _ in 0..ATTEMPTS_MAX {
         cause = shorten_tiers(task, returns, &mut tiers).await.err();
         if cause.is_none() {
@@ -188,7 +195,7 @@ async fn truncate(
         }
         tokio::time::sleep(ATTEMPT_PAUSE).await;
     }
-    let cause = cause.map(|it| it.0).unwrap_or_default();
+    let cause = cause.map(|error| error.0).unwrap_or_default();
     fail(format!(
         "nothing was truncated ({cause}); check the old source's health, and run this again"
     ))
@@ -220,18 +227,20 @@ async fn shorten_tiers(
     let image = task.node.image();
     let mut wanted = split_tiers(&image, returns);
     wanted.retain(|(partition_id, _, generation)| {
-        tiers.get(partition_id).is_none_or(|it| it.manifest.generation <= *generation)
+        tiers.get(partition_id).is_none_or(|pointer| pointer.manifest.generation <= *generation)
     });
-    let writes = wanted.into_iter().map(async |(partition_id, end, _)| {
-        let written =
-            in_bucket(task, |it| async move { it.write_truncated(partition_id, end).await });
-        written.await.map(|it| (partition_id, it)).map_err(|Error(cause)| {
-            Error(format!(
-                "the tier of {} cannot be truncated: {cause}",
-                status::label(&image, partition_id)
-            ))
-        })
-    });
+    let writes =
+        wanted.into_iter().map(async |(partition_id, end, _)| {
+            let written = in_bucket(task, |tiering| async move {
+                tiering.write_truncated(partition_id, end).await
+            });
+            written.await.map(|pointer| (partition_id, pointer)).map_err(|Error(cause)| {
+                Error(format!(
+                    "the tier of {} cannot be truncated: {cause}",
+                    status::label(&image, partition_id)
+                ))
+            })
+        });
     tiers.extend(concurrently(writes).await?);
     Ok(())
 }

@@ -66,11 +66,12 @@ pub(super) async fn order(
     chosen: Option<&[TopicId]>,
     fence_override: Option<bool>,
 ) -> Result<()> {
-    let (image, chosen) = (task.node.image(), chosen.map(BTreeSet::from_iter));
+    let image = task.node.image();
+    let chosen = chosen.map(BTreeSet::from_iter);
     let topics: Vec<_> = (image.state().mirrored(&task.name))
         .filter(|(_, link)| !link.is_promoted && (fence_override.is_some() || !is_cut_over(link)))
         .map(|(topic, _)| topic.id)
-        .filter(|id| chosen.as_ref().is_none_or(|it| it.contains(id)))
+        .filter(|id| chosen.as_ref().is_none_or(|ids| ids.contains(id)))
         .collect();
     if topics.is_empty() {
         return Ok(());
@@ -131,7 +132,8 @@ fn rows(image: &Image) -> impl Iterator<Item = Row<'_>> {
 
 /// Carries out the mirror's orders, and follows what becomes of them. It runs on the controller.
 pub(super) async fn pursue(task: &Task) {
-    let (mut connected, mut failing_since) = (None, None);
+    let mut connected = None;
+    let mut failing_since = None;
     loop {
         let image = task.node.image();
         let is_pursued = |row: &Row<'_>| row.mirror == task.name && *row.fence != Fence::Imposed;
@@ -164,7 +166,7 @@ pub(super) async fn pursue(task: &Task) {
             Err(Error(cause)) => vec![Seen::Unfenceable(cause); rows.len()],
         };
         let is_urgent =
-            (is_absent || seen.is_empty()) && rows.iter().any(|it| *it.fence == Fence::Ordered);
+            (is_absent || seen.is_empty()) && rows.iter().any(|row| *row.fence == Fence::Ordered);
         let changes: Vec<_> = (rows.iter().zip(seen))
             .map(|(row, seen)| (row.topic.id, row.fence.clone(), next(row.fence, seen)))
             .filter(|(_, from, to)| to.as_ref() != Some(from))
@@ -181,16 +183,20 @@ pub(super) async fn pursue(task: &Task) {
 async fn visit(task: &Task, source: &Source, rows: &[Row<'_>]) -> Result<Vec<Seen>> {
     // A node without a quorum may not know of a fence.
     source.session().all_topics().await?;
-    let (listed, lineages) = (source.topics(None).await?, source.lineages().await?);
+    let listed = source.topics(None).await?;
+    let lineages = source.lineages().await?;
     // Reaching the source takes a while, in which the operator may have withdrawn an order.
     let image = task.node.image();
     let current = BTreeMap::of(image.state().mirrors().fences());
-    let (mut seen, mut due) = (Vec::new(), BTreeMap::new());
+    let mut seen = Vec::new();
+    let mut due = BTreeMap::new();
     for (at, Row { topic, link, .. }) in rows.iter().enumerate() {
         seen.push(match same_topic(&listed, topic.name.as_str(), link.source_id) {
             Err(_) if listed.contains_key(topic.name.as_str()) => Seen::Recreated,
             Err(_) => Seen::Missing,
-            Ok(theirs) if lineages.get(&theirs.id).is_some_and(|it| it.refusal.is_some()) => {
+            Ok(theirs)
+                if lineages.get(&theirs.id).is_some_and(|lineage| lineage.refusal.is_some()) =>
+            {
                 Seen::ReadOnly
             }
             Ok(theirs) => {
@@ -213,7 +219,8 @@ async fn impose(task: &Task, source: &Source, topics: Vec<TopicId>) -> Result<Se
         let cause = "it is not Purlin, so deny Write there with kafka-acls.sh";
         return Ok(Seen::Unfenceable(cause.to_owned()));
     }
-    let (count, to) = (topics.len(), task.node.image().cluster_id().to_string());
+    let count = topics.len();
+    let to = task.node.image().cluster_id().to_string();
     let request = site::Request::Fence { topics: topics.clone(), to: to.clone() };
     let reply = match source.ask::<IgnoredAny>(&task.name, Command::Site(request)).await {
         // That release refuses writes too, but does not report it.
@@ -303,7 +310,8 @@ impl Fences {
                 Fence::Withheld | Fence::Ordered => &mut all.open,
             };
             let found = image.state().mirrors().get(mirror);
-            let next = advice(mirror, fence, found.is_some_and(|it| it.intake == Intake::Closed));
+            let next =
+                advice(mirror, fence, found.is_some_and(|mirror| mirror.intake == Intake::Closed));
             list.push(format!("mirror {mirror} ({text}; {next})"));
         }
         all
@@ -316,7 +324,8 @@ mod tests {
 
     #[test]
     fn an_order_lasts_until_it_is_carried_out_and_is_never_repeated() {
-        let (denied, failed) = (Seen::Unfenceable("no".into()), Fence::Failed("no".into()));
+        let denied = Seen::Unfenceable("no".into());
+        let failed = Fence::Failed("no".into());
         for pending in [Fence::Ordered, failed.clone()] {
             for seen in [Seen::Unreachable, Seen::Writable] {
                 assert_eq!(next(&pending, seen), Some(Fence::Ordered));

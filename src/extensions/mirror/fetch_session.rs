@@ -36,8 +36,8 @@ impl FetchSession {
         }
         let mut changed: Vec<&Wanted> = wanted
             .iter()
-            .filter(|(partition_id, it)| self.sent.get(partition_id) != Some(it))
-            .map(|it| it.1)
+            .filter(|(partition_id, partition)| self.sent.get(partition_id) != Some(partition))
+            .map(|entry| entry.1)
             .collect();
         // Without a session, the broker always serves the first partitions first.
         if self.id == 0
@@ -45,15 +45,18 @@ impl FetchSession {
         {
             changed.rotate_left(first);
         }
-        let rows = changed.iter().map(|it| (&*it.topic, it.topic_id, it.row.clone()));
-        let forgotten = self.sent.iter().filter(|it| !wanted.contains_key(it.0)).map(|(_, it)| {
-            ForgottenTopic {
-                topic: it.topic.clone(),
-                topic_id: it.topic_id,
-                partitions: vec![it.row.partition],
-                ..Default::default()
-            }
-        });
+        let rows = changed
+            .iter()
+            .map(|partition| (&*partition.topic, partition.topic_id, partition.row.clone()));
+        let forgotten =
+            self.sent.iter().filter(|entry| !wanted.contains_key(entry.0)).map(|(_, partition)| {
+                ForgottenTopic {
+                    topic: partition.topic.clone(),
+                    topic_id: partition.topic_id,
+                    partitions: vec![partition.row.partition],
+                    ..Default::default()
+                }
+            });
         let mut request = requests::fetch_to_copy(rows, wait_ms, bytes_max);
         (request.session_id, request.session_epoch) = (self.id, self.epoch);
         request.forgotten_topics_data = forgotten.collect();

@@ -79,22 +79,25 @@ pub(super) async fn run(shared: &Shared, source: &Source, broker: NodeId) {
             .slots
             .borrow_mut()
             .values_mut()
-            .filter(|it| it.broker() == Some(broker))
-            .for_each(|it| it.fail(&error));
+            .filter(|slot| slot.broker() == Some(broker))
+            .for_each(|slot| slot.fail(&error));
     }
 }
 
 impl Fetcher<'_> {
     /// Checks the ids of the cluster and of these topics, with the broker that serves the records.
     async fn confirm(&self, topics: impl Iterator<Item = &Wanted>) -> Result<()> {
-        let ids: BTreeMap<_, _> =
-            topics.map(|it| (Some(it.topic.clone()), it.topic_id)).collect_tree();
+        let ids: BTreeMap<_, _> = topics
+            .map(|partition| (Some(partition.topic.clone()), partition.topic_id))
+            .collect_tree();
         let names = Vec::from_iter(ids.keys().filter_map(|name| name.as_deref()));
         let response = self.connection.call(&metadata(Some(&names), false)).await?;
         // While the source's protocol is being raised, this broker may not know an id yet.
-        let mut reporting =
-            response.topics.iter().filter(|it| !it.topic_id.is_zero() || !it.error_code.is_ok());
-        if reporting.any(|it| ids.get(&it.name) != Some(&it.topic_id)) {
+        let mut reporting = response
+            .topics
+            .iter()
+            .filter(|topic| !topic.topic_id.is_zero() || !topic.error_code.is_ok());
+        if reporting.any(|topic| ids.get(&topic.name) != Some(&topic.topic_id)) {
             return fail("a topic of the source was deleted, or has got an id");
         }
         self.source.check_id(response.cluster_id.as_deref())
@@ -107,10 +110,12 @@ impl Fetcher<'_> {
             tokio::time::sleep_until(until).await;
         }
         pace::wait(task).await;
-        let (began, mut wanted, mut max_wait_ms, mut epochs) =
-            (Instant::now(), BTreeMap::new(), FETCH_WAIT_MS, BTreeMap::new());
+        let began = Instant::now();
+        let mut wanted = BTreeMap::new();
+        let mut max_wait_ms = FETCH_WAIT_MS;
+        let mut epochs = BTreeMap::new();
         for (partition_id, slot) in
-            slots.borrow_mut().iter_mut().filter(|it| it.1.broker() == Some(self.broker))
+            slots.borrow_mut().iter_mut().filter(|entry| entry.1.broker() == Some(self.broker))
         {
             epochs.insert(*partition_id, slot.epoch);
             match slot.wanted() {
@@ -123,14 +128,15 @@ impl Fetcher<'_> {
             return Ok(!epochs.is_empty());
         }
         let Some(mut rows) = self.fetch(wanted, max_wait_ms).await? else { return Ok(true) };
-        let bytes = rows.values().filter_map(|it| it.records.as_ref()).map(Bytes::len).sum();
+        let bytes = rows.values().filter_map(|row| row.records.as_ref()).map(Bytes::len).sum();
         pace::spend(task, bytes);
-        task.board(|it| it.bytes += bytes as u64);
+        task.board(|board| board.bytes += bytes as u64);
         if task.mirror(&task.node.image())?.is_paused {
             return fail("the mirror is paused");
         }
-        let (now, starts, earlier) =
-            (task.now(), self.starts(&rows).await?, std::mem::take(&mut self.uncommitted));
+        let now = task.now();
+        let starts = self.starts(&rows).await?;
+        let earlier = std::mem::take(&mut self.uncommitted);
         for (partition_id, wanted) in self.session.sent() {
             let row = rows.remove(partition_id);
             let last = match &row {
@@ -139,10 +145,13 @@ impl Fetcher<'_> {
             };
             let mut slots = slots.borrow_mut();
             // The slot of a later epoch has not asked for this.
-            let Some(slot) = slots.get_mut(partition_id).filter(|it| {
-                it.epoch == epochs[partition_id]
-                    && it.broker() == Some(self.broker)
-                    && it.follower.wanted().is_some_and(|it| it.0 == wanted.row.fetch_offset)
+            let Some(slot) = slots.get_mut(partition_id).filter(|slot| {
+                slot.epoch == epochs[partition_id]
+                    && slot.broker() == Some(self.broker)
+                    && slot
+                        .follower
+                        .wanted()
+                        .is_some_and(|position| position.0 == wanted.row.fetch_offset)
             }) else {
                 continue;
             };
@@ -158,7 +167,7 @@ impl Fetcher<'_> {
                 }
                 input(follower, row, &last?, start, now)
             });
-            self.uncommitted.extend(appended.map(|it| (Arc::clone(&slot.partition), it)));
+            self.uncommitted.extend(appended.map(|end| (Arc::clone(&slot.partition), end)));
         }
         let deadline = Instant::now() + COMMIT_WAIT;
         for (partition, appended) in earlier {
@@ -177,8 +186,11 @@ impl Fetcher<'_> {
         wanted: BTreeMap<PartitionId, Wanted>,
         max_wait_ms: i32,
     ) -> Result<Option<BTreeMap<PartitionId, PartitionData>>> {
-        let version_max =
-            if wanted.values().any(|it| it.topic_id.is_zero()) { FETCH_BY_NAME } else { i16::MAX };
+        let version_max = if wanted.values().any(|partition| partition.topic_id.is_zero()) {
+            FETCH_BY_NAME
+        } else {
+            i16::MAX
+        };
         let is_by_name =
             self.connection.version_of::<FetchRequest>(version_max) <= Some(FETCH_BY_NAME);
         let bytes_max = (self.shared.fetch_bytes.get() >> self.halvings).max(1);
@@ -206,9 +218,13 @@ impl Fetcher<'_> {
         let sent = self.session.sent();
         let local_ids: BTreeMap<_, _> = sent
             .iter()
-            .map(|(partition_id, it)| {
+            .map(|(partition_id, partition)| {
                 (
-                    if is_by_name { (&*it.topic, TopicId::ZERO) } else { ("", it.topic_id) },
+                    if is_by_name {
+                        (&*partition.topic, TopicId::ZERO)
+                    } else {
+                        ("", partition.topic_id)
+                    },
                     partition_id.0,
                 )
             })
@@ -220,8 +236,8 @@ impl Fetcher<'_> {
                 topic
                     .partitions
                     .into_iter()
-                    .map(|it| ((id, it.partition_index), it))
-                    .filter(|it| sent.contains_key(&it.0)),
+                    .map(|partition| ((id, partition.partition_index), partition))
+                    .filter(|row| sent.contains_key(&row.0)),
             );
         }
         if is_by_name && !rows.is_empty() {
@@ -246,14 +262,15 @@ impl Fetcher<'_> {
     async fn starts(&self, rows: &BTreeMap<PartitionId, PartitionData>) -> Result<Offsets> {
         let requested: Vec<_> = rows
             .iter()
-            .filter(|it| it.1.error_code == ErrorCode::OffsetOutOfRange)
+            .filter(|row| row.1.error_code == ErrorCode::OffsetOutOfRange)
             .map(|(partition_id, _)| &self.session.sent()[partition_id])
             .collect();
         if requested.is_empty() {
             return Ok(Offsets::new());
         }
-        let partitions =
-            Vec::from_iter(requested.iter().map(|it| (&*it.topic, it.row.partition.0)));
+        let partitions = Vec::from_iter(
+            requested.iter().map(|partition| (&*partition.topic, partition.row.partition.0)),
+        );
         let starts = self.source.session().retry_offsets(&partitions, Bound::Start).await?;
         self.confirm(requested.into_iter()).await.map(|()| starts)
     }
@@ -264,8 +281,8 @@ impl Fetcher<'_> {
             .slots
             .borrow()
             .get(partition_id)
-            .filter(|it| it.follower.compares())
-            .map(|it| Arc::clone(&it.partition));
+            .filter(|slot| slot.follower.compares())
+            .map(|slot| Arc::clone(&slot.partition));
         let offset = wanted.row.fetch_offset;
         match partition {
             Some(it) if it.offsets()?.log_start <= offset => {
@@ -279,10 +296,11 @@ impl Fetcher<'_> {
 /// Whether it has idempotency keys, and the copy lacks partitions of its source. After a failover, a
 /// retry would be divided among fewer, and miss its first attempt.
 fn has_early_keys(task: &Task, topic: TopicId, row: &PartitionData) -> bool {
-    let lacks =
-        |count| task.node.image().topic_by_id(topic).is_some_and(|it| it.partition_count() < count);
+    let lacks = |count| {
+        task.node.image().topic_by_id(topic).is_some_and(|topic| topic.partition_count() < count)
+    };
     let mut batches =
-        BatchIter::new(row.records.as_deref().unwrap_or_default()).map_while(|it| it.ok());
+        BatchIter::new(row.records.as_deref().unwrap_or_default()).map_while(|batch| batch.ok());
     row.unknown_tagged_fields.count(KNOWN_PARTITIONS_TAG).is_some_and(lacks)
         && batches.any(|(header, _)| header.has_idempotency_key())
 }

@@ -63,7 +63,8 @@ impl Follower {
         tombstone_ms: Option<i64>,
         now: TimestampMs,
     ) -> Self {
-        let (end, has_records) = (rewriter.end(), start < rewriter.end());
+        let end = rewriter.end();
+        let has_records = start < rewriter.end();
         // The gaps since the checkpoint are not known.
         known.is_doubted |= has_records
             && tombstone_ms.is_some()
@@ -146,8 +147,8 @@ impl Follower {
 
     /// The offset to fetch, and the epoch that has to reach it.
     pub(super) fn wanted(&self) -> Option<(Offset, LeaderEpoch)> {
-        let (end, (epoch, next)) =
-            (self.known.copied, self.known.tail.unwrap_or((LeaderEpoch::NONE, Offset::NONE)));
+        let end = self.known.copied;
+        let (epoch, next) = self.known.tail.unwrap_or((LeaderEpoch::NONE, Offset::NONE));
         let last_epoch = if next == end { epoch } else { LeaderEpoch::NONE };
         self.known.stopped.is_none().then(|| match self.stage {
             Stage::Epoch => (next, epoch),
@@ -176,7 +177,8 @@ impl Follower {
 
     fn observe(&mut self, source_end: Offset, now: TimestampMs) {
         let copied = self.known.copied;
-        let reached = self.milestone.take_if(|it| it.0 <= copied).map(|it| it.1);
+        let reached =
+            self.milestone.take_if(|milestone| milestone.0 <= copied).map(|milestone| milestone.1);
         if let Some(at) = (source_end <= copied).then_some(now).or(reached) {
             self.known.synced_at = Some(at);
             // Half is left for differences between the clocks, and for changes of the config.
@@ -219,7 +221,9 @@ impl Follower {
 
     fn output(&mut self) -> Effect {
         self.known.copied = self.rewriter.end();
-        Some(self.rewriter.take()).filter(|it| !it.is_empty()).map_or(Effect::None, Effect::Append)
+        Some(self.rewriter.take())
+            .filter(|rewritten| !rewritten.is_empty())
+            .map_or(Effect::None, Effect::Append)
     }
 
     /// `last` is what the local log has at the wanted offset. After an error, nothing has been copied.
@@ -268,11 +272,14 @@ impl Follower {
 
     fn matches(&self, theirs: &Bytes, last: &Bytes) -> Result<bool, BatchError> {
         let Some((_, own)) = batches::first(last)? else { return Ok(true) };
-        let (own, theirs) = (batches::digests(&own)?, batches::digests(theirs)?);
+        let own = batches::digests(&own)?;
+        let theirs = batches::digests(theirs)?;
         // The source may have deleted the first records of the batch, or compacted any.
-        Ok(own.iter().all(|it| match theirs.binary_search_by_key(&it.offset, |it| it.offset) {
-            Ok(at) => theirs[at] == *it,
-            Err(_) => self.tombstone_ms.is_some() || Some(it) != own.last(),
+        Ok(own.iter().all(|record| {
+            match theirs.binary_search_by_key(&record.offset, |candidate| candidate.offset) {
+                Ok(at) => theirs[at] == *record,
+                Err(_) => self.tombstone_ms.is_some() || Some(record) != own.last(),
+            }
         }))
     }
 
@@ -324,11 +331,12 @@ mod tests {
     const NOW: TimestampMs = TimestampMs(1_000);
 
     fn end_of(log: &[Bytes]) -> Offset {
-        log.last().map_or(Offset::ZERO, |it| BatchHeader::parse(it).unwrap().next_offset())
+        log.last().map_or(Offset::ZERO, |batch| BatchHeader::parse(batch).unwrap().next_offset())
     }
 
     fn from(log: &[Bytes], offset: Offset) -> Bytes {
-        log[log.partition_point(|it| BatchHeader::parse(it).unwrap().next_offset() <= offset)..]
+        log[log
+            .partition_point(|batch| BatchHeader::parse(batch).unwrap().next_offset() <= offset)..]
             .concat()
             .into()
     }
@@ -357,8 +365,10 @@ mod tests {
     fn a_copy_never_continues_another_history() {
         let mut stops = 0;
         for seed in 0..500 {
-            let (mut chance, mut source, mut copy, mut saved) =
-                (Seeded::new(seed), Vec::new(), Vec::new(), Checkpoint::default());
+            let mut chance = Seeded::new(seed);
+            let mut source = Vec::new();
+            let mut copy = Vec::new();
+            let mut saved = Checkpoint::default();
             let mut follower = take_over(&saved, &copy);
             for _ in 0..200 {
                 let Some((offset, _)) = follower.wanted() else {
@@ -388,7 +398,7 @@ mod tests {
                         {
                             copy.extend(
                                 BatchIter::new(&bytes)
-                                    .map(|it| Bytes::copy_from_slice(it.unwrap().1)),
+                                    .map(|batch| Bytes::copy_from_slice(batch.unwrap().1)),
                             );
                             assert!(source.starts_with(&copy), "seed {seed}: mixed");
                         }

@@ -30,7 +30,9 @@ pub(super) async fn copy(
     copying: &BTreeSet<&str>,
     preview: Option<&Mirror>,
 ) -> Result<Vec<Item>> {
-    let (image, consumers, queues) = (task.node.image(), groups.consumers(), groups.queues());
+    let image = task.node.image();
+    let consumers = groups.consumers();
+    let queues = groups.queues();
     let mirror = preview.map_or_else(|| task.mirror(&image), Ok)?;
     if mirror.intake == Intake::Closed {
         return Ok(Vec::new());
@@ -38,33 +40,34 @@ pub(super) async fn copy(
     let mut names = BTreeSet::of(mirror.group_configs.keys().cloned());
     match source.session().resource_names(Resource::Group).await {
         Err(error) if is_denied(&error) => {
-            names.extend(consumers.keys().chain(queues.keys()).map(|it| it.to_string()));
+            names.extend(consumers.keys().chain(queues.keys()).map(|group| group.to_string()));
         }
         configured => names.extend(configured?),
     }
     let topics_of =
-        |name: &str| queues.get(name).or(consumers.get(name)).filter(|it| !it.is_empty());
+        |name: &str| queues.get(name).or(consumers.get(name)).filter(|topics| !topics.is_empty());
     names.retain(|name| {
         !groups.is_closed(name)
             && topics_of(name)
-                .map_or(mirror.settings.patterns.is_empty(), |it| !it.is_disjoint(copying))
+                .map_or(mirror.settings.patterns.is_empty(), |topics| !topics.is_disjoint(copying))
     });
-    let (mut problems, mut items) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut items = Vec::new();
     for names in Vec::from_iter(names.iter().map(String::as_str)).chunks(ROWS_MAX) {
         let mut response = source.cluster.call_any(&Resource::Group.request(names, None)).await?;
         source.confirm().await?;
         let denied = response
             .results
-            .extract_if(.., |it| it.error_code == ErrorCode::GroupAuthorizationFailed);
+            .extract_if(.., |result| result.error_code == ErrorCode::GroupAuthorizationFailed);
         let cause = "the mirror's user needs DescribeConfigs on the group";
-        problems.extend(denied.map(|it| (it.resource_name.to_string(), cause.to_owned())));
+        problems.extend(denied.map(|result| (result.resource_name.to_string(), cause.to_owned())));
         let mut rows = Vec::new();
         for (group, theirs) in described(Resource::Group, response)? {
             let copied = mirror.group_configs.get(&group).cloned().unwrap_or_default();
             let own = image.state().named_configs(&Named::Group(group.as_str().into()));
             for (key, value) in own.into_iter().flatten() {
                 if copied.get(key) != Some(value)
-                    && theirs.own.get(key).is_some_and(|it| it != value)
+                    && theirs.own.get(key).is_some_and(|current| current != value)
                 {
                     items.push(Item::noted(
                         format!("group-config:{group}"),
@@ -92,7 +95,10 @@ pub(super) async fn copy(
 
 fn copied(task: &Task, group: &str) -> ConfigMap {
     let image = task.node.image();
-    task.mirror(&image).ok().and_then(|it| it.group_configs.get(group).cloned()).unwrap_or_default()
+    task.mirror(&image)
+        .ok()
+        .and_then(|mirror| mirror.group_configs.get(group).cloned())
+        .unwrap_or_default()
 }
 
 /// The group's change, and why some values were refused.
@@ -102,7 +108,9 @@ fn plan(
     copied: ConfigMap,
     theirs: &ConfigMap,
 ) -> (Option<(String, NamedUpdate, ConfigMap)>, Vec<String>) {
-    let (image, host, resource) = (task.node.image(), &task.node.host, Named::Group(group.into()));
+    let image = task.node.image();
+    let host = &task.node.host;
+    let resource = Named::Group(group.into());
     let mut own = image.state().named_configs(&resource).cloned().unwrap_or_default();
     let has_author = own.remove(DEAD_LETTER_AUTHOR).is_some();
     let before = Configs { own, copied };
@@ -113,7 +121,7 @@ fn plan(
         let copies = DEAD_LETTER_COPY.get(&Only(Some(values)));
         let has_topic = values.get(DEAD_LETTER_TOPIC.name).is_some_and(|topic| !topic.is_empty());
         let is_new =
-            |key: &&str| values.get(*key).is_some_and(|it| before.own.get(*key) != Some(it));
+            |key: &&str| values.get(*key).is_some_and(|value| before.own.get(*key) != Some(value));
         if let Some(key) = [DEAD_LETTER_COPY.name, DEAD_LETTER_TOPIC.name].into_iter().find(is_new)
             && (copies || has_topic || has_author)
             && host.config.access_policy().is_enabled()
@@ -124,9 +132,9 @@ fn plan(
         }
         let all = values.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
         let change = ConfigChange::Replace(all.collect());
-        named::validate(image.state(), &broker, &resource, &change).map_err(|it| it.message)
+        named::validate(image.state(), &broker, &resource, &change).map_err(|error| error.message)
     };
-    let (after, causes) = before.follow(theirs, |it| validate(it).err());
+    let (after, causes) = before.follow(theirs, |configs| validate(configs).err());
     let update = (after != before).then(|| validate(&after.own).ok()).flatten();
     (update.map(|update| (group.to_owned(), update, after.copied)), causes)
 }
@@ -148,7 +156,8 @@ impl Configs {
     ) -> (Self, Vec<E>) {
         let mut keys = BTreeSet::of(theirs.keys().chain(self.copied.keys()));
         keys.retain(|key| {
-            let [own, copied, theirs] = [&self.own, &self.copied, theirs].map(|it| it.get(*key));
+            let [own, copied, theirs] =
+                [&self.own, &self.copied, theirs].map(|configs| configs.get(*key));
             let follows = own.is_none() || own == copied;
             follows && [own, copied] != [theirs; 2]
         });
@@ -164,7 +173,8 @@ impl Configs {
         if keys.is_empty() || refuse(&all.own).is_none() {
             return (all, Vec::new());
         }
-        let (mut valid, mut refusals) = (self.clone(), Vec::new());
+        let mut valid = self.clone();
+        let mut refusals = Vec::new();
         for key in keys {
             let next = take(valid.clone(), key);
             match refuse(&next.own) {

@@ -50,8 +50,9 @@ pub(super) fn diverged(
 
 /// The stored gaps of the groups that a round could not compare. Only they tell that a group was rehearsed.
 pub(super) fn unjudged(stored: &Notes, items: &[Item]) -> Notes {
-    let pending = items.iter().filter(|it| it.state == ItemState::Behind || !it.is_waivable);
-    let pending = BTreeSet::of(pending.map(|it| it.name.as_str()));
+    let pending =
+        items.iter().filter(|finding| finding.state == ItemState::Behind || !finding.is_waivable);
+    let pending = BTreeSet::of(pending.map(|finding| finding.name.as_str()));
     let mut kept = stored.clone();
     kept.retain(|name, _| {
         name.starts_with("group:")
@@ -79,7 +80,7 @@ mod tests {
     #[test]
     fn a_group_that_has_moved_is_no_gap_but_a_rehearsed_one_is() {
         let at = |offset: Option<i64>| {
-            Offsets::from_iter(offset.map(|it| (("t", PartitionIndex(0)), Offset(it))))
+            Offsets::from_iter(offset.map(|offset| (("t", PartitionIndex(0)), Offset(offset))))
         };
         for (own, theirs, ran_at_source, state) in [
             (Some(5), Some(5), true, None),
@@ -90,7 +91,7 @@ mod tests {
             (Some(5), None, false, Some(ItemState::Noted)),
         ] {
             let item = diverged("g", &at(theirs), &at(own), ran_at_source).pop();
-            assert_eq!(item.map(|it| it.state), state, "{own:?} {theirs:?}");
+            assert_eq!(item.map(|finding| finding.state), state, "{own:?} {theirs:?}");
         }
     }
 }

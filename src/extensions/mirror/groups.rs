@@ -41,7 +41,7 @@ pub(super) struct Copy {
 
 fn digest(rows: impl Iterator<Item = impl Hash>) -> u64 {
     let mut hasher = DefaultHasher::new();
-    rows.for_each(|it| it.hash(&mut hasher));
+    rows.for_each(|row| row.hash(&mut hasher));
     hasher.finish()
 }
 
@@ -62,14 +62,16 @@ impl SourceGroups {
         let session = source.session();
         let (listed, unlisted) =
             futures::join!(Box::pin(session.list_groups()), Box::pin(visibility::groups(source)));
-        let (listed, mut all) = (listed?, Self { unlisted: unlisted?, ..Self::default() });
+        let listed = listed?;
+        let mut all = Self { unlisted: unlisted?, ..Self::default() };
         let (groups, shares) = futures::try_join!(
             Box::pin(session.read_each_group(&listed)),
             Box::pin(session.read_each_share_group(&listed))
         )?;
-        all.groups = groups.into_iter().filter_map(|(name, it)| all.open(name, it)).collect();
-        all.shares = shares.into_iter().filter_map(|(name, it)| all.open(name, it)).collect();
-        all.listed = listed.into_iter().map(|it| (it.group.clone(), it)).collect_tree();
+        all.groups = groups.into_iter().filter_map(|(name, group)| all.open(name, group)).collect();
+        all.shares = shares.into_iter().filter_map(|(name, group)| all.open(name, group)).collect();
+        all.listed =
+            listed.into_iter().map(|listing| (listing.group.clone(), listing)).collect_tree();
         Ok(all)
     }
 
@@ -104,19 +106,26 @@ impl SourceGroups {
     pub(super) fn consumers(&self) -> Readers<'_> {
         self.groups
             .iter()
-            .map(|it| (&*it.name, it.offsets.iter().map(|it| &*it.topic).collect_tree()))
+            .map(|group| {
+                (&*group.name, group.offsets.iter().map(|offset| &*offset.topic).collect_tree())
+            })
             .collect_tree()
     }
 
     pub(super) fn queues(&self) -> Readers<'_> {
         self.shares
             .iter()
-            .map(|it| (&*it.name, it.partitions.iter().map(|it| &*it.topic).collect_tree()))
+            .map(|group| {
+                (
+                    &*group.name,
+                    group.partitions.iter().map(|partition| &*partition.topic).collect_tree(),
+                )
+            })
             .collect_tree()
     }
 
     fn is_idle(&self, group: &str) -> bool {
-        self.listed.get(group).is_some_and(|it| it.state.as_deref() == Some("Empty"))
+        self.listed.get(group).is_some_and(|listing| listing.state.as_deref() == Some("Empty"))
     }
 
     fn type_of(&self, group: &str) -> Option<GroupType> {
@@ -132,13 +141,23 @@ impl SourceGroups {
         let groups = self.groups.iter().map(|group| {
             (
                 group.name.clone(),
-                digest(group.offsets.iter().map(|it| (&it.topic, it.partition, it.offset))),
+                digest(
+                    group
+                        .offsets
+                        .iter()
+                        .map(|offset| (&offset.topic, offset.partition, offset.offset)),
+                ),
             )
         });
         let shares = self.shares.iter().map(|group| {
             (
                 group.name.clone(),
-                digest(group.partitions.iter().map(|it| (&it.topic, it.partition, it.start))),
+                digest(
+                    group
+                        .partitions
+                        .iter()
+                        .map(|partition| (&partition.topic, partition.partition, partition.start)),
+                ),
             )
         });
         groups.chain(shares).collect_tree()
@@ -150,24 +169,28 @@ impl SourceGroups {
             |topic: &str, index: i32| *limits.get(topic)?.get(usize::try_from(index).ok()?)?;
         let mut positions = Positions::default();
         for group in &self.groups {
-            let rows = group.offsets.iter().filter_map(|it| {
-                let ((topic_id, partition), end) = limit(&it.topic, it.partition)?;
-                let (topic, metadata) = (it.topic.clone(), it.metadata.clone());
+            let rows = group.offsets.iter().filter_map(|committed| {
+                let ((topic_id, partition), end) = limit(&committed.topic, committed.partition)?;
+                let topic = committed.topic.clone();
+                let metadata = committed.metadata.clone();
                 Some(CommittedOffset {
                     topic,
                     topic_id,
                     partition,
-                    offset: it.offset.min(end),
+                    offset: committed.offset.min(end),
                     metadata,
                 })
             });
             positions.offsets.insert(group.name.clone(), rows.collect());
         }
         for group in &self.shares {
-            let rows = group.partitions.iter().filter_map(|it| {
-                let ((topic_id, partition), end) = limit(&it.topic, it.partition)?;
-                let finished = it.finished.iter().copied().map(Into::into).collect();
-                Some(below(SharePosition { topic_id, partition, start: it.start, finished }, end))
+            let rows = group.partitions.iter().filter_map(|position| {
+                let ((topic_id, partition), end) = limit(&position.topic, position.partition)?;
+                let finished = position.finished.iter().copied().map(Into::into).collect();
+                Some(below(
+                    SharePosition { topic_id, partition, start: position.start, finished },
+                    end,
+                ))
             });
             positions.shares.insert(group.name.clone(), rows.collect());
         }
@@ -206,24 +229,28 @@ async fn limits(
             .collect()
     };
     let requested = followed();
-    let (ends, board) =
-        (peers::ends(task, &requested, false).await, super::status::gather(task).await);
+    let ends = peers::ends(task, &requested, false).await;
+    let board = super::status::gather(task).await;
     if !required.is_empty()
-        && ends.values().filter(|it| it.is_settled).count()
+        && ends.values().filter(|end| end.is_settled).count()
             < requested.iter().map(Topic::partition_count).sum()
     {
         return fail("a leader of this cluster has changed; try again");
     }
-    let (topics, image) = (followed(), task.node.image());
+    let topics = followed();
+    let image = task.node.image();
     let limit = |partition_id @ (id, index): PartitionId| {
         // Offsets in a log that does not continue the copy mean other records.
         let is_current = !required.is_empty()
-            || board.partitions.get(&partition_id).is_some_and(|it| it.is_current);
-        let copied = ends.get(&partition_id).filter(|_| is_current).map(|it| it.committed);
+            || board.partitions.get(&partition_id).is_some_and(|progress| progress.is_current);
+        let copied = ends.get(&partition_id).filter(|_| is_current).map(|end| end.committed);
         Some((partition_id, image.state().mirrors().link(id)?.fork(index).or(copied)?))
     };
-    let of_topic = |it: &Topic| {
-        (it.name.to_string(), it.partitions().map(|(index, _)| limit((it.id, index))).collect())
+    let of_topic = |topic: &Topic| {
+        (
+            topic.name.to_string(),
+            topic.partitions().map(|(index, _)| limit((topic.id, index))).collect(),
+        )
     };
     Ok(topics.iter().map(of_topic).collect_tree())
 }
@@ -231,7 +258,8 @@ async fn limits(
 /// Returns the groups of the topics that are not cut over. If topics are `required`, it copies only those,
 /// and fails unless all of their leaders respond.
 pub(super) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> Result<Vec<Item>> {
-    let (theirs, image) = (SourceGroups::read(source).await?, task.node.image());
+    let theirs = SourceGroups::read(source).await?;
+    let image = task.node.image();
     let copying = image.state().mirrored(&task.name).filter(|(_, link)| link.phase.copies());
     let copying = BTreeSet::of(copying.map(|(topic, _)| topic.name.as_str()));
     let configs = Box::pin(group_configs::copy(task, source, &theirs, &copying, None)).await;
@@ -255,34 +283,36 @@ async fn write(
     redrives: &Redrives,
     is_all: bool,
 ) -> Result<Failures> {
-    let (image, mut positions, mut digests) =
-        (task.node.image(), theirs.positions(limits), theirs.digests());
-    let (mut replaced, mut dormant) = (Positions::default(), Positions::default());
+    let image = task.node.image();
+    let mut positions = theirs.positions(limits);
+    let mut digests = theirs.digests();
+    let mut replaced = Positions::default();
+    let mut dormant = Positions::default();
     (replaced.shares, positions.shares) =
         positions.shares.into_iter().partition(|(group, _)| redrives.is_at_source(&image, group));
     positions.shares.retain(|group, _| !redrives.is_overrun(&image, group));
     let is_open =
-        |topic| image.state().mirrors().link(topic).is_some_and(|it| it.phase == Phase::Open);
-    let before = task.board(|it| it.groups.clone());
-    for name in theirs.listed.keys().filter(|it| theirs.is_idle(it)) {
+        |topic| image.state().mirrors().link(topic).is_some_and(|link| link.phase == Phase::Open);
+    let before = task.board(|board| board.groups.clone());
+    for name in theirs.listed.keys().filter(|group| theirs.is_idle(group)) {
         if before.as_ref().is_some_and(|before| before.get(name) != digests.get(name)) {
             continue;
         }
         if let Some(rows) = positions.offsets.get_mut(name) {
             dormant
                 .offsets
-                .insert(name.clone(), rows.extract_if(.., |it| is_open(it.topic_id)).collect());
+                .insert(name.clone(), rows.extract_if(.., |row| is_open(row.topic_id)).collect());
         }
         if let Some(rows) = positions.shares.get_mut(name) {
             dormant
                 .shares
-                .insert(name.clone(), rows.extract_if(.., |it| is_open(it.topic_id)).collect());
+                .insert(name.clone(), rows.extract_if(.., |row| is_open(row.topic_id)).collect());
         }
     }
     let mut failed = send(task, positions, CopyMode::Follow, theirs).await?;
     if is_all {
         digests.retain(|group, _| !failed.contains_key(group));
-        task.board(|it| it.groups = Some(Arc::new(digests)));
+        task.board(|board| board.groups = Some(Arc::new(digests)));
     }
     failed.extend(send(task, replaced, CopyMode::Override, theirs).await?);
     failed.extend(send(task, dormant, CopyMode::Refresh, theirs).await?);
@@ -301,9 +331,13 @@ fn offsets_of<'a>(
         .get(group)
         .into_iter()
         .flatten()
-        .map(|it| (it.topic_id, it.partition, it.offset));
-    let started =
-        all.shares.get(group).into_iter().flatten().map(|it| (it.topic_id, it.partition, it.start));
+        .map(|row| (row.topic_id, row.partition, row.offset));
+    let started = all
+        .shares
+        .get(group)
+        .into_iter()
+        .flatten()
+        .map(|row| (row.topic_id, row.partition, row.start));
     let rows = committed.chain(started).filter_map(|(id, index, offset)| {
         let topic = image.topic_by_id(id)?;
         limits.get(topic.name.as_str())?.get(usize::try_from(index.0).ok()?)?.as_ref()?;
@@ -317,7 +351,9 @@ async fn export(task: &Task, with_shares: bool) -> Result<Option<Positions>> {
     let coordinators = Arc::clone(&task.node.host.coordinators);
     let export = async move {
         Ok(if with_shares {
-            Some(coordinators.export().await).filter(|it| it.is_complete()).map(|it| it.positions)
+            Some(coordinators.export().await)
+                .filter(|export| export.is_complete())
+                .map(|export| export.positions)
         } else {
             coordinators.export_offsets().await
         })
@@ -345,13 +381,18 @@ async fn read_back(
             .firm(),
         ]);
     };
-    let (sent, image, mut items) = (theirs.positions(limits), task.node.image(), Vec::new());
-    let own = stored.offsets.keys().chain(stored.shares.keys()).filter(|it| !theirs.is_closed(it));
-    let mut readers: Readers<'_> = own.map(|it| (it.as_str(), BTreeSet::new())).collect_tree();
+    let sent = theirs.positions(limits);
+    let image = task.node.image();
+    let mut items = Vec::new();
+    let own =
+        stored.offsets.keys().chain(stored.shares.keys()).filter(|group| !theirs.is_closed(group));
+    let mut readers: Readers<'_> =
+        own.map(|group| (group.as_str(), BTreeSet::new())).collect_tree();
     readers.extend(theirs.consumers().into_iter().chain(theirs.queues()));
     for (group, mut topics) in readers {
-        topics.retain(|it| limits.contains_key(*it));
-        let (name, count) = (group_items::name(group), items.len());
+        topics.retain(|topic| limits.contains_key(*topic));
+        let name = group_items::name(group);
+        let count = items.len();
         let item =
             |state, cause: &str| Item::new(state, &name, cause).within(topics.iter().copied());
         if let Some(cause) = failed.get(group) {
@@ -360,7 +401,8 @@ async fn read_back(
             // Stopping the source's consumers for the cut-over must not close the gap.
             let was_gap =
                 image.state().mirrors().notes(&task.name, Sheet::Gaps).contains_key(&name);
-            let [sent, stored] = [&sent, &stored].map(|it| offsets_of(&image, it, group, limits));
+            let [sent, stored] =
+                [&sent, &stored].map(|positions| offsets_of(&image, positions, group, limits));
             items.extend(group_items::diverged(
                 group,
                 &sent,
@@ -369,7 +411,7 @@ async fn read_back(
             ));
         }
         let waiting =
-            Vec::from_iter(topics.iter().copied().filter(|it| limits[*it].contains(&None)));
+            Vec::from_iter(topics.iter().copied().filter(|topic| limits[*topic].contains(&None)));
         if !waiting.is_empty() {
             items.push(
                 item(ItemState::Behind, "it waits for the copy of its records").within(waiting),
@@ -385,7 +427,7 @@ fn below(position: SharePosition, end: Offset) -> SharePosition {
     let finished = position
         .finished
         .iter()
-        .filter(|it| it.0 < end)
+        .filter(|range| range.0 < end)
         .map(|&(first, last)| (first, last.min(end.plus(-1))))
         .collect();
     SharePosition { start: position.start.min(end), finished, ..position }
@@ -398,20 +440,20 @@ pub(super) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result
     let Some(mut positions) = export(task, reclaims).await? else {
         return fail("a group coordinator is unavailable");
     };
-    let topics: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it)).collect_tree();
+    let topics: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, topic)).collect_tree();
     let end = |topic, index| Some(topics.get(&topic)?.bounds(index).rewind?.end);
     for rows in positions.offsets.values_mut() {
-        rows.retain_mut(|it| {
-            end(it.topic_id, it.partition)
-                .filter(|end| reclaims || *end < it.offset)
-                .map(|end| it.offset = it.offset.min(end))
+        rows.retain_mut(|row| {
+            end(row.topic_id, row.partition)
+                .filter(|end| reclaims || *end < row.offset)
+                .map(|end| row.offset = row.offset.min(end))
                 .is_some()
         });
     }
     for rows in positions.shares.values_mut() {
         *rows = rows
             .drain(..)
-            .filter_map(|it| end(it.topic_id, it.partition).map(|end| below(it, end)))
+            .filter_map(|row| end(row.topic_id, row.partition).map(|end| below(row, end)))
             .collect();
     }
     let mut failed = send(task, positions, CopyMode::Override, &SourceGroups::default()).await?;
@@ -434,12 +476,11 @@ async fn send(
         }));
     }
     copies.extend(
-        positions.shares.into_iter().filter(|it| !it.1.is_empty()).map(|(group, shares)| Copy {
-            group,
-            offsets: Vec::new(),
-            shares,
-            mode,
-        }),
+        positions
+            .shares
+            .into_iter()
+            .filter(|group| !group.1.is_empty())
+            .map(|(group, shares)| Copy { group, offsets: Vec::new(), shares, mode }),
     );
     let coordinators = &task.node.host.coordinators;
     if !copies.is_empty() {
@@ -504,17 +545,21 @@ pub(super) async fn store(
 }
 
 async fn store_shares(task: &Task, copy: Copy) -> Result<(), Refusal> {
-    let (shares, group, image) =
-        (task.node.host.coordinators.shares(), Str::from(copy.group), task.node.image());
+    let shares = task.node.host.coordinators.shares();
+    let group = Str::from(copy.group);
+    let image = task.node.image();
     let (has_joined, stored) = match shares.describe(&group).await {
         Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => (false, Vec::new()),
         described => (described?.group_epoch > 1, shares.progress(&group, true).await?),
     };
-    let stored: BTreeMap<_, _> =
-        stored.into_iter().map(|(it, _)| ((it.topic, it.partition), it)).collect_tree();
-    let (mut resets, is_redrive) = (Vec::new(), redrives::advances_unjoined(&group));
+    let stored: BTreeMap<_, _> = stored
+        .into_iter()
+        .map(|(position, _)| ((position.topic, position.partition), position))
+        .collect_tree();
+    let mut resets = Vec::new();
+    let is_redrive = redrives::advances_unjoined(&group);
     for SharePosition { topic_id: topic, partition, start, finished } in copy.shares {
-        let own = stored.get(&(topic, partition)).filter(|it| it.start.is_some());
+        let own = stored.get(&(topic, partition)).filter(|position| position.start.is_some());
         if copy.mode == CopyMode::Refresh && own.is_none() {
             continue;
         }
@@ -522,10 +567,13 @@ async fn store_shares(task: &Task, copy: Copy) -> Result<(), Refusal> {
             (has_joined || is_redrive) && own.is_some() && copy.mode != CopyMode::Override;
         // After a failback every group has been here. What either side has finished stays finished.
         let merges =
-            is_redrive || image.state().mirrors().link(topic).is_some_and(|it| it.is_failback);
-        let has_news = !finished.is_empty() || own.is_none_or(|it| it.start < Some(start));
+            is_redrive || image.state().mirrors().link(topic).is_some_and(|link| link.is_failback);
+        let has_news =
+            !finished.is_empty() || own.is_none_or(|position| position.start < Some(start));
         if (!has_moved || (merges && has_news))
-            && own.is_none_or(|it| (it.start, &it.finished) != (Some(start), &finished))
+            && own.is_none_or(|position| {
+                (position.start, &position.finished) != (Some(start), &finished)
+            })
         {
             resets.push(Reset { topic, partition, start, finished, keeps_finished: has_moved });
         }

@@ -119,10 +119,10 @@ impl Item {
         let problem = topic
             .partitions
             .iter()
-            .filter(|it| it.state == topic.state)
-            .find_map(|it| it.problem.clone());
+            .filter(|partition| partition.state == topic.state)
+            .find_map(|partition| partition.problem.clone());
         let lags = topic.lag.lag_seconds >= BEHIND_SECONDS
-            || topic.partitions.iter().any(|it| !it.has_caught_up);
+            || topic.partitions.iter().any(|partition| !partition.has_caught_up);
         let lag = format!(
             "its copy lags by {} records and {} s",
             topic.lag.lag_records, topic.lag.lag_seconds
@@ -152,7 +152,7 @@ pub fn check_waiver(text: &str) -> Result<String, String> {
         Some((kind, _)) => Some(kind),
         None => text.strip_suffix('s'),
     };
-    match kind.is_some_and(|it| KINDS.contains(&it)) {
+    match kind.is_some_and(|kind| KINDS.contains(&kind)) {
         true => Ok(text.to_owned()),
         false => Err(format!(
             "an item is KIND:NAME or the plural of a kind, and the kinds are {}",
@@ -169,15 +169,15 @@ pub(super) struct Names {
 
 impl Names {
     pub(super) fn new(texts: &[String]) -> Self {
-        let patterns = texts.iter().filter(|it| it.contains(['*', '?', '[']));
+        let patterns = texts.iter().filter(|text| text.contains(['*', '?', '[']));
         Self {
             exact: texts.iter().cloned().collect_tree(),
-            patterns: patterns.filter_map(|it| glob::Pattern::new(it).ok()).collect(),
+            patterns: patterns.filter_map(|pattern| glob::Pattern::new(pattern).ok()).collect(),
         }
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        self.exact.contains(name) || self.patterns.iter().any(|it| it.matches(name))
+        self.exact.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(name))
     }
 
     /// No names stand for all.
@@ -217,9 +217,10 @@ impl Readiness {
         items: impl IntoIterator<Item = &'a Item>,
         scope: &Scope,
     ) -> Self {
-        let (topics, waivers) = (Names::new(&scope.topics), Names::new(&scope.waivers));
+        let topics = Names::new(&scope.topics);
+        let waivers = Names::new(&scope.waivers);
         let is_within = |item: &&Item| {
-            item.topics.is_empty() || item.topics.iter().any(|it| topics.selects(it))
+            item.topics.is_empty() || item.topics.iter().any(|topic| topics.selects(topic))
         };
         for item in items.into_iter().filter(is_within) {
             if item.state == ItemState::Equal {
@@ -240,8 +241,9 @@ impl Readiness {
 
     /// For those who may describe the cluster, but perhaps not its configs.
     pub(super) fn without_values(mut self) -> Self {
-        let valued = self.items.iter_mut().filter(|it| matches!(it.kind(), "setting" | "quota"));
-        for item in valued.filter(|it| it.name != AUTHORIZER_ITEM) {
+        let valued =
+            self.items.iter_mut().filter(|finding| matches!(finding.kind(), "setting" | "quota"));
+        for item in valued.filter(|finding| finding.name != AUTHORIZER_ITEM) {
             item.cause =
                 "it differs from the source's; purlin mirror verify shows how to set it".to_owned();
         }
@@ -249,12 +251,12 @@ impl Readiness {
     }
 
     pub fn with(&self, state: ItemState) -> impl Iterator<Item = &Item> {
-        self.items.iter().filter(move |it| it.state == state)
+        self.items.iter().filter(move |finding| finding.state == state)
     }
 
     /// Why a planned step must not go on, if an item is in the state `mildest` or a worse one.
     pub(super) fn refusal(&self, mirror: &str, mildest: ItemState) -> Option<String> {
-        let gaps = Vec::from_iter(self.items.iter().filter(|it| it.state <= mildest));
+        let gaps = Vec::from_iter(self.items.iter().filter(|finding| finding.state <= mildest));
         let named = &gaps[..gaps.len().min(NAMED_MAX)];
         let mut lines = Vec::from_iter(named.iter().map(ToString::to_string));
         if gaps.len() > named.len() {
@@ -270,7 +272,7 @@ impl Readiness {
 
 /// The advice for the first of these gaps that can be waived.
 pub fn how_to_waive<'a>(mirror: &str, gaps: impl IntoIterator<Item = &'a Item>) -> Option<String> {
-    let name = shell_word(&gaps.into_iter().find(|it| it.is_waivable)?.name);
+    let name = shell_word(&gaps.into_iter().find(|gap| gap.is_waivable)?.name);
     Some(format!("to go without an item: purlin mirror update {mirror} --waive {name}"))
 }
 
@@ -282,7 +284,7 @@ mod tests {
         let owned = |all: &[&str]| all.iter().map(ToString::to_string).collect();
         let list = Readiness::of(items, &Scope { topics: owned(topics), waivers: owned(waivers) });
         assert_eq!(list.is_ready, list.refusal("m", ItemState::Behind).is_none());
-        list.items.into_iter().filter(Item::is_gap).map(|it| it.name).collect()
+        list.items.into_iter().filter(Item::is_gap).map(|gap| gap.name).collect()
     }
 
     #[test]
@@ -303,8 +305,9 @@ mod tests {
 
     #[test]
     fn a_long_list_drops_no_gap_for_a_waived_item() {
-        let mut items =
-            Vec::from_iter((0..2 * ITEMS_MAX).map(|it| Item::left_out(format!("acl:{it}"), "")));
+        let mut items = Vec::from_iter(
+            (0..2 * ITEMS_MAX).map(|number| Item::left_out(format!("acl:{number}"), "")),
+        );
         items.push(Item::left_out("user:z", ""));
         assert_eq!(gaps(&items, &[], &["acl:*"]), ["user:z"]);
     }
@@ -314,8 +317,12 @@ mod tests {
         assert!(
             ["topic:a", "subject::.c:s", "groups", "user:*"]
                 .iter()
-                .all(|it| check_waiver(it).is_ok())
+                .all(|waiver| check_waiver(waiver).is_ok())
         );
-        assert!(["*", "orders", "topics:a", "*:a", ""].iter().all(|it| check_waiver(it).is_err()));
+        assert!(
+            ["*", "orders", "topics:a", "*:a", ""]
+                .iter()
+                .all(|waiver| check_waiver(waiver).is_err())
+        );
     }
 }

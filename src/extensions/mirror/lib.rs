@@ -146,10 +146,11 @@ impl Node {
             self.boards().retain(|name, _| image.state().mirrors().get(name).is_some());
             self.paces.forget_deleted(&image);
             for key in wanted {
-                if running.iter().any(|it| it.0 == key) {
+                if running.iter().any(|entry| entry.0 == key) {
                     continue;
                 }
-                let (task, role) = (Task::new(&self, &key.0), key.1);
+                let task = Task::new(&self, &key.0);
+                let role = key.1;
                 running.push((
                     key,
                     on_thread(move || match role {
@@ -168,9 +169,10 @@ impl Node {
     fn roles(&self, image: &Image) -> Vec<(String, Role, Settings, TimestampMs)> {
         let mut all = Vec::new();
         for (name, mirror) in image.state().mirrors().all() {
-            let (is_closed, is_paused) = (mirror.intake == Intake::Closed, mirror.is_paused);
+            let is_closed = mirror.intake == Intake::Closed;
+            let is_paused = mirror.is_paused;
             let copies =
-                !is_paused && image.state().mirrored(name).any(|(_, it)| it.phase.copies());
+                !is_paused && image.state().mirrored(name).any(|(_, link)| link.phase.copies());
             let roles = [
                 copies.then_some(Role::Copier),
                 self.directs(image).then_some(Role::Director { is_closed, is_paused }),
@@ -249,14 +251,14 @@ impl Task {
             .image()
             .state()
             .mirrored(&self.name)
-            .filter(|it| it.1.phase == phase)
-            .map(|it| it.0.clone())
+            .filter(|mirrored| mirrored.1.phase == phase)
+            .map(|mirrored| mirrored.0.clone())
             .collect()
     }
 
     async fn commit(&self, step: Step) -> Result<()> {
         let change = Change { mirror: self.name.clone(), step };
-        self.node.call_controller(async |it| it.change_mirror(change).await).await
+        self.node.call_controller(async |controller| controller.change_mirror(change).await).await
     }
 }
 

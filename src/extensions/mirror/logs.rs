@@ -26,9 +26,11 @@ pub(super) struct End {
 
 pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     let end = partition.offsets()?.log_end;
-    let open = partition.producers()?.into_iter().filter(|it| it.transaction_start.is_some());
     let open =
-        open.map(|it| (it.producer_id, (it.producer_epoch, it.last_timestamp))).collect_tree();
+        partition.producers()?.into_iter().filter(|producer| producer.transaction_start.is_some());
+    let open = open
+        .map(|producer| (producer.producer_id, (producer.producer_epoch, producer.last_timestamp)))
+        .collect_tree();
     Ok(Rewriter::continuing(end, open).keeping_keys(true))
 }
 
@@ -47,9 +49,10 @@ pub(super) async fn await_leadership(node: &Node, partition_ids: &[PartitionId])
                 .host
                 .table
                 .by_id(partition_id.0, partition_id.1)
-                .is_some_and(|it| it.is_leader())
+                .is_some_and(|partition| partition.is_leader())
     };
-    let (mut opened, mut advanced) = (node.host.table.len(), RunningInstant::now());
+    let mut opened = node.host.table.len();
+    let mut advanced = RunningInstant::now();
     for partition_id in partition_ids {
         while !is_decided(*partition_id) && advanced.elapsed() < STALL_TIMEOUT {
             sleep(Duration::from_millis(20)).await;
@@ -74,8 +77,13 @@ pub(super) fn end(
             partition.append_mirrored(rewriter.take(), epoch).ok()?;
         }
     }
-    let before = partition.offsets().ok().filter(|it| it.leader_epoch == epoch)?;
-    let open = partition.producers().ok()?.iter().filter_map(|it| it.transaction_start).collect();
+    let before = partition.offsets().ok().filter(|offsets| offsets.leader_epoch == epoch)?;
+    let open = partition
+        .producers()
+        .ok()?
+        .iter()
+        .filter_map(|producer| producer.transaction_start)
+        .collect();
     let is_settled = before.high_watermark == partition.offsets().ok()?.log_end;
     Some(End { epoch, committed: before.high_watermark, is_settled, open })
 }

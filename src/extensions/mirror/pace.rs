@@ -44,20 +44,22 @@ fn share(task: &Task, image: &Image) -> Option<u64> {
     let copies = topics().any(|(_, link)| link.phase.copies());
     let leaders = topics()
         .filter(|(_, link)| link.phase.copies() == copies)
-        .flat_map(|(topic, _)| topic.partitions().filter_map(|(_, it)| it.leader));
+        .flat_map(|(topic, _)| topic.partitions().filter_map(|(_, partition)| partition.leader));
     Some(total.div_ceil(BTreeSet::of(leaders).len().max(1) as u64))
 }
 
 /// `edit` also gets the monotonic time in milliseconds.
 fn with<T>(task: &Task, edit: impl FnOnce(&mut Pace, i64) -> T) -> T {
-    let (image, now_ms) = (task.node.image(), task.node.host.clock.monotonic_ms());
+    let image = task.node.image();
+    let now_ms = task.node.host.clock.monotonic_ms();
     let mut paces = task.node.paces.0.lock();
     let pace = paces.entry(task.name.clone()).or_default();
     if pace.applied < image.applied_count() {
         let before = pace.limit.take();
         pace.applied = image.applied_count();
         pace.limit = share(task, &image).map(|rate| {
-            let mut throttle = before.map_or_else(|| Throttle::new(rate, now_ms), |(_, it)| it);
+            let mut throttle =
+                before.map_or_else(|| Throttle::new(rate, now_ms), |(_, throttle)| throttle);
             throttle.set_rate(rate, now_ms);
             (rate, throttle)
         });
@@ -71,13 +73,16 @@ pub(super) fn rate(task: &Task) -> usize {
 }
 
 pub(super) fn spend(task: &Task, bytes: usize) {
-    with(task, |pace, now_ms| pace.limit.iter_mut().for_each(|(_, it)| it.spend(bytes, now_ms)));
+    with(task, |pace, now_ms| {
+        pace.limit.iter_mut().for_each(|(_, throttle)| throttle.spend(bytes, now_ms))
+    });
 }
 
 /// Waits until the bytes so far are within the rate.
 pub(super) async fn wait(task: &Task) {
-    while with(task, |pace, now_ms| pace.limit.as_ref().is_some_and(|(_, it)| !it.is_open(now_ms)))
-    {
+    while with(task, |pace, now_ms| {
+        pace.limit.as_ref().is_some_and(|(_, throttle)| !throttle.is_open(now_ms))
+    }) {
         note_delay(task, POLL);
         sleep(POLL).await;
     }
@@ -90,7 +95,7 @@ pub(super) fn note_delay(task: &Task, delay: Duration) {
 
 /// Whether reading was held back on this node so lately that a copy may not have advanced since.
 pub(super) fn is_held(task: &Task) -> bool {
-    with(task, |pace, _| pace.held_until.is_some_and(|it| it.elapsed() < STALL_TIMEOUT))
+    with(task, |pace, _| pace.held_until.is_some_and(|until| until.elapsed() < STALL_TIMEOUT))
 }
 
 /// Whether to give up on a copy that has not advanced for `idle`.
@@ -100,8 +105,9 @@ fn is_stall(idle: Duration, is_held: bool) -> bool {
 
 /// For a partition that this node leads. One that fails waits for no rate or quota.
 pub(super) fn has_stalled_here(task: &Task, partition_id: PartitionId, idle: Duration) -> bool {
-    let is_working =
-        task.board(|it| it.partitions.get(&partition_id).is_some_and(|it| it.problem.is_none()));
+    let is_working = task.board(|board| {
+        board.partitions.get(&partition_id).is_some_and(|progress| progress.problem.is_none())
+    });
     is_stall(idle, is_working && is_held(task))
 }
 
@@ -112,6 +118,6 @@ pub(super) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -
     }
     let image = task.node.image();
     let nodes = image.brokers_alive();
-    let held = join_all(nodes.map(|it| peers::call(task, it.id, Call::Held))).await;
+    let held = join_all(nodes.map(|node| peers::call(task, node.id, Call::Held))).await;
     is_stall(idle, held.contains(&Ok(true)))
 }

@@ -63,7 +63,7 @@ pub(super) async fn call<T: DeserializeOwned>(
 ) -> Result<T> {
     let request = Request::new(|reply| Named(task.name.clone(), call(reply)));
     let response = match node == task.node.host.node {
-        true => request.serve_by(async |it| serve_peer(&task.node, &it).await.ok()).await,
+        true => request.serve_by(async |request| serve_peer(&task.node, &request).await.ok()).await,
         false => task.node.host.peers.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| fail(format!("node {node} does not respond")))

@@ -55,12 +55,12 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     let chosen = task.topics_in(Phase::Promoting);
     let scope = readiness::scope(
         task,
-        chosen.iter().filter(|_| !is_all).map(|it| it.name.to_string()).collect(),
+        chosen.iter().filter(|_| !is_all).map(|topic| topic.name.to_string()).collect(),
     );
-    let ids = chosen.iter().map(|it| it.id).collect();
+    let ids = chosen.iter().map(|topic| topic.id).collect();
     let mut promotion = Promotion { task, source, ids, scope, ends: Offsets::new() };
     // With a firm gap, the topics cannot even be read.
-    if known.iter().any(|it| !it.is_waivable) {
+    if known.iter().any(|gap| !gap.is_waivable) {
         promotion.require(&known, ItemState::LeftOut)?;
     }
     let theirs = promotion.source_topics().await?;
@@ -71,10 +71,8 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     )?;
 
     let _turn = director.turn.lock().await;
-    let (topics, to) = (
-        promotion.source_topics().await?.values().map(|it| it.id).collect(),
-        Some(task.node.image().cluster_id().to_string()),
-    );
+    let topics = promotion.source_topics().await?.values().map(|topic| topic.id).collect();
+    let to = Some(task.node.image().cluster_id().to_string());
     let is_source_fenced = source
         .ask::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to })
         .await?
@@ -86,7 +84,7 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     )?;
     let (last, ()) = futures::try_join!(SourceTopics::take(task, source), promotion.check_still())?;
     if let Some(name) =
-        last.selected.keys().find(|it| is_all && !source_topics.selected.contains_key(*it))
+        last.selected.keys().find(|name| is_all && !source_topics.selected.contains_key(*name))
     {
         return fail(format!("topic '{name}' was created at the source meanwhile"));
     }
@@ -121,8 +119,11 @@ impl Promotion<'_> {
         theirs: &Topics,
         mut items: Vec<Item>,
     ) -> Result<()> {
-        let (task, source, began) = (self.task, self.source, Instant::now());
-        let (waivers, mut watched) = (Names::new(&self.scope.waivers), theirs.clone());
+        let task = self.task;
+        let source = self.source;
+        let began = Instant::now();
+        let waivers = Names::new(&self.scope.waivers);
+        let mut watched = theirs.clone();
         watched.retain(|name, _| {
             !waivers.has(&format!("producer:{name}")) && !waivers.has("producers")
         });
@@ -137,24 +138,24 @@ impl Promotion<'_> {
         );
         items.extend(groups?);
         // A large registry is slow to read, so it is read twice only if it had a gap.
-        let known = task.board(|it| it.sections.get(&status::Duty::Schemas).cloned());
-        if known.is_none_or(|it| self.require(&it, ItemState::LeftOut).is_err()) {
+        let known = task.board(|board| board.sections.get(&status::Duty::Schemas).cloned());
+        if known.is_none_or(|items| self.require(&items, ItemState::LeftOut).is_err()) {
             items.extend(director.copy_schemas(source).await?);
         }
         let probed = probed.map_err(|error| items.push(Item::left_out("producers", error.0)));
         let seen = watched
             .keys()
-            .filter_map(|it| Some((it.clone(), director.sightings.borrow().rhythm(it)?)));
+            .filter_map(|topic| Some((topic.clone(), director.sightings.borrow().rhythm(topic)?)));
         let mut rhythms = Vec::from_iter(probed.into_iter().flatten().chain(seen));
         // A Purlin source is fenced, so a producer that was missed gets an error there.
         if !is_purlin? {
-            rhythms.iter_mut().for_each(|(_, it)| it.assume_hidden_producer());
+            rhythms.iter_mut().for_each(|(_, rhythm)| rhythm.assume_hidden_producer());
         }
-        rhythms.sort_dyn_by_key(|(_, it)| it.wait_ms());
-        let wait_ms = rhythms.last().map_or(0, |(_, it)| it.wait_ms());
+        rhythms.sort_dyn_by_key(|(_, rhythm)| rhythm.wait_ms());
+        let wait_ms = rhythms.last().map_or(0, |(_, rhythm)| rhythm.wait_ms());
         let alive = BTreeMap::of(rhythms);
-        let alive = alive.iter().filter(|(_, it)| it.wait_ms() > writers::WAIT_MS_MAX);
-        items.extend(alive.map(|(topic, it)| it.item(topic)));
+        let alive = alive.iter().filter(|(_, rhythm)| rhythm.wait_ms() > writers::WAIT_MS_MAX);
+        items.extend(alive.map(|(topic, rhythm)| rhythm.item(topic)));
         self.require(&items, ItemState::LeftOut)?;
 
         let wait = Duration::from_millis(wait_ms.unsigned_abs());
@@ -169,18 +170,19 @@ impl Promotion<'_> {
         self.task
             .topics_in(Phase::Promoting)
             .into_iter()
-            .filter(|it| self.ids.binary_search(&it.id).is_ok())
+            .filter(|topic| self.ids.binary_search(&topic.id).is_ok())
             .collect()
     }
 
     async fn source_topics(&self) -> Result<Topics> {
-        let (image, listed, mut same) =
-            (self.task.node.image(), self.source.topics(None).await?, Topics::new());
+        let image = self.task.node.image();
+        let listed = self.source.topics(None).await?;
+        let mut same = Topics::new();
         for topic in self.topics() {
             let found = same_topic(
                 &listed,
                 topic.name.as_str(),
-                image.state().mirrors().link(topic.id).and_then(|it| it.source_id),
+                image.state().mirrors().link(topic.id).and_then(|link| link.source_id),
             )?;
             if found.partitions.len() != topic.partition_count() {
                 return fail(format!(
@@ -211,33 +213,40 @@ impl Promotion<'_> {
 
     /// Waits until every partition has committed all of its source, whose ends do not move.
     async fn catch_up(&self) -> Result<()> {
-        let (mut copied, mut moved) = (0, RunningInstant::now());
+        let mut copied = 0;
+        let mut moved = RunningInstant::now();
         loop {
             sleep(STILLNESS).await;
             self.check_still().await?;
             let topics = self.topics();
-            let (board, ends) =
-                (status::gather(self.task).await, peers::ends(self.task, &topics, false).await);
-            let (mut behind, mut is_comparing, mut is_failing) = (None, false, false);
+            let board = status::gather(self.task).await;
+            let ends = peers::ends(self.task, &topics, false).await;
+            let mut behind = None;
+            let mut is_comparing = false;
+            let mut is_failing = false;
             for topic in &topics {
                 for (index, _) in topic.partitions() {
-                    let (name, partition_id) = (&topic.name, (topic.id, index));
-                    let (progress, wanted) = (
-                        board.partitions.get(&partition_id),
-                        self.ends.get(&(name.to_string(), index.0)).copied(),
-                    );
-                    if let Some(cause) = progress.and_then(|it| it.known.stopped.as_ref()) {
+                    let name = &topic.name;
+                    let partition_id = (topic.id, index);
+                    let progress = board.partitions.get(&partition_id);
+                    let wanted = self.ends.get(&(name.to_string(), index.0)).copied();
+                    if let Some(cause) =
+                        progress.and_then(|progress| progress.known.stopped.as_ref())
+                    {
                         return fail(format!("{name}-{index} is stopped: {cause}"));
                     }
-                    is_failing |= progress.is_none_or(|it| it.problem.is_some());
-                    is_comparing |= progress.is_some_and(|it| it.is_current && it.known.is_doubted);
-                    let is_whole = progress.is_some_and(|it| {
-                        it.is_current && !it.known.is_doubted && Some(it.known.copied) == wanted
+                    is_failing |= progress.is_none_or(|progress| progress.problem.is_some());
+                    is_comparing |= progress
+                        .is_some_and(|progress| progress.is_current && progress.known.is_doubted);
+                    let is_whole = progress.is_some_and(|progress| {
+                        progress.is_current
+                            && !progress.known.is_doubted
+                            && Some(progress.known.copied) == wanted
                     });
                     match ends
                         .get(&partition_id)
-                        .filter(|it| is_whole && Some(it.committed) == wanted)
-                        .map(|it| it.open.first())
+                        .filter(|end| is_whole && Some(end.committed) == wanted)
+                        .map(|end| end.open.first())
                     {
                         Some(Some(offset)) => {
                             return fail(format!(
@@ -249,7 +258,7 @@ impl Promotion<'_> {
                             behind = Some(format!(
                                 "{name}-{index} does not catch up: {}",
                                 progress
-                                    .and_then(|it| it.problem.as_deref())
+                                    .and_then(|progress| progress.problem.as_deref())
                                     .unwrap_or("see purlin mirror describe")
                             ))
                         }
@@ -259,7 +268,7 @@ impl Promotion<'_> {
             let Some(cause) = behind else {
                 return self.task.commit(board.checkpoint()).await;
             };
-            let total = ends.values().map(|it| i128::from(it.committed.0)).sum();
+            let total = ends.values().map(|end| i128::from(end.committed.0)).sum();
             if total > copied {
                 (copied, moved) = (total, RunningInstant::now());
             }

@@ -19,14 +19,21 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         }
         quotas => quotas?,
     };
-    let (image, client_id) = (task.node.image(), &source.cluster.options().client_id);
-    let own = |it: &Quota| image.state().access().quota(&it.entity, it.kind).map(|it| it.get());
-    Ok(quotas.iter().map(|it| compare_quota(it, own(it), &source.settings, client_id)).collect())
+    let image = task.node.image();
+    let client_id = &source.cluster.options().client_id;
+    let own = |quota: &Quota| {
+        image.state().access().quota(&quota.entity, quota.kind).map(|value| value.get())
+    };
+    Ok(quotas
+        .iter()
+        .map(|quota| compare_quota(quota, own(quota), &source.settings, client_id))
+        .collect())
 }
 
 fn compare_quota(quota: &Quota, own: Option<f64>, settings: &Settings, client_id: &str) -> Item {
-    let (key, rate, parts) =
-        (quota.kind.key(), quota.rate.get(), Vec::from_iter(quota.entity.parts()));
+    let key = quota.kind.key();
+    let rate = quota.rate.get();
+    let parts = Vec::from_iter(quota.entity.parts());
     let entity = parts.iter().map(|(kind, name)| format!("{kind}={}:", name.unwrap_or_default()));
     let name = format!("quota:{}{key}", String::from_iter(entity));
     let flags = parts.iter().map(|(kind, name)| match name {
@@ -35,8 +42,8 @@ fn compare_quota(quota: &Quota, own: Option<f64>, settings: &Settings, client_id
     });
     let command = format!("purlin quota set{} {key}={rate}", String::from_iter(flags));
     let matches_mirror = parts.iter().all(|(kind, name)| match *kind {
-        "user" => name.is_none_or(|it| visibility::is_login(settings, it)),
-        _ => name.is_none_or(|it| it == client_id),
+        "user" => name.is_none_or(|user| visibility::is_login(settings, user)),
+        _ => name.is_none_or(|name| name == client_id),
     });
     let is_for_mirror = matches_mirror
         && (matches!(quota.kind, QuotaKind::Fetch | QuotaKind::Request)
@@ -64,8 +71,8 @@ mod tests {
     #[test]
     fn a_missing_or_different_quota_is_a_gap_unless_it_throttles_the_mirror() {
         let is_gap = |part, kind: QuotaKind, own| {
-            let (entity, rate) =
-                (Entity::from_parts([part]).expect("valid"), kind.rate(5.0).expect("valid"));
+            let entity = Entity::from_parts([part]).expect("valid");
+            let rate = kind.rate(5.0).expect("valid");
             compare_quota(&Quota { entity, kind, rate }, own, &Settings::default(), "mirror")
                 .is_gap()
         };

@@ -43,7 +43,8 @@ pub(super) fn notes(task: &Task, sheet: Sheet) -> Notes {
 
 /// Commits the difference between two states of a sheet.
 pub(super) async fn rewrite(task: &Task, sheet: Sheet, old: &Notes, new: &Notes) -> Result<()> {
-    let removed = old.keys().filter(|it| !new.contains_key(*it)).map(|it| (it.clone(), None));
+    let removed =
+        old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name.clone(), None));
     let changed = new.iter().filter(|(item, text)| old.get(*item) != Some(*text));
     let changed = changed.take(NOTES_MAX.saturating_sub(old.len()));
     let rows = Vec::from_iter(
@@ -61,10 +62,11 @@ pub(super) fn scope(task: &Task, topics: Vec<String>) -> Scope {
 }
 
 pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) -> Result<()> {
-    let (image, old) = (task.node.image(), notes(task, Sheet::Waivers));
+    let image = task.node.image();
+    let old = notes(task, Sheet::Waivers);
     task.mirror(&image)?;
     let mut new = old.clone();
-    if let Some(name) = remove.iter().find(|it| new.remove(*it).is_none()) {
+    if let Some(name) = remove.iter().find(|name| new.remove(*name).is_none()) {
         return fail(format!("'{name}' is not waived; see purlin mirror describe"));
     }
     for name in add {
@@ -97,7 +99,7 @@ pub(super) fn require(
 }
 
 fn stored_gaps(task: &Task, duty: Duty) -> Notes {
-    let kinds = SECTIONS.iter().filter(|(it, _)| *it == duty).flat_map(|(_, kinds)| *kinds);
+    let kinds = SECTIONS.iter().filter(|(owner, _)| *owner == duty).flat_map(|(_, kinds)| *kinds);
     let mut gaps = notes(task, Sheet::Gaps);
     gaps.retain(|name, _| kinds.clone().any(|kind| name.starts_with(kind)));
     gaps
@@ -105,18 +107,21 @@ fn stored_gaps(task: &Task, duty: Duty) -> Notes {
 
 /// Replaces a section of the director's list.
 pub(super) async fn publish(task: &Task, duty: Duty, items: Vec<Item>) -> Result<()> {
-    let (old, list) =
-        (stored_gaps(task, duty), Readiness::of(&items, &scope(task, Vec::new())).without_values());
+    let old = stored_gaps(task, duty);
+    let list = Readiness::of(&items, &scope(task, Vec::new())).without_values();
     let mut new = group_items::unjudged(&old, &items);
-    let before = task.board(|it| it.sections.insert(duty, items.into()));
-    if before.is_none_or(|it| it.iter().all(|it| it.state != ItemState::LeftOut))
+    let before = task.board(|board| board.sections.insert(duty, items.into()));
+    if before
+        .is_none_or(|section| section.iter().all(|finding| finding.state != ItemState::LeftOut))
         && let Some(gap) = list.with(ItemState::LeftOut).next()
     {
         purlin_base::warn!(mirror = task.name, cause = gap.to_string(), "a mirror is incomplete");
     }
     // A gap keeps its first cause, so that a changing figure in it costs no commits.
     let gaps = list.with(ItemState::LeftOut).chain(list.with(ItemState::Waived));
-    new.extend(gaps.map(|it| (it.name.clone(), old.get(&it.name).unwrap_or(&it.cause).clone())));
+    new.extend(
+        gaps.map(|gap| (gap.name.clone(), old.get(&gap.name).unwrap_or(&gap.cause).clone())),
+    );
     rewrite(task, Sheet::Gaps, &old, &new).await
 }
 
@@ -133,7 +138,8 @@ fn as_items(notes: Notes) -> impl Iterator<Item = Item> {
 pub(super) fn add_problems(task: &Task, board: &mut Board) {
     let scope = scope(task, Vec::new());
     for (duty, items) in &board.sections {
-        let list = Readiness::of(items.iter().filter(|it| it.is_gap()), &scope).without_values();
+        let list =
+            Readiness::of(items.iter().filter(|finding| finding.is_gap()), &scope).without_values();
         let gaps =
             Vec::from_iter(list.with(ItemState::LeftOut).take(ROWS_MAX).map(Item::to_string));
         if !gaps.is_empty() {
@@ -143,17 +149,17 @@ pub(super) fn add_problems(task: &Task, board: &mut Board) {
 }
 
 fn is_closed(task: &Task) -> bool {
-    task.mirror(&task.node.image()).is_ok_and(|it| it.intake == Intake::Closed)
+    task.mirror(&task.node.image()).is_ok_and(|mirror| mirror.intake == Intake::Closed)
 }
 
 /// The list without the records. A section that this node has not compared is behind.
 pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     let (mut sections, awaits_schemas) =
-        task.board(|it| (it.sections.clone(), it.schemas_served < it.asked));
+        task.board(|board| (board.sections.clone(), board.schemas_served < board.asked));
     sections.retain(|_, _| task.node.directs(&task.node.image()));
     let late = sections.remove(&Duty::Watch);
     if is_closed(task) {
-        return Readiness::of(late.iter().flat_map(|it| it.iter()), scope);
+        return Readiness::of(late.iter().flat_map(|section| section.iter()), scope);
     }
     let mut unknown = Vec::new();
     for (duty, kinds) in SECTIONS {
@@ -167,11 +173,13 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
             unknown.extend(kinds.iter().map(pending));
         }
     }
-    Readiness::of(sections.values().flat_map(|it| it.iter()).chain(&unknown), scope)
+    Readiness::of(sections.values().flat_map(|section| section.iter()).chain(&unknown), scope)
 }
 
 async fn of_director(task: &Task, scope: &Scope) -> Readiness {
-    let Some(node) = task.node.image().controller().filter(|it| *it != task.node.host.node) else {
+    let Some(node) =
+        task.node.image().controller().filter(|controller| *controller != task.node.host.node)
+    else {
         return local(task, scope);
     };
     let asked = peers::call(task, node, |reply| Call::Items(scope.clone(), reply)).await;
@@ -190,32 +198,34 @@ pub(super) async fn gather(
     if mirror.intake == Intake::Closed {
         // The records of a copy can still be compared themselves.
         let has_copy =
-            |name: &str| topics.binary_search_by(|it| it.topic.as_str().cmp(name)).is_ok();
+            |name: &str| topics.binary_search_by(|status| status.topic.as_str().cmp(name)).is_ok();
         let mut gaps = failover_gaps(task);
         for gap in &mut gaps {
             gap.cause = "it was missing at the failover; see purlin mirror describe, and waive it once that is handled".to_owned();
         }
         return Ok(of_director(task, scope).await.and(
-            gaps.iter().filter(|it| !it.name.strip_prefix("topic:").is_some_and(has_copy)),
+            gaps.iter().filter(|gap| !gap.name.strip_prefix("topic:").is_some_and(has_copy)),
             scope,
         ));
     }
     let mut items =
-        Vec::from_iter(topics.iter().filter(|it| !it.state.is_open()).map(Item::of_records));
+        Vec::from_iter(topics.iter().filter(|topic| !topic.state.is_open()).map(Item::of_records));
     let paused = format!("the mirror is paused; run purlin mirror resume {}", task.name);
     let outage = mirror
         .is_paused
         .then_some(paused)
-        .or(board.problems.get(&Duty::Source).map(|it| it.concat()));
+        .or(board.problems.get(&Duty::Source).map(|problems| problems.concat()));
     if outage.is_some() {
         // Every copy fails for that one cause.
-        let is_stopped =
-            |name: &String| topics.iter().any(|it| it.state == State::Stopped && it.topic == *name);
-        let failing = items
-            .iter_mut()
-            .filter(|it| it.state == ItemState::LeftOut && !it.topics.iter().any(is_stopped));
-        failing.for_each(|it| {
-            (it.state, it.cause) = (ItemState::Behind, "it waits for the source".to_owned())
+        let is_stopped = |name: &String| {
+            topics.iter().any(|status| status.state == State::Stopped && status.topic == *name)
+        };
+        let failing = items.iter_mut().filter(|finding| {
+            finding.state == ItemState::LeftOut && !finding.topics.iter().any(is_stopped)
+        });
+        failing.for_each(|finding| {
+            (finding.state, finding.cause) =
+                (ItemState::Behind, "it waits for the source".to_owned())
         });
     }
     items.extend(outage.map(|cause| Item::left_out(super::api::SOURCE_ITEM, cause).firm()));
@@ -234,10 +244,12 @@ pub(super) async fn record_failover(task: &Task, patterns: &[String]) -> Result<
         return Ok(());
     }
     let found = status::describe_within(task, &scope(task, patterns.to_vec())).await?;
-    let (old, list) =
-        (notes(task, Sheet::FailoverGaps), found.readiness.unwrap_or_default().without_values());
-    let (mut new, chosen) = (old.clone(), Names::new(patterns));
-    for row in found.topics.iter().filter(|it| !it.state.is_open() && chosen.selects(&it.topic)) {
+    let old = notes(task, Sheet::FailoverGaps);
+    let list = found.readiness.unwrap_or_default().without_values();
+    let mut new = old.clone();
+    let chosen = Names::new(patterns);
+    for row in found.topics.iter().filter(|row| !row.state.is_open() && chosen.selects(&row.topic))
+    {
         let cause = match row.lag.lag_records {
             0 if patterns.is_empty() => continue,
             0 => "what the source gets from then on is not copied".to_owned(),
@@ -246,11 +258,13 @@ pub(super) async fn record_failover(task: &Task, patterns: &[String]) -> Result<
         new.insert(format!("topic:{}", row.topic), cause);
     }
     // While other topics are mirrored, the gaps that concern all of them can still be closed.
-    let stays = |it: &&Item| {
-        it.name != super::api::SOURCE_ITEM && (patterns.is_empty() || !it.topics.is_empty())
+    let stays = |gap: &&Item| {
+        gap.name != super::api::SOURCE_ITEM && (patterns.is_empty() || !gap.topics.is_empty())
     };
     new.extend(
-        list.with(ItemState::LeftOut).filter(stays).map(|it| (it.name.clone(), it.cause.clone())),
+        list.with(ItemState::LeftOut)
+            .filter(stays)
+            .map(|gap| (gap.name.clone(), gap.cause.clone())),
     );
     rewrite(task, Sheet::FailoverGaps, &old, &new).await
 }

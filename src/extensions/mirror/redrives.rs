@@ -28,14 +28,16 @@ impl Redrives {
     pub(super) fn among(queues: &Readers<'_>, image: &Image, promoted: &[TopicId]) -> Self {
         let mut all = Self::default();
         for (group, letters) in queues {
-            let Some(topics) = group.strip_prefix(REDRIVE_PREFIX).and_then(|it| queues.get(it))
+            let Some(topics) =
+                group.strip_prefix(REDRIVE_PREFIX).and_then(|queue| queues.get(queue))
             else {
                 continue;
             };
-            let ids =
-                Vec::from_iter(topics.iter().filter_map(|it| Some(image.topic_by_name(it)?.id)));
-            if ids.iter().any(|it| promoted.contains(it)) {
-                all.needed.extend(letters.iter().map(|it| it.to_string()));
+            let ids = Vec::from_iter(
+                topics.iter().filter_map(|topic| Some(image.topic_by_name(topic)?.id)),
+            );
+            if ids.iter().any(|id| promoted.contains(id)) {
+                all.needed.extend(letters.iter().map(|topic| topic.to_string()));
             }
             all.targets.insert(group.to_string(), ids);
         }
@@ -50,14 +52,14 @@ impl Redrives {
     /// Whether it cannot have run here, so that it also follows the source backwards.
     pub(super) fn is_at_source(&self, image: &Image, group: &str) -> bool {
         self.targets.contains_key(group)
-            && self.links(image, group).all(|it| it.is_some_and(|it| it.phase.copies()))
+            && self.links(image, group).all(|found| found.is_some_and(|link| link.phase.copies()))
     }
 
     /// Looks for late writes at the source. Call it after reading the positions, which may count them.
     /// It fails only in a promotion, which cannot leave a position for the next pass.
     pub(super) async fn watch(&mut self, task: &Task, source: &Source) -> Result<()> {
         let image = task.node.image();
-        let is_promoted = |group| self.links(&image, group).flatten().any(|it| it.is_promoted);
+        let is_promoted = |group| self.links(&image, group).flatten().any(|link| link.is_promoted);
         if self.targets.keys().map(String::as_str).any(is_promoted) {
             match cutover::watch(task, source).await {
                 Err(error) if !self.needed.is_empty() => return Err(error),
@@ -70,8 +72,8 @@ impl Redrives {
     /// Whether the source may count records that were sent too late to be copied. After a failover,
     /// nothing watches for those.
     pub(super) fn is_overrun(&self, image: &Image, group: &str) -> bool {
-        let mut moved = self.links(image, group).flatten().filter(|it| !it.phase.copies());
-        moved.any(|it| !it.is_promoted || it.is_overrun || self.is_watch_failing)
+        let mut moved = self.links(image, group).flatten().filter(|link| !link.phase.copies());
+        moved.any(|link| !link.is_promoted || link.is_overrun || self.is_watch_failing)
     }
 
     fn links<'a>(&self, image: &'a Image, group: &str) -> impl Iterator<Item = Option<&'a Link>> {

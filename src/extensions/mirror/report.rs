@@ -82,11 +82,12 @@ pub(super) async fn check_failback(
     inherited: Preview,
 ) -> Result<Vec<String>> {
     let old: Option<Description> = source.ask(&task.name, Command::Describe).await?;
-    let scope = Scope { topics: Vec::new(), waivers: old.map(|it| it.waivers).unwrap_or_default() };
+    let scope =
+        Scope { topics: Vec::new(), waivers: old.map(|mirror| mirror.waivers).unwrap_or_default() };
     let mut items =
         Box::pin(preview(task, source, source_topics, inherited, &mut Report::default())).await?;
     items.retain(|item| {
-        item.kind() != "topic" || !item.topics.iter().any(|it| returning.contains(it))
+        item.kind() != "topic" || !item.topics.iter().any(|topic| returning.contains(topic))
     });
     // No client uses this cluster before its promotion, which checks these.
     items.retain(|item| !item.name.starts_with("setting") && !item.name.starts_with("quota"));
@@ -116,14 +117,18 @@ pub(super) async fn write(
     report.not_copied.extend((list.omitted > 0).then(|| format!("{} more items", list.omitted)));
     let listed = source.topics(None).await?;
     let unmatched = source.settings.patterns.iter().filter(|text| {
-        glob::Pattern::new(text).is_ok_and(|it| !listed.keys().any(|name| it.matches(name)))
+        glob::Pattern::new(text)
+            .is_ok_and(|pattern| !listed.keys().any(|name| pattern.matches(name)))
     });
     report
         .not_copied
-        .extend(unmatched.map(|it| format!("no topic of the source matches '{it}' yet")));
+        .extend(unmatched.map(|pattern| format!("no topic of the source matches '{pattern}' yet")));
     let mut by_config = BTreeMap::<_, Vec<_>>::new();
     for (name, configs) in &source_topics.configs {
-        configs.left.iter().for_each(|it| by_config.entry(it).or_default().push(name.clone()));
+        configs
+            .left
+            .iter()
+            .for_each(|config| by_config.entry(config).or_default().push(name.clone()));
     }
     report.not_copied.extend(
         by_config
@@ -152,23 +157,23 @@ async fn records(source: &Source, source_topics: &SourceTopics, report: &mut Rep
     let topics = &source_topics.selected;
     report.topics = topics
         .values()
-        .map(|it| TopicSize {
-            topic: it.name.clone(),
-            partitions: it.partitions.len(),
+        .map(|topic| TopicSize {
+            topic: topic.name.clone(),
+            partitions: topic.partitions.len(),
             records: 0,
             bytes: None,
             is_estimate: false,
         })
         .collect();
-    let (mut starts, ends) = (
-        source.offsets(topics, Bound::Start).await?,
-        source.offsets(topics, Bound::HighWatermark).await?,
-    );
+    let mut starts = source.offsets(topics, Bound::Start).await?;
+    let ends = source.offsets(topics, Bound::HighWatermark).await?;
     for row in &mut report.topics {
         let topic_partitions =
             || (0..).take(row.partitions).map(|index| (row.topic.clone(), index));
         row.records = topic_partitions()
-            .filter_map(|it| Some(ends.get(&it)?.since(*starts.get(&it)?).unsigned_abs()))
+            .filter_map(|partition| {
+                Some(ends.get(&partition)?.since(*starts.get(&partition)?).unsigned_abs())
+            })
             .sum();
     }
     Box::pin(source_sizes::measure(source, topics, [&starts, &ends], &mut report.topics)).await;
@@ -217,7 +222,7 @@ async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
     let ids: Vec<_> =
         or_empty(source.admin.list_transactions(&TransactionFilter::default()).await)?
             .into_iter()
-            .map(|it| it.transactional_id)
+            .map(|transaction| transaction.transactional_id)
             .collect();
     if !ids.is_empty() {
         report
@@ -229,7 +234,7 @@ async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
 
 async fn features(source: &Source, report: &mut Report) -> Result<()> {
     let all = source.session().resource_configs().await?;
-    for it in all.into_iter().filter(|it| it.resource != bulk::Resource::Group) {
+    for it in all.into_iter().filter(|config| config.resource != bulk::Resource::Group) {
         report.not_copied.push(format!(
             "the configs of {}: {}",
             it.resource.label(&it.name),
@@ -244,10 +249,10 @@ async fn features(source: &Source, report: &mut Report) -> Result<()> {
         )
         .await?;
     for (key, text, feature) in FEATURES {
-        if configs.iter().any(|it| {
-            it.name == key
-                && it.source != "default"
-                && it.value.as_deref().unwrap_or_default().contains(text)
+        if configs.iter().any(|config| {
+            config.name == key
+                && config.source != "default"
+                && config.value.as_deref().unwrap_or_default().contains(text)
         }) {
             report.not_copied.push(format!("{key}: Purlin lacks {feature}"));
         }

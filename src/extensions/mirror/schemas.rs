@@ -35,12 +35,15 @@ fn explain(Error(cause): Error) -> Error {
 
 /// Each subject's state, once the plan is applied with these `refusals`.
 fn items(plan: &Plan, refusals: &[Problem]) -> Vec<Item> {
-    let name = |it: &Problem| {
-        it.subject.as_ref().map_or("subjects".to_owned(), |it| format!("subject:{it}"))
+    let name = |problem: &Problem| {
+        problem
+            .subject
+            .as_ref()
+            .map_or("subjects".to_owned(), |subject| format!("subject:{subject}"))
     };
-    let conflicts = plan.conflicts.iter().map(|it| {
-        let subject = shell_word(it.subject.as_deref().unwrap_or_default());
-        let advice = match it.is_about_id {
+    let conflicts = plan.conflicts.iter().map(|conflict| {
+        let subject = shell_word(conflict.subject.as_deref().unwrap_or_default());
+        let advice = match conflict.is_about_id {
             true => {
                 "an id is never reused, so mirror into a cluster in which nothing was registered"
                     .to_owned()
@@ -49,25 +52,25 @@ fn items(plan: &Plan, refusals: &[Problem]) -> Vec<Item> {
                 "to take the source's subject, run purlin schema delete --permanent {subject}"
             ),
         };
-        Item::left_out(name(it), format!("ids conflict: {it}; {advice}"))
+        Item::left_out(name(conflict), format!("ids conflict: {conflict}; {advice}"))
     });
     let failed = plan.unreadable.iter().chain(refusals);
-    let mut items = Vec::from_iter(
-        conflicts.chain(failed.map(|it| Item::left_out(name(it), format!("not copied: {it}")))),
-    );
-    items.extend(plan.subjects.iter().map(|it| Item::equal(format!("subject:{it}"))));
+    let mut items = Vec::from_iter(conflicts.chain(
+        failed.map(|problem| Item::left_out(name(problem), format!("not copied: {problem}"))),
+    ));
+    items.extend(plan.subjects.iter().map(|subject| Item::equal(format!("subject:{subject}"))));
     items.extend(
         plan.surplus
             .iter()
-            .map(|it| Item::noted(format!("subject:{it}"), "only this cluster has it")),
+            .map(|subject| Item::noted(format!("subject:{subject}"), "only this cluster has it")),
     );
     // A subject's first cause stands for the others.
     let mut seen = BTreeSet::new();
-    items.retain(|it| seen.insert(it.name.clone()));
+    items.retain(|finding| seen.insert(finding.name.clone()));
     items.extend(
         plan.skipped
             .iter()
-            .map(|it| Item::noted("subjects", format!("Purlin lacks the setting {it}"))),
+            .map(|setting| Item::noted("subjects", format!("Purlin lacks the setting {setting}"))),
     );
     items
 }
@@ -97,7 +100,7 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
     let target = local(task);
     let noted = readiness::notes(task, Sheet::CopiedSubjects);
     // While the registry was open, clients may have added versions to the copies.
-    let is_held = task.mirror(&task.node.image()).is_ok_and(|it| it.holds_registry);
+    let is_held = task.mirror(&task.node.image()).is_ok_and(|mirror| mirror.holds_registry);
     let known = noted.keys().filter(|_| is_held).cloned().collect_tree();
     let plan = Plan::following(&registry, &target, &known).await?;
     source.confirm().await?;
@@ -105,7 +108,7 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
     if dry_run {
         return Ok((items(&plan, &plan.refused), versions));
     }
-    let copies = plan.copies.iter().map(|it| (it.clone(), String::new())).collect_tree();
+    let copies = plan.copies.iter().map(|subject| (subject.clone(), String::new())).collect_tree();
     readiness::rewrite(task, Sheet::CopiedSubjects, &noted, &copies).await?;
     if !task.mirror(&task.node.image())?.holds_registry {
         task.commit(Step::HoldRegistry(true)).await?;
@@ -117,14 +120,14 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
 }
 
 fn has_gaps(task: &Task) -> bool {
-    readiness::notes(task, Sheet::Gaps).keys().any(|it| it.starts_with("subject"))
+    readiness::notes(task, Sheet::Gaps).keys().any(|name| name.starts_with("subject"))
 }
 
 /// Call before the last cut-over, so that [`release`] also skips the ids of a registry that was never readable.
 pub(super) async fn prepare_release(task: &Task) -> Result<()> {
     let is_unheld = task
         .mirror(&task.node.image())
-        .is_ok_and(|it| !it.holds_registry && it.intake != Intake::Closed);
+        .is_ok_and(|mirror| !mirror.holds_registry && mirror.intake != Intake::Closed);
     if is_unheld && has_gaps(task) {
         task.commit(Step::HoldRegistry(true)).await?;
     }
@@ -134,8 +137,8 @@ pub(super) async fn prepare_release(task: &Task) -> Result<()> {
 /// Ends the import mode once no mirror needs it.
 pub(super) async fn release(task: &Task) -> Result<()> {
     let image = task.node.image();
-    let needs = |it: &Mirror| {
-        it.holds_registry && it.intake != Intake::Closed && !it.settings.without_schemas
+    let needs = |mirror: &Mirror| {
+        mirror.holds_registry && mirror.intake != Intake::Closed && !mirror.settings.without_schemas
     };
     let mirror = task.mirror(&image)?;
     if !mirror.holds_registry || needs(mirror) {
@@ -158,7 +161,7 @@ pub(super) async fn release(task: &Task) -> Result<()> {
             skipped => skipped?,
         }
     }
-    if !image.state().mirrors().all().any(|it| needs(it.1)) {
+    if !image.state().mirrors().all().any(|entry| needs(entry.1)) {
         local(task).set_mode(None, Mode::ReadWrite, true).await?;
     }
     task.commit(Step::HoldRegistry(false)).await

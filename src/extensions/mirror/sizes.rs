@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 
 /// Asks the leaders. Topics that do not exist are left out.
 pub(super) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<String, Size>> {
-    let (image, mut by_leader) = (task.node.image(), BTreeMap::<_, Vec<_>>::new());
+    let image = task.node.image();
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for (name, starts) in starts {
         let Some(topic) = image.topic_by_name(name) else { continue };
         for (at, (index, decided)) in topic.partitions().enumerate() {

@@ -48,7 +48,8 @@ impl Slot {
         tombstone_ms: Option<i64>,
         now: TimestampMs,
     ) -> Result<Self> {
-        let (offsets, name) = (partition.offsets()?, partition.topic_partition());
+        let offsets = partition.offsets()?;
+        let name = partition.topic_partition();
         let known = link.checkpoints.get(&name.partition).cloned().unwrap_or_default();
         Ok(Self {
             follower: Follower::new(
@@ -102,7 +103,7 @@ impl Slot {
                 self.source_id = topic.id;
             }
         }
-        match found.map(|it| it.partition(self.partition.topic_partition().partition.0)) {
+        match found.map(|topic| topic.partition(self.partition.topic_partition().partition.0)) {
             Ok(Some(it)) if it.leader.is_some() => {
                 self.route = it.leader.zip(Some(it.leader_epoch))
             }
@@ -120,7 +121,11 @@ impl Slot {
     }
 
     pub(super) fn broker(&self) -> Option<NodeId> {
-        self.follower.wanted().and(self.route).filter(|_| !self.must_copy_afresh).map(|it| it.0)
+        self.follower
+            .wanted()
+            .and(self.route)
+            .filter(|_| !self.must_copy_afresh)
+            .map(|route| route.0)
     }
 
     pub(super) fn fail(&mut self, error: &Error) {
@@ -133,10 +138,11 @@ impl Slot {
 
     /// `None` while the replicas are behind.
     pub(super) fn wanted(&mut self) -> Option<Wanted> {
-        self.awaited
-            .take_if(|end| self.partition.offsets().is_ok_and(|it| it.high_watermark >= *end));
-        let ((fetch_offset, last_epoch), (_, current_leader_epoch)) =
-            (self.follower.wanted()?, self.route.filter(|_| self.awaited.is_none())?);
+        self.awaited.take_if(|end| {
+            self.partition.offsets().is_ok_and(|offsets| offsets.high_watermark >= *end)
+        });
+        let (fetch_offset, last_epoch) = self.follower.wanted()?;
+        let (_, current_leader_epoch) = self.route.filter(|_| self.awaited.is_none())?;
         let index = self.partition.topic_partition().partition.0;
         let mut row = fetch_row(index, current_leader_epoch, fetch_offset, PARTITION_BYTES_MAX);
         // A source that was rolled back does not know the epoch. The overlap decides then.
@@ -183,7 +189,7 @@ impl Slot {
         (topic, index): PartitionId,
         decided: Offset,
     ) -> Option<impl Iterator<Item = Advance>> {
-        let wanted = Some(self.follower.source_start()).filter(|it| *it > decided)?;
+        let wanted = Some(self.follower.source_start()).filter(|start| *start > decided)?;
         let start = wanted.min(self.partition.offsets().ok()?.high_watermark);
         (start > decided).then(|| {
             Advance::log_start(topic, index, self.epoch, start)

@@ -32,7 +32,8 @@ pub(super) struct Source {
 
 /// Refuses settings that would send a node's own files or variables to the source.
 fn parse(login: &Login) -> Result<(Security, Outside)> {
-    let (mut registry, mut others) = (Outside::default(), Vec::new());
+    let mut registry = Outside::default();
+    let mut others = Vec::new();
     for (key, value) in &login.0 {
         if Outside::is_key(key) && value.starts_with("${") {
             return fail(format!("{key} must be a value, not a reference"));
@@ -120,9 +121,9 @@ impl Source {
         Box::pin(self.cluster.refresh(names)).await?;
         let mut snapshot = self.cluster.snapshot();
         self.check_id(snapshot.cluster_id.as_deref())?;
-        snapshot.topics.retain(|name, it| {
-            !it.internal
-                && !it.partitions.is_empty()
+        snapshot.topics.retain(|name, topic| {
+            !topic.internal
+                && !topic.partitions.is_empty()
                 && !INTERNAL_TOPICS.contains(&name.as_str())
                 && name != "__remote_log_metadata"
         });
@@ -135,10 +136,9 @@ impl Source {
     }
 
     pub(super) async fn offsets(&self, topics: &Topics, bound: Bound) -> Result<Offsets> {
-        let all =
-            Vec::from_iter(topics.values().flat_map(|it| {
-                (0..).take(it.partitions.len()).map(|index| (it.name.as_str(), index))
-            }));
+        let all = Vec::from_iter(topics.values().flat_map(|topic| {
+            (0..).take(topic.partitions.len()).map(|index| (topic.name.as_str(), index))
+        }));
         Ok(Box::pin(self.session().retry_offsets(&all, bound)).await?)
     }
 
@@ -161,7 +161,7 @@ impl Source {
             request.isolation_level = i8::from(isolation == Isolation::ReadCommitted);
             let what = "reading the source";
             let row = self.quota.fetch(&session, node, request, || what.to_owned()).await?;
-            match row.as_ref().map(|it| it.error_code) {
+            match row.as_ref().map(|row| row.error_code) {
                 None | Some(ErrorCode::OffsetOutOfRange) => Ok(row),
                 Some(code) => check(code, what).map(|()| row),
             }
@@ -197,7 +197,7 @@ impl Source {
 
     pub(super) async fn lineages(&self) -> Result<BTreeMap<TopicId, Lineage>> {
         let all: Option<Vec<Lineage>> = self.ask("", Command::Lineages).await?;
-        Ok(all.into_iter().flatten().map(|it| (it.topic, it)).collect_tree())
+        Ok(all.into_iter().flatten().map(|lineage| (lineage.topic, lineage)).collect_tree())
     }
 
     /// `None` if there is none to copy.

@@ -67,13 +67,13 @@ impl Board {
         let rows = self
             .partitions
             .into_iter()
-            .map(|(partition_id, it)| (partition_id, it.epoch, it.known));
+            .map(|(partition_id, progress)| (partition_id, progress.epoch, progress.known));
         Step::Checkpoint(rows.collect())
     }
 }
 
 pub(super) fn label(image: &Image, (topic, index): PartitionId) -> String {
-    format!("{}-{index}", image.topic_by_id(topic).map_or("?", |it| it.name.as_str()))
+    format!("{}-{index}", image.topic_by_id(topic).map_or("?", |topic| topic.name.as_str()))
 }
 
 pub(super) fn stop_of(task: &Task, (topic, index): PartitionId) -> Option<String> {
@@ -82,12 +82,13 @@ pub(super) fn stop_of(task: &Task, (topic, index): PartitionId) -> Option<String
 
 /// Without what this node reported in an earlier role.
 pub(super) fn local(task: &Task) -> Board {
-    let (mut board, image) = (task.board(|it| it.clone()), task.node.image());
-    board.partitions.retain(|(topic, index), it| {
+    let mut board = task.board(|board| board.clone());
+    let image = task.node.image();
+    board.partitions.retain(|(topic, index), progress| {
         image
             .topic_by_id(*topic)
             .and_then(|topic| topic.partition(*index))
-            .is_some_and(|decided| decided.leader_epoch == it.epoch)
+            .is_some_and(|decided| decided.leader_epoch == progress.epoch)
     });
     readiness::add_problems(task, &mut board);
     board.problems.retain(|_, _| task.node.directs(&image));
@@ -96,8 +97,8 @@ pub(super) fn local(task: &Task) -> Board {
 
 /// The boards of all nodes that respond.
 pub(super) async fn gather(task: &Task) -> Board {
-    let (nodes, mut all) =
-        (Vec::from_iter(task.node.image().brokers_alive().map(|it| it.id)), Board::default());
+    let nodes = Vec::from_iter(task.node.image().brokers_alive().map(|broker| broker.id));
+    let mut all = Board::default();
     for board in join_all(nodes.into_iter().map(|node| peers::call(task, node, Call::Status)))
         .await
         .into_iter()
@@ -117,13 +118,14 @@ struct View<'a> {
 
 impl View<'_> {
     fn partition(&self, topic: &Topic, link: &Link, index: PartitionIndex) -> PartitionRow {
-        let (progress, none, fork) = (
-            self.board.partitions.get(&(topic.id, index)),
-            Checkpoint::default(),
-            link.forks.get(&index),
-        );
-        let known = progress.map(|it| &it.known).or(link.checkpoints.get(&index)).unwrap_or(&none);
-        let copied = fork.map_or(known.copied, |it| it.offset);
+        let progress = self.board.partitions.get(&(topic.id, index));
+        let none = Checkpoint::default();
+        let fork = link.forks.get(&index);
+        let known = progress
+            .map(|progress| &progress.known)
+            .or(link.checkpoints.get(&index))
+            .unwrap_or(&none);
+        let copied = fork.map_or(known.copied, |fork| fork.offset);
         let lag_records = known.source_end.map_or(0, |end| end.since(copied).max(0).unsigned_abs());
         let lag_ms = self.now.since(known.synced_at.unwrap_or(link.since)).0.max(0);
         // An idle source confirms its end only with each fetch.
@@ -147,16 +149,17 @@ impl View<'_> {
             Phase::Copying if failure.is_some() => State::Failing,
             Phase::Copying => State::Mirroring,
         };
-        let skipped =
-            known.skipped.as_ref().filter(|it| self.now.since(it.1).0 < SKIP_REPORT_MS).map(
-                |(range, _)| {
-                    format!(
-                        "the source deleted offsets {} to {} before they were copied",
-                        range.start,
-                        range.end.plus(-1)
-                    )
-                },
-            );
+        let skipped = known
+            .skipped
+            .as_ref()
+            .filter(|skipped| self.now.since(skipped.1).0 < SKIP_REPORT_MS)
+            .map(|(range, _)| {
+                format!(
+                    "the source deleted offsets {} to {} before they were copied",
+                    range.start,
+                    range.end.plus(-1)
+                )
+            });
         let unverified_gap = known.is_doubted.then(|| {
             "it may have keys that the source has deleted, and is not compared yet".to_owned()
         });
@@ -175,7 +178,7 @@ impl View<'_> {
             },
             has_caught_up: known.synced_at.is_some(),
             fork: link.fork(index),
-            aborted: fork.map(|it| it.aborted.clone()).unwrap_or_default(),
+            aborted: fork.map(|fork| fork.aborted.clone()).unwrap_or_default(),
             problem: known.stopped.clone().or(failure).or(skipped).or(unverified_gap),
         }
     }
@@ -186,8 +189,12 @@ impl View<'_> {
         TopicRow {
             topic: topic.name.to_string(),
             source_topic_id: link.source_id.unwrap_or(topic.id).to_string(),
-            state: partitions.iter().map(|it| it.state).max().unwrap_or(State::Mirroring),
-            lag: partitions.iter().map(|it| it.lag).fold(Lag::default(), Lag::and),
+            state: partitions
+                .iter()
+                .map(|partition| partition.state)
+                .max()
+                .unwrap_or(State::Mirroring),
+            lag: partitions.iter().map(|partition| partition.lag).fold(Lag::default(), Lag::and),
             is_source_fenced: link.is_source_fenced,
             partition_count: partitions.len(),
             partitions,
@@ -199,8 +206,10 @@ impl View<'_> {
 fn problems(topics: &[TopicRow]) -> impl Iterator<Item = String> {
     let mut by_cause = BTreeMap::new();
     for topic in topics {
-        for (row, cause) in
-            topic.partitions.iter().filter_map(|it| Some((it, it.problem.as_ref()?)))
+        for (row, cause) in topic
+            .partitions
+            .iter()
+            .filter_map(|partition| Some((partition, partition.problem.as_ref()?)))
         {
             by_cause.entry(cause).or_insert((&topic.topic, row.partition, 0)).2 += 1;
         }
@@ -220,7 +229,8 @@ pub(super) async fn describe(task: &Task) -> Result<Description> {
 /// The scope applies to the list of items.
 pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Description> {
     task.mirror(&task.node.image())?;
-    let (board, image) = (gather(task).await, task.node.image());
+    let board = gather(task).await;
+    let image = task.node.image();
     let mirror = task.mirror(&image)?;
     let view = View { mirror, board: &board, now: task.now() };
     let mut topics: Vec<_> =
@@ -241,14 +251,14 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
         waivers: scope.waivers.clone(),
         failover_gaps: readiness::failover_gaps(task),
         name: task.name.clone(),
-        state: topics.iter().map(|it| it.state).fold(own, State::max),
+        state: topics.iter().map(|topic| topic.state).fold(own, State::max),
         from,
         source_cluster: mirror.source.clone(),
         patterns,
         max_rate,
         without_access,
         without_schemas,
-        lag: topics.iter().map(|it| it.lag).fold(Lag::default(), Lag::and),
+        lag: topics.iter().map(|topic| topic.lag).fold(Lag::default(), Lag::and),
         fences: super::fence::describe(&image, &task.name),
         refusal: mirror.refusal.clone(),
         problems: board
@@ -267,7 +277,9 @@ pub async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
         node.image().state().mirrors().all().map(|(name, _)| Task::new(node, name)).collect();
     let mut all: Vec<_> =
         join_all(tasks.iter().map(describe)).await.into_iter().flatten().collect();
-    all.iter_mut().flat_map(|it| &mut it.topics).for_each(|it| it.partitions = Vec::new());
+    all.iter_mut()
+        .flat_map(|mirror| &mut mirror.topics)
+        .for_each(|topic| topic.partitions = Vec::new());
     all
 }
 
@@ -286,7 +298,8 @@ pub struct Overview {
 
 impl Overview {
     pub fn of(node: &Arc<Node>) -> Self {
-        let (image, mut all) = (node.image(), Self::default());
+        let image = node.image();
+        let mut all = Self::default();
         for (name, mirror) in image.state().mirrors().all() {
             let task = Task::new(node, name);
             let view = View { mirror, board: &local(&task), now: task.now() };
@@ -294,12 +307,14 @@ impl Overview {
             for (duty, problems) in &view.board.problems {
                 let list =
                     if *duty == Duty::Watch { &mut all.written } else { &mut all.incomplete };
-                list.extend(problems.iter().map(|it| format!("mirror {name} ({it})")));
+                list.extend(problems.iter().map(|problem| format!("mirror {name} ({problem})")));
             }
-            for (topic, link) in image.state().mirrored(name).filter(|it| it.1.phase != Phase::Open)
+            for (topic, link) in
+                image.state().mirrored(name).filter(|mirrored| mirrored.1.phase != Phase::Open)
             {
-                for (index, _) in
-                    topic.partitions().filter(|it| it.1.leader == Some(node.host.node))
+                for (index, _) in topic
+                    .partitions()
+                    .filter(|partition| partition.1.leader == Some(node.host.node))
                 {
                     all.add(name, topic.name.as_str(), &view.partition(topic, link, index));
                 }

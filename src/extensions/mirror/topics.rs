@@ -41,11 +41,15 @@ impl SourceTopics {
             Box::pin(Self::read(task, source)),
             Box::pin(visibility::topics(source))
         );
-        let (mut source_topics, image) = (source_topics?, task.node.image());
+        let mut source_topics = source_topics?;
+        let image = task.node.image();
         let mut hidden = readiness::or_gap(source, "topics", hidden).await?;
         // A hidden topic that has a copy is either cut over, or listed as lost.
-        hidden.retain(|it| {
-            !image.state().mirrored(&task.name).any(|(topic, _)| it.topics == [topic.name.as_str()])
+        hidden.retain(|gap| {
+            !image
+                .state()
+                .mirrored(&task.name)
+                .any(|(topic, _)| gap.topics == [topic.name.as_str()])
         });
         source_topics.items.extend([hidden, source_topics.config_gaps()].concat());
         Ok(source_topics)
@@ -54,7 +58,8 @@ impl SourceTopics {
     async fn read(task: &Task, source: &Source) -> Result<Self> {
         let (mut selected, lineages) = futures::try_join!(source.topics(None), source.lineages())?;
         let image = task.node.image();
-        let (own_id, mut cycle) = (image.cluster_id().to_string(), None);
+        let own_id = image.cluster_id().to_string();
+        let mut cycle = None;
         let mut items = unmatched(task, source, &image, &selected);
         items.extend(outrun(task, source, &image, &selected).await);
         let suspects =
@@ -63,36 +68,36 @@ impl SourceTopics {
         selected.retain(|name, theirs| {
             let local = image.topic_by_name(name);
             if let Some(link) = local
-                .and_then(|it| image.state().mirrors().link(it.id))
-                .filter(|it| it.mirror.as_ref() == Some(&task.name))
+                .and_then(|topic| image.state().mirrors().link(topic.id))
+                .filter(|link| link.mirror.as_ref() == Some(&task.name))
             {
                 return link.phase.copies() && link.is_of(theirs.id);
             }
             if !source.settings.selects(name)
-                || task.mirror(&image).is_ok_and(|it| it.has_retired(name, theirs.id))
+                || task.mirror(&image).is_ok_and(|mirror| mirror.has_retired(name, theirs.id))
             {
                 return false;
             }
             if lineages
                 .get(&theirs.id)
-                .is_some_and(|it| it.is_mirrored && it.clusters.contains(&own_id))
+                .is_some_and(|lineage| lineage.is_mirrored && lineage.clusters.contains(&own_id))
             {
                 cycle = Some(name.clone());
                 return false;
             }
-            items.extend(local.map(|it| in_the_way(&image, it, &source.id)));
+            items.extend(local.map(|topic| in_the_way(&image, topic, &source.id)));
             local.is_none()
         });
         let configs = configs::read(source, &selected, image.state()).await?;
         // Configs are read by name, so they may be those of a recreated topic.
         let later = source.topics(None).await?;
-        selected.retain(|name, it| later.get(name).is_some_and(|later| later.id == it.id));
+        selected.retain(|name, topic| later.get(name).is_some_and(|later| later.id == topic.id));
         Ok(Self { source: source.id.clone(), selected, configs, lineages, items, cycle })
     }
 
     pub(super) fn uncreated(&self, image: &Image) -> Vec<Item> {
-        let missing = self.selected.keys().filter(|it| image.topic_by_name(it).is_none());
-        missing.map(|it| gap(it, "it has no copy yet; see purlin mirror describe")).collect()
+        let missing = self.selected.keys().filter(|name| image.topic_by_name(name).is_none());
+        missing.map(|name| gap(name, "it has no copy yet; see purlin mirror describe")).collect()
     }
 
     fn config_gaps(&self) -> Vec<Item> {
@@ -100,7 +105,7 @@ impl SourceTopics {
             ["its configs are not copied: the mirror's user needs DescribeConfigs on it"
                 .to_owned()];
         let gaps = self.selected.keys().flat_map(|name| {
-            let causes = self.configs.get(name).map_or(&denied[..], |it| &it.refused);
+            let causes = self.configs.get(name).map_or(&denied[..], |configs| &configs.refused);
             causes
                 .iter()
                 .map(|cause| Item::of_topic(ItemState::LeftOut, "topic-config", name, cause))
@@ -109,11 +114,14 @@ impl SourceTopics {
     }
 
     fn configs_of(&self, name: &str) -> ConfigMap {
-        self.configs.get(name).map_or_else(configs::keep_everything, |it| it.copied.clone())
+        self.configs
+            .get(name)
+            .map_or_else(configs::keep_everything, |configs| configs.copied.clone())
     }
 
     pub(super) fn origin(&self, local_id: TopicId, theirs: &TopicInfo) -> Origin {
-        let earlier = self.lineages.get(&theirs.id).into_iter().flat_map(|it| &it.clusters);
+        let earlier =
+            self.lineages.get(&theirs.id).into_iter().flat_map(|lineage| &lineage.clusters);
         Origin {
             local_id,
             source_id: theirs.id,
@@ -121,14 +129,14 @@ impl SourceTopics {
             leader_epoch: theirs
                 .partitions
                 .iter()
-                .map(|it| it.leader_epoch)
+                .map(|partition| partition.leader_epoch)
                 .fold(LeaderEpoch::ZERO, Ord::max),
             // The placeholders of unreadable configs are not copied ones, so clients may change them.
             config_keys: self
                 .configs
                 .get(&theirs.name)
                 .iter()
-                .flat_map(|it| it.copied.keys().cloned())
+                .flat_map(|configs| configs.copied.keys().cloned())
                 .collect_tree(),
         }
     }
@@ -143,16 +151,25 @@ impl SourceTopics {
     }
 
     pub(super) async fn create(&self, task: &Task, validate_only: bool) -> Result<Vec<Item>> {
-        let (image, config) = (task.node.image(), &task.node.host.config);
-        let (mut new, mut failed, mut forgotten) = (Vec::new(), Vec::new(), None);
-        for theirs in self.selected.values().filter(|it| image.topic_by_name(&it.name).is_none()) {
+        let image = task.node.image();
+        let config = &task.node.host.config;
+        let mut new = Vec::new();
+        let mut failed = Vec::new();
+        let mut forgotten = None;
+        for theirs in
+            self.selected.values().filter(|topic| image.topic_by_name(&topic.name).is_none())
+        {
             // The bucket keeps a deleted topic's objects under its id for a while.
             let is_usable =
                 !theirs.id.is_zero() && !image.state().bucket().deleted().contains_key(&theirs.id);
             let origin =
                 self.origin(if is_usable { theirs.id } else { TopicId(rng::id_bytes()) }, theirs);
             let was_here = origin.lineage.contains(&image.cluster_id().to_string())
-                || image.state().mirrors().link(origin.local_id).is_some_and(|it| it.was_deleted);
+                || image
+                    .state()
+                    .mirrors()
+                    .link(origin.local_id)
+                    .is_some_and(|link| link.was_deleted);
             if was_here && !validate_only && forgotten.is_none() {
                 forgotten = Some(await_deletions(task, &image).await);
             }
@@ -165,14 +182,14 @@ impl SourceTopics {
         }
         for part in new.chunks(ROWS_MAX) {
             let command = |validate_only, part: &[&(Origin, &Arc<TopicInfo>)]| {
-                let topics = part.iter().map(|(origin, it)| NewTopic {
-                    name: it.name.clone(),
+                let topics = part.iter().map(|(origin, topic)| NewTopic {
+                    name: topic.name.clone(),
                     id: origin.local_id,
-                    partitions: it.partitions.len() as i32,
+                    partitions: topic.partitions.len() as i32,
                     replication_factor: -1,
                     assignments: Vec::new(),
                     configs: self
-                        .configs_of(&it.name)
+                        .configs_of(&topic.name)
                         .into_iter()
                         .map(|(key, value)| (key, Some(value)))
                         .collect(),
@@ -187,12 +204,15 @@ impl SourceTopics {
             };
             let mut part = Vec::from_iter(part);
             let mut refused = propose(task, command(true, &part)).await?;
-            part.retain(|it| !validate_only && !refused.contains_key(&it.1.name));
+            part.retain(|entry| !validate_only && !refused.contains_key(&entry.1.name));
             if !part.is_empty() {
-                task.commit(Step::Link(part.iter().map(|it| it.0.clone()).collect(), task.now()))
-                    .await?;
+                task.commit(Step::Link(
+                    part.iter().map(|entry| entry.0.clone()).collect(),
+                    task.now(),
+                ))
+                .await?;
                 let image = task.node.image();
-                part.retain(|it| image.state().mirrors().is_mirrored(it.0.local_id));
+                part.retain(|entry| image.state().mirrors().is_mirrored(entry.0.local_id));
                 refused.extend(propose(task, command(false, &part)).await?);
             }
             failed.extend(
@@ -205,15 +225,17 @@ impl SourceTopics {
     }
 
     async fn update(&self, task: &Task, topics: &[&Arc<TopicInfo>]) -> Result<Vec<Item>> {
-        let (image, mut origins, mut grown, mut resources) =
-            (task.node.image(), Vec::new(), Vec::new(), Vec::new());
+        let image = task.node.image();
+        let mut origins = Vec::new();
+        let mut grown = Vec::new();
+        let mut resources = Vec::new();
         for theirs in topics {
             let Some(topic) = image.topic_by_name(&theirs.name) else { continue };
             let Some(link) = image
                 .state()
                 .mirrors()
                 .link(topic.id)
-                .filter(|it| it.phase.copies() && it.mirror.as_ref() == Some(&task.name))
+                .filter(|link| link.phase.copies() && link.mirror.as_ref() == Some(&task.name))
             else {
                 continue;
             };
@@ -232,7 +254,7 @@ impl SourceTopics {
                 Some(Configs { copied, .. }) => {
                     let resource = ConfigResource::Topic(topic.name.clone());
                     let differing = link.config_keys.union(&origin.config_keys).filter(|key| {
-                        image.state().configs(&resource).and_then(|it| it.get(*key))
+                        image.state().configs(&resource).and_then(|configs| configs.get(*key))
                             != copied.get(*key)
                     });
                     let ops: Vec<_> = differing
@@ -303,15 +325,17 @@ fn gap(topic: &str, cause: impl Into<String>) -> Item {
 
 /// For a selected topic of the source whose name is taken here.
 fn in_the_way(image: &Image, topic: &Topic, source: &str) -> Item {
-    let (name, mirrors) = (topic.name.as_str(), image.state().mirrors());
-    let link =
-        mirrors.link(topic.id).filter(|it| it.phase.copies() || (it.is_promoted && !it.is_overrun));
-    let other = link.and_then(|it| it.mirror.as_ref());
-    match other.filter(|it| mirrors.get(it).is_some_and(|it| it.source == source)) {
+    let name = topic.name.as_str();
+    let mirrors = image.state().mirrors();
+    let link = mirrors
+        .link(topic.id)
+        .filter(|link| link.phase.copies() || (link.is_promoted && !link.is_overrun));
+    let other = link.and_then(|link| link.mirror.as_ref());
+    match other.filter(|name| mirrors.get(name).is_some_and(|mirror| mirror.source == source)) {
         Some(other) => {
             Item::of_topic(ItemState::Noted, "topic", name, format!("it belongs to mirror {other}"))
         }
-        None if mirrors.link(topic.id).is_some_and(|it| !it.forks.is_empty()) => {
+        None if mirrors.link(topic.id).is_some_and(|link| !link.forks.is_empty()) => {
             let advice = format!(
                 "waive it if it is in use, and only after a rehearsal run purlin topic delete {name}"
             );
@@ -333,7 +357,8 @@ fn in_the_way(image: &Image, topic: &Topic, source: &str) -> Item {
 
 /// The topics that were cut over early, as in a rehearsal, and whose source has more records.
 async fn outrun(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Vec<Item> {
-    let (mut links, mut theirs) = (BTreeMap::new(), Topics::new());
+    let mut links = BTreeMap::new();
+    let mut theirs = Topics::new();
     for (topic, link) in
         image.state().mirrored(&task.name).filter(|(_, link)| link.phase == Phase::Open)
     {
@@ -344,12 +369,12 @@ async fn outrun(task: &Task, source: &Source, image: &Image, listed: &Topics) ->
     }
     let mut ends = match source.offsets(&theirs, Bound::HighWatermark).await {
         Ok(ends) => ends,
-        Err(super::Error(cause)) => return theirs.keys().map(|it| gap(it, &cause)).collect(),
+        Err(super::Error(cause)) => return theirs.keys().map(|name| gap(name, &cause)).collect(),
     };
     ends.retain(|(topic, index), end| {
         links
             .get(topic)
-            .is_some_and(|it| it.fork(PartitionIndex(*index)).unwrap_or(Offset::ZERO) < *end)
+            .is_some_and(|link| link.fork(PartitionIndex(*index)).unwrap_or(Offset::ZERO) < *end)
     });
     let cause = "the source has records from after its cut-over; send them again and waive it";
     let mut items = Vec::from_iter(ends.keys().map(|(topic, _)| match links[topic].is_promoted {
@@ -368,7 +393,7 @@ fn recreated(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     let cause = "the source has a new topic of this name, whose records are not copied; move its producers, send those records again and waive it";
     let found = image.state().mirrored(&task.name).filter(|(topic, link)| {
         link.phase == Phase::Open
-            && listed.get(topic.name.as_str()).is_some_and(|it| !link.is_of(it.id))
+            && listed.get(topic.name.as_str()).is_some_and(|theirs| !link.is_of(theirs.id))
     });
     found.map(|(topic, _)| gap(topic.name.as_str(), cause)).collect()
 }
@@ -378,49 +403,55 @@ fn retired_by_name(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     let cause = "its copy was deleted here after the cut-over, and the source may have a new topic of this name; waive it if its records are not needed, or create another mirror for it";
     let Ok(mirror) = task.mirror(image) else { return Vec::new() };
     let has_mirror = |name: &str| {
-        let link = image.topic_by_name(name).and_then(|it| image.state().mirrors().link(it.id));
-        link.is_some_and(|it| it.mirror.is_some())
+        let link =
+            image.topic_by_name(name).and_then(|topic| image.state().mirrors().link(topic.id));
+        link.is_some_and(|link| link.mirror.is_some())
     };
-    let found = listed.keys().filter(|it| {
-        mirror.has_retired(it, TopicId::ZERO) && mirror.settings.selects(it) && !has_mirror(it)
+    let found = listed.keys().filter(|name| {
+        mirror.has_retired(name, TopicId::ZERO)
+            && mirror.settings.selects(name)
+            && !has_mirror(name)
     });
-    found.map(|it| gap(it, cause)).collect()
+    found.map(|name| gap(name, cause)).collect()
 }
 
 /// Drops the items whose topics are known to be empty at the source. A consumer can create such a topic.
 async fn with_records(source: &Source, listed: &Topics, mut items: Vec<Item>) -> Vec<Item> {
-    let names = items.iter().flat_map(|it| &it.topics);
+    let names = items.iter().flat_map(|gap| &gap.topics);
     let theirs: Topics =
-        names.filter_map(|it| Some((it.clone(), Arc::clone(listed.get(it)?)))).collect_tree();
+        names.filter_map(|name| Some((name.clone(), Arc::clone(listed.get(name)?)))).collect_tree();
     if !theirs.is_empty()
         && let Ok(starts) = source.offsets(&theirs, Bound::Start).await
         && let Ok(mut ends) = source.offsets(&theirs, Bound::HighWatermark).await
     {
         ends.retain(|topic_partition, end| starts.get(topic_partition) != Some(&*end));
-        items.retain(|it| ends.keys().any(|(topic, _)| it.topics.contains(topic)));
+        items.retain(|gap| ends.keys().any(|(topic, _)| gap.topics.contains(topic)));
     }
     items
 }
 
 /// The topics that have appeared at the source of a mirror that is cut over as a whole.
 pub(super) async fn latecomers(task: &Task, source: &Source) -> Result<Vec<Item>> {
-    let (listed, image) = (source.topics(None).await?, task.node.image());
+    let listed = source.topics(None).await?;
+    let image = task.node.image();
     let mut items = with_records(source, &listed, recreated(task, &image, &listed)).await;
     let mirror = task.mirror(&image)?;
-    let new = listed.values().filter(|it| {
-        mirror.settings.selects(&it.name)
-            && image.topic_by_name(&it.name).is_none()
-            && !mirror.has_retired(&it.name, it.id)
+    let new = listed.values().filter(|topic| {
+        mirror.settings.selects(&topic.name)
+            && image.topic_by_name(&topic.name).is_none()
+            && !mirror.has_retired(&topic.name, topic.id)
     });
     let cause =
         "only the source has it, and this mirror is cut over; to copy it, create another mirror";
-    items.extend(new.map(|it| Item::of_topic(ItemState::Noted, "topic", &it.name, cause)));
+    items.extend(new.map(|topic| Item::of_topic(ItemState::Noted, "topic", &topic.name, cause)));
     Ok(items)
 }
 
 /// The copies without a source, the sources whose copy was given up, and a selection of nothing.
 fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Vec<Item> {
-    let (mut items, mirror, state) = (Vec::new(), &task.name, image.state());
+    let mut items = Vec::new();
+    let mirror = &task.name;
+    let state = image.state();
     for (topic, link) in state.mirrored(mirror).filter(|(_, link)| link.phase.copies()) {
         let name = topic.name.as_str();
         if let Err(super::Error(cause)) = same_topic(listed, name, link.source_id) {
@@ -431,19 +462,17 @@ fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Ve
         }
     }
     let failed_over = state.mirrors().notes(mirror, Sheet::FailoverGaps).keys();
-    for theirs in failed_over.filter_map(|it| listed.get(it.strip_prefix("topic:")?)) {
-        if task.mirror(image).is_ok_and(|it| it.has_retired(&theirs.name, theirs.id)) {
+    for theirs in failed_over.filter_map(|name| listed.get(name.strip_prefix("topic:")?)) {
+        if task.mirror(image).is_ok_and(|mirror| mirror.has_retired(&theirs.name, theirs.id)) {
             let cause = "it was failed over and then deleted here; to copy it again, create another mirror for it";
-            items.push(
-                image.topic_by_name(&theirs.name).map_or_else(
-                    || gap(&theirs.name, cause),
-                    |it| in_the_way(image, it, &source.id),
-                ),
-            );
+            items.push(image.topic_by_name(&theirs.name).map_or_else(
+                || gap(&theirs.name, cause),
+                |topic| in_the_way(image, topic, &source.id),
+            ));
         }
     }
     let is_empty = state.mirrored(mirror).next().is_none()
-        && !listed.keys().any(|it| source.settings.selects(it));
+        && !listed.keys().any(|name| source.settings.selects(name));
     if is_empty && !source.settings.patterns.is_empty() {
         items.push(Item::left_out(
             "topics",
@@ -455,12 +484,12 @@ fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Ve
 
 /// An id can be used again once every node has dropped all that it kept under it.
 async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
-    for (node, applied) in image.brokers().map(|it| (it.id, image.applied_count())) {
+    for (node, applied) in image.brokers().map(|broker| (broker.id, image.applied_count())) {
         if !image.is_alive(node)
             || !task
                 .node
-                .call_controller(async move |it| {
-                    Ok(it.wait_taken_up(node, applied, RETRY_TIMEOUT).await)
+                .call_controller(async move |controller| {
+                    Ok(controller.wait_taken_up(node, applied, RETRY_TIMEOUT).await)
                 })
                 .await?
         {
@@ -477,7 +506,7 @@ async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
 /// The refused items, by name.
 pub(super) async fn propose(task: &Task, command: Command) -> Result<BTreeMap<String, String>> {
     let names: Vec<_> = if let Command::AlterConfigs(it) = &command {
-        let name = |it: &ConfigAlteration| match &it.resource {
+        let name = |alteration: &ConfigAlteration| match &alteration.resource {
             ConfigResource::Topic(name) => name.to_string(),
             other => other.to_string(),
         };
@@ -485,17 +514,20 @@ pub(super) async fn propose(task: &Task, command: Command) -> Result<BTreeMap<St
     } else {
         Vec::new()
     };
-    let outcomes: Vec<_> =
-        match task.node.call_controller(async |it| it.propose(command).await).await? {
-            Response::CreateTopics(all) => {
-                all.into_iter().map(|it| (it.name, it.outcome.map(drop))).collect()
-            }
-            Response::CreatePartitions(all) => {
-                all.into_iter().map(|it| (it.name, it.outcome)).collect()
-            }
-            Response::AlterConfigs(all) => names.into_iter().zip(all).collect(),
-            _ => Vec::new(),
-        };
+    let outcomes: Vec<_> = match task
+        .node
+        .call_controller(async |controller| controller.propose(command).await)
+        .await?
+    {
+        Response::CreateTopics(all) => {
+            all.into_iter().map(|result| (result.name, result.outcome.map(drop))).collect()
+        }
+        Response::CreatePartitions(all) => {
+            all.into_iter().map(|result| (result.name, result.outcome)).collect()
+        }
+        Response::AlterConfigs(all) => names.into_iter().zip(all).collect(),
+        _ => Vec::new(),
+    };
     Ok(outcomes
         .into_iter()
         .filter_map(|(name, outcome)| Some((name, outcome.err()?.message)))

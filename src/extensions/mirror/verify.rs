@@ -35,17 +35,18 @@ impl Jobs {
     /// Those that are still asked for.
     fn live(&self) -> MutexGuard<'_, BTreeMap<i32, Job>> {
         let mut jobs = self.0.lock();
-        jobs.retain(|_, it| it.requested_at.elapsed() < STALL_TIMEOUT);
+        jobs.retain(|_, job| job.requested_at.elapsed() < STALL_TIMEOUT);
         jobs
     }
 }
 
 /// The state of the verification over all nodes.
 pub(super) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Result<Verification> {
-    let (image, chosen) = (task.node.image(), Names::new(patterns));
+    let image = task.node.image();
+    let chosen = Names::new(patterns);
     let mut led = BTreeMap::<_, Vec<PartitionId>>::new();
     for (topic, _) in
-        image.state().mirrored(&task.name).filter(|(it, _)| chosen.selects(it.name.as_str()))
+        image.state().mirrored(&task.name).filter(|(topic, _)| chosen.selects(topic.name.as_str()))
     {
         for (index, decided) in topic.partitions() {
             let Some(leader) = decided.leader else {
@@ -77,12 +78,14 @@ pub(super) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Res
         job.requested_at = Instant::now();
         return Ok(job.outcome.borrow().clone());
     }
-    if jobs.values().filter(|it| !it.outcome.borrow().is_done).count() >= JOBS_MAX {
+    if jobs.values().filter(|job| !job.outcome.borrow().is_done).count() >= JOBS_MAX {
         return fail("too many verifications are running; try again later");
     }
     let (report, outcome) = watch::channel(Verification::default());
     jobs.insert(id, Job { requested_at: Instant::now(), outcome });
-    let (own, node, progress) = (task.clone(), Arc::clone(&task.node), report.clone());
+    let own = task.clone();
+    let node = Arc::clone(&task.node);
+    let progress = report.clone();
     let mut work =
         on_thread(move || async move { run(&own, partition_ids, &progress).await }.boxed_local());
     spawn::spawn("mirror verification", async move {
@@ -90,9 +93,9 @@ pub(super) fn poll(task: &Task, id: i32, partition_ids: Vec<PartitionId>) -> Res
             let Ok(ended) = timeout(Duration::from_secs(1), &mut work).await else { continue };
             let failure =
                 ended.unwrap_or_else(|_| fail("the comparison failed; see the node's log")).err();
-            return report.send_modify(|it| {
-                it.differences.extend(failure.map(|it| it.0));
-                it.is_done = true;
+            return report.send_modify(|report| {
+                report.differences.extend(failure.map(|error| error.0));
+                report.is_done = true;
             });
         }
     });
@@ -105,7 +108,9 @@ async fn run(
     report: &watch::Sender<Verification>,
 ) -> Result<()> {
     logs::await_leadership(&task.node, &partition_ids).await;
-    let (source, image, records) = (Source::of(task).await?, task.node.image(), Cell::new(0));
+    let source = Source::of(task).await?;
+    let image = task.node.image();
+    let records = Cell::new(0);
     // A team that has moved may delete its old topic, which leaves nothing to compare.
     let listed = source.topics(None).await?;
     let is_cleaned_up = |(id, _): &mut PartitionId| {
@@ -116,11 +121,11 @@ async fn run(
         })
     };
     let skipped = partition_ids.extract_if(.., is_cleaned_up).count();
-    report.send_modify(|it| it.partitions = skipped);
+    report.send_modify(|report| report.partitions = skipped);
     let progress = |more| {
         records.set(records.get() + more);
         if records.get() % 4096 == 0 {
-            report.send_modify(|it| it.records = records.get());
+            report.send_modify(|report| report.records = records.get());
         }
     };
     let compare = async |partition_id| {
@@ -129,11 +134,13 @@ async fn run(
     let mut outcomes =
         futures::stream::iter(partition_ids).map(compare).buffer_unordered(CONCURRENCY);
     while let Some((partition_id, outcome)) = outcomes.next().await {
-        let difference = status::stop_of(task, partition_id)
-            .or(outcome.map_or_else(|error| Some(error.0), |found| found.map(|it| it.to_string())));
-        report.send_modify(|it| {
-            (it.partitions, it.records) = (it.partitions + 1, records.get());
-            it.differences.extend(
+        let difference = status::stop_of(task, partition_id).or(outcome.map_or_else(
+            |error| Some(error.0),
+            |found| found.map(|difference| difference.to_string()),
+        ));
+        report.send_modify(|report| {
+            (report.partitions, report.records) = (report.partitions + 1, records.get());
+            report.differences.extend(
                 difference.map(|text| format!("{}: {text}", status::label(&image, partition_id))),
             );
         });

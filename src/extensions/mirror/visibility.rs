@@ -39,14 +39,18 @@ pub(super) async fn groups(source: &Source) -> Result<Option<Item>> {
 
 /// A name that the pattern matches.
 fn example(pattern: &str) -> String {
-    let (mut name, mut rest) = (String::new(), pattern.chars());
+    let mut name = String::new();
+    let mut rest = pattern.chars();
     while let Some(next) = rest.next() {
         match next {
             '*' => name.push_str(ANY),
             '?' => name.push('_'),
             '[' => {
-                let class = String::from_iter(rest.by_ref().take_while(|it| *it != ']'));
-                name.push(class.chars().next().filter(|it| *it != '!').unwrap_or('_'));
+                let class =
+                    String::from_iter(rest.by_ref().take_while(|character| *character != ']'));
+                name.push(
+                    class.chars().next().filter(|character| *character != '!').unwrap_or('_'),
+                );
             }
             plain => name.push(plain),
         }
@@ -57,7 +61,7 @@ fn example(pattern: &str) -> String {
 /// The names to ask the source for, each with the name or pattern that it stands for.
 fn probes(settings: &Settings, denials: &[Acl]) -> BTreeMap<String, String> {
     let hiding =
-        denials.iter().filter(|it| matches!(it.operation, Operation::All | Operation::Describe));
+        denials.iter().filter(|acl| matches!(acl.operation, Operation::All | Operation::Describe));
     let denied = hiding.map(|acl| match acl.pattern_type {
         PatternType::Literal => acl.name.clone(),
         PatternType::Prefixed => format!("{}*", acl.name),
@@ -66,7 +70,10 @@ fn probes(settings: &Settings, denials: &[Acl]) -> BTreeMap<String, String> {
     let is_wanted = |name: &str| {
         settings.selects(name) && TopicName::new(name).is_ok() && !INTERNAL_TOPICS.contains(&name)
     };
-    patterns.map(|it| (example(&it), it)).filter(|(name, _)| is_wanted(name)).collect_tree()
+    patterns
+        .map(|pattern| (example(&pattern), pattern))
+        .filter(|(name, _)| is_wanted(name))
+        .collect_tree()
 }
 
 /// The selected topics that the login may not describe, whether or not they exist.
@@ -74,9 +81,11 @@ pub(super) async fn topics(source: &Source) -> Result<Vec<Item>> {
     let probes = probes(&source.settings, &denials(source).await?.unwrap_or_default());
     let names = Vec::from_iter(probes.keys().map(String::as_str));
     let response = source.cluster.call_any(&requests::metadata(Some(&names), false)).await?;
-    let denied =
-        response.topics.iter().filter(|it| it.error_code == ErrorCode::TopicAuthorizationFailed);
-    let hidden = denied.filter_map(|it| probes.get_key_value(it.name.as_deref()?));
+    let denied = response
+        .topics
+        .iter()
+        .filter(|topic| topic.error_code == ErrorCode::TopicAuthorizationFailed);
+    let hidden = denied.filter_map(|topic| probes.get_key_value(topic.name.as_deref()?));
     let item = |(name, pattern): (&String, &String)| match name == pattern {
         true => Item::of_topic(
             ItemState::LeftOut,
@@ -100,7 +109,7 @@ pub(super) fn is_login(settings: &Settings, user: &str) -> bool {
         "sasl.username" => value == user,
         "sasl.jaas.config" => value.split_whitespace().any(|word| {
             word.strip_prefix("username=")
-                .is_some_and(|it| it.trim_matches(['"', '\'', ';']) == user)
+                .is_some_and(|name| name.trim_matches(['"', '\'', ';']) == user)
         }),
         _ => false,
     };

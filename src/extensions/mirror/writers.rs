@@ -36,7 +36,8 @@ pub(super) struct Rhythm {
 impl Rhythm {
     /// `probes` go back in time. Each has its age, and the age of the first write since then.
     fn from_probes(probes: impl Iterator<Item = (i64, Option<i64>)>) -> Self {
-        let (mut rhythm, mut later) = (Self::default(), None);
+        let mut rhythm = Self::default();
+        let mut later = None;
         for (age, write) in probes {
             let Some(write) = write else {
                 rhythm.silence_ms = if later.is_none() { age } else { rhythm.silence_ms };
@@ -58,8 +59,8 @@ impl Rhythm {
         sorted.sort_dyn();
         let usual = (sorted.len() >= REGULAR_PAUSES_MIN).then(|| sorted[(sorted.len() - 1) / 2]);
         // Probes underestimate most pauses, so the longest counts, unless it is an outlier.
-        let longest = usual.map_or(0, |it| 4 * it).max(SHORT_MS);
-        sorted.into_iter().filter(|it| *it <= longest).max().unwrap_or(0)
+        let longest = usual.map_or(0, |pause_ms| 4 * pause_ms).max(SHORT_MS);
+        sorted.into_iter().filter(|pause_ms| *pause_ms <= longest).max().unwrap_or(0)
     }
 
     /// How much longer the topic has to stay silent.
@@ -74,14 +75,16 @@ impl Rhythm {
 
     /// Writes that never paused may have hidden those of a slower producer, so this assumes one.
     pub(super) fn assume_hidden_producer(&mut self) {
-        if self.pauses_ms.iter().filter(|it| **it < HIDDEN_PAUSE_MS).count() >= REGULAR_PAUSES_MIN {
+        if self.pauses_ms.iter().filter(|pause_ms| **pause_ms < HIDDEN_PAUSE_MS).count()
+            >= REGULAR_PAUSES_MIN
+        {
             self.pauses_ms.push_front(HIDDEN_PAUSE_MS);
         }
     }
 
     pub(super) fn item(&self, topic: &str) -> Item {
         let [pause, silence, wait] =
-            [self.pause_ms(), self.silence_ms, self.wait_ms()].map(|it| (it + 999) / 1000);
+            [self.pause_ms(), self.silence_ms, self.wait_ms()].map(|ms| (ms + 999) / 1000);
         let cause = format!(
             "a producer looks alive: '{topic}' was written about every {pause} s, and last about {silence} s ago; stop it, and wait {wait} s"
         );
@@ -119,12 +122,12 @@ impl Sightings {
                 }
             }
             known.ends = known.ends.max(ends);
-            known.rhythm.silence_ms = known.moved_ms.map_or(0, |it| now_ms - it);
+            known.rhythm.silence_ms = known.moved_ms.map_or(0, |moved_ms| now_ms - moved_ms);
         }
     }
 
     pub(super) fn rhythm(&self, topic: &str) -> Option<Rhythm> {
-        self.0.get(topic).map(|it| it.rhythm.clone())
+        self.0.get(topic).map(|sighting| sighting.rhythm.clone())
     }
 }
 
@@ -150,12 +153,14 @@ async fn first_writes(
     }
     let parts = by_leader
         .iter()
-        .flat_map(|(node, rows)| rows.chunks(PARTITIONS_PER_REQUEST).map(|it| (*node, it)));
+        .flat_map(|(node, rows)| rows.chunks(PARTITIONS_PER_REQUEST).map(|chunk| (*node, chunk)));
     let query = async |(node, rows)| {
         session.call(node, &requests::list_offsets(rows, time, BROKER_TIMEOUT_MS)).await
     };
     let mut found = Vec::new();
-    for topic in try_join_all(parts.map(query)).await?.into_iter().flat_map(|it| it.topics) {
+    for topic in
+        try_join_all(parts.map(query)).await?.into_iter().flat_map(|response| response.topics)
+    {
         for row in topic.partitions {
             bulk::check(row.error_code, None, || format!("the recent writes of '{}'", topic.name))?;
             if row.timestamp >= time {
@@ -172,10 +177,11 @@ pub(super) async fn probe(
     topics: &Topics,
     now: TimestampMs,
 ) -> Result<BTreeMap<String, Rhythm>> {
-    let all = topics
-        .values()
-        .flat_map(|it| (0..).take(it.partitions.len()).map(|index| (it.name.as_str(), index)));
-    let (session, all) = (source.session(), Vec::from_iter(all));
+    let all = topics.values().flat_map(|topic| {
+        (0..).take(topic.partitions.len()).map(|index| (topic.name.as_str(), index))
+    });
+    let session = source.session();
+    let all = Vec::from_iter(all);
     let read = async || {
         let active = first_writes(&session, &all, now.0 - WINDOW_MS).await?;
         let active =
@@ -212,12 +218,12 @@ mod tests {
     #[test]
     fn a_steady_producer_writes_again_within_the_wait() {
         for period in (1_500..=120_000).step_by(500) {
-            for last in (0..20).map(|it| it * period / 20) {
-                let wait = wait_ms((0..100).map(|it| last + it * period))
+            for last in (0..20).map(|step| step * period / 20) {
+                let wait = wait_ms((0..100).map(|step| last + step * period))
                     .max(STILLNESS.as_millis() as i64);
                 assert!(last + wait >= period, "every {period} ms, last {last} ms ago: {wait}");
             }
-            assert_eq!(wait_ms((3..100).map(|it| it * period)), 0, "it has stopped: {period}");
+            assert_eq!(wait_ms((3..100).map(|step| step * period)), 0, "it has stopped: {period}");
         }
         assert!(wait_ms([100, 5_100]) >= 4_900, "two writes are enough");
     }
@@ -244,7 +250,7 @@ mod tests {
         let mut seen = Sightings::default();
         for second in 0..40 {
             seen.note(second * 1_000, [("t".to_owned(), i128::from(second.min(20) / 5))].into());
-            let waits = seen.rhythm("t").is_some_and(|it| it.wait_ms() > 0);
+            let waits = seen.rhythm("t").is_some_and(|rhythm| rhythm.wait_ms() > 0);
             assert_eq!(waits, (10..27).contains(&second), "{second}");
         }
     }

@@ -212,7 +212,8 @@ async fn exists(cluster: &Arc<Cluster>, pipeline: &str) -> Result<bool, Error> {
 
 /// Returns the tables that existing pipelines capture in `topic`.
 pub(super) async fn in_topic(cluster: &Arc<Cluster>, topic: &str) -> Result<Vec<Capture>, Error> {
-    let (mut found, mut existing) = (Vec::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut existing = BTreeMap::new();
     for (capture, note) in load(cluster).await? {
         if capture.topic != topic || !note.is_current {
             continue;

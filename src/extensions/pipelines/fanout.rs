@@ -59,7 +59,8 @@ impl Fanout {
                 format!("names more than {} tables; split the pipeline", limits::TOPICS_MAX);
             return Err(settings.invalid(key, cause));
         }
-        let (mut branches, mut names) = (BTreeMap::new(), BTreeMap::new());
+        let mut branches = BTreeMap::new();
+        let mut names = BTreeMap::new();
         for topic in topics {
             // In a shared location, a catalog's upkeep takes the files of other tables for orphans.
             for (key, text) in
@@ -343,7 +344,9 @@ impl Sink for Outlets {
         let Origin::Topic { topic, partition, offset } = &record.origin else { return false };
         let mut advances = self.outlets[self.outlet_index(topic)].advances.iter();
         // A partition's own advance precedes those of its ancestors.
-        advances.find(|it| it.partition.index == *partition).is_some_and(|it| *offset < it.to.0)
+        advances
+            .find(|advance| advance.partition.index == *partition)
+            .is_some_and(|advance| *offset < advance.to.0)
     }
 
     fn wants_commit(&self) -> bool {

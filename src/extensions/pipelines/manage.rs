@@ -141,11 +141,15 @@ async fn rehearse(
     has_dead_letters: bool,
 ) -> Result<Vec<String>, Error> {
     let Some(steps) = steps else { return Ok(Vec::new()) };
-    let (mut all, mut count, mut first) = (0, 0, None);
+    let mut all = 0;
+    let mut count = 0;
+    let mut first = None;
     while let Some(mut input) = records.recv().await.map(VecDeque::from) {
         all += input.len();
         while !input.is_empty() {
-            for bad in steps.process(&mut input).await?.iter().filter(|it| it.fault.is_some()) {
+            for bad in
+                steps.process(&mut input).await?.iter().filter(|record| record.fault.is_some())
+            {
                 if !has_dead_letters {
                     return Err(bad.to_error());
                 }

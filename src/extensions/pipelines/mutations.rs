@@ -9,7 +9,8 @@ pub(super) fn of<'a>(samples: &'a [&str], count: usize) -> impl Iterator<Item = 
     samples.iter().cycle().take(count).map(move |sample| {
         let mut data = sample.as_bytes().to_vec();
         for _ in 0..=below(3) {
-            let (at, nearby) = (below(data.len()), data[below(data.len())]);
+            let at = below(data.len());
+            let nearby = data[below(data.len())];
             match below(4) {
                 0 => data[at] = below(256) as u8,
                 1 => data[at] = nearby,

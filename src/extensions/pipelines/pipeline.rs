@@ -132,9 +132,12 @@ impl Pipeline {
         let record_bytes_max =
             top.integer("max_record_bytes", 1..=limits::RECORD_BYTES_MAX as u64)?;
         let commit_interval = top.duration("commit_interval")?;
-        let (source, transform) = (top.section("source")?, top.section("transform")?);
-        let (sink, dead_letter) = (top.section("sink")?, top.section("dead_letter")?);
-        let (decode, encode) = (top.section("decode")?, top.section("encode")?);
+        let source = top.section("source")?;
+        let transform = top.section("transform")?;
+        let sink = top.section("sink")?;
+        let dead_letter = top.section("dead_letter")?;
+        let decode = top.section("decode")?;
+        let encode = top.section("encode")?;
         let schema_registry = top.section("schema_registry")?;
         top.finish()?;
         let name = name.ok_or_else(|| top.missing("name", "name = \"errors\", before [source]"))?;

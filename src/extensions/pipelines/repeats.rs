@@ -59,7 +59,8 @@ impl Repeats {
         let doubtful_rows = self.doubtful_rows;
         let repetition = |record: &Record| {
             let is_written = doubtful_rows == Some(RepeatedRows::Write);
-            Repetition::of(&record.headers).filter(|it| *it == Repetition::Certain || !is_written)
+            Repetition::of(&record.headers)
+                .filter(|repetition| *repetition == Repetition::Certain || !is_written)
         };
         // A truncation has no row that the sink could lack.
         records.retain(|record| repetition(record).is_none() || !is_truncation_copy(record));
@@ -127,7 +128,10 @@ impl Repeats {
         let topic_id = self.cluster.require_topic(topic).await?.id.to_string();
         let positions = store::load(&self.cluster, &self.pipeline, View::Complete).await?.positions;
         let stored =
-            positions.get(&Backlog::key(topic)).and_then(|it| Backlog::deserialize(it).ok());
-        Ok(stored.filter(|it| it.topic_id == topic_id).map(|it| it.ends).unwrap_or_default())
+            positions.get(&Backlog::key(topic)).and_then(|json| Backlog::deserialize(json).ok());
+        Ok(stored
+            .filter(|backlog| backlog.topic_id == topic_id)
+            .map(|backlog| backlog.ends)
+            .unwrap_or_default())
     }
 }

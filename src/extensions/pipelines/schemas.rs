@@ -66,7 +66,8 @@ impl Schemas {
     ) -> Result<Self, Error> {
         let mut schemas = Self { registers, ..Self::default() };
         if let Some(mut settings) = decode {
-            let (key, value) = (settings.boolean("key")?, settings.boolean("value")?);
+            let key = settings.boolean("key")?;
+            let value = settings.boolean("value")?;
             let formats = parse_formats(&mut settings)?;
             schemas.decoded_formats = formats;
             let plain = settings.choice("without_schema", &[("reject", false), ("pass", true)])?;
@@ -116,7 +117,8 @@ impl Schemas {
     }
 
     pub(super) fn encodes_key(&self) -> bool {
-        self.encoded_formats.key.is_some() || self.encoded.iter().any(|it| it.part == Part::Key)
+        self.encoded_formats.key.is_some()
+            || self.encoded.iter().any(|encoded| encoded.part == Part::Key)
     }
 
     /// Makes the encoders give text the types of the schema.
@@ -212,7 +214,8 @@ fn parse_formats(settings: &mut Settings<'_>) -> Result<NumberFormats, Error> {
 }
 
 fn parse_targets(mut settings: Settings<'_>, formats: NumberFormats) -> Result<Vec<Target>, Error> {
-    let (mut targets, mut lacking) = (Vec::new(), None);
+    let mut targets = Vec::new();
+    let mut lacking = None;
     for (part, [subject_key, version_key, message_key]) in ENCODE_KEYS {
         let version = settings.integer(version_key, 1..=i32::MAX as u64)?;
         let message = settings.string(message_key)?;

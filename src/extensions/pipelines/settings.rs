@@ -158,7 +158,8 @@ impl<'a> Settings<'a> {
         key: &'static str,
         range: RangeInclusive<u64>,
     ) -> Result<Option<u64>, Error> {
-        let (min, max) = (range.start(), range.end());
+        let min = range.start();
+        let max = range.end();
         self.typed(key, &format!("a whole number from {min} to {max}, without quotes"), |value| {
             let digits = value.as_integer()?;
             let number = u64::from_str_radix(digits.as_str(), digits.radix()).ok()?;

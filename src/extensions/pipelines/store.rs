@@ -240,7 +240,8 @@ async fn read(
     only: Option<&str>,
     view: View,
 ) -> Result<BTreeMap<String, Stored>, Error> {
-    let (committed, uncommitted) = (Isolation::ReadCommitted, Isolation::ReadUncommitted);
+    let committed = Isolation::ReadCommitted;
+    let uncommitted = Isolation::ReadUncommitted;
     let options = ConsumerOptions {
         isolation: if matches!(view, View::Statuses | View::Uncommitted) {
             uncommitted

@@ -67,7 +67,8 @@ impl Caller {
 
     pub(super) fn rights(&self, metadata: &purlin_metadata::Handle) -> Rights {
         Rights(self.policy.clone().map(|policy| {
-            let (principal, listener) = (Principal::user(&self.user), Arc::clone(&self.listener));
+            let principal = Principal::user(&self.user);
+            let listener = Arc::clone(&self.listener);
             let groups = self.groups.clone().unwrap_or_default();
             Restricted {
                 policy,
@@ -142,7 +143,8 @@ impl Rights {
         if policy.authorize(own.enforced(), session, operation, resource, REQUEST) {
             return Ok(());
         }
-        let (user, Resource { kind, name }) = (&session.principal, resource);
+        let user = &session.principal;
+        let Resource { kind, name } = resource;
         let message = format!("{user} needs {operation} on {kind} '{name}'; see `purlin acl`.");
         Err(Error::new(code::FORBIDDEN, message))
     }
@@ -205,7 +207,8 @@ impl<'a> Audit<'a> {
     }
 
     pub(super) fn finish(mut self, error: Option<&Error>) {
-        self.outcome = error.map_or_else(|| "ok".to_owned(), |it| format!("error {}", it.code));
+        self.outcome =
+            error.map_or_else(|| "ok".to_owned(), |error| format!("error {}", error.code));
     }
 }
 

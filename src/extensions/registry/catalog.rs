@@ -35,7 +35,8 @@ impl Registry {
 
     /// Every entry, as a backup saves it.
     pub async fn entries(&self) -> Result<Vec<Value>, Error> {
-        let (mut entries, mut next) = (Vec::new(), self.has_topic().then_some(0));
+        let mut entries = Vec::new();
+        let mut next = self.has_topic().then_some(0);
         while let Some(after) = next {
             let path = format!("/purlin/v1/export?after={after}");
             let request = Request { method: "GET".to_owned(), path, body: String::new() };

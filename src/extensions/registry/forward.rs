@@ -209,7 +209,8 @@ impl Registry {
     }
 
     async fn serve_peer_unboxed(self: &Arc<Self>, call: Payload) -> Result<Payload, Declined> {
-        let (this, Forwarded::<Call>(call, reply)) = (Arc::clone(self), call.decode()?);
+        let this = Arc::clone(self);
+        let Forwarded::<Call>(call, reply) = call.decode()?;
         let call = call.received();
         let serving = spawn::run_on(self.host.peers.data(), "registry call", async move {
             let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);

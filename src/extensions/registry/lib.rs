@@ -145,7 +145,7 @@ impl Registry {
         let result = result.and_then(forward::ForwardResponse::into_body);
         // A user's own costly requests can time out on a registry that works.
         if !(self.policy.restricts(&session.principal)
-            && result.as_ref().is_err_and(|it| it.code == code::TIMEOUT))
+            && result.as_ref().is_err_and(|error| error.code == code::TIMEOUT))
         {
             self.status.note(result.as_ref().err());
         }

@@ -67,11 +67,12 @@ impl Item {
     }
 
     fn shown(&self) -> Shown<'_> {
-        let (version, content) = (self.version.as_ref(), &*self.content);
+        let version = self.version.as_ref();
+        let content = &*self.content;
         let raw = |json| serde_json::from_str(json).ok();
         Shown {
-            subject: version.map(|it| &*it.subject),
-            version: version.map(|it| it.version),
+            subject: version.map(|entry| &*entry.subject),
+            version: version.map(|entry| entry.version),
             id: version.map(|_| self.id),
             guid: self.guid.to_string(),
             schema_type: content.schema_type,
@@ -79,7 +80,7 @@ impl Item {
             metadata: content.metadata.as_deref().and_then(raw),
             rule_set: content.rule_set.as_deref().and_then(raw),
             schema: &content.schema,
-            deleted: version.and_then(|it| it.deleted.then_some(true)),
+            deleted: version.and_then(|entry| entry.deleted.then_some(true)),
             max_id: None,
         }
     }
@@ -127,7 +128,8 @@ impl Task<'_> {
             let context = context_of_id(store, self.route, id);
             let missing = |_| Error::new(code::NO_SCHEMA, format!("Schema {id} not found."));
             let item = Item::of_schema(store.schema(&context, id)).map_err(missing)?;
-            self.rights.require_read_of_any(store.uses(&context, id).map(|it| &*it.subject))?;
+            self.rights
+                .require_read_of_any(store.uses(&context, id).map(|version| &*version.subject))?;
             Ok((item, context))
         })?;
         self.show(&item, &context, is_bare).await
@@ -136,8 +138,9 @@ impl Task<'_> {
     pub(super) async fn schema_by_guid(&self, guid: Guid) -> Result<String, Error> {
         let (item, context) = self.view.read(|store| {
             let schema = store.with_guid(guid).next().ok_or_else(no_schema)?;
-            let uses = store.with_guid(guid).flat_map(|it| store.uses(&it.context, it.id));
-            self.rights.require_read_of_any(uses.map(|it| &*it.subject))?;
+            let uses =
+                store.with_guid(guid).flat_map(|schema| store.uses(&schema.context, schema.id));
+            self.rights.require_read_of_any(uses.map(|version| &*version.subject))?;
             Ok((Item::of_schema(Some(schema))?, Arc::clone(&schema.context)))
         })?;
         self.show(&item, &context, false).await
@@ -157,7 +160,9 @@ impl Task<'_> {
     }
 
     pub(super) async fn list(&self, listing: Listing) -> Result<String, Error> {
-        let (view, route, rights) = (self.view.clone(), self.route.clone(), self.rights.clone());
+        let view = self.view.clone();
+        let route = self.route.clone();
+        let rights = self.rights.clone();
         self.work
             .reading
             .run(self.user, move || Lister { view, route, rights }.list(&listing))
@@ -178,7 +183,8 @@ impl Lister {
             Listing::Contexts => {
                 let subjects = self.subjects(true)?;
                 let visible = subjects.iter().filter(|(name, _)| self.sees(name));
-                let named = visible.map(|(name, _)| context_of(name)).filter(|it| !it.is_empty());
+                let named =
+                    visible.map(|(name, _)| context_of(name)).filter(|context| !context.is_empty());
                 let mut all: BTreeSet<&str> = named.chain(["."]).collect_tree();
                 let prefix = self.route.text("contextPrefix").unwrap_or_default();
                 all.retain(|context| context.starts_with(prefix));
@@ -193,11 +199,13 @@ impl Lister {
             }
             Listing::Schemas => self.schemas(),
             Listing::Versions(subject) => {
-                let (deleted, only) = (self.wants_deleted(), self.route.flag("deletedOnly"));
+                let deleted = self.wants_deleted();
+                let only = self.route.flag("deletedOnly");
                 let numbers: Vec<i32> = self.view.read(|store| {
                     store.select(subject, Selector::Latest, deleted)?;
-                    let wanted = store.versions(subject, deleted).filter(|it| it.deleted || !only);
-                    Ok(wanted.map(|it| it.version).collect())
+                    let wanted =
+                        store.versions(subject, deleted).filter(|entry| entry.deleted || !only);
+                    Ok(wanted.map(|entry| entry.version).collect())
                 })?;
                 self.page(numbers.iter().map(i32::to_string))
             }
@@ -207,27 +215,31 @@ impl Lister {
                     let is_exact = *version != Selector::Latest;
                     let version = store.select(subject, *version, deleted || is_exact)?.version;
                     let referrers = store.referrers(subject, Some(version));
-                    Ok(referrers.filter(|it| deleted || !it.deleted).map(|it| it.id).collect_tree())
+                    Ok(referrers
+                        .filter(|referrer| deleted || !referrer.deleted)
+                        .map(|referrer| referrer.id)
+                        .collect_tree())
                 })?;
                 self.page(ids.iter().map(i32::to_string))
             }
             Listing::VersionsOfId(id) => {
-                let pair =
-                    |it: &VersionEntry| json!({"subject": it.subject, "version": it.version});
-                self.page(self.uses(*id)?.iter().map(|it| pair(it).to_string()))
+                let pair = |entry: &VersionEntry| json!({"subject": entry.subject, "version": entry.version});
+                self.page(self.uses(*id)?.iter().map(|version| pair(version).to_string()))
             }
             Listing::SubjectsOfId(id) => {
                 let names: BTreeSet<Name> =
-                    self.uses(*id)?.into_iter().map(|it| it.subject).collect_tree();
+                    self.uses(*id)?.into_iter().map(|version| version.subject).collect_tree();
                 self.page(names.iter().map(to_json))
             }
             Listing::IdsOfGuid(guid) => {
                 let ids: Vec<(Name, i32)> = self.view.read(|store| {
                     store.with_guid(*guid).next().ok_or_else(no_schema)?;
                     let seen = store.with_guid(*guid).filter(|schema| {
-                        store.uses(&schema.context, schema.id).any(|it| self.sees(&it.subject))
+                        store
+                            .uses(&schema.context, schema.id)
+                            .any(|version| self.sees(&version.subject))
                     });
-                    Ok(seen.map(|it| (Arc::clone(&it.context), it.id)).collect())
+                    Ok(seen.map(|schema| (Arc::clone(&schema.context), schema.id)).collect())
                 })?;
                 self.page(ids.iter().map(|(context, id)| {
                     let context: &str = if context.is_empty() { "." } else { context };
@@ -275,7 +287,11 @@ impl Lister {
                 let newest: Vec<_> = store.versions(name, deleted).rev().take(count).collect();
                 newest.into_iter().rev()
             });
-            versions.skip(offset).take(limit).map(|it| Item::of_version(store, it)).collect()
+            versions
+                .skip(offset)
+                .take(limit)
+                .map(|version| Item::of_version(store, version))
+                .collect()
         })?;
         array(items.iter().map(|item| to_json(&item.shown())))
     }
@@ -286,16 +302,21 @@ impl Lister {
         let mut uses: Vec<VersionEntry> = self.view.read(|store| {
             let context = context_of_id(store, &self.route, id);
             Item::of_schema(store.schema(&context, id))?;
-            Ok(store.uses(&context, id).filter(|it| deleted || !it.deleted).cloned().collect())
+            Ok(store
+                .uses(&context, id)
+                .filter(|version| deleted || !version.deleted)
+                .cloned()
+                .collect())
         })?;
-        uses.retain(|it| self.sees(&it.subject));
+        uses.retain(|version| self.sees(&version.subject));
         Ok(uses)
     }
 
     /// `offset` and `limit`.
     fn window(&self) -> Result<(usize, usize), Error> {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-        let (offset, limit) = (self.route.number("offset")?, self.route.number("limit")?);
+        let offset = self.route.number("offset")?;
+        let limit = self.route.number("limit")?;
         Ok((offset.map_or(0, size), limit.map_or(usize::MAX, size)))
     }
 

@@ -73,7 +73,7 @@ fn annotation(name: &str, json: Option<Box<RawValue>>) -> Result<Option<String>,
         return Err(invalid(format!("{name} must be an object")));
     };
     fields.retain(|_, value| ![Value::Null, json!([]), json!({})].contains(value));
-    let mut value = Some(fields).filter(|it| !it.is_empty()).map(Value::Object);
+    let mut value = Some(fields).filter(|fields| !fields.is_empty()).map(Value::Object);
     value.iter_mut().for_each(Value::sort_all_objects);
     Ok(value.map(|value| value.to_string()))
 }
@@ -99,7 +99,8 @@ impl Sent {
             metadata: annotation("metadata", body.metadata)?,
             rule_set: annotation("ruleSet", body.rule_set)?,
         };
-        let (id, version) = (body.id.filter(|id| *id >= 0), body.version.filter(|it| *it > 0));
+        let id = body.id.filter(|id| *id >= 0);
+        let version = body.version.filter(|version| *version > 0);
         Ok(Self { content, id, version })
     }
 }
@@ -130,8 +131,8 @@ fn spelled_alike(
     deadline: Instant,
 ) -> Result<Vec<Form>, Error> {
     let mut all: Vec<Form> = view.read(|store| {
-        let schemas = store.versions(subject, true).filter_map(|it| store.schema_of(it));
-        Ok(schemas.filter_map(|it| Some((it.guid, it.content.clone()?))).collect())
+        let schemas = store.versions(subject, true).filter_map(|version| store.schema_of(version));
+        Ok(schemas.filter_map(|schema| Some((schema.guid, schema.content.clone()?))).collect())
     })?;
     let tokens = sent.source().tokens();
     all.retain(|(_, held)| {
@@ -195,7 +196,9 @@ impl Task<'_> {
         let is_import = is_known && matches!(self.route.op, Op::Register(_));
         let normalize =
             self.route.flag("normalize") || (!is_import && basis.config.normalize == Some(true));
-        let (view, subject, deadline) = (self.view.clone(), Arc::clone(subject), self.deadline);
+        let view = self.view.clone();
+        let subject = Arc::clone(subject);
+        let deadline = self.deadline;
         let parse = move || {
             let schema = match bundle.parse_as(true) {
                 Err(error) if bundle.content.schema.len() > TEXT_BYTES_MAX => return Err(error),
@@ -203,11 +206,13 @@ impl Task<'_> {
             };
             let lenient = schema.clone().or_else(|_| bundle.parse());
             let form = |stored: purlin_schema::Source| {
-                let (schema, references) = (stored.text, stored.references);
+                let schema = stored.text;
+                let references = stored.references;
                 let content = Content { schema, references, ..Content::clone(&bundle.content) };
                 (content.guid(), Arc::new(content))
             };
-            let (mut forms, mut former) = (Vec::new(), Vec::new());
+            let mut forms = Vec::new();
+            let mut former = Vec::new();
             if let Ok(schema) = &lenient {
                 // A normalized text has another plain form: that of proto2 gains a `syntax` line.
                 let is_normal = schema.stored(true) == bundle.content.source();
@@ -215,8 +220,8 @@ impl Task<'_> {
                 for normalize in
                     [first, !first].into_iter().take(1 + usize::from(normalize || is_normal))
                 {
-                    let (stored, before) =
-                        (schema.stored(normalize), schema.stored_with_map_fields(normalize));
+                    let stored = schema.stored(normalize);
+                    let before = schema.stored_with_map_fields(normalize);
                     former.extend((before != stored).then(|| form(before)));
                     forms.push(form(stored));
                 }
@@ -240,15 +245,19 @@ impl Task<'_> {
         if versions.is_empty() {
             return Ok(Vec::new());
         }
-        let (view, new, deadline) = (self.view.clone(), new.clone(), self.deadline);
-        let (level, policy) = (config.level.unwrap_or_default(), config.policy.unwrap_or_default());
+        let view = self.view.clone();
+        let new = new.clone();
+        let deadline = self.deadline;
+        let level = config.level.unwrap_or_default();
+        let policy = config.policy.unwrap_or_default();
         let compare = move || {
             for version in versions {
                 if Instant::now() >= deadline {
                     return Err(timed_out());
                 }
                 let old = view.read(|store| {
-                    let content = store.schema_of(&version).and_then(|it| it.content.clone());
+                    let content =
+                        store.schema_of(&version).and_then(|schema| schema.content.clone());
                     let context = context_of(&version.subject);
                     content.map(|content| Bundle::new(store, context, content)).transpose()
                 })?;
@@ -294,20 +303,21 @@ impl Task<'_> {
         };
         let config = candidate.basis.config;
         let (existing, predecessors) = self.view.read(|store| {
-            let is_it = |it: &&VersionEntry| {
-                !it.deleted
-                    && id.is_none_or(|id| id == it.id)
-                    && sent.version.is_none_or(|version| version == it.version)
+            let is_it = |entry: &&VersionEntry| {
+                !entry.deleted
+                    && id.is_none_or(|id| id == entry.id)
+                    && sent.version.is_none_or(|version| version == entry.version)
             };
             let existing =
                 candidate.existing(store, subject, mode != Mode::ReadWrite).into_iter().find(is_it);
             // Another layout of a version is as compatible as that version.
-            let is_held = candidate.existing(store, subject, true).iter().any(|it| !it.deleted);
+            let is_held =
+                candidate.existing(store, subject, true).iter().any(|version| !version.deleted);
             let level = config.level.filter(|_| {
                 id.is_none() && existing.is_none() && (candidate.former.is_empty() || !is_held)
             });
             Ok((
-                existing.map(|it| Item::of_version(store, it)).transpose()?,
+                existing.map(|version| Item::of_version(store, version)).transpose()?,
                 predecessors(store, subject, level.unwrap_or(Level::None)),
             ))
         })?;
@@ -368,7 +378,9 @@ impl Task<'_> {
         let candidate = self.candidate(subject, &sent, true).await?;
         let item = self.view.read(|store| {
             let all = candidate.existing(store, subject, true).into_iter();
-            let found = all.filter(|it| deleted || !it.deleted).min_by_key(|it| it.deleted);
+            let found = all
+                .filter(|version| deleted || !version.deleted)
+                .min_by_key(|version| version.deleted);
             Item::of_version(
                 store,
                 found.ok_or_else(|| candidate.unparsable.clone().unwrap_or_else(no_schema))?,
@@ -397,7 +409,7 @@ impl Task<'_> {
         })?;
         let candidate = self.candidate(subject, &sent, false).await?;
         let is_held = |store: &Store| {
-            Ok(candidate.existing(store, subject, true).iter().any(|it| !it.deleted))
+            Ok(candidate.existing(store, subject, true).iter().any(|version| !version.deleted))
         };
         let messages = match &candidate.schema {
             Ok(schema) => self.conflicts(schema, versions, config).await?,

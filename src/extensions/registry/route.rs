@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn subjects_are_decoded_and_take_the_context_of_the_path() {
-        let op = |path| Route::parse("POST", path).map(|route| route.op).map_err(|it| it.code);
+        let op =
+            |path| Route::parse("POST", path).map(|route| route.op).map_err(|error| error.code);
         assert_eq!(op("//subjects/a%2Fb+c/"), Ok(Op::LookUp("a/b+c".into())));
         assert_eq!(op("/contexts/.x/subjects/a"), Ok(Op::LookUp(":.x:a".into())));
         assert_eq!(op("/contexts/x/subjects/:.:a"), Ok(Op::LookUp("a".into())));

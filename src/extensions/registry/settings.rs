@@ -113,7 +113,8 @@ impl Task<'_> {
         let shown =
             if verb == Verb::Put { read_mode(self.body)? } else { self.view.read(current)? };
         if verb != Verb::Get {
-            let (mode, force) = ((verb == Verb::Put).then_some(shown), self.route.flag("force"));
+            let mode = (verb == Verb::Put).then_some(shown);
+            let force = self.route.flag("force");
             self.view.write(Change::Mode { scope: Arc::clone(scope), mode, force }).await?;
         }
         Ok(json!({ "mode": shown }).to_string())

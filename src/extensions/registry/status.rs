@@ -43,7 +43,7 @@ impl Status {
 impl Registry {
     /// The size of the schemas, on their leader. May wait for the disk.
     pub fn memory_bytes(&self) -> usize {
-        self.schemas.figures().map_or(0, |it| it.bytes)
+        self.schemas.figures().map_or(0, |figures| figures.bytes)
     }
 
     /// May wait for the disk.
@@ -64,14 +64,14 @@ impl Registry {
             let message = format!("the schema registry does not work: {cause}");
             add(codes::SCHEMA_REGISTRY_UNAVAILABLE, message);
         }
-        if self.schemas.figures().is_some_and(|it| it.bytes > STORE_BYTES_MAX / 10 * 9) {
+        if self.schemas.figures().is_some_and(|figures| figures.bytes > STORE_BYTES_MAX / 10 * 9) {
             let message = "the schema registry is over 90% full; hard-delete unused versions";
             add(codes::SCHEMA_REGISTRY_FULL, message.to_owned());
         }
         if !self.has_topic()
             && image.controller() == Some(self.host.node)
             && let Some(topic) =
-                image.topics().find(|it| Validation::of(image.state(), &it.name).is_some())
+                image.topics().find(|topic| Validation::of(image.state(), &topic.name).is_some())
         {
             let message = format!(
                 "topic {} validates schemas, but none is registered, so it rejects records; start \

@@ -26,10 +26,13 @@ pub(super) fn empty_page() -> String {
 
 impl Task<'_> {
     pub(super) async fn export(&self) -> Result<String, Error> {
-        let (view, after) = (self.view.clone(), self.route.number("after")?.unwrap_or(0));
+        let view = self.view.clone();
+        let after = self.route.number("after")?.unwrap_or(0);
         let list = move || {
             let page = view.read(|store| {
-                let (mut page, mut bytes, mut last) = (Page::default(), 0, after);
+                let mut page = Page::default();
+                let mut bytes = 0;
+                let mut last = after;
                 for (serial, entry) in store.entries_after(after) {
                     if bytes >= EXPORT_PAGE_BYTES || page.entries.len() == ENTRIES_PER_STEP_MAX {
                         page.next = Some(last);

@@ -125,8 +125,8 @@ impl BlockBuilder {
                 |producer_epoch| Unfinished { producer_id, producer_epoch, is_aborted };
             (producer_id, open.map(unfinished))
         });
-        let (has_gaps, transactions) =
-            (records < entry.end.since(entry.start), transactions.collect_tree());
+        let has_gaps = records < entry.end.since(entry.start);
+        let transactions = transactions.collect_tree();
         (Summary { entry, has_gaps, epochs, transactions, transactions_end, keys }, chunks)
     }
 }

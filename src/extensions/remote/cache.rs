@@ -186,7 +186,7 @@ impl<T> Cache<T> {
             let ms = if rank.is_unread && key.3.is_some() { SLICE_IDLE_MS } else { CACHE_IDLE_MS };
             rank.used.elapsed() > Duration::from_millis(ms)
         };
-        let idle: Vec<Key> = state.order.iter().filter(is_idle).map(|it| *it.1).collect();
+        let idle: Vec<Key> = state.order.iter().filter(is_idle).map(|entry| *entry.1).collect();
         idle.iter().for_each(|key| drop(state.take(key)));
     }
 
@@ -211,7 +211,8 @@ impl<T> Cache<T> {
         if state.loading.len() >= LOADS_MAX {
             return Err(too_slow().into());
         }
-        let (bytes, (sender, done)) = (bytes.max(CACHED_BYTES_MIN), watch::channel(()));
+        let bytes = bytes.max(CACHED_BYTES_MIN);
+        let (sender, done) = watch::channel(());
         state.loading.insert(key, sender);
         state.wanted += speculative(&key, bytes);
         drop(state);
@@ -247,7 +248,8 @@ impl<T> Cache<T> {
 
     /// Adds an item that this node wrote, if there is space.
     pub(super) fn insert(&self, key: Key, value: T, bytes: u64) {
-        let (mut state, bytes) = (self.state.lock(), bytes.max(CACHED_BYTES_MIN));
+        let mut state = self.state.lock();
+        let bytes = bytes.max(CACHED_BYTES_MIN);
         if state.make_room(bytes) {
             state.put(key, Arc::new(value), bytes, Instant::now(), false);
         }

@@ -100,7 +100,8 @@ pub fn object_id(name: &str) -> Option<ObjectId> {
 /// The inverse of [`Home::head`].
 pub fn head_id(name: &str) -> Option<(TopicId, PartitionIndex, u64)> {
     let mut parts = name.rsplit('/');
-    let (generation, index) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let generation = parts.next()?.parse().ok()?;
+    let index = parts.next()?.parse().ok()?;
     Some((TopicId::parse(parts.next()?)?, PartitionIndex(index), generation))
 }
 

@@ -81,7 +81,8 @@ impl Retired {
     pub async fn list(store: &Store, directory: &str) -> Result<Vec<Self>, Error> {
         let parse = |name: String| {
             let (head, time) = name.rsplit_once('-')?;
-            let ((topic, index, _), since) = (head_id(head)?, TimestampMs(time.parse().ok()?));
+            let (topic, index, _) = head_id(head)?;
+            let since = TimestampMs(time.parse().ok()?);
             Some(Self { name, partition_id: (topic, index), since })
         };
         Ok(store.list(directory).await?.into_keys().filter_map(parse).collect())

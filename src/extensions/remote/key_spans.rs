@@ -70,7 +70,8 @@ mod tests {
     #[test]
     fn the_recent_spans_have_every_recent_key_and_few_others() {
         // One block a second, for a day.
-        let (mut spans, end) = (KeySpans::default(), 86_400);
+        let mut spans = KeySpans::default();
+        let end = 86_400;
         for second in 0..end {
             let newest = TimestampMs(second * 1000);
             spans.push(KeySpan { start: Offset(second), end: Offset(second + 1), newest });

@@ -42,7 +42,8 @@ impl Manifest {
     /// Reads the page that `entry` names. Its entries are valid wherever `entry` is.
     pub(super) fn decode(entry: &Entry, bytes: &[u8]) -> Option<Self> {
         let mut page = Self::unseal(bytes)?;
-        let descends = page.entries.iter().all(|it| it.level < entry.level && it.start < it.end);
+        let descends =
+            page.entries.iter().all(|child| child.level < entry.level && child.start < child.end);
         let ascends = page.entries.is_sorted_by(|one, next| one.end <= next.start);
         if let Some(home) = &entry.home {
             page.move_from(home);
@@ -69,7 +70,7 @@ impl Manifest {
 
     /// No transactional batch lies at or after this offset.
     pub fn plain_from(&self) -> Offset {
-        self.plain_from.map_or(self.end, |it| it.min(self.end))
+        self.plain_from.map_or(self.end, |offset| offset.min(self.end))
     }
 
     /// Ascending ranges that include every idempotency key which was written at `time` or later.
@@ -78,7 +79,7 @@ impl Manifest {
     }
 
     pub(super) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epochs.iter().rfind(|it| it.1 <= offset).map(|it| it.0)
+        self.epochs.iter().rfind(|epoch| epoch.1 <= offset).map(|epoch| epoch.0)
     }
 
     pub fn start(&self) -> Offset {
@@ -134,7 +135,7 @@ impl Manifest {
     pub fn push(&mut self, block: Summary) {
         assert_eq!(block.entry.start, self.end, "uploads are contiguous");
         self.end = block.entry.end;
-        self.plain_from = self.plain_from.map(|it| it.max(block.transactions_end));
+        self.plain_from = self.plain_from.map(|offset| offset.max(block.transactions_end));
         if let Some(keys) = block.keys {
             self.keys.push(keys);
         }
@@ -164,7 +165,9 @@ impl Manifest {
         let is_run = |run: &[Entry]| run.iter().all(|entry| entry.level == run[0].level);
         let first = 1 + self.entries.get(1..)?.windows(PAGE_ENTRIES).position(is_run)?;
         let entries: Vec<Entry> = self.entries.drain(first..first + PAGE_ENTRIES).collect();
-        let (level, start, end) = (entries[0].level + 1, entries[0].start, entries.last()?.end);
+        let level = entries[0].level + 1;
+        let start = entries[0].start;
+        let end = entries.last()?.end;
         let page = Self { start, end, entries, ..Self::default() };
         let (pointer, bytes) = page.seal(ClusterId::ZERO, object);
         let entry = Entry { level, ..Entry::root(&pointer) };
@@ -204,7 +207,7 @@ impl Manifest {
 
     /// The object's bytes, and what the metadata says of them.
     pub fn seal(&self, cluster: ClusterId, manifest: ObjectId) -> (Pointer, Bytes) {
-        let keys = self.plain_from.and(Some(&self.keys)).filter(|it| !it.is_empty());
+        let keys = self.plain_from.and(Some(&self.keys)).filter(|keys| !keys.is_empty());
         let extensions = self.plain_from.iter().map(format::seal).chain(keys.map(format::seal));
         let bytes = Bytes::from(
             Vec::from_iter([format::seal(self)].into_iter().chain(extensions)).concat(),
@@ -218,7 +221,7 @@ impl Manifest {
             crc: crc32c::crc32c(&bytes),
             first: (self.start, self.epoch_at(self.start).unwrap_or(LeaderEpoch::NONE)),
             end: self.end,
-            last_epoch: self.epochs.last().map_or(LeaderEpoch::NONE, |it| it.0),
+            last_epoch: self.epochs.last().map_or(LeaderEpoch::NONE, |epoch| epoch.0),
             bytes: self.bytes(),
             max_timestamp: newest.unwrap_or(TimestampMs::NONE),
         };

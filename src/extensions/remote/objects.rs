@@ -46,8 +46,10 @@ impl Objects<'_> {
     }
 
     pub(super) async fn block(&self, entry: &Entry) -> Result<Block, Error> {
-        let block =
-            self.store.load(self.home, self.index, entry, |it| Block::decode(entry, it)).await?;
+        let block = self
+            .store
+            .load(self.home, self.index, entry, |bytes| Block::decode(entry, bytes))
+            .await?;
         Ok(if self.is_restored(entry) { block.restored() } else { block })
     }
 
@@ -66,8 +68,8 @@ impl Objects<'_> {
         entries: &[Entry],
         offsets: Range<Offset>,
     ) -> Result<Inventory, Error> {
-        let (mut found, mut pending) =
-            (Inventory::default(), Vec::from_iter(entries.iter().rev().cloned()));
+        let mut found = Inventory::default();
+        let mut pending = Vec::from_iter(entries.iter().rev().cloned());
         while let Some(entry) = pending.pop() {
             if entry.end <= offsets.start || entry.start >= offsets.end {
                 continue;
@@ -93,13 +95,13 @@ impl Objects<'_> {
             let home = run[0].home.as_deref().unwrap_or(self.home);
             let unlisted = run
                 .iter()
-                .map(|it| self.name(it))
-                .filter(|it| !listed.contains_key(it))
+                .map(|entry| self.name(entry))
+                .filter(|name| !listed.contains_key(name))
                 .collect_tree();
             let sizes = self.store.of(home)?.sizes(&home.objects(self.index), unlisted).await?;
             for block in run {
-                let (name, end) =
-                    (self.name(block), u64::from(block.position) + u64::from(block.length));
+                let name = self.name(block);
+                let end = u64::from(block.position) + u64::from(block.length);
                 if listed.get(&name).or(sizes.get(&name)).is_none_or(|size| *size < end) {
                     lost.push(block.clone());
                 }
@@ -111,7 +113,7 @@ impl Objects<'_> {
     /// Deletes the objects of these entries, wherever they are.
     pub async fn remove(&self, entries: &[Entry]) -> Result<(), Error> {
         for run in Vec::from_iter(entries.chunk_by(|one, next| one.home == next.home)) {
-            let mut names = Vec::from_iter(run.iter().map(|it| self.name(it)));
+            let mut names = Vec::from_iter(run.iter().map(|entry| self.name(entry)));
             names.dedup();
             self.store.of(run[0].home.as_deref().unwrap_or(self.home))?.remove(&names).await?;
         }

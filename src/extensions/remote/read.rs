@@ -122,7 +122,8 @@ impl Source {
         let (store, runtime) = self.remote.link()?;
         cache.get(key, bytes, |load: Load<T>| {
             let home = Home::new(self.pointer.cluster, self.topic);
-            let (download, reader) = (download(store, home, self.index), self.reader.clone());
+            let download = download(store, home, self.index);
+            let reader = self.reader.clone();
             let _inside = runtime.enter();
             spawn::spawn("download", async move {
                 load.run(download).await;
@@ -134,7 +135,8 @@ impl Source {
     }
 
     pub(super) fn page(&self, entry: &Entry) -> Result<Arc<Manifest>, Miss> {
-        let (cache, bytes) = (&self.remote.pages, u64::from(entry.length) * PAGE_GROWTH);
+        let cache = &self.remote.pages;
+        let bytes = u64::from(entry.length) * PAGE_GROWTH;
         let page = self.cached(cache, self.key(entry), bytes, |store, home, index| {
             let entry = entry.clone();
             async move { store.page(&home, index, &entry).await }
@@ -174,19 +176,21 @@ impl Source {
     }
 
     fn slice(&self, entry: &Entry, from: Mark, bytes: u64) -> Result<Arc<CachedBlock>, Miss> {
-        let (manifest, key) = (self.manifest()?, self.slice_key(entry, from));
+        let manifest = self.manifest()?;
+        let key = self.slice_key(entry, from);
         let bytes = bytes.min(entry.bytes - u64::from(from.position));
         self.cached(&self.remote.blocks, key, bytes, |store, home, index| {
             let entry = entry.clone();
             async move {
                 let objects = Objects { store: &store, home: &home, index };
                 let is_restored = objects.is_restored(&entry);
-                let fits = |it: &BatchHeader| {
-                    is_restored || manifest.epoch_at(it.base_offset) == Some(it.leader_epoch)
+                let fits = |header: &BatchHeader| {
+                    is_restored
+                        || manifest.epoch_at(header.base_offset) == Some(header.leader_epoch)
                 };
                 let (block, next) =
                     slice::download(objects, &entry, (from, bytes), fits).await?.unzip();
-                let block = block.map(|it| if is_restored { it.restored() } else { it });
+                let block = block.map(|block| if is_restored { block.restored() } else { block });
                 Ok(CachedBlock { block: block.unwrap_or_default(), ahead: 1, next })
             }
         })
@@ -215,7 +219,8 @@ impl Source {
         offset: Offset,
         bytes_max: usize,
     ) -> Result<(Key, Arc<CachedBlock>), Miss> {
-        let (cache, mut from) = (&self.remote.blocks, self.mark_before(entry, offset));
+        let cache = &self.remote.blocks;
+        let mut from = self.mark_before(entry, offset);
         let bytes = (bytes_max as u64).max(SLICE_BYTES_MIN).max(self.recent_bytes());
         let is_new = from.position == 0 && !cache.knows(&self.slice_key(entry, from));
         let is_whole = cache.knows(&self.key(entry))
@@ -223,7 +228,8 @@ impl Source {
                 && (bytes >= entry.bytes
                     || cache.may_speculate(entry.length.into(), SLOW_AHEAD_BYTES_MAX)));
         while !is_whole && u64::from(from.position) < entry.bytes {
-            let (key, slice) = (self.slice_key(entry, from), self.slice(entry, from, bytes)?);
+            let key = self.slice_key(entry, from);
+            let slice = self.slice(entry, from, bytes)?;
             let Some(next) = slice.next else {
                 cache.remove(&key);
                 break;
@@ -254,9 +260,10 @@ impl Source {
         let mut entry = Entry::root(&self.pointer);
         while !entry.is_block() {
             let page = self.page(&entry)?;
-            let found = page.entries().get(page.entries().partition_point(|it| it.end <= offset));
+            let found =
+                page.entries().get(page.entries().partition_point(|entry| entry.end <= offset));
             let lacks = || Error::Missing(format!("for offset {offset}"));
-            entry = found.filter(|it| it.start <= offset).ok_or_else(lacks)?.clone();
+            entry = found.filter(|entry| entry.start <= offset).ok_or_else(lacks)?.clone();
         }
         Ok(entry)
     }
@@ -271,9 +278,12 @@ impl Source {
     ) -> Result<Batches, Miss> {
         let entry = self.locate(offsets.start)?;
         let (key, cached) = self.part(&entry, offsets.start, bytes_max)?;
-        let end = cached.next.map_or(entry.end, |it| it.offset.min(entry.end));
-        let (block, upto) = (&cached.block, offsets.end.min(end));
-        let (mut taken, mut next, mut is_finished) = (0..0, offsets.start, true);
+        let end = cached.next.map_or(entry.end, |mark| mark.offset.min(entry.end));
+        let block = &cached.block;
+        let upto = offsets.end.min(end);
+        let mut taken = 0..0;
+        let mut next = offsets.start;
+        let mut is_finished = true;
         for (header, batch) in BatchIter::new(&block.batches).map_while(Result::ok) {
             let fits = taken.len() + batch.len() <= bytes_max || (at_least_one && taken.is_empty());
             let end = taken.end + batch.len();
@@ -298,20 +308,24 @@ impl Source {
         if cached.ahead > 1 || u64::from(key.3.unwrap_or(0)) + taken.end as u64 > entry.bytes / 2 {
             self.read_ahead(entry.end..offsets.end, cached.ahead);
         }
-        self.remote.usage.count(|it| it.served_bytes += taken.len() as u64);
+        self.remote.usage.count(|counts| counts.served_bytes += taken.len() as u64);
         let aborted = block.aborted.iter();
-        let aborted =
-            aborted.filter(|it| it.last_offset >= offsets.start && it.first_offset < next);
+        let aborted = aborted.filter(|transaction| {
+            transaction.last_offset >= offsets.start && transaction.first_offset < next
+        });
         Ok(Batches {
             // A slice would keep the whole block in memory, beyond the cache's limit.
             bytes: Bytes::copy_from_slice(&block.batches[taken]),
-            aborted: aborted.map(|it| (it.producer_id, it.first_offset)).collect(),
+            aborted: aborted
+                .map(|transaction| (transaction.producer_id, transaction.first_offset))
+                .collect(),
             next,
         })
     }
 
     fn read_ahead(&self, mut offsets: Range<Offset>, blocks: usize) {
-        let (cache, mut earned) = (&self.remote.blocks, Some(self.recent_bytes()));
+        let cache = &self.remote.blocks;
+        let mut earned = Some(self.recent_bytes());
         for _ in 0..blocks {
             let next = (!offsets.is_empty()).then(|| self.locate(offsets.start));
             let Some(Ok(entry)) = next else { return };

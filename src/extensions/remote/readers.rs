@@ -42,7 +42,7 @@ impl Readers {
     }
 
     pub(super) fn drop_idle(&mut self) {
-        self.0.retain(|_, it| it.window.elapsed() < Duration::from_millis(SLICE_IDLE_MS));
+        self.0.retain(|_, reader| reader.window.elapsed() < Duration::from_millis(SLICE_IDLE_MS));
     }
 }
 
@@ -56,13 +56,17 @@ impl Trail {
     }
 
     pub(super) fn note(&mut self, block: Key, mark: Mark) {
-        self.marks.retain(|it| *it != (block, mark));
+        self.marks.retain(|entry| *entry != (block, mark));
         self.marks.push_front((block, mark));
         self.marks.truncate(MARKS_MAX);
     }
 
     /// The last known mark of a block that is not after `offset`.
     pub(super) fn before(&self, block: Key, offset: Offset) -> Option<Mark> {
-        self.marks.iter().filter(|it| it.0 == block && it.1.offset <= offset).map(|it| it.1).max()
+        self.marks
+            .iter()
+            .filter(|entry| entry.0 == block && entry.1.offset <= offset)
+            .map(|entry| entry.1)
+            .max()
     }
 }

@@ -33,7 +33,8 @@ pub async fn rebuild(
     let start = needed.start;
     let sizes = objects.store.list(&objects.home.objects(objects.index)).await?;
     let (data, indexes) = candidates(&sizes, pointer.manifest);
-    let (mut manifest, mut generation) = (Manifest::default(), 0);
+    let mut manifest = Manifest::default();
+    let mut generation = 0;
     for index in indexes.iter().rev().take(REBUILD_BASES_MAX) {
         match base(objects, index, start, &sizes).await {
             Ok(Some(base)) => {
@@ -47,7 +48,7 @@ pub async fn rebuild(
     manifest.track_transactions();
     manifest.raise_start(start);
     let mut rounds: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
-    for object in &data[data.partition_point(|it| it.id.generation <= generation)..] {
+    for object in &data[data.partition_point(|object| object.id.generation <= generation)..] {
         rounds.entry(object.id.generation).or_default().extend(read(objects, object, now).await?);
     }
     // A gap is from compaction, and not from a lost object, if no byte is missing.
@@ -95,15 +96,17 @@ fn candidates(sizes: &BTreeMap<String, u64>, lost: ObjectId) -> (Vec<Listed>, Ve
         Some(Listed { id: object_id(name)?, name: name.clone(), bytes: *bytes })
     };
     let mut all: Vec<_> = sizes.iter().filter_map(listed).collect();
-    all.retain(|it| it.id.generation <= lost.generation && it.id.leader_epoch <= lost.leader_epoch);
-    all.sort_dyn_by_key(|it| it.id);
-    let ids = all.iter().map(|it| it.id).chain([lost]);
+    all.retain(|object| {
+        object.id.generation <= lost.generation && object.id.leader_epoch <= lost.leader_epoch
+    });
+    all.sort_dyn_by_key(|object| object.id);
+    let ids = all.iter().map(|object| object.id).chain([lost]);
     let last: BTreeMap<u64, LeaderEpoch> =
         ids.map(|id| (id.generation, id.leader_epoch)).collect_tree();
-    all.retain(|it| last[&it.id.generation] == it.id.leader_epoch);
+    all.retain(|object| last[&object.id.generation] == object.id.leader_epoch);
     let (data, mut indexes): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|it| it.name.ends_with(".data"));
-    indexes.retain(|it| it.id.generation < lost.generation);
+        all.into_iter().partition(|object| object.name.ends_with(".data"));
+    indexes.retain(|object| object.id.generation < lost.generation);
     (data, indexes)
 }
 
@@ -143,7 +146,7 @@ async fn read(
 /// Bytes that count twice could make up for lost ones.
 fn has_overlaps(rounds: &BTreeMap<u64, Vec<Summary>>) -> bool {
     let mut ranges =
-        Vec::from_iter(rounds.values().flatten().map(|it| (it.entry.start, it.entry.end)));
+        Vec::from_iter(rounds.values().flatten().map(|block| (block.entry.start, block.entry.end)));
     ranges.sort_dyn();
     !ranges.is_sorted_by(|one, next| one.1 <= next.0)
 }
@@ -158,7 +161,7 @@ fn add(manifest: &mut Manifest, blocks: Vec<Summary>, bridges: bool) {
 
 /// Appends the blocks, up to a gap unless it `bridges` those. Repeated uploads overlap.
 fn extend(manifest: &mut Manifest, mut blocks: Vec<Summary>, bridges: bool) {
-    blocks.sort_dyn_by_key(|it| it.entry.start);
+    blocks.sort_dyn_by_key(|block| block.entry.start);
     for mut block in blocks {
         let end = manifest.end();
         if end < block.entry.end && (bridges || block.entry.start <= end) {
@@ -172,7 +175,8 @@ fn extend(manifest: &mut Manifest, mut blocks: Vec<Summary>, bridges: bool) {
 
 /// `None` if the object is corrupt.
 fn blocks_of(id: ObjectId, mut rest: Bytes, now: TimestampMs) -> Option<Vec<Summary>> {
-    let (mut blocks, mut position) = (Vec::<Summary>::new(), 0);
+    let mut blocks = Vec::<Summary>::new();
+    let mut position = 0;
     let mut start = BatchHeader::parse(&rest).ok()?.base_offset;
     while !rest.is_empty() {
         let mut block = BlockBuilder::new(id, position, start);
@@ -221,11 +225,14 @@ mod tests {
     fn a_later_generation_replaces_orphans_and_a_gap_ends_the_manifest() {
         let mut manifest = Manifest::default();
         for (generation, objects) in [(1, [0..2, 0..6]), (2, [4..7, 8..9])] {
-            let parse = |it| blocks_of(id(generation), block(it).into(), NOW).expect("intact");
+            let parse =
+                |offsets| blocks_of(id(generation), block(offsets).into(), NOW).expect("intact");
             add(&mut manifest, objects.into_iter().flat_map(parse).collect(), false);
         }
-        let ranges =
-            manifest.entries().iter().map(|it| (it.object.generation, it.start.0..it.end.0));
+        let ranges = manifest
+            .entries()
+            .iter()
+            .map(|entry| (entry.object.generation, entry.start.0..entry.end.0));
         assert_eq!(Vec::from_iter(ranges), [(1, 0..2), (1, 2..4), (2, 4..7)]);
     }
 
@@ -234,7 +241,7 @@ mod tests {
         let intact = [block(0..2), block(2..3)].concat();
         let entries = |bytes: &[u8]| {
             let blocks = blocks_of(id(1), Bytes::copy_from_slice(bytes), NOW)?;
-            Some(Vec::from_iter(blocks.into_iter().map(|it| it.entry)))
+            Some(Vec::from_iter(blocks.into_iter().map(|block| block.entry)))
         };
         assert_eq!(entries(&intact).expect("intact")[1].position as usize, block(0..2).len());
         for bit in 0..intact.len() * 8 {

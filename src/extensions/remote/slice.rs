@@ -30,7 +30,8 @@ pub(super) async fn download(
         if is_empty { Ok(empty) } else { read(entry.bytes..entry.length.into()).await }
     };
     let (mut batches, trailer) = futures::try_join!(read(start..end), trailer)?;
-    let whole: usize = BatchIter::new(&batches).map_while(Result::ok).map(|it| it.1.len()).sum();
+    let whole: usize =
+        BatchIter::new(&batches).map_while(Result::ok).map(|batch| batch.1.len()).sum();
     if batches.len() - whole > batches.len() / WASTE_DIVISOR
         && let Ok(partial) = BatchHeader::parse(&batches[whole..])
         && let rest = (end..entry.bytes.min(start + (whole + partial.total_bytes()) as u64))
@@ -49,7 +50,8 @@ fn verified(
     from: Mark,
     has_right_epoch: impl Fn(&BatchHeader) -> bool,
 ) -> Option<(Bytes, Mark)> {
-    let (mut offset, mut length) = (from.offset, 0);
+    let mut offset = from.offset;
+    let mut length = 0;
     for (header, batch) in BatchIter::new(bytes).map_while(Result::ok) {
         let is_next = header.base_offset == offset && has_right_epoch(&header);
         if !is_next || BatchHeader::parse_checked(batch).is_err() {

@@ -104,7 +104,7 @@ impl Store {
             let cause = format!("the bucket did not respond within {} s", limit.as_secs());
             Err(io::Error::new(ErrorKind::TimedOut, cause))
         });
-        result.inspect_err(|_| self.usage.count(|it| it.errors += 1))
+        result.inspect_err(|_| self.usage.count(|counts| counts.errors += 1))
     }
 
     /// The verified bytes of an entry that a page of `home` lists.
@@ -118,7 +118,7 @@ impl Store {
         let bytes = self.range(home, index, entry, 0..entry.length.into()).await?;
         let is_intact = bytes.len() == entry.length as usize && crc32c::crc32c(&bytes) == entry.crc;
         is_intact.then(|| decode(&bytes)).flatten().ok_or_else(|| {
-            self.usage.count(|it| it.errors += 1);
+            self.usage.count(|counts| counts.errors += 1);
             Error::Corrupt(entry.home.as_deref().unwrap_or(home).object(index, entry))
         })
     }
@@ -132,18 +132,20 @@ impl Store {
         part: Range<u64>,
     ) -> Result<Bytes, Error> {
         let home = entry.home.as_deref().unwrap_or(home);
-        let (store, name) = (self.of(home)?, home.object(index, entry));
-        let (position, length) = (u64::from(entry.position) + part.start, part.end - part.start);
+        let store = self.of(home)?;
+        let name = home.object(index, entry);
+        let position = u64::from(entry.position) + part.start;
+        let length = part.end - part.start;
         if entry.is_block() {
             self.usage.downloads.admit(length).await;
         }
-        self.usage.count(|it| it.gets += 1);
+        self.usage.count(|counts| counts.gets += 1);
         let request = store.bucket.get_range(&name, position..position + length);
         let bytes = self.timed(length, request).await.map_err(|error| match error.kind() {
             ErrorKind::NotFound => Error::Missing(name.clone()),
             _ => Error::Unavailable(format!("cannot read {name}: {error}")),
         })?;
-        self.usage.count(|it| it.downloaded_bytes += bytes.len() as u64);
+        self.usage.count(|counts| counts.downloaded_bytes += bytes.len() as u64);
         Ok(bytes)
     }
 
@@ -159,7 +161,7 @@ impl Store {
 
     /// A small object, if it exists.
     pub async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        self.usage.count(|it| it.gets += 1);
+        self.usage.count(|counts| counts.gets += 1);
         Ok(self.timed(0, self.bucket.get(name, HEAD_BYTES_MAX)).await?.map(|(bytes, _)| bytes))
     }
 
@@ -169,16 +171,17 @@ impl Store {
             return Err(Error::Corrupt(name.to_owned()));
         }
         self.usage.downloads.admit(bytes).await;
-        self.usage.count(|it| it.gets += 1);
+        self.usage.count(|counts| counts.gets += 1);
         let found = self.timed(bytes, self.bucket.get(name, bytes)).await?;
-        self.usage.count(|it| it.downloaded_bytes += bytes);
-        found.map(|it| it.0).ok_or_else(|| Error::Missing(name.to_owned()))
+        self.usage.count(|counts| counts.downloaded_bytes += bytes);
+        found.map(|object| object.0).ok_or_else(|| Error::Missing(name.to_owned()))
     }
 
     /// Every object below `directory`, with its size.
     pub async fn list(&self, directory: &str) -> Result<BTreeMap<String, u64>, Error> {
-        self.usage.count(|it| it.lists += 1);
-        let (mut listing, mut sizes) = (self.bucket.list(directory)?, BTreeMap::new());
+        self.usage.count(|counts| counts.lists += 1);
+        let mut listing = self.bucket.list(directory)?;
+        let mut sizes = BTreeMap::new();
         while let Some(object) = self.timed(0, listing.try_next()).await? {
             sizes.insert(object.name, object.bytes);
         }
@@ -193,7 +196,7 @@ impl Store {
     ) -> Result<BTreeMap<String, u64>, Error> {
         let mut sizes = BTreeMap::new();
         if let Some(first) = names.first().filter(|_| names.len() > SINGLE_LOOKUPS_MAX) {
-            self.usage.count(|it| it.lists += 1);
+            self.usage.count(|counts| counts.lists += 1);
             let mut listing = self.bucket.list_after(directory, first.trim_end_matches(".data"))?;
             // If listings are refused, single requests do.
             while !names.is_empty()
@@ -204,7 +207,7 @@ impl Store {
             }
         }
         for name in names {
-            self.usage.count(|it| it.gets += 1);
+            self.usage.count(|counts| counts.gets += 1);
             let found = self.timed(0, self.bucket.head(&name)).await?;
             sizes.extend(found.map(|object| (name, object.bytes)));
         }
@@ -218,15 +221,15 @@ impl Store {
 
     pub async fn put(&self, name: &str, chunks: Vec<Bytes>) -> Result<(), Error> {
         let bytes = chunks.iter().map(|chunk| chunk.len() as u64).sum();
-        self.usage.count(|it| it.puts += 1);
+        self.usage.count(|counts| counts.puts += 1);
         self.timed(bytes, self.bucket.put_chunks(name, chunks)).await?;
-        self.usage.count(|it| it.uploaded_bytes += bytes);
+        self.usage.count(|counts| counts.uploaded_bytes += bytes);
         Ok(())
     }
 
     pub async fn remove(&self, names: &[String]) -> Result<(), Error> {
         for batch in names.chunks(DELETE_BATCH) {
-            self.usage.count(|it| it.deletes += 1);
+            self.usage.count(|counts| counts.deletes += 1);
             // Some stores take a request for each object: allow 100 ms for one.
             let budget_bytes = batch.len() as u64 * 100 * REQUEST_BYTES_PER_MS_MIN;
             self.timed(budget_bytes, self.bucket.remove(batch)).await?;
@@ -236,8 +239,10 @@ impl Store {
 
     /// Deletes everything below `directory`, and returns the number of objects.
     pub async fn clear(&self, directory: &str) -> Result<usize, Error> {
-        self.usage.count(|it| it.lists += 1);
-        let (mut listing, mut garbage, mut count) = (self.bucket.list(directory)?, Vec::new(), 0);
+        self.usage.count(|counts| counts.lists += 1);
+        let mut listing = self.bucket.list(directory)?;
+        let mut garbage = Vec::new();
+        let mut count = 0;
         while let Some(object) = self.timed(0, listing.try_next()).await? {
             garbage.push(object.name);
             count += 1;

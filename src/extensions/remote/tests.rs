@@ -52,8 +52,8 @@ async fn tier(blocks: impl IntoIterator<Item = Vec<i64>>, fetch_rate_max: u64) -
     let options = ConnectOptions { instance_credentials: false, retry_timeout: Duration::ZERO };
     let bucket = Server::default().client(Fault::None);
     let store = remote.connect(bucket, options, tokio::runtime::Handle::current());
-    let (home, mut manifest) =
-        (Home::new(ClusterId([1; 16]), TopicId([2; 16])), Manifest::default());
+    let home = Home::new(ClusterId([1; 16]), TopicId([2; 16]));
+    let mut manifest = Manifest::default();
     let mut ids = (0..u64::MAX).rev().map(id);
     for offsets in blocks {
         let (summary, chunks) = block(manifest.end(), &offsets);
@@ -86,7 +86,8 @@ async fn pages_of_pages_keep_the_manifest_small_and_a_look_up_to_four_requests()
     let source = tier((0..count).map(|offset| vec![offset]), u64::MAX).await;
     let found = source.first_since(TimestampMs(9_000), &(Offset(0)..Offset(count))).await;
     assert_eq!((found.unwrap().unwrap().1, source.remote.counts().gets), (Offset(9_000), 4));
-    let levels = Vec::from_iter(source.manifest().unwrap().entries().iter().map(|it| it.level));
+    let levels =
+        Vec::from_iter(source.manifest().unwrap().entries().iter().map(|entry| entry.level));
     assert_eq!(levels, [0, 2, 1, 0]);
     let mut random = Seeded::new(purlin_base::testing::seed::get(1));
     for _ in 0..100 {
@@ -123,7 +124,8 @@ async fn a_slice_never_serves_a_batch_with_a_flipped_bit() {
     let offsets = Vec::from_iter(0..4_000);
     let (summary, chunks) = block(Offset(0), &offsets);
     for byte in std::iter::once(None).chain((0..70).map(Some)) {
-        let (source, mut bytes) = (tier([offsets.clone()], u64::MAX).await, chunks.concat());
+        let source = tier([offsets.clone()], u64::MAX).await;
+        let mut bytes = chunks.concat();
         byte.into_iter().for_each(|at| bytes[batch(0).len() + at] ^= 1);
         let name = Home::new(source.pointer.cluster, source.topic).object(INDEX, &summary.entry);
         source.remote.link().unwrap().0.put(&name, vec![bytes.into()]).await.unwrap();
@@ -133,7 +135,7 @@ async fn a_slice_never_serves_a_batch_with_a_flipped_bit() {
         );
         let second = settled(|| source.read(Offset(1)..source.pointer.end, 0, true)).await;
         assert_eq!(
-            second.map(|it| it.bytes),
+            second.map(|read| read.bytes),
             byte.map_or(Ok(batch(1)), |_| Err(Error::Corrupt(name))),
             "{byte:?}"
         );
@@ -146,20 +148,24 @@ async fn a_slice_never_serves_a_batch_with_a_flipped_bit() {
 #[tokio::test]
 async fn a_rebuild_tells_the_gaps_of_compaction_from_a_lost_object() {
     let source = tier([vec![3, 4], vec![7], vec![9]], u64::MAX).await;
-    let (store, home) =
-        (&source.remote.link().unwrap().0, &Home::new(source.pointer.cluster, source.topic));
+    let store = &source.remote.link().unwrap().0;
+    let home = &Home::new(source.pointer.cluster, source.topic);
     let objects = Objects { store, home, index: INDEX };
     let rebuilt = || rebuild(objects, &source.pointer, Offset(0)..Offset(10), TimestampMs(0));
     let entries = rebuilt().await.unwrap().entries().to_vec();
-    assert_eq!(Vec::from_iter(entries.iter().map(|it| it.start.0..it.end.0)), [0..5, 5..8, 8..10]);
+    assert_eq!(
+        Vec::from_iter(entries.iter().map(|entry| entry.start.0..entry.end.0)),
+        [0..5, 5..8, 8..10]
+    );
     objects.remove(&entries[1..2]).await.unwrap();
-    assert!(rebuilt().await.is_err_and(|it| it.is_loss()));
+    assert!(rebuilt().await.is_err_and(|error| error.is_loss()));
 }
 
 #[test]
 fn damaged_bytes_are_refused_and_forged_ones_do_not_panic() {
     let (summary, chunks) = block(Offset(0), &[0, 1]);
-    let (entry, mut manifest) = (summary.entry.clone(), Manifest::default());
+    let entry = summary.entry.clone();
+    let mut manifest = Manifest::default();
     manifest.push(summary);
     let (pointer, sealed) = manifest.seal(ClusterId::ZERO, id(7));
     let root = Entry::root(&pointer);

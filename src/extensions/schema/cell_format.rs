@@ -43,7 +43,8 @@ impl Syntax {
     }
 
     pub fn text(self, name: &str, value: &str) -> String {
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./,".contains(it);
+        let is_plain =
+            |character: char| character.is_ascii_alphanumeric() || "-_./,".contains(character);
         match self {
             Self::Flags if value.starts_with('-') => format!("{}={value}", self.name(name)),
             Self::Flags if value.chars().all(is_plain) => self.bare(name, value),
@@ -87,7 +88,8 @@ impl DecimalMark {
 
     /// The number in plain digits with a point, if text is one with this mark.
     pub fn number(self, text: &str) -> Option<String> {
-        let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+        let is_digits =
+            |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
         let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
         let (mantissa, exponent) =
             unsigned.split_at(unsigned.find(['e', 'E']).unwrap_or(unsigned.len()));
@@ -114,8 +116,8 @@ impl DecimalMark {
 /// Reads a format of dates or times, as `strptime` takes it.
 pub fn parse_time_format(text: &str) -> Result<String, &'static str> {
     let sample = jiff::Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC);
-    let is_readable =
-        strtime::format(text, &sample).is_ok_and(|it| Moment::read(text, &it).is_some());
+    let is_readable = strtime::format(text, &sample)
+        .is_ok_and(|formatted| Moment::read(text, &formatted).is_some());
     is_readable.then(|| text.to_owned()).ok_or(
         "must be a whole date or a time in the terms of strptime, such as %d/%m/%Y or %m/%d/%y %I:%M %p",
     )
@@ -168,13 +170,14 @@ impl CellFormat {
         let is_address =
             text.matches('.').count() == 3 || text.starts_with('+') || text.trim().contains(' ');
         let may_be_number = !is_address
-            || self.decimal_mark.is_some_and(|it| text.matches(it.as_str()).count() == 1);
+            || self.decimal_mark.is_some_and(|mark| text.matches(mark.as_str()).count() == 1);
         let number = || self.decimal_mark.filter(|_| may_be_number)?.number(text.trim());
         self.plain_time(text).or_else(number)
     }
 
     pub(super) fn plain_time(&self, text: &str) -> Option<String> {
-        let local = || Moment::iso(text).filter(|it| it.time.is_some() && it.offset.is_none());
+        let local =
+            || Moment::iso(text).filter(|moment| moment.time.is_some() && moment.offset.is_none());
         let moment = self
             .moment(text.trim())
             .filter(|_| !self.is_ambiguous(text.trim()))
@@ -194,7 +197,7 @@ impl CellFormat {
     pub(super) fn is_ambiguous(&self, text: &str) -> bool {
         let mut readings = self.time_formats.iter().filter_map(|format| Moment::read(format, text));
         self.time_formats.len() > 1
-            && readings.next().is_some_and(|first| readings.any(|it| it != first))
+            && readings.next().is_some_and(|first| readings.any(|reading| reading != first))
     }
 
     /// The options with which text is a time. Empty if no usual format fits.
@@ -216,8 +219,9 @@ impl CellFormat {
     /// The options with which text is a number that `fits`. Empty if there are none.
     pub(super) fn advise_on_number(&self, text: &str, fits: fn(&str) -> bool) -> String {
         let advise = |mark: DecimalMark| {
-            let meaning =
-                mark.number(text).filter(|it| fits(it) && Some(mark) != self.decimal_mark)?;
+            let meaning = mark
+                .number(text)
+                .filter(|number| fits(number) && Some(mark) != self.decimal_mark)?;
             let option = self.syntax.text("decimal_mark", mark.as_str());
             Some(format!("; if it means {meaning:.40}, use {option}"))
         };
@@ -254,7 +258,7 @@ impl Moment {
     /// Also as databases write it: `2026-03-01 12:00:00+00`, or `2026-03-01 12:00:00 UTC`.
     pub(super) fn iso(text: &str) -> Option<Self> {
         let (text, utc) =
-            text.strip_suffix(" UTC").map_or((text, None), |it| (it, Some(Offset::UTC)));
+            text.strip_suffix(" UTC").map_or((text, None), |local| (local, Some(Offset::UTC)));
         // SQL Server puts a space before the offset.
         let joined =
             || Pieces::parse(&text.replace(" +", "+").replace(" -", "-")).map(Pieces::into_owned);
@@ -303,7 +307,8 @@ impl Moment {
                 )
             }
             Some(seconds) => {
-                let (sign, minutes) = (if seconds < 0 { '-' } else { '+' }, seconds.abs() / 60);
+                let sign = if seconds < 0 { '-' } else { '+' };
+                let minutes = seconds.abs() / 60;
                 format!("{local}{sign}{:02}:{:02}", minutes / 60, minutes % 60)
             }
         })

@@ -89,7 +89,8 @@ impl<'a> Typing<'a> {
         key_column: Option<&str>,
     ) -> Result<Node, Mismatch> {
         let Value::Object(members) = &mut row.value else { return Ok(row) };
-        let (fields, names) = (self.fields, OnceCell::new());
+        let fields = self.fields;
+        let names = OnceCell::new();
         let mut dropped = Vec::new();
         for index in 0..members.len() {
             let mut column = fields.column(Some(&members[index].0));
@@ -167,7 +168,7 @@ impl<'a> Typing<'a> {
             }
             (Kind::Text, _) | (_, Some(Empty::Text)) => cell,
             (Kind::TimeText, _) => {
-                self.format.plain_time(text).map_or(cell, |it| it.as_str().into())
+                self.format.plain_time(text).map_or(cell, |time| time.as_str().into())
             }
             _ if text.eq_ignore_ascii_case("true") => Value::Bool(true).into(),
             _ if text.eq_ignore_ascii_case("false") => Value::Bool(false).into(),
@@ -306,7 +307,7 @@ fn json(text: &str) -> Node {
 /// Whether two names differ only in case and separators, as `Event Time` and `event_time` do.
 pub fn is_same_name(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = char> {
-        name.chars().filter(|it| !" _-.".contains(*it)).flat_map(char::to_lowercase)
+        name.chars().filter(|character| !" _-.".contains(*character)).flat_map(char::to_lowercase)
     }
     letters(one).eq(letters(other))
 }

@@ -147,7 +147,8 @@ impl Findings {
     /// The start of a comparison.
     pub(super) fn new(direction: Direction) -> Findings {
         let (reader, writer) = direction.reader_and_writer("the new schema", "the old schema");
-        let (path, messages) = (Vec::new(), Vec::new());
+        let path = Vec::new();
+        let messages = Vec::new();
         Findings {
             reader,
             writer,

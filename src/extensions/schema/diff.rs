@@ -39,13 +39,17 @@ pub fn pretty(format: Format, text: &str) -> String {
 
 /// Every line of both schemas, indented and followed by their references.
 pub fn diff(old: &Source, new: &Source) -> Vec<DiffLine> {
-    let (old, new) = (lines(old), lines(new));
+    let old = lines(old);
+    let new = lines(new);
     let prefix = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
-    let (a, b) = (&old[prefix..], &new[prefix..]);
+    let a = &old[prefix..];
+    let b = &new[prefix..];
     let suffix = a.iter().rev().zip(b.iter().rev()).take_while(|(a, b)| a == b).count();
-    let (a, b) = (&a[..a.len() - suffix], &b[..b.len() - suffix]);
+    let a = &a[..a.len() - suffix];
+    let b = &b[..b.len() - suffix];
     let changes = [vec![Change::Same; prefix], edits(a, b), vec![Change::Same; suffix]].concat();
-    let (mut old, mut new) = (old.into_iter(), new.into_iter());
+    let mut old = old.into_iter();
+    let mut new = new.into_iter();
     let line = |change| {
         let text = match change {
             Change::Same => old.next().and(new.next()),
@@ -59,7 +63,8 @@ pub fn diff(old: &Source, new: &Source) -> Vec<DiffLine> {
 
 fn lines(source: &Source) -> Vec<String> {
     let references = source.references.iter().map(|reference| {
-        let (name, subject) = (reference.name.escape_debug(), reference.subject.escape_debug());
+        let name = reference.name.escape_debug();
+        let subject = reference.subject.escape_debug();
         format!("// reference {name}: subject {subject}, version {}", reference.version)
     });
     pretty(source.format, &source.text).lines().map(str::to_owned).chain(references).collect()
@@ -94,7 +99,9 @@ pub fn unified(lines: &[DiffLine], context: usize) -> String {
         }
     }
     let mut out = String::new();
-    let (mut old_line, mut new_line, mut done) = (0, 0, 0);
+    let mut old_line = 0;
+    let mut new_line = 0;
+    let mut done = 0;
     for hunk in hunks {
         let skipped = hunk.start - done;
         done = hunk.end;
@@ -105,8 +112,8 @@ pub fn unified(lines: &[DiffLine], context: usize) -> String {
             *line += skipped + count;
             format!("{first},{count}")
         };
-        let (old, new) =
-            (range(&mut old_line, Change::Added), range(&mut new_line, Change::Removed));
+        let old = range(&mut old_line, Change::Added);
+        let new = range(&mut new_line, Change::Removed);
         _ = writeln!(out, "@@ -{old} +{new} @@");
         for line in hunk {
             let sign = match line.change {

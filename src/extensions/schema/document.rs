@@ -141,7 +141,8 @@ impl<'de> Visitor<'de> for Members<'de> {
 pub(super) fn without_comments(text: &str) -> Cow<'_, str> {
     let bytes = text.as_bytes();
     let mut plain = String::new();
-    let (mut at, mut in_string) = (0, false);
+    let mut at = 0;
+    let mut in_string = false;
     while let Some(&byte) = bytes.get(at) {
         let length = match (byte, bytes.get(at + 1), in_string) {
             (b'/', Some(b'/'), false) => text[at..].find(['\n', '\r']).unwrap_or(text.len() - at),

@@ -345,7 +345,8 @@ fn compare(
                 reader.reads(writer, policy, &mut findings)
             }
             _ => {
-                let (old, new) = (old.format(), new.format());
+                let old = old.format();
+                let new = new.format();
                 return vec![format!("the schema type changed from {old} to {new}")];
             }
         };

@@ -133,8 +133,10 @@ impl Source {
             return root.compact();
         }
         let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
-        let (mut tokens, mut letters, mut quote, mut after_space) =
-            (String::new(), text.chars(), None, false);
+        let mut tokens = String::new();
+        let mut letters = text.chars();
+        let mut quote = None;
+        let mut after_space = false;
         while let Some(letter) = letters.next() {
             if quote.is_none() && letter.is_whitespace() {
                 after_space = true;

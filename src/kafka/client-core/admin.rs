@@ -239,9 +239,9 @@ impl Admin {
     pub async fn check_capacity(&self, topics: &[NewTopic]) -> Result<(), Error> {
         let creatable = topics.iter().map(|topic| topic.on_wire(Vec::new())).collect();
         let rows = self.create_topics(creatable, true).await?.topics;
-        let refused = rows.iter().find(|it| it.error_code == ErrorCode::PolicyViolation);
+        let refused = rows.iter().find(|row| row.error_code == ErrorCode::PolicyViolation);
         let what = format!("creating {} topics", topics.len());
-        refused.map_or(Ok(()), |it| check(what, it.error_code, it.error_message.as_deref()))
+        refused.map_or(Ok(()), |row| check(what, row.error_code, row.error_message.as_deref()))
     }
 
     async fn create_topics(
@@ -252,7 +252,10 @@ impl Admin {
         let timeout_ms = self.timeout_ms();
         let request =
             CreateTopicsRequest { topics, timeout_ms, validate_only, ..Default::default() };
-        self.to_controller(&request, |it| it.topics.iter().any(|row| moved(row.error_code))).await
+        self.to_controller(&request, |response| {
+            response.topics.iter().any(|row| moved(row.error_code))
+        })
+        .await
     }
 
     /// Deletes a topic.
@@ -499,7 +502,8 @@ impl Admin {
         if let Ok(all) = tokio::time::timeout(ALL_OFFSETS_WAIT, self.offsets(name)).await {
             return all;
         }
-        let (cluster, isolation) = (&*self.cluster, Isolation::ReadUncommitted);
+        let cluster = &*self.cluster;
+        let isolation = Isolation::ReadUncommitted;
         let lookup = Lookup { cluster, topic: name, isolation, accepts_read_only: false };
         let count = cluster.require_topic(name).await?.partitions.len() as i32;
         let mut known = BTreeMap::new();
@@ -530,7 +534,8 @@ struct Configured {
 
 impl Configured {
     fn group(group: &str) -> Self {
-        let (name, shown) = (group.to_owned(), format!("group '{group}'"));
+        let name = group.to_owned();
+        let shown = format!("group '{group}'");
         Self { resource_type: 32, name, broker: None, shown }
     }
 }

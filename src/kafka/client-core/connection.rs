@@ -640,7 +640,8 @@ fn hand_over(shared: &Shared, frame: Bytes, is_pipe: bool) -> Result<(), String>
     let correlation_id = (&frame[..4]).get_i32();
     let waiting = {
         let mut open = shared.open.lock().expect("invariant: nothing panics under this lock");
-        let index = open.waiting.iter().position(|it| it.correlation_id == correlation_id);
+        let index =
+            open.waiting.iter().position(|request| request.correlation_id == correlation_id);
         index.filter(|index| *index == 0 || is_pipe).and_then(|index| open.waiting.remove(index))
     };
     let unexpected = || format!("a response with unexpected correlation id {correlation_id}");

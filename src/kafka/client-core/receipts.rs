@@ -73,8 +73,9 @@ impl Source {
             unknown_tagged_fields: tagged(Vec::new()),
             ..Default::default()
         };
-        let response =
-            coordinator.send_request(&request, 1..=i16::MAX, timeout, |it| it.error_code).await?;
+        let response = coordinator
+            .send_request(&request, 1..=i16::MAX, timeout, |response| response.error_code)
+            .await?;
         self.check(None, response.error_code, response.error_message.as_deref())
     }
 
@@ -89,7 +90,8 @@ impl Source {
             partition_index: PartitionIndex(*index),
             ..Default::default()
         };
-        let (topic_id, partitions) = (self.topic_id, partitions.iter().map(row).collect());
+        let topic_id = self.topic_id;
+        let partitions = partitions.iter().map(row).collect();
         let request = ShareFetchRequest {
             group_id: Some(Str::from(&*self.group)),
             member_id: Some(Str::from(MEMBER)),
@@ -124,7 +126,8 @@ impl Source {
             acknowledgement_batches: acks.iter().map(batch).collect(),
             ..Default::default()
         };
-        let (topic_id, partitions) = (self.topic_id, acks.iter().map(row).collect());
+        let topic_id = self.topic_id;
+        let partitions = acks.iter().map(row).collect();
         let request = ShareAcknowledgeRequest {
             group_id: Some(Str::from(&*self.group)),
             member_id: Some(Str::from(MEMBER)),
@@ -144,7 +147,8 @@ impl Source {
         let result = |index: i32, count: usize| -> Result<Vec<bool>, Error> {
             let row = rows.get(&index).ok_or_else(incomplete)?;
             self.check(Some(index), row.error_code, row.error_message.as_deref())?;
-            let lost = row.unknown_tagged_fields.get(RECEIPT_TAG).filter(|it| it.len() == count);
+            let lost =
+                row.unknown_tagged_fields.get(RECEIPT_TAG).filter(|flags| flags.len() == count);
             Ok(lost.ok_or_else(incomplete)?.iter().map(|byte| *byte != 0).collect())
         };
         Ok(acks.iter().map(|(index, acks)| (*index, result(*index, acks.len()))).collect_tree())

@@ -98,12 +98,14 @@ pub fn fetch<'a>(
         match topics.last_mut() {
             Some(last) if *last.topic == *name => last.partitions.push(row),
             _ => {
-                let (topic, partitions) = (Str::from(name), vec![row]);
+                let topic = Str::from(name);
+                let partitions = vec![row];
                 topics.push(FetchTopic { topic, topic_id, partitions, ..Default::default() });
             }
         }
     }
-    let (min_bytes, max_bytes) = (int(bytes_min), int(bytes_max));
+    let min_bytes = int(bytes_min);
+    let max_bytes = int(bytes_max);
     FetchRequest { max_wait_ms, min_bytes, max_bytes, topics, ..Default::default() }
 }
 
@@ -144,7 +146,8 @@ pub fn delete_records(
         offset,
         ..Default::default()
     };
-    let (name, partitions) = (Str::from(topic), before.iter().map(row).collect());
+    let name = Str::from(topic);
+    let partitions = before.iter().map(row).collect();
     let topics = vec![DeleteRecordsTopic { name, partitions, ..Default::default() }];
     DeleteRecordsRequest { topics, timeout_ms, ..Default::default() }
 }
@@ -157,7 +160,8 @@ pub fn produce(
     batches: Bytes,
     wait_ms: i32,
 ) -> ProduceRequest {
-    let (index, records) = (PartitionIndex(index), Some(batches));
+    let index = PartitionIndex(index);
+    let records = Some(batches);
     let partition_data = vec![PartitionProduceData { index, records, ..Default::default() }];
     let topic =
         TopicProduceData { name: name.into(), topic_id: id, partition_data, ..Default::default() };
@@ -166,7 +170,8 @@ pub fn produce(
 
 /// The metadata of these topics, or of all.
 pub fn metadata(topics: Option<&[&str]>, allow_auto_topic_creation: bool) -> MetadataRequest {
-    let entry = |it: &&str| MetadataRequestTopic { name: Some((*it).into()), ..Default::default() };
+    let entry =
+        |topic: &&str| MetadataRequestTopic { name: Some((*topic).into()), ..Default::default() };
     let topics = topics.map(|names| names.iter().map(entry).collect());
     MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() }
 }

@@ -79,8 +79,8 @@ impl Admission {
     pub fn admit(&self, owner: &str, bytes: usize, is_crowded: bool, now_ms: i64) -> bool {
         let mut tallies = self.tallies.lock();
         if tallies.len() >= OWNERS_MAX && !tallies.contains_key(owner) {
-            let least = tallies.values().map(|it| it.bytes).min();
-            tallies.retain(|_, it| Some(it.bytes) > least);
+            let least = tallies.values().map(|tally| tally.bytes).min();
+            tallies.retain(|_, tally| Some(tally.bytes) > least);
         }
         let tally = tallies.entry(owner.to_owned()).or_insert(Tally {
             bytes: 0,
@@ -105,8 +105,10 @@ impl Admission {
     /// The owners beyond their free part, with their bytes, and whether they were refused lately.
     pub fn heavy_owners(&self, now_ms: i64) -> Vec<(String, usize, bool)> {
         let tallies = self.tallies.lock();
-        let heavy = tallies.iter().filter(|(_, it)| it.bytes >= FREE_BYTES);
-        heavy.map(|(owner, it)| (owner.clone(), it.bytes, it.was_refused_lately(now_ms))).collect()
+        let heavy = tallies.iter().filter(|(_, tally)| tally.bytes >= FREE_BYTES);
+        heavy
+            .map(|(owner, tally)| (owner.clone(), tally.bytes, tally.was_refused_lately(now_ms)))
+            .collect()
     }
 }
 
@@ -120,7 +122,7 @@ mod tests {
         assert!((0..1500).all(|_| admission.admit("heavy", 0, false, 0)));
         assert!(!admission.admit("heavy", 0, true, 0));
         admission.set_shortage(Shortage::Short);
-        assert!((0..2 * OWNERS_MAX).all(|it| admission.admit(&it.to_string(), 0, false, 0)));
+        assert!((0..2 * OWNERS_MAX).all(|owner| admission.admit(&owner.to_string(), 0, false, 0)));
         assert!(!admission.admit("heavy", 0, false, 0));
         assert_eq!(admission.heavy_owners(0), [("heavy".to_owned(), 1500 * ITEM_BYTES, true)]);
         assert!(admission.admit("heavy", 0, false, HALF_LIFE_MS));

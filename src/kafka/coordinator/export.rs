@@ -36,7 +36,9 @@ impl Export {
     /// Whether the group may have positions that this lacks.
     pub fn lacks(&self, coordinators: &Coordinators, group: &str) -> bool {
         self.unread_share_groups.contains(group)
-            || coordinators.partition_of(group).is_some_and(|it| self.unread_shards.contains(&it))
+            || coordinators
+                .partition_of(group)
+                .is_some_and(|shard| self.unread_shards.contains(&shard))
     }
 
     /// Adds parts that were read concurrently.
@@ -78,14 +80,16 @@ impl Coordinators {
     /// The offsets of all consumer groups, unless a coordinator is unavailable.
     pub async fn export_offsets(&self) -> Option<Positions> {
         Some(self.export_shards().await)
-            .filter(|it| it.unread_shards.is_empty())
-            .map(|it| it.positions)
+            .filter(|export| export.unread_shards.is_empty())
+            .map(|export| export.positions)
     }
 
     async fn export_shards(&self) -> Export {
-        let (mut all, mut by_leader) = (Export::default(), BTreeMap::<_, Vec<_>>::new());
+        let mut all = Export::default();
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
         let image = self.groups.local.metadata.image();
-        let shards = image.topic_by_name(OFFSETS_TOPIC).into_iter().flat_map(|it| it.partitions());
+        let shards =
+            image.topic_by_name(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions());
         for (shard, state) in shards {
             match state.leader {
                 Some(leader) => by_leader.entry(leader).or_default().push(shard),
@@ -122,7 +126,8 @@ impl Coordinators {
         node: NodeId,
         shard: PartitionIndex,
     ) -> Result<Option<Vec<OffsetsPage>>, Elapsed> {
-        let (mut pages, mut next) = (Vec::new(), Some(OffsetsCursor::default()));
+        let mut pages = Vec::new();
+        let mut next = Some(OffsetsCursor::default());
         while let Some(from) = next {
             let page = if node == self.groups.local.node_id {
                 self.groups.export_page(shard, &from).await
@@ -151,7 +156,9 @@ impl Coordinators {
                 part.busy += begun.elapsed();
             }
             let rows = rows.into_iter().filter_map(|(row, _)| {
-                let (topic_id, partition, finished) = (row.topic, row.partition, row.finished);
+                let topic_id = row.topic;
+                let partition = row.partition;
+                let finished = row.finished;
                 Some(SharePosition { topic_id, partition, start: row.start?, finished })
             });
             part.positions.shares.insert(group.clone(), rows.collect());

@@ -282,8 +282,9 @@ impl Coordinators {
         let name_of =
             |id| Some(self.groups.local.metadata.image().topic_by_id(id)?.name.as_str().into());
         let shortage = self.admission.shortage();
-        let growth =
-            |it: &Groups| Some((it.growth(group, addition, shortage, name_of)?, it.is_crowded()));
+        let growth = |groups: &Groups| {
+            Some((groups.growth(group, addition, shortage, name_of)?, groups.is_crowded()))
+        };
         self.groups
             .inspect(group, growth)
             .is_none_or(|(bytes, is_crowded)| self.admit(owner, bytes, is_crowded))
@@ -293,8 +294,8 @@ impl Coordinators {
     pub fn admits_transactional_id(&self, id: &str, owner: &str) -> bool {
         self.transactions
             .runtime
-            .inspect(id, |it| it.crowding(id))
-            .is_none_or(|it| self.admit(owner, id.len(), it))
+            .inspect(id, |transactions| transactions.crowding(id))
+            .is_none_or(|is_crowded| self.admit(owner, id.len(), is_crowded))
     }
 
     /// See [`admission::Admission::admit`].

@@ -36,10 +36,12 @@ impl Settings {
             groups: Arc::new(GroupConfig::of(config)),
             delay_given: broker::GROUP_INITIAL_REBALANCE_DELAY_MS.given(config).is_some(),
             topic: OffsetsTopic {
-                partitions: broker::OFFSETS_TOPIC_NUM_PARTITIONS.given(config).filter(|it| *it > 0),
+                partitions: broker::OFFSETS_TOPIC_NUM_PARTITIONS
+                    .given(config)
+                    .filter(|count| *count > 0),
                 replication_factor: broker::OFFSETS_TOPIC_REPLICATION_FACTOR
                     .given(config)
-                    .filter(|it| *it > 0),
+                    .filter(|factor| *factor > 0),
                 segment_bytes: broker::OFFSETS_TOPIC_SEGMENT_BYTES.get(config),
             },
         }

@@ -40,12 +40,12 @@ impl Topics for ImageTopics<'_> {
     }
 
     fn leader_epochs(&self, topic: TopicId) -> Vec<LeaderEpoch> {
-        let partitions = self.0.topic_by_id(topic).into_iter().flat_map(|it| it.partitions());
+        let partitions = self.0.topic_by_id(topic).into_iter().flat_map(|topic| topic.partitions());
         partitions.map(|(_, partition)| partition.leader_epoch).collect()
     }
 
     fn has_mirrored(&self) -> bool {
-        self.0.state().mirrors().links().any(|(_, it)| it.source_id.is_some())
+        self.0.state().mirrors().links().any(|(_, link)| link.source_id.is_some())
     }
 
     fn counted_ms(
@@ -64,7 +64,9 @@ impl Topics for ImageTopics<'_> {
 
     fn is_cut_over(&self, topic: TopicId) -> bool {
         let link = self.0.state().mirrors().link(topic);
-        link.is_some_and(|it| it.is_promoted || (it.phase == Phase::Open && !it.forks.is_empty()))
+        link.is_some_and(|link| {
+            link.is_promoted || (link.phase == Phase::Open && !link.forks.is_empty())
+        })
     }
 
     fn fork(&self, topic: TopicId, index: PartitionIndex, epoch: LeaderEpoch) -> Option<Offset> {
@@ -72,16 +74,17 @@ impl Topics for ImageTopics<'_> {
             .state()
             .mirrors()
             .link(topic)
-            .filter(|it| match epoch.is_known() {
-                true => epoch.0 < it.source_epochs.end,
-                false => it.is_overrun || !it.is_promoted,
+            .filter(|link| match epoch.is_known() {
+                true => epoch.0 < link.source_epochs.end,
+                false => link.is_overrun || !link.is_promoted,
             })?
             .fork(index)
     }
 
     fn first_epoch(&self, topic: TopicId) -> LeaderEpoch {
         // The consumers of a mirror's source bring that cluster's epochs.
-        let is_copy = self.0.state().mirrors().link(topic).is_some_and(|it| it.source_id.is_some());
+        let is_copy =
+            self.0.state().mirrors().link(topic).is_some_and(|link| link.source_id.is_some());
         let own = self.0.topic_by_id(topic).filter(|_| !is_copy);
         own.map_or(LeaderEpoch::ZERO, state::Topic::first_epoch)
     }

@@ -72,7 +72,8 @@ pub(super) async fn authenticate(
     let mut login = None;
     if logins.is_required {
         let value = request.headers_mut().remove(header::AUTHORIZATION);
-        let (ip, path) = (peer.ip(), request.uri().path().to_owned());
+        let ip = peer.ip();
+        let path = request.uri().path().to_owned();
         match logins.check(ip, value.as_ref().map(|value| value.as_bytes()), &path).await {
             Ok(verified) => login = Some(verified),
             Err(rejection) => return rejection.into_response(),
@@ -112,7 +113,8 @@ impl Logins {
         // Browsers always try without credentials first, so that is not a failed login.
         let value = value.ok_or(Rejection::Unauthenticated)?;
         // Until a restarted node has replayed its log, it may know a deleted user.
-        let services = self.probes.services.get().filter(|it| !it.metadata.has_outdated_access());
+        let services =
+            self.probes.services.get().filter(|services| !services.metadata.has_outdated_access());
         let services = services.ok_or(Rejection::Unavailable("the node is starting\n"))?;
         let image = services.metadata.image();
         let login = self.passwords.check(ip, image.state().access(), value).await.map_err(

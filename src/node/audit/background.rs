@@ -55,7 +55,8 @@ impl Auditor {
 
     /// The replicated partitions that this node leads.
     fn led(&self) -> Vec<PartitionId> {
-        let (image, mut led) = (self.host.metadata.image(), Vec::new());
+        let image = self.host.metadata.image();
+        let mut led = Vec::new();
         for topic in image.topics() {
             let ours = topic.partitions().filter(|(_, one)| {
                 one.leader == Some(self.reconciler.node) && one.replicas.len() > 1
@@ -71,7 +72,8 @@ impl Auditor {
     }
 
     fn setting(&self, key: Key<u64, ClusterWide>) -> u64 {
-        let (image, statics) = (self.host.metadata.image(), self.reconciler.statics());
+        let image = self.host.metadata.image();
+        let statics = self.reconciler.statics();
         key.get(&image.config_layers(None, self.reconciler.node, &statics))
     }
 }

@@ -199,11 +199,15 @@ impl Audit<'_> {
     /// Whether any replica's first batches of the range were compacted. A replica that copied them
     /// so does not know that, and the topic's policy may have changed since.
     async fn shows_compaction(&mut self, range: Range<Offset>) -> Result<bool, Halt> {
-        let (method, from, upto) = (Method::Batches, range.start, range.end);
+        let method = Method::Batches;
+        let from = range.start;
+        let upto = range.end;
         let step =
             |bytes_per_second| Step { method, from, upto, committed: upto, bytes_per_second };
         let responses = self.call_all(|rate| Call::Inspect(step(rate))).await?;
-        Ok(responses.iter().any(|(_, it)| matches!(it, Response::Inspected { is_compacted: true })))
+        Ok(responses
+            .iter()
+            .any(|(_, response)| matches!(response, Response::Inspected { is_compacted: true })))
     }
 
     async fn views(
@@ -213,12 +217,15 @@ impl Audit<'_> {
     ) -> Result<Vec<(NodeId, View)>, Halt> {
         self.scans = self.scans.wrapping_add(1);
         let method = if by_key { Method::Keys { scan: self.scans } } else { Method::Batches };
-        let (from, upto) = (range.start, range.end);
+        let from = range.start;
+        let upto = range.end;
         let committed = self.scope.map_or(upto, |scope| scope.committed);
         let step =
             |bytes_per_second| Call::Step(Step { method, from, upto, committed, bytes_per_second });
         loop {
-            let (mut views, mut pause_ms_max, mut must_hurry) = (Vec::new(), 0, false);
+            let mut views = Vec::new();
+            let mut pause_ms_max = 0;
+            let mut must_hurry = false;
             for (node, response) in self.call_all(step).await? {
                 let Response::Stepped { view, bytes, pause_ms } = response else {
                     self.obstacles.push(format!("node {node} sent an unexpected response"));

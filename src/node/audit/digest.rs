@@ -37,7 +37,8 @@ fn batches(chunk: &Chunk) -> impl Iterator<Item = (BatchHeader, &[u8], bool)> {
         .map(|one| ((one.producer_id, one.last_offset), one.first_offset))
         .collect_tree();
     BatchIter::new(&chunk.batches).map_while(Result::ok).map(move |(header, bytes)| {
-        let (id, base) = (header.producer_id, header.base_offset);
+        let id = header.producer_id;
+        let base = header.base_offset;
         let next_abort = by_marker.range((id, base)..).next();
         let is_aborted = header.is_transactional()
             && !header.is_control()
@@ -49,7 +50,9 @@ fn batches(chunk: &Chunk) -> impl Iterator<Item = (BatchHeader, &[u8], bool)> {
 /// Hashes about [`STEP_BYTES`] of batches that compaction has not touched, and returns the bytes
 /// too. Equal logs stop at the same offset, wherever their segments end.
 pub(super) fn of_batches(read: Read<'_>, range: Range<Offset>) -> Result<(Digest, u64), Obstacle> {
-    let (mut hash, mut next, mut bytes) = (Context::new(&SHA256), range.start, 0);
+    let mut hash = Context::new(&SHA256);
+    let mut next = range.start;
+    let mut bytes = 0;
     while next < range.end && bytes < STEP_BYTES {
         let chunk = read(next, (STEP_BYTES - bytes) as usize)?;
         next = range.end;
@@ -75,7 +78,9 @@ pub(super) fn shows_compaction(
     read: Read<'_>,
     range: Range<Offset>,
 ) -> Result<(bool, u64), Obstacle> {
-    let (mut next, mut bytes, mut has_gap) = (range.start, 0, false);
+    let mut next = range.start;
+    let mut bytes = 0;
+    let mut has_gap = false;
     let mut has_keyless = false;
     while next < range.end && bytes < STEP_BYTES && !has_gap && !has_keyless {
         let chunk = read(next, (STEP_BYTES - bytes) as usize)?;
@@ -117,7 +122,8 @@ pub(super) struct KeyScan {
 
 impl KeyScan {
     pub(super) fn new(range: Range<Offset>, keys_max: usize) -> Self {
-        let (next, latest) = (range.start, BTreeMap::new());
+        let next = range.start;
+        let latest = BTreeMap::new();
         Self { range, keys_max, next, pass_from: Some(0), overflow: None, latest, sum: 0 }
     }
 
@@ -128,7 +134,8 @@ impl KeyScan {
 
     /// Does about [`STEP_BYTES`] of work. Returns the bytes that it read, and their cost.
     pub(super) fn step(&mut self, read: Read<'_>) -> Result<(u64, u64), Obstacle> {
-        let (mut bytes, mut cost) = (0, 0);
+        let mut bytes = 0;
+        let mut cost = 0;
         while let Some(pass_from) = self.pass_from
             && cost < STEP_BYTES
         {
@@ -222,9 +229,11 @@ mod tests {
 
     /// Reads `count` batches at a time.
     fn chunk(log: &[Write], from: Offset, count: usize) -> Result<Chunk, Obstacle> {
-        let (mut batches, mut aborted) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut aborted = Vec::new();
         for write in log.iter().filter(|write| write.offset >= from.0).take(count) {
-            let (offset, producer_id) = (Offset(write.offset), ProducerId(7));
+            let offset = Offset(write.offset);
+            let producer_id = ProducerId(7);
             let mut builder = BatchBuilder::new(Compression::None);
             builder.set_producer(producer_id, ProducerEpoch(0), Sequence(0));
             builder.set_transactional(true);
@@ -272,7 +281,8 @@ mod tests {
         for seed in 0..10 {
             let mut rng = Seeded::new(seed);
             let log = history(&mut rng);
-            let (start, upto) = (rng.below(100) as i64, rng.below(401) as i64);
+            let start = rng.below(100) as i64;
+            let upto = rng.below(401) as i64;
             let expected = of_keys(&log, start, 1_000);
             assert_eq!(of_keys(&compacted(&log, upto), start, 7), expected, "seed {seed}");
 

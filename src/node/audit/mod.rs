@@ -99,7 +99,8 @@ impl Auditor {
 
     /// The marks that still apply. Takes no partition's lock.
     pub(super) fn marks(&self) -> Vec<(TopicPartition, Mark)> {
-        let (image, now_ms) = (self.host.metadata.image(), self.reconciler.clock.monotonic_ms());
+        let image = self.host.metadata.image();
+        let now_ms = self.reconciler.clock.monotonic_ms();
         let mut current = Vec::new();
         self.lock_marks().retain(|(topic, index), mark| {
             let Some(topic) = image.topic_by_id(*topic) else { return false };
@@ -142,7 +143,8 @@ impl Auditor {
         let span =
             tracing::debug_span!(target: purlin_base::log_target!(), "audit", partition = %name);
         let outcome = compare::run(self, id, &decided, pacer).instrument(span).await;
-        let (detail, diverged) = (outcome.detail.as_deref(), &outcome.diverged);
+        let detail = outcome.detail.as_deref();
+        let diverged = &outcome.diverged;
         match outcome.status {
             Status::Unreplicated => {}
             Status::Consistent => self.counts.partitions.add_one(),
@@ -166,7 +168,8 @@ impl Auditor {
             let result = tokio::time::timeout(deadline, self.call_here(id, call)).await;
             return result.map_err(|error| silent(error.to_string()))?;
         }
-        let response = self.host.peers.call(node, Request::new(|it| Addressed(id, call, it))).await;
+        let response =
+            self.host.peers.call(node, Request::new(|reply| Addressed(id, call, reply))).await;
         response.map_err(|error| silent(error.to_string()))?
     }
 

@@ -42,7 +42,8 @@ impl Auditor {
             }
             Method::Keys { scan: number } => {
                 let mut scan = self.sessions.take_scan(id, number, from..upto)?;
-                let (stepped, digest) = (scan.step(&read), scan.digest());
+                let stepped = scan.step(&read);
+                let digest = scan.digest();
                 self.sessions.put_scan(id, number, scan);
                 let (bytes, cost) = stepped?;
                 (digest, bytes, cost)

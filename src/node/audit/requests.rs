@@ -100,7 +100,8 @@ impl Auditor {
         let this = Arc::clone(self);
         let _inside = self.host.peers.control().enter();
         spawn::spawn("requested audit", async move {
-            let (auditor, progress) = (Arc::clone(&this), sender.clone());
+            let auditor = Arc::clone(&this);
+            let progress = sender.clone();
             let pacer = move |bytes| {
                 drop(auditor.jobs());
                 progress.send(Reply::Running { bytes }).map_or(Pace::Stop, |()| pace)
@@ -114,7 +115,7 @@ impl Auditor {
                 .table
                 .remote()
                 .link()
-                .map_or_else(|_| this.host.peers.data().clone(), |it| it.1);
+                .map_or_else(|_| this.host.peers.data().clone(), |link| link.1);
             let _inside = runtime.enter();
             spawn::spawn("requested audit", async move {
                 sender.send_replace(Reply::Done(with_tier(outcome, key.0, tier, &pacer).await));

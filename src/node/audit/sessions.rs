@@ -95,7 +95,10 @@ impl Sessions {
     /// The bytes that audits may use for keys, and whether the cleaner is at work.
     pub(crate) fn memory(&self) -> (usize, bool) {
         let state = self.state();
-        (state.open.values().map(|it| it.keys_max * KEY_BYTES).sum(), state.compacting.is_some())
+        (
+            state.open.values().map(|session| session.keys_max * KEY_BYTES).sum(),
+            state.compacting.is_some(),
+        )
     }
 
     /// Lets the cleaner work on a partition. An audit of it ends if it has made the cleaner wait for `wait_ms`.
@@ -104,7 +107,8 @@ impl Sessions {
         partition_id: PartitionId,
         wait_ms: i64,
     ) -> Option<Compacting<'_>> {
-        let (mut state, now_ms) = (self.state(), self.clock.monotonic_ms());
+        let mut state = self.state();
+        let now_ms = self.clock.monotonic_ms();
         if let Some(session) = state.open.get_mut(&partition_id) {
             let waited_ms = now_ms - *session.awaited_since_ms.get_or_insert(now_ms);
             if waited_ms < wait_ms || (session.id.is_requested && wait_ms > 0) {

@@ -49,7 +49,9 @@ pub(super) struct Leaders {
 
 /// The topics whose records belong in a restore point.
 pub(super) fn saved_topics(image: &Image) -> impl Iterator<Item = &Topic> {
-    image.topics().filter(|it| image.uses_bucket(it) && image.running_restore(&it.name).is_none())
+    image
+        .topics()
+        .filter(|topic| image.uses_bucket(topic) && image.running_restore(&topic.name).is_none())
 }
 
 fn by_leader<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Result<ByLeader, String> {
@@ -92,7 +94,8 @@ impl Leaders {
         point: Option<u64>,
     ) -> Result<OffsetPoll, String> {
         let requests = self.partitions.iter().map(async |(node, led)| {
-            let rows = call(services, *node, |it| Call::OffsetPoll(point, led.clone(), it)).await?;
+            let rows =
+                call(services, *node, |reply| Call::OffsetPoll(point, led.clone(), reply)).await?;
             Ok::<_, String>(Vec::from_iter(
                 led.iter().zip(rows).map(|(led, row)| (*led, (*node, row))),
             ))
@@ -103,14 +106,14 @@ impl Leaders {
     /// Waits for all responses, as [`notify`] does.
     async fn pause(&self, services: &Arc<Services>, point: u64) -> Result<Ends, Failure> {
         let calls = self.transactions.iter().map(|(node, led)| {
-            call(services, *node, move |it| {
-                Call::PauseBeside(point, led.clone(), self.lag.topic_names(), it)
+            call(services, *node, move |reply| {
+                Call::PauseBeside(point, led.clone(), self.lag.topic_names(), reply)
             })
         });
         let ends: Option<Vec<_>> =
             join_all(calls).await.into_iter().collect::<Result<_, String>>()?;
         let ends = ends.ok_or(Failure::StuckCommit)?;
-        let shards = self.transactions.values().flatten().map(|it| it.index.0);
+        let shards = self.transactions.values().flatten().map(|shard| shard.index.0);
         Ok(shards.zip(ends.into_iter().flatten()).collect_tree())
     }
 
@@ -124,8 +127,8 @@ impl Leaders {
         let reads = self.transactions.iter().map(async |(node, shards)| {
             let mut found = BTreeSet::new();
             for shard in shards {
-                let [start, end] =
-                    [from, upto].map(|it| it.get(&shard.index.0).copied().unwrap_or_default());
+                let [start, end] = [from, upto]
+                    .map(|offsets| offsets.get(&shard.index.0).copied().unwrap_or_default());
                 ties::read(services, *node, *shard, start..end, &mut found).await?;
             }
             Ok::<_, String>(found)

@@ -62,10 +62,11 @@ fn topics(
 ) -> BTreeMap<String, CatalogTopic> {
     let state = image.state();
     let retention = |layers: &ConfigLayers<'_>| {
-        let keys = purlin_settings::TOPIC.iter().filter(|it| it.protects_records());
+        let keys = purlin_settings::TOPIC.iter().filter(|setting| setting.protects_records());
         ConfigMap::of(keys.map(|row| (row.name().to_owned(), layers.topic_text(row))))
     };
-    let (own, unset) = (image.config_layers(None, node, statics), StaticConfigs::default());
+    let own = image.config_layers(None, node, statics);
+    let unset = StaticConfigs::default();
     let restorable = retention(&ConfigLayers { broker: None, statics: &unset, ..own });
     // As in a backup, what only the nodes' settings supply is saved with each topic. As in a head,
     // a topic with saved records always has its retention.
@@ -75,25 +76,26 @@ fn topics(
             || key == CLEANUP_POLICY.name
             || restorable.get(key) != Some(value)
     });
-    let (mut untiered, mut tiered) = (in_force.clone(), in_force.clone());
+    let mut untiered = in_force.clone();
+    let mut tiered = in_force.clone();
     untiered.retain(|key, value| restorable.get(key) != Some(value));
     tiered.remove(CLEANUP_POLICY.name);
 
-    let topics = image.topics().filter(|it| !INTERNAL_TOPICS.contains(&it.name.as_str()));
-    let topics = topics.map(|it| {
-        let mut configs = if image.is_tiered(it) {
+    let topics = image.topics().filter(|topic| !INTERNAL_TOPICS.contains(&topic.name.as_str()));
+    let topics = topics.map(|described| {
+        let mut configs = if image.is_tiered(described) {
             &tiered
-        } else if image.has_snapshots(it) {
+        } else if image.has_snapshots(described) {
             &in_force
         } else {
             &untiered
         }
         .clone();
-        let set = state.configs(&ConfigResource::Topic(it.name.clone()));
+        let set = state.configs(&ConfigResource::Topic(described.name.clone()));
         configs.extend(set.cloned().unwrap_or_default());
-        let synced = state.mirrors().copy_synced_at(it);
+        let synced = state.mirrors().copy_synced_at(described);
         let synced = synced.filter(|time| now.since(*time).0 > COPY_LAG_MS_MAX);
-        (it.id.to_string(), topic(it, configs, synced))
+        (described.id.to_string(), topic(described, configs, synced))
     });
     topics.collect_tree()
 }
@@ -104,7 +106,7 @@ fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &St
     catalog.kept = KEPT_SETTINGS.get(&Only(Some(&values)));
     if !values.is_empty() {
         let shown = image.config_layers(None, node, statics).describe_broker();
-        values.retain(|key, _| shown.iter().any(|it| it.name == key && !it.sensitive));
+        values.retain(|key, _| shown.iter().any(|config| config.name == key && !config.sensitive));
     }
     catalog.add_configs(Resource::Cluster, "", values);
     catalog.set_confluent_bytes(state.has_confluent_bytes());
@@ -120,8 +122,9 @@ fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &St
 }
 
 fn topic(topic: &Topic, configs: ConfigMap, synced_ms: Option<TimestampMs>) -> CatalogTopic {
-    let tiers = topic.partitions().filter_map(|(it, _)| Some((it.0, topic.bounds(it).tier?)));
-    let (uploaded, retired): (Vec<_>, Vec<_>) = tiers.partition(|(_, it)| it.pointer.is_some());
+    let tiers =
+        topic.partitions().filter_map(|(index, _)| Some((index.0, topic.bounds(index).tier?)));
+    let (uploaded, retired): (Vec<_>, Vec<_>) = tiers.partition(|(_, tier)| tier.pointer.is_some());
     CatalogTopic {
         facts: TopicFacts {
             name: topic.name.to_string(),

@@ -26,7 +26,7 @@ pub(super) struct StoredPoint {
 impl StoredPoint {
     pub(super) fn set(&self, point: &Point) {
         let mut stored = self.point.lock();
-        if stored.as_ref().is_none_or(|it| it.id != point.id) {
+        if stored.as_ref().is_none_or(|stored| stored.id != point.id) {
             *stored = Some(point.clone());
         }
     }

@@ -49,7 +49,7 @@ impl Laggards {
 
     /// Gives the failed topics another attempt, once they have been left out for this long.
     pub(super) fn retry_after(&mut self, pause: Duration) {
-        if self.passed.take_if(|it| it.elapsed() >= pause).is_some() {
+        if self.passed.take_if(|passed| passed.elapsed() >= pause).is_some() {
             self.failed.clear();
         }
     }
@@ -57,14 +57,15 @@ impl Laggards {
     /// The topics at fault. `None` if the next point should save every topic.
     pub(super) fn lag(&self, image: &Image) -> Option<Lag> {
         let mut lag: Option<Lag> = None;
-        let others = image.topics().filter(|it| {
+        let others = image.topics().filter(|topic| {
             self.has_stuck_commit
-                && !image.uses_bucket(it)
-                && !INTERNAL_TOPICS.contains(&it.name.as_str())
+                && !image.uses_bucket(topic)
+                && !INTERNAL_TOPICS.contains(&topic.name.as_str())
         });
         for topic in saved_topics(image).chain(others) {
-            let (name, mut partitions) = (topic.name.as_str(), topic.partitions());
-            let leaderless = partitions.find(|(_, it)| it.leader.is_none());
+            let name = topic.name.as_str();
+            let mut partitions = topic.partitions();
+            let leaderless = partitions.find(|(_, partition)| partition.leader.is_none());
             let cause = leaderless.map(|(index, _)| format!("{name}-{index} has no leader"));
             if !image.uses_bucket(topic) {
                 if let Some(cause) = &cause {

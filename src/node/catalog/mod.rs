@@ -93,13 +93,14 @@ impl Backlog {
     fn end(&self, problem: Option<String>) {
         let mut backlog = self.lock();
         let since = backlog.take().map_or_else(Instant::now, |(since, _)| since);
-        *backlog = problem.map(|it| (since, it));
+        *backlog = problem.map(|problem| (since, problem));
     }
 }
 
 /// The settings, while this node has to write the catalog.
 fn duty(services: &Services) -> Option<TierSettings> {
-    let (image, node) = (services.metadata.image(), services.broker.node_id());
+    let image = services.metadata.image();
+    let node = services.broker.node_id();
     (image.bucket_keeper() == Some(node) && services.tiering.bucket().is_some())
         .then(|| image.tier_settings(node, &services.reconciler.statics()))
 }
@@ -156,9 +157,10 @@ async fn flush_here(services: &Services) -> bool {
     let Some(settings) = duty(services) else { return false };
     let Shared { requested, done, .. } = &services.catalog;
     requested.send_modify(|count| *count += 1);
-    let (ticket, mut done) = (*requested.borrow(), done.subscribe());
+    let ticket = *requested.borrow();
+    let mut done = done.subscribe();
     tokio::select! {
-        ended = done.wait_for(|it| it.0 >= ticket) => ended.is_ok_and(|it| it.1),
+        ended = done.wait_for(|outcome| outcome.0 >= ticket) => ended.is_ok_and(|outcome| outcome.1),
         () = relieved(services, &settings) => false,
     }
 }
@@ -180,7 +182,9 @@ async fn keep(services: Arc<Services>, mut stop: Shutdown) {
             }
             continue;
         };
-        let (own, mut stop, runtime) = (Arc::clone(&services), stop.clone(), Handle::current());
+        let own = Arc::clone(&services);
+        let mut stop = stop.clone();
+        let runtime = Handle::current();
         // A runtime that is abandoned drops this task before its timers, which would panic.
         let (_held, cancelled) = tokio::sync::oneshot::channel::<()>();
         // Comparing, encoding and signing a large catalog would stall a worker.
@@ -214,7 +218,9 @@ async fn relieved(services: &Services, settings: &TierSettings) {
 
 async fn serve(services: &Arc<Services>) {
     let Shared { updates, requested, done, .. } = &services.catalog;
-    let (mut writer, mut ticket, mut requested) = (None, 0, requested.subscribe());
+    let mut writer = None;
+    let mut ticket = 0;
+    let mut requested = requested.subscribe();
     let is_taking_point =
         |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
     while let Some(settings) = duty(services) {
@@ -234,7 +240,7 @@ async fn serve(services: &Arc<Services>) {
         };
         updates.end(update.await.err());
         if !is_taking_point(&writer) {
-            let has_point = writer.as_ref().is_some_and(|it| !it.has_point_failed());
+            let has_point = writer.as_ref().is_some_and(|writer| !writer.has_point_failed());
             done.send_replace((ticket, has_point && updates.get().is_none()));
         }
         let interval = Duration::from_millis(CATALOG_LOOK_MS.min(settings.upload_interval_ms));

@@ -69,7 +69,7 @@ pub(super) async fn call<T: DeserializeOwned>(
 ) -> Result<T, String> {
     let request = Request::new(call);
     let response = match node == services.node {
-        true => request.serve_by(async |it| serve_peer(services, &it).await.ok()).await,
+        true => request.serve_by(async |request| serve_peer(services, &request).await.ok()).await,
         false => services.peers.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| Err(format!("node {node} does not respond")))
@@ -82,8 +82,10 @@ pub(crate) async fn prepare_removals(
     removals: Vec<Removal>,
     closed: Duration,
 ) -> Result<Vec<Saving>, String> {
-    call(services, leader, |it| Call::PrepareRemovals(removals, closed.as_millis() as u32, it))
-        .await
+    call(services, leader, |reply| {
+        Call::PrepareRemovals(removals, closed.as_millis() as u32, reply)
+    })
+    .await
 }
 
 pub(crate) async fn serve_peer(
@@ -95,24 +97,25 @@ pub(crate) async fn serve_peer(
 }
 
 async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
-    let (transactions, tiering) =
-        (services.coordinators.transactions(), Arc::clone(&services.tiering));
+    let transactions = services.coordinators.transactions();
+    let tiering = Arc::clone(&services.tiering);
     let unless = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
     Some(match call {
         Call::PauseCommits(.., reply) => reply.with(&Err(RETIRED.to_owned())),
         Call::Save(.., reply) => reply.with(&Err(RETIRED.to_owned())),
         Call::PauseBeside(point, led, lagging, reply) => {
-            let shards = Vec::from_iter(led.iter().map(|it| (it.index, it.epoch)));
+            let shards = Vec::from_iter(led.iter().map(|shard| (shard.index, shard.epoch)));
             if !transactions.pause_commits(point, &shards, &lagging).await {
                 return Some(reply.with(&Ok(None)));
             }
             let own = Arc::clone(&services);
-            let ends = move || led.iter().map(|it| ties::end(&own, *it)).collect::<Result<_, _>>();
+            let ends =
+                move || led.iter().map(|shard| ties::end(&own, *shard)).collect::<Result<_, _>>();
             reply.with(&spawn::blocking("restore point", ends).await?.map(Some))
         }
         Call::Ties(shard, offsets, reply) => {
             let own = Arc::clone(&services);
-            let read = move || ties::page(&own, shard, offsets).map_err(|it| it.to_string());
+            let read = move || ties::page(&own, shard, offsets).map_err(|error| error.to_string());
             reply.with(&spawn::blocking("restore point", read).await?)
         }
         Call::ResumeCommits(point, reply) => reply.with(&unless(
@@ -133,7 +136,10 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
         }
         Call::PrepareRemovals(removals, closed_ms, reply) => {
             let prepare = move || {
-                removals.into_iter().map(|it| tiering.prepare_removal(it, closed_ms)).collect()
+                removals
+                    .into_iter()
+                    .map(|removal| tiering.prepare_removal(removal, closed_ms))
+                    .collect()
             };
             reply.with(&Ok(spawn::blocking("removals", prepare).await?))
         }
@@ -149,6 +155,6 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
         Call::Flush(reply) => {
             reply.with(&unless(super::flush_here(&services).await, "no restore point was taken"))
         }
-        Call::Probe(reply) => reply.with(&tiering.probe().await.map_err(|it| it.to_string())),
+        Call::Probe(reply) => reply.with(&tiering.probe().await.map_err(|error| error.to_string())),
     })
 }

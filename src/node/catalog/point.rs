@@ -80,7 +80,8 @@ pub(super) struct Taker {
 /// The upper half of an id therefore repeats the lower half of the stored point that it continues.
 fn new_id(last: Option<&Point>, stored: u64) -> u64 {
     let random = u128::from_be_bytes(rng::id_bytes()) as u64;
-    let link = last.map_or(random, |it| if it.id == stored { it.id } else { it.id >> 32 });
+    let link =
+        last.map_or(random, |point| if point.id == stored { point.id } else { point.id >> 32 });
     (link << 32) | (random >> 32)
 }
 
@@ -108,7 +109,7 @@ impl Basis<'_> {
     fn draft(&self, id: u64, catalog: &Catalog, poll: &OffsetPoll, ties: &BTreeSet<Tie>) -> Point {
         let cuts = poll.iter().map(|(led, (_, row))| (led.topic, row.cut));
         let mut point = Point::new(id, catalog, cuts, |id| {
-            self.image.topic_by_id(id).is_some_and(|it| self.image.has_snapshots(it))
+            self.image.topic_by_id(id).is_some_and(|topic| self.image.has_snapshots(topic))
         });
         if let Some((lag, last)) = self.lag.clone().zip(self.last.as_ref()) {
             let shard_of = |group: &str| self.services.coordinators.partition_of(group);
@@ -128,7 +129,8 @@ impl Basis<'_> {
         let cut_ms = services.reconciler.clock.now();
         leaders.confirm(services).await?;
         let Reading { groups, poll, transaction_ends } = cut?;
-        let mut ends = last.as_ref().map(|it| it.transaction_ends.clone()).unwrap_or_default();
+        let mut ends =
+            last.as_ref().map(|point| point.transaction_ends.clone()).unwrap_or_default();
         let ties = match self.lag {
             Some(_) => leaders.ties(services, &ends, &transaction_ends).await?,
             None => BTreeSet::new(),
@@ -138,7 +140,8 @@ impl Basis<'_> {
             ends = transaction_ends;
         }
         let mut point = self.draft(id, catalog, &poll, &ties);
-        if let Some(lag) = point.lag.as_ref().filter(|it| it.tie_count() > super::ties::TIES_MAX) {
+        if let Some(lag) = point.lag.as_ref().filter(|lag| lag.tie_count() > super::ties::TIES_MAX)
+        {
             return Err(format!("{}, and too many transactions", lag.describe()).into());
         }
         point.cut_ms = Some(cut_ms);
@@ -151,7 +154,7 @@ impl Basis<'_> {
             let uploaded = self.slow.uploaded(*led).map(|copied| copied.saved);
             let previous = uploaded.or_else(|| last.as_ref()?.saved(led.topic, led.index));
             let previous = previous.and_then(|saved| saved.snapshot);
-            if point.lag.as_ref().is_none_or(|it| !it.has_topic(led.topic)) {
+            if point.lag.as_ref().is_none_or(|lag| !lag.has_topic(led.topic)) {
                 orders.push(Order { led: *led, cut: row.cut, previous });
             }
         }
@@ -161,7 +164,7 @@ impl Basis<'_> {
 
 impl Taker {
     pub(super) fn note_stored(&mut self, catalog: &Catalog) {
-        self.stored = catalog.point.as_ref().map_or(0, |it| it.id);
+        self.stored = catalog.point.as_ref().map_or(0, |point| point.id);
     }
 
     pub(super) fn is_pending(&self) -> bool {
@@ -198,7 +201,7 @@ impl Taker {
     ) {
         self.follow_slow_topics(services).await;
         if self.pending.is_none()
-            && (look.is_requested || self.rests_until.is_none_or(|it| it <= Instant::now()))
+            && (look.is_requested || self.rests_until.is_none_or(|until| until <= Instant::now()))
         {
             let begun = Instant::now();
             self.failure = self.begin(services, look, catalog).await.err();
@@ -297,8 +300,10 @@ impl Taker {
     }
 
     fn rest_after_pause(&mut self, pause: Duration) {
-        let (now, longest) = (Instant::now(), Duration::from_millis(CATALOG_PAUSE_MS_MAX));
-        let earlier = self.repaid.map_or(Duration::ZERO, |it| it.saturating_duration_since(now));
+        let now = Instant::now();
+        let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
+        let earlier =
+            self.repaid.map_or(Duration::ZERO, |repaid| repaid.saturating_duration_since(now));
         let excess = pause.saturating_sub(Duration::from_millis(COMMIT_PAUSE_FREE_MS));
         let owed = (earlier + excess * COMMIT_PAUSE_FACTOR).min(longest * INSTALMENTS);
         self.repaid = Some(now + owed);
@@ -316,7 +321,7 @@ impl Taker {
         let longest_pause = interval.min(Duration::from_millis(CATALOG_PAUSE_MS_MAX));
         self.laggards.retry_after(if is_requested { Duration::ZERO } else { longest_pause });
         let committed = image.state().bucket().point();
-        let last = catalog.point.clone().filter(|it| is_of_history(it, committed));
+        let last = catalog.point.clone().filter(|point| is_of_history(point, committed));
         // A point of another history has no cut that a lagging topic could keep.
         let allows_lag = last.is_some() == catalog.point.is_some();
         let mut lag = last.as_ref().and_then(|_| self.laggards.lag(image));
@@ -342,24 +347,27 @@ impl Taker {
 
         let leaders = Leaders::of(image, lag.clone().unwrap_or_default(), unsaved)?;
         let basis = Basis { services, image, leaders, last, lag, slow: &self.slow };
-        let (leaders, poll) = (&basis.leaders, basis.leaders.poll(services, None).await?);
-        if let Some(last) = basis.last.as_ref().filter(|it| !self.is_owed && it.id == committed) {
+        let leaders = &basis.leaders;
+        let poll = basis.leaders.poll(services, None).await?;
+        if let Some(last) =
+            basis.last.as_ref().filter(|point| !self.is_owed && point.id == committed)
+        {
             let now = basis.draft(0, catalog, &poll, &BTreeSet::new());
             self.lag.clone_from(&now.lag);
-            let lags = |topic| now.lag.as_ref().is_some_and(|it| it.has_topic(topic));
+            let lags = |topic| now.lag.as_ref().is_some_and(|lag| lag.has_topic(topic));
             let rows = Vec::from_iter(
                 poll.iter().filter(|(led, _)| !lags(led.topic)).map(|(_, (_, row))| row),
             );
-            let wants_check = rows.iter().any(|it| it.wants_check);
+            let wants_check = rows.iter().any(|row| row.wants_check);
             let is_late =
                 Duration::from_millis(catalog.taken_ms.0.abs_diff(last.taken_ms.0)) >= interval;
-            let is_free = rows.iter().all(|it| it.is_saved);
+            let is_free = rows.iter().all(|row| row.is_saved);
             let is_due = is_requested
                 || is_late
                 || now.is_urgent(last, catalog)
                 || (is_free && !now.has_same_topics(last));
             // Without this limit, a group that reads old records would cause a point at every look.
-            let is_early = is_free && self.early.is_none_or(|it| it.elapsed() >= interval);
+            let is_early = is_free && self.early.is_none_or(|early| early.elapsed() >= interval);
             if !wants_check && (now.repeats(last) || !(is_due || is_early)) {
                 self.laggards.note_success(&now);
                 return Ok(());
@@ -369,7 +377,8 @@ impl Taker {
         if !leaders.is_empty() && !has_all_groups {
             return Err("a group coordinator is unavailable".to_owned().into());
         }
-        let (id, begun) = (new_id(basis.last.as_ref(), self.stored), Instant::now());
+        let id = new_id(basis.last.as_ref(), self.stored);
+        let begun = Instant::now();
         self.is_owed = true;
         let cut = leaders.cut(services, id).await;
         let pause = begun.elapsed();
@@ -377,7 +386,8 @@ impl Taker {
         if drafted.is_err() {
             leaders.abandon(services, id).await;
         }
-        let (leaders, continues) = (basis.leaders, basis.last.is_some());
+        let leaders = basis.leaders;
+        let continues = basis.last.is_some();
         self.rest_after_pause(pause);
         let (point, orders) = drafted?;
         self.pending = Some(Pending { point, leaders, orders, begun, continues, allows_lag });
@@ -418,7 +428,7 @@ impl Taker {
             .metadata
             .change_bucket(Change::Point(point.id))
             .await
-            .map_err(|it| it.to_string())?;
+            .map_err(|error| error.to_string())?;
         self.is_owed = false;
         Ok(Some(point))
     }

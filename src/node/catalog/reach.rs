@@ -15,7 +15,9 @@ const PROBE_REST_MS: u64 = 30_000;
 const PROBES_NEEDED: u32 = 2;
 
 pub(super) async fn watch(services: &Arc<Services>) {
-    let (node, mut streak, mut errors) = (services.broker.node_id(), 0, 0);
+    let node = services.broker.node_id();
+    let mut streak = 0;
+    let mut errors = 0;
     loop {
         sleep(Duration::from_millis(PROBE_MS)).await;
         let (is_recorded, can_yield) = {
@@ -32,8 +34,8 @@ pub(super) async fn watch(services: &Arc<Services>) {
             .probe()
             .await
             .err()
-            .filter(|it| it.is_unavailable())
-            .map(|it| it.to_string());
+            .filter(|error| error.is_unavailable())
+            .map(|error| error.to_string());
         let is_cut_off = cause.is_some() && (is_recorded || another_reaches(services).await);
 
         services.catalog.reach.end(cause.clone().filter(|_| is_cut_off));
@@ -54,14 +56,18 @@ fn has_trouble(services: &Services, errors: &mut u64) -> bool {
     let status = services.tiering.status();
     status.counts.errors > std::mem::replace(errors, status.counts.errors)
         || status.problem.is_some()
-        || services.catalog.updates.get().is_some_and(|it| it.0 > Duration::from_millis(PROBE_MS))
+        || services
+            .catalog
+            .updates
+            .get()
+            .is_some_and(|backlog| backlog.0 > Duration::from_millis(PROBE_MS))
 }
 
 async fn another_reaches(services: &Arc<Services>) -> bool {
     let image = services.metadata.image();
     let others = image
         .brokers()
-        .map(|it| it.id)
+        .map(|broker| broker.id)
         .filter(|id| *id != services.broker.node_id() && image.is_alive(*id));
     let probes = Vec::from_iter(others.map(|id| call(services, id, Call::Probe)));
     futures::future::join_all(probes).await.iter().any(Result::is_ok)

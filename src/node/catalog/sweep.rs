@@ -92,18 +92,23 @@ impl Sweeper {
         if roots == self.roots {
             return Ok(());
         }
-        let (bucket, cluster) = (&self.bucket, self.cluster);
-        let new = stored.history.parts().filter(|it| !self.kept.contains_key(it));
+        let bucket = &self.bucket;
+        let cluster = self.cluster;
+        let new = stored.history.parts().filter(|part| !self.kept.contains_key(part));
         let reads = new.map(|part| async move {
             match read_point(bucket, cluster, part).await {
                 Err(Error::Corrupt { .. }) => Ok((part, None)),
-                read => read.map(|point| (part, point.map(|it| Vec::from_iter(it.snapshots())))),
+                read => {
+                    read.map(|point| (part, point.map(|point| Vec::from_iter(point.snapshots()))))
+                }
             }
         });
-        let read = concurrently(reads).await.map_err(|it| it.to_string())?;
+        let read = concurrently(reads).await.map_err(|error| error.to_string())?;
         // The download may be at fault, so what an unreadable point may name waits for the grace period.
         let is_whole = read.iter().all(|(_, snapshots)| snapshots.is_some());
-        self.kept.extend(read.into_iter().map(|(part, it)| (part, it.unwrap_or_default())));
+        self.kept.extend(
+            read.into_iter().map(|(part, snapshots)| (part, snapshots.unwrap_or_default())),
+        );
         self.kept.retain(|part, _| roots.contains(part));
         let named = roots.iter().chain(self.kept.values().flatten()).copied().collect_tree();
         let before = std::mem::replace(&mut self.named, named);
@@ -126,14 +131,14 @@ impl Sweeper {
     ) -> Result<(), String> {
         if self.may_have_orphans && !self.spares_orphans {
             let listed =
-                self.snapshots.bucket().directories("").await.map_err(|it| it.to_string())?;
-            self.note(listed.iter().filter_map(|it| ClusterId::parse(it)), u64::MAX);
+                self.snapshots.bucket().directories("").await.map_err(|error| error.to_string())?;
+            self.note(listed.iter().filter_map(|directory| ClusterId::parse(directory)), u64::MAX);
             self.may_have_orphans = false;
         }
         let due = self.unused.iter().filter(|(id, (since, ms))| {
             since.elapsed() >= Duration::from_millis(grace_ms.min(*ms)) && !self.named.contains(id)
         });
-        let due = Vec::from_iter(due.map(|it| *it.0).take(SNAPSHOT_REMOVALS_MAX));
+        let due = Vec::from_iter(due.map(|entry| *entry.0).take(SNAPSHOT_REMOVALS_MAX));
         if due.is_empty() {
             return Ok(());
         }
@@ -144,12 +149,15 @@ impl Sweeper {
         {
             return Ok(());
         }
-        if !services.tiering.may_delete(self.cluster).await.map_err(|it| it.to_string())? {
+        if !services.tiering.may_delete(self.cluster).await.map_err(|error| error.to_string())? {
             return Ok(());
         }
         let removals = due.iter().map(async |snapshot| {
-            let objects =
-                self.snapshots.clear(&snapshot.to_string()).await.map_err(|it| it.to_string())?;
+            let objects = self
+                .snapshots
+                .clear(&snapshot.to_string())
+                .await
+                .map_err(|error| error.to_string())?;
             let reason = "no restore point needs them";
             purlin_base::info!(%snapshot, objects, reason, "deleted objects from the bucket");
             Ok::<_, String>(())

@@ -43,9 +43,11 @@ pub(super) fn page(
     offsets: Range<Offset>,
 ) -> Result<Page, Box<dyn Error>> {
     const COMPACTED: &str = "their records are compacted";
-    let (partition, mut next) = (partition(services, shard)?, offsets.start);
+    let partition = partition(services, shard)?;
+    let mut next = offsets.start;
     let read = partition.uploads(shard.epoch).read(offsets.clone(), PAGE_BYTES, Queueing::Wait)?;
-    let (batches, mut ties) = (read.ok_or("other jobs hold the memory")?, BTreeSet::new());
+    let batches = read.ok_or("other jobs hold the memory")?;
+    let mut ties = BTreeSet::new();
     for (header, batch) in BatchIter::new(&batches).map_while(Result::ok) {
         if next.plus(header.record_count.into()) != header.next_offset() {
             return Err(COMPACTED.into());
@@ -54,8 +56,9 @@ pub(super) fn page(
         for record in decode_records(&batches.slice_ref(batch), PAGE_BYTES)? {
             let record = record?;
             let stored = Record::decode(record.key.unwrap_or_default(), record.value)?;
-            let decided =
-                stored.and_then(|it| it.value).filter(|it| it.state == State::PrepareCommit);
+            let decided = stored
+                .and_then(|record| record.value)
+                .filter(|transaction| transaction.state == State::PrepareCommit);
             let Some(commit) = decided else { continue };
             let mut tie = Tie::default();
             for one in commit.partitions {
@@ -84,7 +87,7 @@ pub(super) async fn read(
             return Err("they are too many".to_owned());
         }
         let (found, next) =
-            call(services, node, |it| Call::Ties(shard, offsets.clone(), it)).await?;
+            call(services, node, |reply| Call::Ties(shard, offsets.clone(), reply)).await?;
         ties.extend(found);
         offsets.start = next;
     }

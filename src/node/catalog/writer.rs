@@ -69,7 +69,7 @@ impl Writer {
                 .catalog
                 .updates
                 .get()
-                .is_some_and(|it| it.0 > Duration::from_millis(CATALOG_STALE_MS));
+                .is_some_and(|backlog| backlog.0 > Duration::from_millis(CATALOG_STALE_MS));
             if !is_lasting || services.tiering.probe().await.is_err() {
                 return Err(format!("{name} is corrupt"));
             }
@@ -77,7 +77,8 @@ impl Writer {
         }
         let versions =
             catalog::versions(&bucket, cluster).await.map_err(|error| error.to_string())?;
-        let position_min = versions.last().map_or(0, |it| catalog::position(it).saturating_add(1));
+        let position_min =
+            versions.last().map_or(0, |version| catalog::position(version).saturating_add(1));
         let parts = match versions.last() {
             Some(newest) => Parts::of_version(&bucket, cluster, newest).await,
             None => Parts::default(),
@@ -99,7 +100,7 @@ impl Writer {
             checked: Instant::now(),
             replaced: VecDeque::new(),
             parts,
-            sweeper: Sweeper::new(cluster, bucket, snapshots.map_err(|it| it.to_string())?),
+            sweeper: Sweeper::new(cluster, bucket, snapshots.map_err(|error| error.to_string())?),
         })
     }
 
@@ -131,7 +132,8 @@ impl Writer {
             (true, Some(_)) => None,
         };
         let begun = Instant::now();
-        let (image, node) = (services.metadata.image(), services.broker.node_id());
+        let image = services.metadata.image();
+        let node = services.broker.node_id();
         if image.bucket_keeper() != Some(node) {
             return Ok(());
         }
@@ -139,7 +141,9 @@ impl Writer {
             image.tier_settings(node, &services.reconciler.statics());
         let known = &self.known;
         let mut next = describe(&image, node, &services.reconciler.statics(), now);
-        next.set_groups(&groups.positions, known, |it| groups.lacks(&services.coordinators, it));
+        next.set_groups(&groups.positions, known, |group| {
+            groups.lacks(&services.coordinators, group)
+        });
         let (schemas, reading) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
         (next.schemas, next.taken_ms) = (schemas, now);
         next.partial_since_ms = unread.map(|_| known.partial_since_ms.unwrap_or(now));
@@ -187,10 +191,12 @@ impl Writer {
                 node,
             );
             let stored = self.store(name, grace_ms, busy).await;
-            stored.inspect_err(|_| self.sweeper.expect_orphans()).map_err(|it| it.to_string())?;
+            stored
+                .inspect_err(|_| self.sweeper.expect_orphans())
+                .map_err(|error| error.to_string())?;
         }
         let own_point = services.metadata.image().state().bucket().point();
-        if let Some(point) = self.known.point.as_ref().filter(|it| it.id == own_point) {
+        if let Some(point) = self.known.point.as_ref().filter(|point| point.id == own_point) {
             services.catalog.stored.set(point);
         }
         let url = format!("{}/{}", url.unwrap_or_default(), self.cluster);
@@ -211,7 +217,8 @@ impl Writer {
         grace_ms: u64,
         busy: &mut Duration,
     ) {
-        let (known, backlog) = (&self.known, &services.catalog.points);
+        let known = &self.known;
+        let backlog = &services.catalog.points;
         let now = services.reconciler.clock.expiry_time(next.taken_ms);
         next.keep_points(known, grace_ms, now);
         backlog.begin();
@@ -233,9 +240,9 @@ impl Writer {
     async fn is_lost(&mut self) -> Result<bool, String> {
         let stored = Catalog::newest(&self.bucket, self.cluster, |_| ())
             .await
-            .map_err(|it| it.to_string())?;
+            .map_err(|error| error.to_string())?;
         self.checked = Instant::now();
-        let is_lost = stored.is_none_or(|it| it.taken_ms != self.known.taken_ms);
+        let is_lost = stored.is_none_or(|catalog| catalog.taken_ms != self.known.taken_ms);
         if is_lost {
             purlin_base::error!("the catalog is missing or corrupt; writing it again");
             self.parts = Parts::default();
@@ -255,7 +262,8 @@ impl Writer {
     }
 
     async fn store(&mut self, name: String, grace_ms: u64, busy: &mut Duration) -> io::Result<()> {
-        let (versions, begun) = (self.versions.take(), Instant::now());
+        let versions = self.versions.take();
+        let begun = Instant::now();
         let split = self.parts.split(&self.known)?;
         *busy += begun.elapsed();
         let bytes = self.parts.store(&self.bucket, self.cluster, &mut self.known, split).await?;

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_power_loss_leaves_one_generation_whole() {
-        let (root, first) = (Path::new("/"), MemoryDisk::new());
+        let root = Path::new("/");
+        let first = MemoryDisk::new();
         switch_to(&(Arc::new(first.clone()) as Arc<dyn Disk>), 1).unwrap();
         for step in 0.. {
             let mut done = false;

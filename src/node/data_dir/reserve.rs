@@ -60,7 +60,8 @@ fn refill(disk: &dyn Disk, root: &Path) -> io::Result<()> {
 /// Maintains the reserve until the shutdown. Half of it is kept for the next start.
 pub(crate) async fn maintain(disk: Arc<dyn Disk>, root: PathBuf, mut stop: Shutdown) {
     loop {
-        let (disk, root) = (Arc::clone(&disk), root.clone());
+        let disk = Arc::clone(&disk);
+        let root = root.clone();
         let adjust =
             move || refill(&*disk, &root).and(release(&*disk, &root, RESERVE_FILE_BYTES / 2));
         if let Some(Err(error)) = spawn::blocking("disk reserve", adjust).await {
@@ -80,7 +81,9 @@ mod tests {
 
     #[test]
     fn a_disk_that_fills_again_still_has_space_for_a_start() {
-        let (disk, root, half) = (MemoryDisk::new(), Path::new("/data"), RESERVE_FILE_BYTES / 2);
+        let disk = MemoryDisk::new();
+        let root = Path::new("/data");
+        let half = RESERVE_FILE_BYTES / 2;
         disk.create_dir_all(root).expect("made");
         refill(&disk, root).expect("filled");
         let free_after = |capacity, kept| {

@@ -38,9 +38,11 @@ impl Samples {
 /// Takes a sample, and returns the milliseconds until the next is due. Samples fall on multiples
 /// of the interval, so that those of different nodes line up.
 pub(crate) fn sample(services: &Services) -> u64 {
-    let (kafka, clock) = (&services.kafka, &services.broker.clock);
+    let kafka = &services.kafka;
+    let clock = &services.broker.clock;
     let counters = [&kafka.produce_bytes, &kafka.fetch_bytes, &kafka.requests].map(Metrics::get);
-    let (now, interval) = (clock.now().0, SAMPLE_MS.cast_signed());
+    let now = clock.now().0;
+    let interval = SAMPLE_MS.cast_signed();
     let nearest = (now + interval / 2).div_euclid(interval) * interval;
     services.vitals.conditions.history.0.lock().push(nearest, clock.monotonic_ms(), counters);
     (nearest + interval).abs_diff(now)

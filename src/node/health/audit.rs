@@ -7,7 +7,8 @@ use purlin_admin_api::findings as codes;
 use purlin_admin_api::health::Finding;
 
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
-    let (mut disputed, mut outvoted) = (Vec::new(), Vec::new());
+    let mut disputed = Vec::new();
+    let mut outvoted = Vec::new();
     for (name, mark) in services.auditor.marks() {
         match mark {
             Mark::Disputed => disputed.push(name.to_string()),

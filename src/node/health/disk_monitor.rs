@@ -85,7 +85,8 @@ impl Monitor {
 
     fn check(&mut self, services: &Services) {
         let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-        let (image, node) = (services.metadata.image(), services.broker.node_id());
+        let image = services.metadata.image();
+        let node = services.broker.node_id();
         let statics = services.reconciler.statics();
         let configs = image.config_layers(None, node, &statics);
         let probed = self.results.try_recv().ok().and_then(Result::ok);

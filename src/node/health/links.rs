@@ -7,8 +7,9 @@ use purlin_admin_api::health::Finding;
 use purlin_base::types::NodeId;
 
 pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + use<> {
-    let (image, links, own) =
-        (services.metadata.image(), services.metadata.links(), services.broker.node_id());
+    let image = services.metadata.image();
+    let links = services.metadata.links();
+    let own = services.broker.node_id();
     let name = |node: NodeId| {
         let address = image.state().node(node).map_or("", |node| &node.rpc);
         format!("node {own} to node {node} at {address}")

@@ -232,7 +232,8 @@ pub(super) async fn findings(services: &Arc<Services>) -> Vec<Finding> {
 
 /// All findings, and the partitions whose writes wait.
 async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
-    let (mut all, mut stalled) = (node_findings(services), Vec::new());
+    let mut all = node_findings(services);
+    let mut stalled = Vec::new();
     all.extend(links::findings(services));
     let diverged = services.metadata.image().state().diverged_nodes();
     if !diverged.is_empty() {
@@ -331,8 +332,12 @@ async fn report(services: Arc<Services>) -> Report {
         let (min, max) = features::supported_by(state, node.id).map(|r| r.into_inner()).unzip();
         NodeVersions { node: node.id, min, max }
     });
-    let unreadable =
-        services.tiering.status().partitions.into_iter().filter(|it| it.unreadable.is_some());
+    let unreadable = services
+        .tiering
+        .status()
+        .partitions
+        .into_iter()
+        .filter(|partition| partition.unreadable.is_some());
     let status = services.metadata.status();
     let quorum = QuorumView {
         voters: status.voters,
@@ -352,6 +357,6 @@ async fn report(services: Arc<Services>) -> Report {
         diverged: state.diverged_nodes(),
         quorum: Some(quorum),
         kept: migration::kept_values(state).iter().map(ToString::to_string).collect(),
-        unreadable: unreadable.map(|it| it.name.to_string()).collect(),
+        unreadable: unreadable.map(|partition| partition.name.to_string()).collect(),
     }
 }

@@ -20,7 +20,8 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let mut all = storage(&services.reconciler);
     // An isolated node's metadata may be out of date.
     if !services.metadata.is_isolated() {
-        let (image, node) = (services.metadata.image(), services.broker.node_id());
+        let image = services.metadata.image();
+        let node = services.broker.node_id();
         all.extend(replication(&image, node));
         all.extend(restores(&image, node));
         all.extend(elections(&image, node).into_iter().flatten());
@@ -30,7 +31,8 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
 
 /// The partitions led here whose writes do not commit: as a finding, and by name.
 pub(super) fn stalls(services: &Services) -> (Vec<Finding>, Vec<String>) {
-    let (mut items, mut names) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut names = Vec::new();
     // An isolated node may have been replaced as their leader.
     let all = services.reconciler.table.active().into_iter();
     for partition in all.take_while(|_| !services.metadata.is_isolated()) {
@@ -50,7 +52,9 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
         last if last > from.0 => format!("{log} offsets {from} to {last}"),
         _ => format!("{log} offset {from}"),
     };
-    let (mut failed, mut corrupt, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
+    let mut failed = Vec::new();
+    let mut corrupt = Vec::new();
+    let mut unreadable = Vec::new();
     for partition in reconciler.table.all() {
         let name = partition.topic_partition();
         failed.extend(partition.failure().map(|reason| format!("{name} ({reason})")));
@@ -121,7 +125,9 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
 
 /// The state of the partitions that have a replica on `node`.
 fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + use<> {
-    let (mut offline, mut below_min, mut under) = (Vec::new(), Vec::new(), Vec::new());
+    let mut offline = Vec::new();
+    let mut below_min = Vec::new();
+    let mut under = Vec::new();
     for topic in image.topics() {
         for (index, partition) in topic.partitions().filter(|(_, p)| p.replicas.contains(&node)) {
             let list = match partition.isr.len() {

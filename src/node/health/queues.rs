@@ -16,7 +16,8 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
     queues.retain(|queue| !queue.group.starts_with(REDRIVE_PREFIX));
     let of_queues = |code, what, why: fn(&QueueFigures) -> Option<String>, next| {
         let item = |queue: &QueueFigures| {
-            let (group, why) = (queue.group.escape_debug(), why(queue)?);
+            let group = queue.group.escape_debug();
+            let why = why(queue)?;
             Some(format!("group {group} on {}-{} ({why})", queue.topic, queue.partition))
         };
         listing(code, what, queues.iter().filter_map(item).collect(), next)
@@ -96,7 +97,7 @@ fn unchecked(services: &Services) -> Option<Finding> {
         && services.reconciler.config.access_policy().is_enabled();
     let groups = image.state().named_resources().take_while(|_| applies).filter_map(|group| {
         let configs = image.state().named_configs(group)?;
-        let topic = configs.get(DEAD_LETTER_TOPIC.name).filter(|it| !it.trim().is_empty())?;
+        let topic = configs.get(DEAD_LETTER_TOPIC.name).filter(|topic| !topic.trim().is_empty())?;
         let is_writable = image.state().mirror_refusal(topic.trim()).is_none();
         let author = configs.get(DEAD_LETTER_AUTHOR).map(String::as_str);
         (is_writable && lacks_author(author, image.state().metadata_version()))

@@ -21,9 +21,10 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let mut status = services.tiering.status();
     if services.metadata.image().state().bucket().is_cut_off(services.broker.node_id()) {
         // It may have no partitions left that would report it.
-        status.problem = status.problem.or(services.catalog.reach.get().map(|it| it.1));
+        status.problem = status.problem.or(services.catalog.reach.get().map(|backlog| backlog.1));
     }
-    status.uncollected = status.uncollected.or(services.catalog.removals.get().map(|it| it.1));
+    status.uncollected =
+        status.uncollected.or(services.catalog.removals.get().map(|backlog| backlog.1));
     let mut all = of_status(&status);
     all.extend(services.catalog.last_copies.get().map(|(_, advice)| {
         codes::SNAPSHOT_LAST_COPY.finding(format!("until its grace period ends, {advice}"))
@@ -37,7 +38,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
 pub(super) fn held_retention(services: &Services) -> &'static str {
     let image = services.metadata.image();
     if !services.tiering.saves_deletions(&image)
-        || !image.topics().any(|it| image.has_snapshots(it))
+        || !image.topics().any(|topic| image.has_snapshots(topic))
     {
         return "";
     }
@@ -46,7 +47,7 @@ pub(super) fn held_retention(services: &Services) -> &'static str {
 
 fn of_status(status: &Status) -> Vec<Finding> {
     // An idle cluster has no upload that would report it.
-    let is_quiet = status.partitions.iter().all(|it| it.problem.is_none());
+    let is_quiet = status.partitions.iter().all(|partition| partition.problem.is_none());
     let unwatched = status.unwatched.as_deref().filter(|_| is_quiet);
     let unusable = status.problem.as_deref().or(unwatched).map(|cause| {
         let message = format!(
@@ -79,7 +80,12 @@ fn of_status(status: &Status) -> Vec<Finding> {
     let unusable = fenced.or(unusable);
     // Causes are long and mostly the same, so only the first is shown.
     let caused = |code, what, cause: fn(&PartitionStatus) -> Option<&String>, next| {
-        let all = || status.partitions.iter().filter_map(|it| Some((&it.name, cause(it)?)));
+        let all = || {
+            status
+                .partitions
+                .iter()
+                .filter_map(|partition| Some((&partition.name, cause(partition)?)))
+        };
         let (name, first) = all().next()?;
         let names = all().map(|(name, _)| name.to_string()).collect();
         listing(code, what, names, &format!("{name} reports: {first}; {next}"))
@@ -87,23 +93,32 @@ fn of_status(status: &Status) -> Vec<Finding> {
     let failing = caused(
         codes::REMOTE_UPLOAD_FAILING,
         "uploads or remote expiry fail, so records stay on the local disks",
-        |it| it.problem.as_ref(),
+        |partition| partition.problem.as_ref(),
         "check the object store and this node's permissions, and watch the free disk space",
     );
     let unreadable = caused(
         codes::REMOTE_UNREADABLE,
         "remote records cannot be read",
-        |it| it.unreadable.as_ref(),
+        |partition| partition.unreadable.as_ref(),
         "check the object store. Only if it has lost an object: restore that, or give up its \
          records with `purlin topic delete-records`",
     );
-    let is_late = |it: &&PartitionStatus| it.lag_ms > UPLOAD_LAG_MS_MAX && it.problem.is_none();
+    let is_late = |partition: &&PartitionStatus| {
+        partition.lag_ms > UPLOAD_LAG_MS_MAX && partition.problem.is_none()
+    };
     let late = status.partitions.iter().filter(is_late);
     let lagging = listing(
         codes::REMOTE_UPLOAD_LAGGING,
         "uploads do not keep up, so records stay on the local disks",
-        late.map(|it| format!("{} ({} bytes, {} s)", it.name, it.lag_bytes, it.lag_ms / 1000))
-            .collect(),
+        late.map(|partition| {
+            format!(
+                "{} ({} bytes, {} s)",
+                partition.name,
+                partition.lag_bytes,
+                partition.lag_ms / 1000
+            )
+        })
+        .collect(),
         "check remote.log.manager.copy.max.bytes.per.second and the bandwidth to the object store",
     );
     let uncollected = status.uncollected.as_ref().map(|cause| {
@@ -118,11 +133,10 @@ fn of_status(status: &Status) -> Vec<Finding> {
 }
 
 fn unsaved_deletions(services: &Services) -> Option<Finding> {
-    let (image, now) = (services.metadata.image(), services.reconciler.clock.now());
-    let (state, grace_ms) = (
-        image.state(),
-        image.tier_settings(services.node, &services.reconciler.statics()).grace_ms,
-    );
+    let image = services.metadata.image();
+    let now = services.reconciler.clock.now();
+    let state = image.state();
+    let grace_ms = image.tier_settings(services.node, &services.reconciler.statics()).grace_ms;
     // The record precedes a topic's deletion, which can still fail.
     let done = state
         .receipts()
@@ -183,7 +197,7 @@ mod tests {
                 partitions,
                 counts: Default::default(),
             };
-            of_status(&status).into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
+            of_status(&status).into_iter().map(|finding| finding.code).collect::<Vec<_>>().join(" ")
         };
         let late = UPLOAD_LAG_MS_MAX + 1;
         assert_eq!(codes(UPLOAD_LAG_MS_MAX, None, None), "");

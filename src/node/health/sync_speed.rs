@@ -37,7 +37,8 @@ impl SyncSpeed {
         if now_ms - self.window_start_ms < WINDOW_MS || self.syncs == 0 {
             return self.slow_ms;
         }
-        let (mean_ms, limit_ms) = (self.sync_ms / self.syncs, timeout_ms / TIMEOUT_PARTS);
+        let mean_ms = self.sync_ms / self.syncs;
+        let limit_ms = timeout_ms / TIMEOUT_PARTS;
         (self.window_start_ms, self.syncs, self.sync_ms) = (now_ms, 0, 0);
         let (contradicts, needed) = match self.slow_ms {
             None => (mean_ms >= limit_ms, WINDOWS_TO_SLOW),
@@ -65,7 +66,8 @@ mod tests {
 
     #[test]
     fn a_burst_passes_and_a_relapse_lasts_longer() {
-        let (mut speed, mut now_ms) = (SyncSpeed::default(), 0);
+        let mut speed = SyncSpeed::default();
+        let mut now_ms = 0;
         let mut pass = |(seconds, sync_ms): (u64, u64)| {
             (0..seconds).fold(None, |_, _| {
                 now_ms += 1000;

@@ -28,6 +28,6 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
             "their groups or transactional ids are unavailable; see docs/using/TRANSACTIONS.md",
         ),
     ];
-    let registry = services.registry.get().map(|it| it.registry.findings());
+    let registry = services.registry.get().map(|service| service.registry.findings());
     all.into_iter().flatten().chain(registry.unwrap_or_default()).collect()
 }

@@ -160,7 +160,8 @@ pub(crate) async fn serve_peer(
     node: &Arc<Handles>,
     request: &Payload,
 ) -> Result<Payload, Declined> {
-    let (call, own) = (request.decode()?, Arc::clone(node));
+    let call = request.decode()?;
+    let own = Arc::clone(node);
     node.peers.serve(CALL_MAX, async move { respond(&own, call).await }).await
 }
 
@@ -177,7 +178,8 @@ async fn respond(node: &Handles, call: Call) -> Option<Payload> {
 async fn read_in_time(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<Next>> {
     let deadline = Instant::now() + READING_MAX;
     let mut found = vec![None; offsets.len()];
-    let (mut reads, mut remote) = (Vec::new(), Vec::new());
+    let mut reads = Vec::new();
+    let mut remote = Vec::new();
     for (row, ((topic, index), offset)) in offsets.into_iter().enumerate() {
         let Some(partition) = node.table.by_id(topic, index) else { continue };
         let list = if partition.tiered().is_remote(offset) { &mut remote } else { &mut reads };
@@ -200,7 +202,8 @@ async fn read_in_time(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<N
 
 /// `None` if the log cannot be read there.
 async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
-    let (mut offset, mut isolation) = (from, Isolation::ReadCommitted);
+    let mut offset = from;
+    let mut isolation = Isolation::ReadCommitted;
     let mut skipped = None;
     for _ in 0..SKIPPED_READS_MAX {
         let current_leader_epoch = LeaderEpoch::NONE;

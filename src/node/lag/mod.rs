@@ -81,7 +81,8 @@ impl Lags {
         let partition_ids = offsets.iter().map(|(partition_id, _)| *partition_id).collect_tree();
         let extents = leader::extents(node, partition_ids).await;
         self.read_missing(node, &extents, offsets.iter().copied()).await;
-        let (known, now) = (self.next_records.lock(), node.clock.now());
+        let known = self.next_records.lock();
+        let now = node.clock.now();
         let age = |&(partition_id, offset): &CommittedAt| {
             known.age_ms((partition_id, offset), extents.get(&partition_id)?, now)
         };
@@ -115,7 +116,8 @@ impl Lags {
 
         let mut known = self.next_records.lock();
         known.forget_unused();
-        let (now, statics) = (node.clock.now(), node.statics());
+        let now = node.clock.now();
+        let statics = node.statics();
         let look = Look { image: &image, extents: &extents, next_records: &known, now };
         let last_look = self.readings();
         let mut earlier = BTreeMap::new();
@@ -156,7 +158,9 @@ impl Look<'_> {
         (topic, config): (&Topic, &TopicConfig),
         earlier: Option<&Reading>,
     ) -> Reading {
-        let (mut threat, mut lost_at, mut is_losing) = (None, TimestampMs::NONE, false);
+        let mut threat = None;
+        let mut lost_at = TimestampMs::NONE;
+        let mut is_losing = false;
         let position =
             GroupPosition::total(offsets.partitions.iter().map(|&(index, committed, unread)| {
                 let partition_id = (topic.id, index);

@@ -135,7 +135,8 @@ mod tests {
 
     /// Whether a group at this offset needs another read, once the log has become `later`.
     fn is_read_again(committed: i64, next: Next, later: Extent) -> bool {
-        let (mut cache, offsets) = (NextRecords::default(), [(PARTITION_ID, Offset(committed)); 2]);
+        let mut cache = NextRecords::default();
+        let offsets = [(PARTITION_ID, Offset(committed)); 2];
         let extents = Extents::from([(PARTITION_ID, LOG)]);
         let [requested] = cache.missing(&extents, offsets.into_iter())[..] else {
             panic!("one read")

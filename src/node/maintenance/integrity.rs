@@ -47,7 +47,8 @@ fn intervals_after(partitions: usize) -> u32 {
 
 /// Runs until the shutdown.
 pub(super) async fn guard(services: Arc<Services>, shutdown: Shutdown) {
-    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
+    let reconciler = &services.reconciler;
+    let metadata = &services.metadata;
     tokio::join!(
         scrub(reconciler, shutdown.clone()),
         repair(reconciler, metadata, shutdown.clone()),
@@ -62,8 +63,9 @@ async fn scrub(reconciler: &Arc<Reconciler>, mut shutdown: Shutdown) {
     let pause_min = Duration::from_millis(SCRUB_PAUSE_MS_MIN);
     let mut pause = pause_min;
     while rate > 0 && sleep(pause, &mut shutdown).await {
-        let (reconciler, stopping, began) =
-            (Arc::clone(reconciler), shutdown.clone(), Instant::now());
+        let reconciler = Arc::clone(reconciler);
+        let stopping = shutdown.clone();
+        let began = Instant::now();
         spawn::blocking("scrub", move || {
             let mut throttle = Throttle::new(rate as f64);
             for partition in reconciler.table.all() {
@@ -84,12 +86,14 @@ async fn repair(
     metadata: &purlin_metadata::Handle,
     mut shutdown: Shutdown,
 ) {
-    let (mut sweep, mut intervals) = (Sweep::default(), 1);
+    let mut sweep = Sweep::default();
+    let mut intervals = 1;
     while sleep(REPAIR_INTERVAL * intervals, &mut shutdown).await {
         let partitions = reconciler.table.sweep(&mut sweep);
         intervals = intervals_after(partitions.len());
-        let (reconciler, metadata, stopping) =
-            (Arc::clone(reconciler), metadata.clone(), shutdown.clone());
+        let reconciler = Arc::clone(reconciler);
+        let metadata = metadata.clone();
+        let stopping = shutdown.clone();
         spawn::blocking("repair", move || {
             for partition in partitions {
                 if partition.inspect_log(|log| log.needs_repair()) && !stopping.has_begun() {
@@ -107,7 +111,8 @@ fn repair_one(
     partition: &Partition,
     stopping: &Shutdown,
 ) {
-    let (name, image) = (partition.topic_partition(), metadata.image());
+    let name = partition.topic_partition();
+    let image = metadata.image();
     let topic = image.topic_by_id(partition.topic_id());
     let Some(decided) = topic.and_then(|topic| topic.partition(name.partition)) else { return };
     let others = decided.replicas.iter().filter(|id| **id != reconciler.node);
@@ -178,7 +183,8 @@ async fn resume(
             partitions = reconciler.table.active();
             next_check = round + u64::from(intervals_after(partitions.len()));
         }
-        let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());
+        let reconciler = Arc::clone(reconciler);
+        let metadata = metadata.clone();
         spawn::blocking("resume", move || {
             if round.is_multiple_of(UNUSED_COUNT_ROUNDS) || reconciler.shared.may_have_much_unused()
             {
@@ -203,7 +209,8 @@ async fn sync_evidence(
 ) {
     let mut pruned_at = None;
     for round in 0_u64.. {
-        let (reconciler, image) = (Arc::clone(reconciler), metadata.image());
+        let reconciler = Arc::clone(reconciler);
+        let image = metadata.image();
         let applied = Some(image.applied_count());
         let rounds = (reconciler.table.len() as u64 / PRUNE_PARTITIONS_PER_ROUND).max(1);
         let prunes = pruned_at != applied && round.is_multiple_of(rounds);

@@ -33,7 +33,9 @@ pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &purlin_metad
 
 /// The disk, if it has changed since the last report. May wait for the disk.
 fn news(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
-    let (state, node, statics) = (image.state(), reconciler.node, reconciler.statics());
+    let state = image.state();
+    let node = reconciler.node;
+    let statics = reconciler.statics();
     let configs = image.config_layers(None, node, &statics);
     // This takes every partition's lock, so most measurements do without it.
     let log_bytes =

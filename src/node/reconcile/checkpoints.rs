@@ -46,7 +46,8 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     pub(super) fn known(&self, partition: &Partition, found: &Checkpoint) -> Known {
-        let (name, topic_id) = (partition.topic_partition(), partition.topic_id());
+        let name = partition.topic_partition();
+        let topic_id = partition.topic_id();
         Known {
             topic_id: Some(topic_id),
             flushed: Some(found.flushed),
@@ -81,7 +82,8 @@ impl<F: Fetchers> Reconciler<F> {
 
     fn write_capped(&self, committed_only: bool) {
         let _alone = self.checkpoints.writing.lock();
-        let (mut found, mut capped) = (BTreeMap::new(), Vec::new());
+        let mut found = BTreeMap::new();
+        let mut capped = Vec::new();
         for partition in self.table.all() {
             // One that was deleted meanwhile has nothing to be remembered.
             let Some(mut checkpoint) = partition.checkpoint() else { continue };

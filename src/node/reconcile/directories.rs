@@ -259,7 +259,9 @@ impl<F: Fetchers> Reconciler<F> {
             return;
         }
         let Ok(entries) = self.disk.list(&self.logs_dir) else { return };
-        let (mut doomed, mut moved, mut strays) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let mut doomed = Vec::new();
+        let mut moved = BTreeSet::new();
+        let mut strays = Vec::new();
         let mut is_due = self.failed_count() > 0;
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let dir = self.logs_dir.join(&entry.name);

@@ -44,7 +44,8 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens the partitions that the previous run left, and sets aside unknown directories.
     pub(super) fn open_stored(&self, image: &Image, clean_shutdown: bool) {
         let remembered = Remembered::read(&self.disk, &self.logs_dir);
-        let (stored, served) = (remembered.broker_epoch(), image.state().last_served(self.node));
+        let stored = remembered.broker_epoch();
+        let served = image.state().last_served(self.node);
         let rolled_back = image.state().is_rolled_back(self.node, stored);
         if rolled_back {
             purlin_base::error!(
@@ -85,7 +86,8 @@ impl<F: Fetchers> Reconciler<F> {
     pub(super) fn open_unconfirmed(&self, image: &Image, clean_shutdown: bool) {
         let remembered = Remembered::read(&self.disk, &self.logs_dir);
         let moment = Moment::Unconfirmed { clean_shutdown };
-        let (threads, openings) = (PARTITION_OPENERS_MAX, self.assigned(image));
+        let threads = PARTITION_OPENERS_MAX;
+        let openings = self.assigned(image);
         spawn::in_parallel("open partition", threads, openings, |(topic, index)| {
             let name = TopicPartition::new(topic.name.clone(), index);
             let owner =
@@ -111,7 +113,8 @@ impl<F: Fetchers> Reconciler<F> {
     fn confirm_open(&self, image: &Image, moment: Moment, rolled_back: bool) {
         let evidence = &self.controller_requests.evidence;
         for partition in self.table.all() {
-            let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
+            let topic_id = partition.topic_id();
+            let index = partition.topic_partition().partition;
             match image.topic_by_id(topic_id).filter(|topic| self.is_ours(topic, index)) {
                 None => drop(self.take_out(topic_id, index)),
                 Some(topic) if rolled_back || evidence.is_incomplete((topic_id, index)) => {
@@ -179,11 +182,10 @@ impl<F: Fetchers> Reconciler<F> {
     /// Takes back the disk space that logs have set aside, if it is needed for records.
     pub(crate) fn release_unused(&self) {
         let all = self.table.all();
-        if self
-            .shared
-            .count_unused(all.iter().map(|it| it.inspect_log(|log| log.unused_bytes())).sum())
-        {
-            all.iter().for_each(|it| it.release_unused());
+        if self.shared.count_unused(
+            all.iter().map(|partition| partition.inspect_log(|log| log.unused_bytes())).sum(),
+        ) {
+            all.iter().for_each(|partition| partition.release_unused());
         }
     }
 
@@ -203,7 +205,8 @@ impl<F: Fetchers> Reconciler<F> {
     /// its old leadership with a shorter log.
     pub(crate) fn reopen(&self, image: &Image, stopped: &Partition) {
         let _turn = self.take_turn();
-        let (topic_id, name) = (stopped.topic_id(), stopped.topic_partition());
+        let topic_id = stopped.topic_id();
+        let name = stopped.topic_partition();
         let index = name.partition;
         // It may have been deleted while this waited for its turn.
         let current = self.table.by_id(topic_id, index).filter(|one| std::ptr::eq(&**one, stopped));

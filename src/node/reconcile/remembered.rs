@@ -77,7 +77,8 @@ impl<'a> Remembered<'a> {
 
     /// The log start never passes the high watermark.
     fn plausible_log_start(&self, name: &TopicPartition) -> Option<Offset> {
-        let (start, high_watermark) = (self.log_start.get(name)?, self.high_watermark.get(name));
+        let start = self.log_start.get(name)?;
+        let high_watermark = self.high_watermark.get(name);
         if high_watermark.is_some_and(|high_watermark| start > high_watermark) {
             purlin_base::error!(
                 partition = %name, %start, ?high_watermark,

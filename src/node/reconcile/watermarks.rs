@@ -91,7 +91,8 @@ fn decode(bytes: &[u8]) -> Watermarks {
     let rows = bytes.as_chunks::<ROW_BYTES>().0.iter().filter_map(|row| {
         let (topic, mut rest) = row.split_first_chunk::<16>()?;
         let partition_id = (TopicId(*topic), PartitionIndex(rest.get_i32_le()));
-        let (offset, epoch) = (Offset(rest.get_i64_le()), LeaderEpoch(rest.get_i32_le()));
+        let offset = Offset(rest.get_i64_le());
+        let epoch = LeaderEpoch(rest.get_i32_le());
         let is_intact = rest.get_u32_le() == crc32c::crc32c(&row[..CHECKED_BYTES]);
         (is_intact && offset > Offset::ZERO).then_some((partition_id, Watermark { offset, epoch }))
     });

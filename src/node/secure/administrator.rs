@@ -123,7 +123,8 @@ impl AdminFile {
     /// that works, this asks the other nodes for theirs.
     pub(crate) async fn follow(mut self, metadata: purlin_metadata::Handle, peers: Peers) {
         let mut known = credentials(metadata.image().state().access());
-        let (mut borrower, mut had_login) = (Borrower::new(peers), None);
+        let mut borrower = Borrower::new(peers);
+        let mut had_login = None;
         while self.given.is_some() {
             let image = metadata.image();
             let earlier = std::mem::replace(&mut known, credentials(image.state().access()));
@@ -132,7 +133,8 @@ impl AdminFile {
                 Some(false) => borrower.query(&image).await,
                 _ => None,
             };
-            let (mut file, rules) = (self.clone(), Arc::clone(image.state().access()));
+            let mut file = self.clone();
+            let rules = Arc::clone(image.state().access());
             let check = move || {
                 let is_outdated = file.reread() || has_changed;
                 if is_outdated {

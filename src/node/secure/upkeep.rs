@@ -94,7 +94,8 @@ impl Upkeep {
         let mut trusted = oldest_ca();
         loop {
             let before = std::mem::replace(&mut trusted, oldest_ca());
-            let (image, voters) = (self.metadata.image(), self.metadata.status().voters);
+            let image = self.metadata.image();
+            let voters = self.metadata.status().voters;
             for node in self.pool.connected() {
                 // A removed voter is still needed for the change of voters that follows at once.
                 let is_removed = image.state().node(node).is_some_and(|node| node.removed);
@@ -117,8 +118,10 @@ impl Upkeep {
             return vec!["this node has no controller".to_owned()];
         }
         let image = self.metadata.image();
-        let others =
-            image.state().nodes().filter(|it| !it.removed && it.id != self.pool.own().node_id);
+        let others = image
+            .state()
+            .nodes()
+            .filter(|node| !node.removed && node.id != self.pool.own().node_id);
         let offers = others.map(|node| async {
             let wanted = (image.broker(node.id).map(|broker| broker.epoch), revision);
             if self.confirmed.lock().get(&node.id) == Some(&wanted) {
@@ -209,7 +212,8 @@ impl Upkeep {
 fn refresh(trust: &Trust) -> Option<String> {
     let outcome = trust.refresh(now_s());
     let credentials = trust.credentials();
-    let (expiry_s, ca_expiry_s) = (credentials.expires_at_s(), credentials.ca_expires_at_s());
+    let expiry_s = credentials.expires_at_s();
+    let ca_expiry_s = credentials.ca_expires_at_s();
     metrics::certificate_expiry("node", expiry_s);
     metrics::certificate_expiry("ca", ca_expiry_s);
     if let Err(error) = outcome {

@@ -10,7 +10,7 @@ use purlin_settings::config::{ListenerConfig, NodeConfig, Resolved, split_listen
 use purlin_settings::{BROKER, TOPIC, listed};
 
 fn is_unused(key: &str) -> bool {
-    purlin_settings::broker(key).is_some_and(|it| it.is_unused)
+    purlin_settings::broker(key).is_some_and(|setting| setting.is_unused)
 }
 
 /// A switch, the value that turns it off, and the prefix of the settings that need it to be on.
@@ -132,7 +132,7 @@ impl<'a> Check<'a> {
             }
         }
         let ratio = names::LOG_CLEANER_MIN_CLEANABLE_RATIO;
-        if self.given(ratio).is_some_and(|value| value.parse().is_ok_and(|it: f64| it >= 1.0))
+        if self.given(ratio).is_some_and(|value| value.parse().is_ok_and(|ratio: f64| ratio >= 1.0))
             && self.given(names::LOG_CLEANER_MAX_COMPACTION_LAG_MS).is_none()
         {
             self.warn(ratio, "is never exceeded, so no compaction starts; use a ratio below 1");
@@ -161,9 +161,12 @@ impl<'a> Check<'a> {
         let given = |key| config.broker.get(key)?.parse::<i64>().ok();
         let default =
             |key| definitions().find(|row| row.name() == key)?.default?.parse::<i64>().ok();
-        let pairs = BROKER.iter().flat_map(|row| row.ceilings.0.iter().map(move |it| (row, it)));
+        let pairs =
+            BROKER.iter().flat_map(|row| row.ceilings.0.iter().map(move |ceiling| (row, ceiling)));
         for (row, ceiling) in pairs {
-            let (small, large, effect) = (row.name(), ceiling.name(), row.ceilings.1);
+            let small = row.name();
+            let large = ceiling.name();
+            let effect = row.ceilings.1;
             // A default that exceeds the other setting is only a limit that is never reached.
             let is_limit = [
                 names::MAX_CONNECTIONS_PER_IP,
@@ -188,7 +191,7 @@ impl<'a> Check<'a> {
             }
         }
         for (key, (least, effect)) in
-            BROKER.iter().filter_map(|it| Some((it.name(), it.effective_min?)))
+            BROKER.iter().filter_map(|setting| Some((setting.name(), setting.effective_min?)))
         {
             if given(key).is_some_and(|value| (0..least).contains(&value)) {
                 self.warn(key, &format!("is below {least}, so {effect}"));
@@ -244,8 +247,9 @@ impl<'a> Check<'a> {
                 continue;
             }
             let Some((need, has)) = need_of(plain) else { continue };
-            let is_named =
-                |it: &&ListenerConfig| name.is_none_or(|name| name.eq_ignore_ascii_case(&it.name));
+            let is_named = |listener: &&ListenerConfig| {
+                name.is_none_or(|name| name.eq_ignore_ascii_case(&listener.name))
+            };
             let is_default = plain == names::SSL_CLIENT_AUTH && self.given(key) == Some("none");
             if !is_default && !listeners.iter().filter(is_named).any(has) {
                 let which =
@@ -269,8 +273,9 @@ impl<'a> Check<'a> {
                 );
             }
         }
-        let identifies =
-            listeners.iter().any(|it| it.protocol.has_sasl() || requests_certificates(it));
+        let identifies = listeners
+            .iter()
+            .any(|listener| listener.protocol.has_sasl() || requests_certificates(listener));
         if !is_secure
             && self.given(SUPER_USERS).is_none()
             && !self.has(names::ALLOW_EVERYONE_IF_NO_ACL_FOUND, "true")
@@ -315,7 +320,7 @@ type Need = (&'static str, fn(&ListenerConfig) -> bool);
 fn need_of(key: &str) -> Option<Need> {
     Some(match key {
         names::SSL_KEYSTORE_LOCATION | names::SSL_KEY_LOCATION => {
-            ("uses TLS", |it| it.protocol.has_tls())
+            ("uses TLS", |listener| listener.protocol.has_tls())
         }
         names::SSL_CLIENT_AUTH => (
             "applies it: it is for SSL listeners, and SASL_SSL needs listener.name.NAME.ssl.client.auth",
@@ -325,21 +330,21 @@ fn need_of(key: &str) -> Option<Need> {
             ("asks for certificates with ssl.client.auth", requests_certificates)
         }
         names::SSL_PRINCIPAL_MAPPING_RULES => {
-            ("takes its principals from client certificates", |it| {
-                requests_certificates(it) && !it.protocol.has_sasl()
+            ("takes its principals from client certificates", |listener| {
+                requests_certificates(listener) && !listener.protocol.has_sasl()
             })
         }
         names::SASL_PLAIN_WITHOUT_TLS_ENABLE => {
-            ("uses SASL_PLAINTEXT", |it| it.protocol == Protocol::SaslPlaintext)
+            ("uses SASL_PLAINTEXT", |listener| listener.protocol == Protocol::SaslPlaintext)
         }
-        names::SASL_OAUTHBEARER_JWKS_CA_LOCATION => ("fetches its keys over HTTPS", |it| {
-            let tokens = it.security.sasl.as_ref().and_then(|sasl| sasl.tokens.as_ref());
+        names::SASL_OAUTHBEARER_JWKS_CA_LOCATION => ("fetches its keys over HTTPS", |listener| {
+            let tokens = listener.security.sasl.as_ref().and_then(|sasl| sasl.tokens.as_ref());
             tokens.is_some_and(|tokens| {
                 matches!(&tokens.jwks, Location::Url(url) if url.scheme_str() == Some("https"))
             })
         }),
-        _ if key.starts_with("sasl.oauthbearer.") => ("offers OAUTHBEARER", |it| {
-            it.security.sasl.as_ref().is_some_and(|sasl| sasl.tokens.is_some())
+        _ if key.starts_with("sasl.oauthbearer.") => ("offers OAUTHBEARER", |listener| {
+            listener.security.sasl.as_ref().is_some_and(|sasl| sasl.tokens.is_some())
         }),
         _ if key.starts_with("sasl.")
             || [
@@ -348,7 +353,7 @@ fn need_of(key: &str) -> Option<Need> {
             ]
             .contains(&key) =>
         {
-            ("uses SASL", |it| it.protocol.has_sasl())
+            ("uses SASL", |listener| listener.protocol.has_sasl())
         }
         _ => return None,
     })

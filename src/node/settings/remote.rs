@@ -16,8 +16,9 @@ fn url(resolved: &Resolved) -> Option<&str> {
 }
 
 fn bad_value(resolved: &Resolved, key: &str, value: &str, reason: String) -> Error {
-    let source_name = resolved.settings.get(key).map(|it| it.source_name.clone());
-    let (key, value) = (key.to_owned(), value.escape_debug().to_string());
+    let source_name = resolved.settings.get(key).map(|setting| setting.source_name.clone());
+    let key = key.to_owned();
+    let value = value.escape_debug().to_string();
     Error::BadValue { key, value, source_name: source_name.unwrap_or_default(), reason }
 }
 

@@ -85,7 +85,8 @@ impl Services {
         spawn::keep_on_this_thread();
         let node = &host.reconciler;
         let surroundings = Surroundings::new(node.node, Arc::clone(&host.image));
-        let (table, clock) = (Arc::clone(&node.table), Arc::clone(&node.clock));
+        let table = Arc::clone(&node.table);
+        let clock = Arc::clone(&node.clock);
         let coordinators = Coordinators::simulated(&surroundings, table, clock, &node.config);
         Self { coordinators, surroundings }
     }
@@ -158,7 +159,8 @@ impl Services {
         transactor: &Transactor,
         commit: bool,
     ) -> Result<Transactor, ErrorCode> {
-        let (producer, bumps_epoch) = (transactor.producer(), transactor.is_version_2);
+        let producer = transactor.producer();
+        let bumps_epoch = transactor.is_version_2;
         self.operate(transactor, Operation::End { producer, commit, bumps_epoch }, None).await
     }
 
@@ -168,7 +170,8 @@ impl Services {
         operation: Operation,
         fresh: Option<ProducerId>,
     ) -> Result<Transactor, ErrorCode> {
-        let (id, connection) = (transactor.id.as_str().into(), transactor.connection.as_deref());
+        let id = transactor.id.as_str().into();
+        let connection = transactor.connection.as_deref();
         match self.coordinators.transactions().call(&id, &operation, fresh, connection).await? {
             Response::Done(Producer { id: producer_id, epoch }) => {
                 Ok(Transactor { producer_id, epoch, ..transactor.clone() })

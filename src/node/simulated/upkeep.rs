@@ -38,7 +38,8 @@ impl Host {
     /// Starts background work with the current metadata.
     #[must_use]
     pub fn upkeep(&self) -> Upkeep {
-        let (reconciler, image) = (Arc::clone(&self.reconciler), Arc::clone(&self.image));
+        let reconciler = Arc::clone(&self.reconciler);
+        let image = Arc::clone(&self.image);
         Upkeep { reconciler, image, clock: Arc::clone(&self.clock) }
     }
 }
@@ -108,7 +109,8 @@ impl Upkeep {
     /// # Errors
     /// Those of the disk.
     pub fn sync_evidence(&self) -> Result<(), purlin_storage::Error> {
-        let (shared, Core { table, node, .. }) = (&self.reconciler.shared, &*self.reconciler.core);
+        let shared = &self.reconciler.shared;
+        let Core { table, node, .. } = &*self.reconciler.core;
         self.reconciler.release_unused();
         shared.refresh_quarantine()?;
         shared.sync_durable_offsets(|topic, index| {

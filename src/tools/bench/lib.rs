@@ -538,7 +538,8 @@ fn pictures(moments: &[Moment], warm_up: usize, value_bytes: u64) -> [(&'static 
 }
 
 fn page(outcome: &Outcome, pictures: &[(&str, String)]) -> String {
-    let (command, summary) = (plot::escaped(&outcome.command), plot::escaped(&outcome.summary()));
+    let command = plot::escaped(&outcome.command);
+    let summary = plot::escaped(&outcome.summary());
     let mut body = format!("<p><code>{command}</code></p>\n<pre>{summary}</pre>\n");
     for (heading, picture) in pictures {
         body.push_str(&format!("<h2>{heading}</h2>\n{picture}"));

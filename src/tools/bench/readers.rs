@@ -90,7 +90,8 @@ impl Readers {
     /// Waits until every group has read so many records or comes no further, and ends them.
     pub(super) async fn finish(self, records: u64) -> Found {
         let sum = || self.groups.iter().map(|group| group.0.lock().records).sum::<u64>();
-        let (mut before, mut since) = (sum(), Instant::now());
+        let mut before = sum();
+        let mut since = Instant::now();
         while !self.have_read(records) && since.elapsed() < STALL_MAX {
             tokio::time::sleep(LOOK_EVERY).await;
             let now = sum();
@@ -132,7 +133,8 @@ async fn read_on(
             let own_ns = consumer.taking_in_ns().saturating_sub(before_ns);
             meter.waited_to_read((meter.now_ns() - since_ns).saturating_sub(own_ns));
         }
-        let (mut heads, mut bytes) = (Vec::new(), 0);
+        let mut heads = Vec::new();
+        let mut bytes = 0;
         for record in batch {
             let Some(value) = record?.value else { continue };
             let is_ours = |run| run == meter.run || run == meter.run_of_backlog();

@@ -33,7 +33,8 @@ impl Numbers {
 
     /// Notes a number; says whether it is new.
     fn add(&mut self, number: u64) -> bool {
-        let (index, bit) = (number / BLOCK_BITS, number % BLOCK_BITS);
+        let index = number / BLOCK_BITS;
+        let bit = number % BLOCK_BITS;
         if index < self.full_until {
             return false;
         }

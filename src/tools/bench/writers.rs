@@ -69,7 +69,8 @@ impl Writers {
             cluster.require_topic(topic).await?;
             producers.push(Arc::new(Producer::start(cluster, options.producer.clone()).await?));
         }
-        let (mut threads, mut timers) = (Vec::new(), Vec::new());
+        let mut threads = Vec::new();
+        let mut timers = Vec::new();
         // Nothing is due before everybody is there.
         let first_ns = meter.now_ns();
         for (index, producer) in (0_u32..).zip(&producers) {

@@ -109,8 +109,8 @@ fn check(inputs: &Inputs) -> Result<(), Failure> {
         warnings: resolved.problems.warnings.clone(),
     };
     inputs.output.one(&result, |result| {
-        let (settings, warnings) =
-            (counted(result.settings, "setting"), counted(result.warnings.len(), "warning"));
+        let settings = counted(result.settings, "setting");
+        let warnings = counted(result.warnings.len(), "warning");
         Ok(if result.valid { format!("valid: {settings}, {warnings}\n") } else { String::new() })
     })?;
     require_valid(&resolved)
@@ -162,7 +162,8 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
 }
 
 fn follows_cluster_size(name: &str) -> bool {
-    broker(name).is_some_and(|it| !matches!(it.unset, Unset::Default | Unset::Lower(_)))
+    broker(name)
+        .is_some_and(|definition| !matches!(definition.unset, Unset::Default | Unset::Lower(_)))
 }
 
 fn source(setting: &Setting) -> String {

@@ -170,13 +170,17 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let entity = args.entity.entity()?;
     let admin = args.cluster.admin_to_change().await?;
     let mut quotas = admin.quotas().await?;
-    quotas
-        .retain(|it| it.entity == entity && (args.keys.is_empty() || args.keys.contains(&it.kind)));
+    quotas.retain(|quota| {
+        quota.entity == entity && (args.keys.is_empty() || args.keys.contains(&quota.kind))
+    });
     if quotas.is_empty() {
         return Err(Failure::new(format!("there is no such quota for {entity}"), LOOK));
     }
     let values = quotas.iter().map(|quota| (quota.kind, None)).collect();
-    admin.alter_quotas(&[(entity, values)]).await.map_err(|it| Failure::of_change(it, LOOK))?;
+    admin
+        .alter_quotas(&[(entity, values)])
+        .await
+        .map_err(|error| Failure::of_change(error, LOOK))?;
     print(&args.cluster.output, Some("removed:"), &quotas)
 }
 

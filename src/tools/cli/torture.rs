@@ -264,8 +264,9 @@ pub(super) fn run(args: TortureArgs) -> Result<u8, Failure> {
 /// Judges a saved history.
 fn check_history(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
     let shown = path.display();
-    let is_history =
-        |other: &Path| other.canonicalize().is_ok_and(|it| path.canonicalize().ok() == Some(it));
+    let is_history = |other: &Path| {
+        other.canonicalize().is_ok_and(|canonical| path.canonicalize().ok() == Some(canonical))
+    };
     if page_path.is_some_and(is_history) {
         return Err(Failure::Usage(
             "--report would overwrite the history; name another file".to_owned(),
@@ -443,7 +444,9 @@ impl TortureArgs {
         let swarms = |kind: &FaultKind| {
             has(SWARM) && SWARM_SINGLES.contains(kind) && is_in_swarm(kind.name(), seed)
         };
-        Ok(all.filter(|it| has(it.name()) || swarms(it) || wants_usual && it.is_usual()).collect())
+        Ok(all
+            .filter(|kind| has(kind.name()) || swarms(kind) || wants_usual && kind.is_usual())
+            .collect())
     }
 
     fn is_routine(&self) -> bool {

@@ -128,8 +128,12 @@ fn read_password(path: &Path) -> Result<Secret, Failure> {
 /// The user's mechanisms, and the names of all users.
 async fn look_up(admin: &Admin, name: &str) -> Result<(Vec<ScramMechanism>, Vec<String>), Failure> {
     let all = admin.users().await?;
-    let mechanisms = all.iter().filter(|it| it.user == name).map(|it| it.mechanism).collect();
-    Ok((mechanisms, all.into_iter().map(|it| it.user).collect()))
+    let mechanisms = all
+        .iter()
+        .filter(|credential| credential.user == name)
+        .map(|credential| credential.mechanism)
+        .collect();
+    Ok((mechanisms, all.into_iter().map(|credential| credential.user).collect()))
 }
 
 fn unknown(name: &str, known: &[String]) -> Failure {
@@ -197,8 +201,8 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let rows = all.chunk_by(|a, b| a.user == b.user).filter_map(|own| {
         Some(Row {
             user: &own.first()?.user,
-            mechanisms: own.iter().map(|it| it.mechanism.name()).collect(),
-            iterations: own.iter().map(|it| it.iterations).collect(),
+            mechanisms: own.iter().map(|credential| credential.mechanism.name()).collect(),
+            iterations: own.iter().map(|credential| credential.iterations).collect(),
             groups: stored.groups_of(&own.first()?.user).collect(),
         })
     });

@@ -191,7 +191,8 @@ impl BenchArgs {
 
 pub fn run(args: &BenchArgs) -> Result<(), Failure> {
     let options = args.options()?;
-    let (cluster, security) = (args.connect.options()?, args.connect.security()?);
+    let cluster = args.connect.options()?;
+    let security = args.connect.security()?;
     if args.png {
         // To learn that it is missing before the run, not after it.
         rasterise(&["--version"], Path::new("."))?;

@@ -46,7 +46,10 @@ fn absolute(path: &str) -> Result<String, Failure> {
 
 /// The settings with which a SCRAM user reaches the cluster as this command does.
 pub fn for_user(cluster: &Cluster, name: &str, password: &str) -> Result<Entries, Failure> {
-    if [name, password].iter().any(|it| it.starts_with("${env:") || it.starts_with("${file:")) {
+    if [name, password]
+        .iter()
+        .any(|value| value.starts_with("${env:") || value.starts_with("${file:"))
+    {
         let why = "a client file would read this name or password as a reference";
         return Err(Failure::Usage(why.to_owned()));
     }

@@ -62,7 +62,8 @@ impl CommandConfig {
     }
 
     pub fn read(&self) -> Result<Given, Failure> {
-        let (mut file, mut flags) = (Vec::new(), Vec::new());
+        let mut file = Vec::new();
+        let mut flags = Vec::new();
         if let Some(Sourced { value: path, .. }) = &self.command_config {
             file = read_client_file(path)
                 .map_err(|why| Failure::Usage(format!("cannot use {}: {why}", path.display())))?;
@@ -81,7 +82,7 @@ impl CommandConfig {
         Ok(Given {
             file,
             flags,
-            variable: self.command_config.as_ref().and_then(|it| it.variable.clone()),
+            variable: self.command_config.as_ref().and_then(|config| config.variable.clone()),
         })
     }
 }

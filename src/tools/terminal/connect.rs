@@ -135,7 +135,8 @@ impl Connect {
     /// The flags by which the user chose this cluster, each after a space.
     pub fn typed_flags(&self) -> String {
         let bootstrap = self.bootstrap.as_ref().and_then(Sourced::typed);
-        let (context, file) = (self.context.typed(), self.config.typed_file());
+        let context = self.context.typed();
+        let file = self.config.typed_file();
         let flags =
             [("--context", context), ("-b", bootstrap), ("--command-config", file.as_ref())];
         let flags: String = flags
@@ -189,7 +190,7 @@ impl Connect {
         let list = self
             .bootstrap
             .as_ref()
-            .map(|it| it.value.as_str())
+            .map(|bootstrap| bootstrap.value.as_str())
             .or(self.loaded()?.settings.bootstrap());
         if let Some(list) = list {
             return Ok(list);

@@ -41,7 +41,9 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<ForeignAddresse
             tokio::time::timeout(within, cluster_at(cluster, address)).await.ok()
         });
     }
-    let (mut own, mut others, mut is_proven) = (Vec::new(), Vec::new(), false);
+    let mut own = Vec::new();
+    let mut others = Vec::new();
+    let mut is_proven = false;
     for (address, response) in listed.iter().zip(join_all(requested).await) {
         match response {
             Some(Ok(Some(id))) if id == ours => own.push(address.to_string()),

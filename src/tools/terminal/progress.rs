@@ -14,7 +14,9 @@ const BUCKET_REMINDER_S: u64 = 30;
 
 /// Runs `work`, and says on stderr when its requests to a bucket get no response.
 pub async fn noting_bucket_waits<T>(work: impl Future<Output = T>) -> T {
-    let (mut work, mut last, mut silent_s) = (Box::pin(work), None, 0);
+    let mut work = Box::pin(work);
+    let mut last = None;
+    let mut silent_s = 0;
     loop {
         if let Ok(done) = tokio::time::timeout(Duration::from_secs(1), &mut work).await {
             return done;

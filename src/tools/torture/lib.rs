@@ -220,7 +220,8 @@ async fn run_unboxed(
     check_results_folder(&options.folder)?;
     let recorder = Arc::new(Recorder::new());
     let cpu_probe = CpuProbe::start(Arc::clone(&recorder)).map_err(SiteError::from)?;
-    let (mut site, mut security) = (None, options.security.clone());
+    let mut site = None;
+    let mut security = options.security.clone();
     let bootstrap = match &options.target {
         Target::Own(own) => {
             prepare_results_folder(options)?;

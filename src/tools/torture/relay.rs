@@ -231,7 +231,9 @@ impl Relay {
                 tokio::time::sleep(LOOK_EVERY).await;
                 continue;
             };
-            let (relay, links, refused) = (self.clone(), links.clone(), refused.clone());
+            let relay = self.clone();
+            let links = links.clone();
+            let refused = refused.clone();
             drop(spawn::spawn("torture connection", async move {
                 // Both ends see how it ended.
                 if let Err(error) = relay.join(socket, links).await
@@ -297,7 +299,8 @@ async fn begins(caller: &TcpStream, is_wanted: fn(u8) -> bool) -> io::Result<boo
 
 /// The rpc address that a caller names in its TLS ClientHello, and the bytes that were read.
 async fn read_client_hello(caller: &mut TcpStream) -> io::Result<(String, Vec<u8>)> {
-    let (mut acceptor, mut bytes) = (rustls::server::Acceptor::default(), Vec::new());
+    let mut acceptor = rustls::server::Acceptor::default();
+    let mut bytes = Vec::new();
     let mut buffer = [0; 1024];
     loop {
         let count = caller.read(&mut buffer).await?;

@@ -31,7 +31,8 @@ pub fn summary(results: &CheckResults) -> String {
     for (anomaly, count) in faults {
         let findings = || results.findings.iter().filter(|finding| finding.anomaly == *anomaly);
         let first_ns = findings().map(|finding| finding.time_ns).min().unwrap_or_default();
-        let (name, first_s) = (anomaly.name(), first_ns as f64 / 1e9);
+        let name = anomaly.name();
+        let first_s = first_ns as f64 / 1e9;
         let _ = writeln!(text, "\n{name}: {count}, first after {first_s:.1} s");
         for finding in findings() {
             let _ = writeln!(text, "  {}", finding.what);

@@ -170,7 +170,8 @@ impl Shared {
             }
             let has_capacity = state.connections.len() < CONNECTIONS_MAX;
             let Some(stream) = stream.ok().filter(|_| has_capacity).map(Arc::new) else { continue };
-            let (shared, served) = (Arc::clone(&self), Arc::clone(&stream));
+            let shared = Arc::clone(&self);
+            let served = Arc::clone(&stream);
             let thread = Builder::new().name("s3".to_owned()).spawn(move || {
                 // Clients are killed in the middle of requests.
                 let _ = shared.serve(&served);
@@ -186,7 +187,8 @@ impl Shared {
     fn decide(&self, request: &Request) -> Action {
         let mut state = self.state.lock();
         *state.counts.requests.entry(request.method).or_default() += 1;
-        let (rule, version) = (state.rule.clone(), state.rule_version);
+        let rule = state.rule.clone();
+        let version = state.rule_version;
         drop(state);
         let action = rule.map_or(Action::Serve, |rule| rule(request));
         match action {
@@ -249,12 +251,13 @@ impl Call {
         while let Some((name, value)) = lines.next()?.ok()?.split_once(':') {
             headers.insert(name.to_ascii_lowercase(), value.trim().to_owned());
         }
-        let length = headers.get("content-length").map_or(Some(0), |it| it.parse().ok());
-        let mut body = vec![0; length.filter(|it| *it <= BODY_BYTES_MAX)?];
+        let length = headers.get("content-length").map_or(Some(0), |text| text.parse().ok());
+        let mut body = vec![0; length.filter(|length| *length <= BODY_BYTES_MAX)?];
         reader.read_exact(&mut body).ok()?;
 
         let mut words = first.split(' ');
-        let (verb, target) = (words.next()?, words.next()?);
+        let verb = words.next()?;
+        let target = words.next()?;
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let query: BTreeMap<_, _> =
             url::form_urlencoded::parse(query.as_bytes()).into_owned().collect_tree();
@@ -263,12 +266,14 @@ impl Call {
         let (method, key) = match verb {
             "GET" if key.is_empty() => ("LIST", query.get("prefix").cloned().unwrap_or_default()),
             "POST" if query.contains_key("delete") => ("DELETE", listed_keys(&body).next()?),
-            _ => (["GET", "HEAD", "PUT", "DELETE"].into_iter().find(|it| *it == verb)?, key),
+            _ => {
+                (["GET", "HEAD", "PUT", "DELETE"].into_iter().find(|method| *method == verb)?, key)
+            }
         };
         let credential =
             headers.get("authorization").and_then(|text| text.split_once("Credential="));
         let access_key = credential.unwrap_or_default().1.split('/').next()?.to_owned();
-        let has_checksum = headers.keys().any(|it| it.starts_with("x-amz-checksum-"));
+        let has_checksum = headers.keys().any(|name| name.starts_with("x-amz-checksum-"));
         let request = Request { method, key, access_key, has_checksum, is_bulk: verb == "POST" };
         Some(Self { request, query, headers, body: body.into() })
     }
@@ -313,7 +318,9 @@ impl State {
     fn apply(&mut self, call: &Call) -> Response {
         let key = &call.request.key;
         match call.request.method {
-            "PUT" if call.headers.keys().any(|it| it.starts_with("if-")) => Response::error(501),
+            "PUT" if call.headers.keys().any(|name| name.starts_with("if-")) => {
+                Response::error(501)
+            }
             "PUT" => {
                 self.counts.uploaded_bytes += call.body.len() as u64;
                 self.objects.insert(key.clone(), call.body.clone());
@@ -338,7 +345,8 @@ impl State {
             Response { status: 200, headers: etag_header(object), body: object.clone() };
         found.headers += "last-modified: Thu, 01 Jan 1970 00:00:00 GMT\r\n";
         let range = call.headers.get("range");
-        if let Some((first, last)) = range.and_then(|it| it.strip_prefix("bytes=")?.split_once('-'))
+        if let Some((first, last)) =
+            range.and_then(|range| range.strip_prefix("bytes=")?.split_once('-'))
         {
             let size = object.len();
             let end = last.parse().map_or(size, |last: usize| size.min(last.saturating_add(1)));
@@ -360,7 +368,9 @@ impl State {
         // A name with a size is an object, and one without is a common prefix.
         let entries = self.objects.iter().filter_map(|(key, object)| {
             let rest = key.strip_prefix(prefix)?;
-            let cut = query.get("delimiter").and_then(|it| Some(rest.find(it)? + it.len()));
+            let cut = query
+                .get("delimiter")
+                .and_then(|delimiter| Some(rest.find(delimiter)? + delimiter.len()));
             let whole = (key.as_str(), Some(object.len()));
             Some(cut.map_or(whole, |cut| (&key[..prefix.len() + cut], None)))
         });

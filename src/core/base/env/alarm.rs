@@ -41,7 +41,8 @@ mod tests {
     async fn only_the_last_deadline_counts() {
         let mut alarm = Alarm::default();
         for seconds in [[1, 5], [5, 1]] {
-            let [first, last] = seconds.map(|it| Instant::now() + Duration::from_secs(it));
+            let [first, last] =
+                seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds));
             assert_eq!(alarm.until(first).now_or_never(), None);
             alarm.until(last).await;
             assert_eq!(Instant::now(), last);

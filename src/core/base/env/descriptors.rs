@@ -27,7 +27,7 @@ const OPEN_MAX: u64 = 10_240;
 /// programs. A node that meets it can neither take connections nor begin a segment.
 pub fn raise_limit() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
-    let current = limit.maximum.or(limit.current.map(|it| it.max(OPEN_MAX)));
+    let current = limit.maximum.or(limit.current.map(|current| current.max(OPEN_MAX)));
     match setrlimit(Resource::Nofile, Rlimit { current, ..limit }) {
         Ok(()) => current,
         Err(error) => {
@@ -41,12 +41,13 @@ pub fn raise_limit() -> Option<u64> {
 pub fn has_writer(file: &File) -> bool {
     if !is_linux() {
         return open_modes(file)
-            .is_some_and(|text| text.lines().any(|it| it == "aw" || it == "au"));
+            .is_some_and(|text| text.lines().any(|mode| mode == "aw" || mode == "au"));
     }
     let own_path = || fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok();
     let Some(path) = own_path() else { return false };
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut links = entries(Path::new("/proc")).flat_map(|it| entries(&it.path().join("fd")));
+    let mut links =
+        entries(Path::new("/proc")).flat_map(|process| entries(&process.path().join("fd")));
     // Following a link could hang on a network's file system. Its own mode is that of the descriptor.
     let is_found = links.any(|link| {
         fs::read_link(link.path()).is_ok_and(|target| target == path)

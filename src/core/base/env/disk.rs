@@ -396,7 +396,7 @@ impl DiskFile for RealFile {
     #[cfg(target_os = "linux")]
     fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         use io::ErrorKind::{InvalidInput, Unsupported};
-        match super::disk_linux::direct(&self.0).map(|it| it.write_all_at(bytes, position)) {
+        match super::disk_linux::direct(&self.0).map(|file| file.write_all_at(bytes, position)) {
             Some(Err(error)) if matches!(error.kind(), InvalidInput | Unsupported) => {}
             Some(written) => return written,
             None => {}

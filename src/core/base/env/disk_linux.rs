@@ -159,9 +159,10 @@ mod tests {
     #[test]
     fn more_parts_than_one_call_takes_are_written_in_order() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, bytes) =
-            (dir.path().join("file"), Vec::from_iter((0..=250).cycle().take(9_000)));
-        let mut parts = Vec::from_iter(bytes.chunks(3).flat_map(|it| [it, &[]]).map(IoSlice::new));
+        let path = dir.path().join("file");
+        let bytes = Vec::from_iter((0..=250).cycle().take(9_000));
+        let mut parts =
+            Vec::from_iter(bytes.chunks(3).flat_map(|chunk| [chunk, &[]]).map(IoSlice::new));
         RealDisk.open(&path, OpenMode::CreateNew).unwrap().write_parts_at(&mut parts, 5).unwrap();
         assert!(fs::read(path).unwrap()[5..] == bytes);
     }

@@ -112,7 +112,8 @@ mod tests {
     #[test]
     fn a_shared_file_is_locked_once_and_never_through_a_link() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let (path, link) = (dir.path().join("lock"), dir.path().join("link"));
+        let path = dir.path().join("lock");
+        let link = dir.path().join("link");
         let first = lock_shared_file(&path).expect("free");
         assert_eq!(lock_shared_file(&path).expect_err("held").kind(), io::ErrorKind::WouldBlock);
         drop(first);

@@ -39,7 +39,8 @@ pub fn reuse_large_blocks(budget_bytes: u64) {
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
 pub fn limit_arenas(cores: usize) {
     let is_set = std::env::var_os("MALLOC_ARENA_MAX").is_some()
-        || std::env::var("GLIBC_TUNABLES").is_ok_and(|it| it.contains("glibc.malloc.arena_max"));
+        || std::env::var("GLIBC_TUNABLES")
+            .is_ok_and(|tunables| tunables.contains("glibc.malloc.arena_max"));
     if super::platform::is_linux() && !is_set {
         let count = i32::try_from(cores.max(2)).unwrap_or(i32::MAX);
         // SAFETY: it takes the allocator's lock, and only changes a limit for later threads.
@@ -101,7 +102,7 @@ mod arenas {
         let heap = |block: &Vec<u8>| block.as_ptr().addr() / HEAP_BYTES;
         let anchor = Vec::with_capacity(ANCHOR_BYTES);
         let mut anchors = ANCHORS.lock();
-        if anchors.len() < ANCHORS_MAX && anchors.iter().all(|it| heap(it) != heap(&anchor)) {
+        if anchors.len() < ANCHORS_MAX && anchors.iter().all(|other| heap(other) != heap(&anchor)) {
             anchors.push(anchor);
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Whether Linux's own interfaces are used. In a development build, [`PORTABLE_VARIABLE`] turns them off.
 pub fn is_linux() -> bool {
     static IS_FORCED: LazyLock<bool> =
-        LazyLock::new(|| std::env::var(PORTABLE_VARIABLE).is_ok_and(|it| it == "1"));
+        LazyLock::new(|| std::env::var(PORTABLE_VARIABLE).is_ok_and(|value| value == "1"));
     cfg!(target_os = "linux") && !(IS_ON && *IS_FORCED)
 }
 

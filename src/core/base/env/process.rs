@@ -21,7 +21,8 @@ pub fn executable() -> io::Result<PathBuf> {
 /// Whether this process group has the controlling terminal.
 pub fn is_in_foreground() -> bool {
     let Some(stat) = kernel_text("/proc/self/stat") else {
-        return ps(std::process::id(), ["pgid", "tpgid"]).is_some_and(|it| it.0 == it.1);
+        return ps(std::process::id(), ["pgid", "tpgid"])
+            .is_some_and(|groups| groups.0 == groups.1);
     };
     let fields: Vec<&str> =
         stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
@@ -40,7 +41,10 @@ pub fn is_typed(signal: Signal, code: i32) -> bool {
 pub fn ignores_hangup() -> bool {
     hangup_is_ignored_by(getpid()).unwrap_or_else(|| {
         // A child inherits that.
-        Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status().is_ok_and(|it| it.success())
+        Command::new("/bin/sh")
+            .args(["-c", "kill -HUP $$"])
+            .status()
+            .is_ok_and(|status| status.success())
     })
 }
 
@@ -48,8 +52,8 @@ fn hangup_is_ignored_by(process: Pid) -> Option<bool> {
     let status = kernel_text(&format!("/proc/{}/status", process.as_raw_nonzero()))?;
     let mask = status
         .lines()
-        .find_map(|it| u64::from_str_radix(it.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.map(|it| it & 1 == 1)
+        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.map(|mask| mask & 1 == 1)
 }
 
 /// The parent, if it reads this process's output and has not started it with `nohup`. Only Linux tells.
@@ -63,11 +67,13 @@ pub fn reading_parent() -> Option<Pid> {
     let descriptors = fs::read_dir(format!("/proc/{}/fd", parent.as_raw_nonzero())).ok()?;
     let mut same = descriptors
         .flatten()
-        .filter(|it| fs::read_link(it.path()).is_ok_and(|target| target == output));
+        .filter(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|target| target == output));
     let is_reader = match output.to_str()?.split_once(':')?.0 {
-        "pipe" => {
-            same.any(|it| it.metadata().is_ok_and(|it| it.permissions().mode() & WRITABLE == 0))
-        }
+        "pipe" => same.any(|descriptor| {
+            descriptor
+                .metadata()
+                .is_ok_and(|metadata| metadata.permissions().mode() & WRITABLE == 0)
+        }),
         // Node uses a pair of sockets. A parent that has our end has only passed on its own output.
         "socket" => same.next().is_none(),
         _ => false,

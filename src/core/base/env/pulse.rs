@@ -15,14 +15,14 @@ const STEPS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(
 /// By how much a wait is shortened that begins at this `age` of the grid.
 fn advance(age: Duration, period: Duration) -> Duration {
     let mut steps_ns = STEPS.iter().filter(|step| **step <= period).map(Duration::as_nanos);
-    let step_ns = steps_ns.find(|it| period.as_nanos().is_multiple_of(*it));
-    Duration::from_nanos(step_ns.map_or(0, |it| (age.as_nanos() % it) as u64))
+    let step_ns = steps_ns.find(|step_ns| period.as_nanos().is_multiple_of(*step_ns));
+    Duration::from_nanos(step_ns.map_or(0, |step_ns| (age.as_nanos() % step_ns) as u64))
 }
 
 /// The last point of the period's grid.
 fn last(period: Duration) -> Instant {
     let now = Instant::now();
-    let age = running::origin().map(|it| now.into_std().saturating_duration_since(it));
+    let age = running::origin().map(|origin| now.into_std().saturating_duration_since(origin));
     now - advance(age.unwrap_or_default(), period)
 }
 

@@ -179,7 +179,8 @@ mod tests {
     fn only_later_or_endless_wakeups_reach_the_task() {
         for (wakes, polls, is_rescheduled) in [(0, 1, false), (2, 3, false), (99, ROUNDS_MAX, true)]
         {
-            let (task, wakers) = (Signal::default(), RefCell::new(Vec::new()));
+            let task = Signal::default();
+            let wakers = RefCell::new(Vec::new());
             let future = poll_fn(|cx| {
                 let mut wakers = wakers.borrow_mut();
                 wakers.push(cx.waker().clone());
@@ -201,7 +202,8 @@ mod tests {
 
     /// A sleeping task, and a signal that stands for its scheduler.
     fn sleeper() -> (Signal, Signal) {
-        let (task, scheduler) = (Signal::default(), Signal::default());
+        let task = Signal::default();
+        let scheduler = Signal::default();
         assert!(task.can_sleep(&Context::from_waker(&scheduler.waker())));
         (task, scheduler)
     }

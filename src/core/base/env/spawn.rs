@@ -162,7 +162,8 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     WAITS.set(WAITS.get() + 1);
     #[cfg(any(test, feature = "testing"))]
     let work = || as_worker(false, work);
-    let (mut work, mut output) = (Some(work), None);
+    let mut work = Some(work);
+    let mut output = None;
     // Not generic, so that the runtime's part is compiled once.
     let run: &mut dyn FnMut() = &mut || output = work.take().map(|work| work());
     super::repoll::leave_line();
@@ -323,7 +324,8 @@ mod tests {
         let mutex = std::sync::Arc::new(Mutex::new(()));
         let (entered, has_entered) = std::sync::mpsc::sync_channel(2);
         let (release, released) = std::sync::mpsc::sync_channel(1);
-        let (held, is_inside) = (mutex.clone(), entered.clone());
+        let held = mutex.clone();
+        let is_inside = entered.clone();
         let writer = spawn("test", async move {
             in_place(|| {
                 let _guard = lock_in_place(&held);

@@ -37,10 +37,13 @@ pub struct Turn {
 
 impl State {
     fn grant(&mut self) {
-        let may_go = |it: &&mut Owner| it.held < self.per_owner && !it.waiting.is_empty();
+        let may_go = |owner: &&mut Owner| owner.held < self.per_owner && !owner.waiting.is_empty();
         if self.free > 0
-            && let Some(next) =
-                self.owners.values_mut().filter(may_go).min_by_key(|it| (it.held, it.since))
+            && let Some(next) = self
+                .owners
+                .values_mut()
+                .filter(may_go)
+                .min_by_key(|owner| (owner.held, owner.since))
             && let Some((_, waiter)) = next.waiting.pop_first()
         {
             (self.free, self.tickets) = (self.free - 1, self.tickets + 1);
@@ -81,7 +84,7 @@ impl Turns {
 
     /// The turns that are held.
     pub fn held(&self) -> usize {
-        self.0.lock().owners.values().map(|it| it.held).sum()
+        self.0.lock().owners.values().map(|owner| owner.held).sum()
     }
 }
 
@@ -89,8 +92,9 @@ impl Turn {
     /// Whether an owner without a turn waits, and nobody holds more than this one's owner.
     pub fn is_wanted(&self) -> bool {
         let state = self.turns.0.lock();
-        let held = || state.owners.values().map(|it| it.held);
-        held().min() == Some(0) && held().max() == state.owners.get(&self.owner).map(|it| it.held)
+        let held = || state.owners.values().map(|owner| owner.held);
+        held().min() == Some(0)
+            && held().max() == state.owners.get(&self.owner).map(|owner| owner.held)
     }
 }
 
@@ -119,9 +123,9 @@ mod tests {
         let take = |owner| turns.take(owner).now_or_never();
         let [first, second, refused, other] = ["a", "a", "a", "b"].map(take);
         assert!(refused.is_none());
-        let [mut backlog, mut newcomer] = ["a", "c"].map(|it| turns.take(it).boxed());
+        let [mut backlog, mut newcomer] = ["a", "c"].map(|owner| turns.take(owner).boxed());
         assert!((&mut backlog).now_or_never().or((&mut newcomer).now_or_never()).is_none());
-        assert_eq!([&first, &other].map(|it| it.as_ref().unwrap().is_wanted()), [true, false]);
+        assert_eq!([&first, &other].map(|turn| turn.as_ref().unwrap().is_wanted()), [true, false]);
         drop(first);
         assert!((&mut backlog).now_or_never().is_none() && newcomer.now_or_never().is_some());
         drop((backlog, second, other));

@@ -93,7 +93,7 @@ pub fn memory_limit_bytes() -> Option<u64> {
     use rustix::process::{Resource, getrlimit};
     let machine = kernel_text("/proc/meminfo")
         .map_or_else(physical_bytes, |text| bytes_of(&text, "MemTotal:"));
-    let process = [Resource::As, Resource::Data].map(|it| getrlimit(it).current);
+    let process = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
     [machine, control_group_limit(&kernel_text)].into_iter().chain(process).flatten().min()
 }
 
@@ -113,8 +113,9 @@ fn control_group_limit(read: &dyn Fn(&str) -> Option<String>) -> Option<u64> {
             "memory" => ("/memory", "memory.limit_in_bytes"),
             _ => return None,
         };
-        let levels = std::iter::successors(Some(path), |it| Some(it.rsplit_once('/')?.0));
-        let texts = levels.filter_map(|it| read(&format!("/sys/fs/cgroup{mount}{it}/{file}")));
+        let levels = std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0));
+        let texts =
+            levels.filter_map(|level| read(&format!("/sys/fs/cgroup{mount}{level}/{file}")));
         texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
     };
     read("/proc/self/cgroup")?.lines().filter_map(limit).min()

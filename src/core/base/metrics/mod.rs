@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn measurements_reach_only_the_recorder_of_their_thread() {
-        let (ours, other) = (Arc::new(Recorder::new(true)), Recorder::new(true));
+        let ours = Arc::new(Recorder::new(true));
+        let other = Recorder::new(true);
         produced("early", 1, 1);
         install(Some(Arc::clone(&ours)));
         request(ApiKey::Metadata, Duration::from_millis(3));

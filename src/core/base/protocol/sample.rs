@@ -48,12 +48,14 @@ impl<'a> Tape<'a> {
     }
 
     fn pick<T: Clone>(&mut self, kind: fn(&Vocabulary) -> &Choices<T>) -> Option<T> {
-        let (_, values) = kind(self.vocabulary?).iter().find(|it| self.field.contains(it.0))?;
+        let (_, values) =
+            kind(self.vocabulary?).iter().find(|entry| self.field.contains(entry.0))?;
         Some(values[usize::from(self.byte()).checked_rem(values.len())?].clone())
     }
 
     pub(crate) fn id(&mut self) -> [u8; 16] {
-        self.pick(|it| &it.ids).unwrap_or_else(|| std::array::from_fn(|_| self.byte()))
+        self.pick(|vocabulary| &vocabulary.ids)
+            .unwrap_or_else(|| std::array::from_fn(|_| self.byte()))
     }
 
     /// The next byte.
@@ -69,7 +71,7 @@ impl<'a> Tape<'a> {
 
     /// A number of up to 64 bits, often one at an edge of its type.
     pub fn number(&mut self) -> i64 {
-        if let Some(number) = self.pick(|it| &it.numbers) {
+        if let Some(number) = self.pick(|vocabulary| &vocabulary.numbers) {
             return number;
         }
         match self.byte() {
@@ -103,7 +105,7 @@ impl<'a> Tape<'a> {
 
     /// Bytes, sometimes enough of them to be shared rather than copied.
     pub fn bytes(&mut self) -> Bytes {
-        if let Some(bytes) = self.pick(|it| &it.bytes) {
+        if let Some(bytes) = self.pick(|vocabulary| &vocabulary.bytes) {
             return bytes;
         }
         let repeat = if self.byte() == 255 { 20 } else { 1 };
@@ -114,7 +116,7 @@ impl<'a> Tape<'a> {
     /// Text, not only ASCII.
     pub fn text(&mut self) -> Str {
         const CHARS: [char; 8] = ['a', 'b', '-', '.', '_', '0', 'ß', '語'];
-        if let Some(text) = self.pick(|it| &it.texts) {
+        if let Some(text) = self.pick(|vocabulary| &vocabulary.texts) {
             return text.into();
         }
         let length = self.length();
@@ -130,7 +132,7 @@ impl<'a> Tape<'a> {
             for tag in 0..=u32::from(self.byte() % 2) {
                 fields.push(1000 + tag, self.bytes());
             }
-            if let Some((tag, bytes)) = self.pick(|it| &it.tags) {
+            if let Some((tag, bytes)) = self.pick(|vocabulary| &vocabulary.tags) {
                 fields.push(tag, bytes);
             }
         }

@@ -89,7 +89,9 @@ impl LogBounds {
 
     /// An offset that the partition has certainly committed up to.
     pub fn committed(self) -> Offset {
-        self.log_start.max(self.horizon).max(self.pointer().map_or(Offset::ZERO, |it| it.end))
+        self.log_start
+            .max(self.horizon)
+            .max(self.pointer().map_or(Offset::ZERO, |pointer| pointer.end))
     }
 }
 

@@ -38,8 +38,8 @@ pub fn parse_time(value: &[u8]) -> Option<TimestampMs> {
     let text = std::str::from_utf8(value).ok()?.trim();
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let (ms, has_fraction) = match whole.parse::<i64>() {
-        Ok(ms) if fraction.bytes().all(|it| it.is_ascii_digit()) => {
-            (ms, fraction.bytes().any(|it| it != b'0'))
+        Ok(ms) if fraction.bytes().all(|byte| byte.is_ascii_digit()) => {
+            (ms, fraction.bytes().any(|digit| digit != b'0'))
         }
         _ => {
             let time: jiff::Timestamp = text.parse().ok()?;

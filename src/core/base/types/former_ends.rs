@@ -52,7 +52,8 @@ impl FormerEnds {
 
     /// The config's value, without the oldest additions if it would exceed `bytes_max`.
     pub fn value(&self, bytes_max: usize) -> String {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for ends in self.0.iter().rev() {
             let entry = Vec::from_iter(ends.iter().map(|end| end.0.to_string())).join(",");
             if bytes + entry.len() > bytes_max {

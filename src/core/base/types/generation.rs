@@ -73,8 +73,8 @@ mod tests {
     fn only_later_generations_of_the_same_cluster_supersede() {
         for first in [ClusterId([0; 16]), ClusterId([127; 16]), ClusterId([255; 16])] {
             let second = first.next_generation([1; 16]);
-            let (third, sibling) =
-                (second.next_generation([2; 16]), first.next_generation([3; 16]));
+            let third = second.next_generation([2; 16]);
+            let sibling = first.next_generation([3; 16]);
             assert!(second.supersedes(first) && third.supersedes(first));
             assert!(!first.supersedes(second) && !first.supersedes(first));
             assert!(second != sibling && !second.supersedes(sibling));

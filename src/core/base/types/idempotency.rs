@@ -47,7 +47,10 @@ impl Growth {
     /// The value of [`GROWTH_CONFIG`] after this growth.
     pub fn value(self, earlier: &[Self]) -> String {
         let kept = &earlier[earlier.len().saturating_sub(GROWTHS_MAX - 1)..];
-        let all = kept.iter().chain([&self]).map(|it| format!("{}@{}", it.former_count, it.at.0));
+        let all = kept
+            .iter()
+            .chain([&self])
+            .map(|growth| format!("{}@{}", growth.former_count, growth.at.0));
         Vec::from_iter(all).join(",")
     }
 }

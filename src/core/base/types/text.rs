@@ -27,7 +27,8 @@ pub fn shell_word(word: impl Display) -> String {
     let word = word.to_string().replace('\0', r"\0");
     let body = word.trim_end_matches('\n');
     let word = body.to_owned() + &r"\n".repeat(word.len() - body.len());
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./,:=@+%".contains(it);
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || "-_./,:=@+%".contains(character);
     if !word.is_empty() && !word.starts_with(['=', '%']) && word.chars().all(is_plain) {
         return word;
     }

@@ -82,7 +82,8 @@ impl Rebalancer {
     }
 
     async fn rebalance(&self) {
-        let (began, mut driver) = (RunningInstant::now(), Driver::default());
+        let began = RunningInstant::now();
+        let mut driver = Driver::default();
         let mut pause = LinkPause::default();
         loop {
             pulse::sleep(Duration::from_millis(STEP_MS)).await;

@@ -130,7 +130,8 @@ impl Service {
                         self.validator.propose(&self.proposer, command, self.clock.now()).await?
                     }
                 };
-                let (response, applied_count) = (written.response, written.applied_count);
+                let response = written.response;
+                let applied_count = written.applied_count;
                 Ok(ControlResponse::Proposed { response, applied_count })
             }
             ControlCall::SetNamedConfigs(updates) => {
@@ -158,7 +159,8 @@ impl Service {
             ControlCall::Digest if !self.proposer.leads() => Err(self.proposer.not_controller()),
             ControlCall::Digest => {
                 let image = self.proposer.publisher.image();
-                let (applied_count, digest) = (image.applied_count(), image.digest().await?);
+                let applied_count = image.applied_count();
+                let digest = image.digest().await?;
                 Ok(ControlResponse::Digest { applied_count, digest })
             }
             ControlCall::ReportLogs(reports) => {
@@ -170,7 +172,8 @@ impl Service {
             }
             ControlCall::Rebalance(change) => {
                 let written = self.rebalancer.propose(change).await?;
-                let (response, applied_count) = (written.response, written.applied_count);
+                let response = written.response;
+                let applied_count = written.applied_count;
                 Ok(ControlResponse::Proposed { response, applied_count })
             }
             ControlCall::ReplicaSizes => {
@@ -263,7 +266,8 @@ impl Service {
     async fn write(&self, entry: Extension) -> Result<ControlResponse, Error> {
         let written =
             self.proposer.write(entry, Duration::from_millis(CONTROL_CALL_MS_MAX)).await?;
-        let (response, applied_count) = (written.response, written.applied_count);
+        let response = written.response;
+        let applied_count = written.applied_count;
         Ok(ControlResponse::Proposed { response, applied_count })
     }
 

@@ -497,7 +497,8 @@ impl Work {
     }
 
     fn heartbeat(&mut self, heartbeat: Heartbeat) -> BrokerHeartbeatResponse {
-        let (node_id, broker_epoch) = (heartbeat.node_id, heartbeat.broker_epoch);
+        let node_id = heartbeat.node_id;
+        let broker_epoch = heartbeat.broker_epoch;
         let process = Process { node: node_id, incarnation: heartbeat.incarnation };
         if !self.registrations.may_renew(process) {
             return BrokerHeartbeatResponse::RegisterAgain;
@@ -522,7 +523,8 @@ impl Work {
 
     /// Passes a heartbeat to `fitness` and `liveness`. Returns whether the broker is demoted.
     fn take_beat(&mut self, mut beat: Beat) -> bool {
-        let (node, image) = (beat.node_id, Arc::clone(&self.image));
+        let node = beat.node_id;
+        let image = Arc::clone(&self.image);
         let current = image.broker(node).filter(|broker| broker.epoch == beat.broker_epoch);
         let Some(broker) = current.filter(|_| !beat.wants_shutdown) else {
             self.step(Input::Heartbeat(beat));

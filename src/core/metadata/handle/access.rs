@@ -12,7 +12,8 @@ impl Handle {
     /// it only brings this node's image up to date.
     pub async fn alter_access(&self, mut changes: Vec<Change>) -> Result<(), Error> {
         let image = self.image();
-        let sets_password = changes.iter().any(|it| matches!(it, Change::SetCredential { .. }));
+        let sets_password =
+            changes.iter().any(|change| matches!(change, Change::SetCredential { .. }));
         if sets_password && image.state().access().decoy_key().is_none() {
             changes.push(Change::SetDecoyKey(Some(DecoyKey::generate())));
         }

@@ -13,7 +13,8 @@ impl Handle {
             links.locked_out.contains(&node_id(*id)) && self.0.contacts.is_missed(node_id(*id))
         };
         let membership = self.0.proposer.raft.membership();
-        let (lost, all) = (membership.voter_ids().filter(is_lost), membership.voter_ids());
+        let lost = membership.voter_ids().filter(is_lost);
+        let all = membership.voter_ids();
         self.0.voter.set_cut_off(2 * lost.count() > all.count());
         self.0.contacts.set_links(links);
     }

@@ -121,6 +121,6 @@ impl ControlHandler for Handle {
 
 impl purlin_rpc::Addresses for Handle {
     fn rpc_address(&self, node: purlin_base::types::NodeId) -> Option<String> {
-        self.image().broker(node).map(|it| it.rpc.clone())
+        self.image().broker(node).map(|broker| broker.rpc.clone())
     }
 }

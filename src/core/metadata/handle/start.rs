@@ -66,7 +66,8 @@ async fn start_member(options: MetadataOptions, pause: Pause) -> Result<Handle, 
     let node = raft::raft_id(options.node_id);
     let options = Arc::new(options);
     let opening = {
-        let (options, publisher) = (Arc::clone(&options), Arc::clone(&publisher));
+        let options = Arc::clone(&options);
+        let publisher = Arc::clone(&publisher);
         tokio::task::spawn_blocking(move || raft::open(&options, publisher))
     };
     let member = opening.await.map_err(|error| failed(error.to_string()))?;
@@ -94,10 +95,12 @@ impl Handle {
         publisher: Arc<Publisher>,
         is_paused: bool,
     ) -> Self {
-        let (cluster_id, node_id) = (options.cluster_id, options.node_id);
+        let cluster_id = options.cluster_id;
+        let node_id = options.node_id;
         // As long as it takes a node that does not hear of the controller to count as isolated.
         let quorum_ms_max = options.controller.session_timeout_ms.saturating_mul(2);
-        let (engine, log) = (running.raft.clone(), running.log());
+        let engine = running.raft.clone();
+        let log = running.log();
         let peers = Arc::clone(&options.peers);
         let proposer =
             Proposer::new(cluster_id, node_id, engine, log, publisher, peers, quorum_ms_max);
@@ -136,7 +139,8 @@ impl Handle {
         let Some(mut lost) = options.peers.disconnections() else { return };
         let voter = Arc::clone(&self.0.voter);
         let service = Arc::clone(&self.0.control_service);
-        let (suspects, clock) = (Arc::clone(&self.0.suspects), Arc::clone(&self.0.clock));
+        let suspects = Arc::clone(&self.0.suspects);
+        let clock = Arc::clone(&self.0.clock);
         let mut roles = self.0.proposer.raft.role_changes();
         spawn::spawn("metadata suspicions", async move {
             loop {

@@ -81,7 +81,8 @@ mod tests {
     use purlin_base::types::IncarnationId;
 
     fn beat(id: i32, applied_index: u64, ready: bool) -> Beat {
-        let (broker_epoch, incarnation) = (BrokerEpoch(1), IncarnationId([1; 16]));
+        let broker_epoch = BrokerEpoch(1);
+        let incarnation = IncarnationId([1; 16]);
         Beat {
             node_id: NodeId(id),
             broker_epoch,
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_bad_disk_demotes_unless_no_peer_is_better_off() {
-        let (mut script, mut fitness) = (upgraded(), Fitness::default());
+        let mut script = upgraded();
+        let mut fitness = Fitness::default();
         script.by_hand("t", &[&[1, 2, 3]], &[]);
         script.by_hand("sole", &[&[1]], &[]);
         fitness.observe(0, &beat(1, 0, false), 0);

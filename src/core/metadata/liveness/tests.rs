@@ -18,7 +18,8 @@ fn view(id: i32, epoch: i64, fenced: bool) -> BrokerView {
 
 fn beat(id: i32, epoch: i64) -> Beat {
     let BrokerView { node_id, broker_epoch, incarnation, index, .. } = view(id, epoch, false);
-    let (ready, wants_shutdown) = (true, false);
+    let ready = true;
+    let wants_shutdown = false;
     Beat { node_id, broker_epoch, incarnation, applied_index: index, ready, wants_shutdown }
 }
 

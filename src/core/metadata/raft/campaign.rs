@@ -67,7 +67,8 @@ impl Voter {
 
     /// The time until this member may stand; `None` if it may not.
     fn time_left(&self, elections: u32) -> Option<Duration> {
-        let (vote, timing) = (self.log().vote(), self.timing());
+        let vote = self.log().vote();
+        let timing = self.timing();
         if self.leads() || self.is_faulty() || !self.trust_status().may_vote_for(self.log().last())
         {
             return None;
@@ -93,7 +94,8 @@ impl Voter {
     }
 
     async fn attempt(&self, attempts: &mut Attempts) {
-        let (began, voters) = (Instant::now(), self.voters());
+        let began = Instant::now();
+        let voters = self.voters();
         let enough = |poll: &PollResponses| {
             rules::is_quorum(&voters, |id| id == self.id || poll.contains_key(&id))
         };

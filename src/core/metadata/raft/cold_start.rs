@@ -141,7 +141,8 @@ async fn hear(
     audience: Audience,
     waited: Duration,
 ) -> Vec<u64> {
-    let (membership, last) = (voter.membership(), voter.log().last());
+    let membership = voter.membership();
+    let last = voter.log().last();
     let query = |id: u64| voter.probe(id, request());
     let applied = voter.raft.last_applied();
     let mut heard = Responses {

@@ -44,7 +44,8 @@ impl Drop for Waiting<'_> {
 
 impl DiskFullRetry {
     pub(super) fn new() -> Self {
-        let (stopping, waiting) = (watch::Sender::new(false), AtomicUsize::new(0));
+        let stopping = watch::Sender::new(false);
+        let waiting = AtomicUsize::new(0);
         Self(Arc::new(Shared { stopping, waiting }))
     }
 

@@ -24,7 +24,8 @@ pub fn describe_file(
     if file.read_at(&mut magic, 0).ok()? < magic.len() {
         return None;
     }
-    let (dir, name) = (path.parent()?, path.file_name()?.to_str()?);
+    let dir = path.parent()?;
+    let name = path.file_name()?.to_str()?;
     let result = match magic {
         vote::VOTE_MAGIC => vote::read_vote_named(disk, dir, name).map(|vote| vote.map(of_vote)),
         vote::PURGED_MAGIC => vote::read_as(disk, dir, name, magic)

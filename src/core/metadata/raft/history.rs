@@ -71,7 +71,8 @@ pub(super) async fn conflicts(voter: &Voter, id: u64) -> Option<bool> {
     let membership = voter.membership();
     let address = voter.network.contacts.address(id, &membership.membership().get_node(&id)?.rpc);
     let applied = voter.raft.last_applied();
-    let (call, within) = (wire::pack(&ControlCall::History(applied)), voter.timing().overdue());
+    let call = wire::pack(&ControlCall::History(applied));
+    let within = voter.timing().overdue();
     let response = voter.network.peers.control(node_id(id), &address, call, within).await.ok()?;
     let ControlResponse::History(theirs) = wire::unpack(&response).ok()? else { return None };
     let own = History::of(voter, theirs.applied).await;

@@ -78,7 +78,8 @@ impl Inspection {
             let state = snapshots::decode(owner.cluster_id, &payload).map_err(|what| {
                 Error::Corrupt(format!("the newest snapshot does not fit meta.properties: {what}"))
             })?;
-            let (last, membership) = (meta.last_log_id, meta.last_membership);
+            let last = meta.last_log_id;
+            let membership = meta.last_membership;
             self.note(last, Some(&membership));
             self.snapshot = Applied { last, membership, state };
         }

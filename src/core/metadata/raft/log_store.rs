@@ -379,7 +379,8 @@ impl Inner {
     fn append_one(&self, entry: &Entry) -> io::Result<()> {
         let batch = entry::encode(entry, self.clock.now()).map_err(io::Error::other)?;
         let mut log = self.log.lock();
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let start = log.log_start_offset();
+        let end = log.log_end_offset();
         let at = entry::offset(entry.log_id.index);
         // Only into an empty log may an entry come that does not follow the last one: behind a
         // snapshot, whose mark then says so.

@@ -148,7 +148,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         // The log's next write waits for this one.
         let write = self.0.activity.begin();
         let state = self.0.disk_retry.wait_for("a snapshot of the controller's", || {
-            let (inner, meta, payload) = (Arc::clone(&self.0), meta.clone(), Arc::clone(&payload));
+            let inner = Arc::clone(&self.0);
+            let meta = meta.clone();
+            let payload = Arc::clone(&payload);
             blocking(move || {
                 let state = snapshots::decode(inner.cluster_id, &payload);
                 let state = state.map_err(io::Error::other)?;
@@ -181,7 +183,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let applied = self.applied();
         let built = self.0.disk_retry.wait_for("a snapshot", || {
-            let (inner, applied) = (Arc::clone(&self.0), applied.clone());
+            let inner = Arc::clone(&self.0);
+            let applied = applied.clone();
             blocking(move || {
                 let meta = applied.snapshot_meta();
                 let payload = snapshots::encode(inner.cluster_id, &applied.state);

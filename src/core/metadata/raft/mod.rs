@@ -411,7 +411,8 @@ impl Running {
     /// The write that records a clean stop, if this member can vouch for its files. Ask while the
     /// engine runs, and call it once the threads have ended.
     pub(super) fn last_write(&self, version: MetadataVersion) -> Option<impl FnOnce() + use<>> {
-        let (voter, file) = (Arc::clone(&self.voter), self.stop_file.clone());
+        let voter = Arc::clone(&self.voter);
+        let file = self.stop_file.clone();
         CleanStop::is_recorded(version, voter.is_faulty()).then_some(move || {
             let stop = voter.cold_start.next_stop(voter.log(), voter.network.clock.now());
             if let Some(Err(error)) = stop.map(|stop| file.write(stop)) {

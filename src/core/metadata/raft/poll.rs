@@ -104,7 +104,8 @@ impl Voter {
         let reports = poll.iter_mut().filter_map(|(id, report)| Some((*id, report.as_mut()?)));
         let longer = reports.filter(|(_, report)| report.leaderless && report.last > last);
         let querying = longer.map(async |(id, report)| {
-            let waiver = self.probe(id, waiver_request(last)).await.filter(|it| it.vote_granted);
+            let waiver =
+                self.probe(id, waiver_request(last)).await.filter(|response| response.vote_granted);
             let Some(required_entry) = waiver.and_then(|waiver| waiver.last_log_id) else { return };
             let log = self.log().clone();
             let found =

@@ -161,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_member_is_rolled_back_until_it_acknowledges_what_it_had_held() {
-        let (mut progress, vote) = (Progress::default(), Vote::new_committed(2, 1));
+        let mut progress = Progress::default();
+        let vote = Vote::new_committed(2, 1);
         let at = |index| LogId::new(vote.leader_id, index);
         progress.note_unfenced(NodeId(3), BrokerEpoch(10));
         assert!(progress.check(3, progress.held(3), Some(at(4))));

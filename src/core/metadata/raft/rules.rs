@@ -350,7 +350,8 @@ mod tests {
     }
 
     fn report(index: u64) -> Report {
-        let (vote, last) = (Vote::new(2, 1), Some(at(2, index)));
+        let vote = Vote::new(2, 1);
+        let last = Some(at(2, index));
         Report { vote, last, leaderless: true, rolled_back: false }
     }
 
@@ -380,7 +381,8 @@ mod tests {
 
     #[test]
     fn a_candidate_stands_only_if_it_can_win_and_no_leader_works() {
-        let (vote, last) = (Vote::new(2, 1), Some(at(2, 5)));
+        let vote = Vote::new(2, 1);
+        let last = Some(at(2, 5));
         let first = Candidate { id: 1, vote, last, believes_leader: true, defers: true };
         let later = Candidate { believes_leader: false, defers: false, ..first };
         let leader = Report { vote: Vote::new_committed(2, 3), leaderless: false, ..report(5) };

@@ -40,7 +40,8 @@ impl Salvage {
         let newer = stored.filter(|stored| stored.last > found.snapshot.last);
         let base = newer.unwrap_or(&found.snapshot).clone();
         let mut vote = Vote { committed: false, ..found.vote.unwrap_or(NO_VOTE) };
-        let (mut entries, mut last) = (BTreeMap::new(), base.last);
+        let mut entries = BTreeMap::new();
+        let mut last = base.last;
         segments::scan(disk, dir, 0, |found| {
             let entry = match found {
                 Found::Entry(entry) => entry,

@@ -84,7 +84,9 @@ impl Service {
     }
 
     async fn append(&self, mut request: AppendRequest) -> Result<AppendResponse, Declined> {
-        let (voter, sender, committed) = (&self.voter, request.vote, request.leader_commit);
+        let voter = &self.voter;
+        let sender = request.vote;
+        let committed = request.leader_commit;
         if !voter.log().is_stalled() && voter.is_foreign_leader(sender).await {
             return Err(declined("the sender holds another history"));
         }
@@ -175,7 +177,8 @@ impl Service {
         if piece.vote < vote {
             return Ok(SnapshotPieceResponse::Taken(vote));
         }
-        let (sender, done) = (piece.vote, piece.done);
+        let sender = piece.vote;
+        let done = piece.done;
         if let Some(mismatch) = self.gathered.lock().add(piece)? {
             return Ok(SnapshotPieceResponse::Mismatch(mismatch));
         }
@@ -185,8 +188,9 @@ impl Service {
         let Some(Incoming { meta, bytes, .. }) = self.gathered.lock().0.take() else {
             return Err(declined("the snapshot was taken by another call"));
         };
-        let (cluster_id, voter, last) =
-            (self.cluster_id, Arc::clone(&self.voter), meta.last_log_id);
+        let cluster_id = self.cluster_id;
+        let voter = Arc::clone(&self.voter);
+        let last = meta.last_log_id;
         let checked = spawn::blocking("snapshot check", move || {
             let state = snapshots::decode(cluster_id, &bytes)?;
             voter.check_snapshot(last, &state)?;
@@ -224,7 +228,8 @@ impl Gathered {
             )));
         }
         if offset == 0 {
-            let (meta, bytes) = (piece.meta.clone(), Vec::new());
+            let meta = piece.meta.clone();
+            let bytes = Vec::new();
             self.0 = Some(Incoming { meta, bytes, last_piece: Instant::now() });
         }
         let known = self.0.as_mut().filter(|known| known.meta == piece.meta);

@@ -354,7 +354,8 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     RealDisk.create_dir_all(to)?;
     let mut buffer = vec![0; SCAN_BUFFER_BYTES];
     for entry in RealDisk.list(from)? {
-        let (from, to) = (from.join(&entry.name), to.join(&entry.name));
+        let from = from.join(&entry.name);
+        let to = to.join(&entry.name);
         if entry.is_dir {
             copy_dir(&from, &to)?;
             continue;

@@ -94,7 +94,8 @@ mod tests {
     use purlin_base::env::disk_memory::{MemoryDisk, OpKind};
 
     fn voted(terms: u64) -> (MemoryDisk, &'static Path) {
-        let (disk, dir) = (MemoryDisk::new(), Path::new("/raft"));
+        let disk = MemoryDisk::new();
+        let dir = Path::new("/raft");
         super::super::make_dir(&disk, dir).expect("made");
         (1..=terms).for_each(|term| save(&disk, dir, &Vote::new(term, 1)).expect("saved"));
         (disk, dir)

@@ -121,7 +121,8 @@ impl Voter {
 
     /// `None` if openraft has stopped.
     pub(super) async fn seat(&self) -> Option<Seat> {
-        let (id, last) = (self.id, self.log().last());
+        let id = self.id;
+        let last = self.log().last();
         let reading = self.raft.with_raft_state(move |state| Seat {
             is_voter: state.membership_state.effective().voter_ids().any(|voter| voter == id),
             last,
@@ -350,7 +351,8 @@ impl Voter {
 
     /// Precedes an election: see [`ColdStart::fresh_term`].
     pub(super) async fn skip_terms(&self, misses_a_term: bool) {
-        let (vote, now) = (self.log().vote(), self.network.clock.now());
+        let vote = self.log().vote();
+        let now = self.network.clock.now();
         if let Some(term) = self.cold_start.fresh_term(self.id, vote, misses_a_term, now) {
             self.raft.adopt(Vote::new(term, 0)).await;
         }
@@ -381,7 +383,8 @@ impl Voter {
 
     async fn catch_up(&self) -> Trust {
         loop {
-            let (voters, trust_status) = (self.voters(), self.trust_status().clone());
+            let voters = self.voters();
+            let trust_status = self.trust_status().clone();
             if trust_status.needs_target(&voters) {
                 self.trust_status().target = None;
                 let enough = |poll: &_| trust_status.target_of(self.id, &voters, poll).is_some();

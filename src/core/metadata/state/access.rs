@@ -48,7 +48,8 @@ pub(super) fn changes(before: &State, after: &State, out: &mut Vec<RecordChange>
     }
     before.access.diff(&after.access, |old, new| {
         let Some(key) = old.as_ref().or(new.as_ref()).map(key) else { return };
-        let [before, after] = [old, new].map(|item| item.map(|it| codec::encode(VERSION, &it)));
+        let [before, after] =
+            [old, new].map(|item| item.map(|value| codec::encode(VERSION, &value)));
         out.push(RecordChange { key, before, after });
     });
 }
@@ -83,7 +84,8 @@ mod tests {
         let [salt, stored_key, server_key] = [1, 2, value].map(|byte| vec![byte]);
         let credential = ScramCredential { salt, stored_key, server_key, iterations: 200 };
         let entity = Entity::from_parts([("user", Some("a")), ("client-id", None)]).expect("valid");
-        let (kind, mechanism) = (QuotaKind::Fetch, ScramMechanism::Sha512);
+        let kind = QuotaKind::Fetch;
+        let mechanism = ScramMechanism::Sha512;
         vec![
             Change::AddAcl(acl),
             Change::SetCredential { user: "a".to_owned(), mechanism, credential },

@@ -82,7 +82,10 @@ impl Advance {
             Bound::LogStart(start) | Bound::LocalStart(start, _) => deleted_by(start),
             _ => None,
         };
-        commit.map(|it| Self::commit(self.topic_id, self.partition, it)).into_iter().chain([self])
+        commit
+            .map(|commit| Self::commit(self.topic_id, self.partition, commit))
+            .into_iter()
+            .chain([self])
     }
 }
 
@@ -143,9 +146,10 @@ fn advance_one(state: &mut State, one: Advance, delta: &mut Delta) -> Option<()>
             LogBounds { log_start, tier, ..before }
         }
         Bound::Pointer(replaces, pointer) => {
-            let generation = pointer.map_or(replaces + 1, |it| it.manifest.generation);
+            let generation = pointer.map_or(replaces + 1, |pointer| pointer.manifest.generation);
             (replaces == before.generation() && replaces < generation).then_some(())?;
-            let start = pointer.map_or(before.log_start, |it| it.first.0.max(before.start()));
+            let start =
+                pointer.map_or(before.log_start, |pointer| pointer.first.0.max(before.start()));
             let evicted_max_timestamp =
                 before.tier.map_or(TimestampMs::NONE, |tier| tier.evicted_max_timestamp);
             let tier = Some(Tier { generation, start, evicted_max_timestamp, pointer });

@@ -159,9 +159,11 @@ impl Comparison {
                     found.unfit.insert(id, facts.name);
                 }
                 Some(topic) => {
-                    let (name, end) = (&topic.name, pointer.end);
+                    let name = &topic.name;
+                    let end = pointer.end;
                     let own = topic.bounds(index);
-                    let from = own.pointer().map_or(own.start(), |it| it.end.max(own.start()));
+                    let from =
+                        own.pointer().map_or(own.start(), |pointer| pointer.end.max(own.start()));
                     found
                         .effects
                         .replaced
@@ -183,7 +185,7 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
     let bucket = Arc::make_mut(&mut state.bucket);
     match change {
         Change::Claim { found, new } => {
-            bucket.claims.retain(|it| Some(*it) != found && *it != new);
+            bucket.claims.retain(|claim| Some(*claim) != found && *claim != new);
             bucket.claims.extend(found.into_iter().chain([new]));
             bucket.claims.drain(..bucket.claims.len().saturating_sub(BUCKET_CLAIMS_KEPT));
         }
@@ -191,14 +193,17 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
         Change::Receipts(deletions) => receipts::note(state, deletions),
         Change::ForgetReceipts(time) => receipts::forget_until(state, time),
         Change::CutOff(node, is_cut_off) => {
-            bucket.cut_off.retain(|it| *it != node && state.nodes.contains_key(it));
+            bucket.cut_off.retain(|other| *other != node && state.nodes.contains_key(other));
             bucket.cut_off.extend(is_cut_off.then_some(node));
             // Wakes the controller, which moves the leaders.
-            delta.brokers.extend(state.broker(node).map(|it| it.id));
+            delta.brokers.extend(state.broker(node).map(|broker| broker.id));
         }
         Change::BeginGrace(topics, now) => {
             for id in topics {
-                bucket.deleted.entry(id).and_modify(|it| it.since = it.since.or(Some(now)));
+                bucket
+                    .deleted
+                    .entry(id)
+                    .and_modify(|deleted| deleted.since = deleted.since.or(Some(now)));
             }
         }
         Change::Collected(topics) => topics.iter().for_each(|id| drop(bucket.deleted.remove(id))),
@@ -222,7 +227,8 @@ pub fn catch_up(state: &mut State, adoptions: &[Adoption]) {
 
 fn adopt(state: &mut State, one: Adoption, local_start: Offset, delta: &mut Delta) -> Option<()> {
     let (topic, mut partition) = sweep::by_id(state, one.topic, one.index).ok()?;
-    let (before, pointer) = (topic.bounds(one.index), one.pointer);
+    let before = topic.bounds(one.index);
+    let pointer = one.pointer;
     (pointer.manifest.generation > before.generation()).then_some(())?;
     let tier = Tier {
         generation: pointer.manifest.generation,

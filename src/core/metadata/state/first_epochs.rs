@@ -166,6 +166,9 @@ mod tests {
                 assert_stored(&before, &state);
             }
         }
-        assert!((0..3 * NAMES_MAX).all(|it| state.first_epochs.of(&it.to_string()) >= used(it)));
+        assert!(
+            (0..3 * NAMES_MAX)
+                .all(|number| state.first_epochs.of(&number.to_string()) >= used(number))
+        );
     }
 }

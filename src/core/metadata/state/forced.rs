@@ -129,7 +129,8 @@ fn shrink(before: &Partition, own: NodeId, survivors: &BTreeSet<NodeId>) -> Part
         1 => replicas.clone(),
         _ => in_order_of(&replicas, &[&before.isr[..], &before.elr].concat()),
     };
-    let (mut adding, mut removing) = (surviving(&before.adding), surviving(&before.removing));
+    let mut adding = surviving(&before.adding);
+    let mut removing = surviving(&before.removing);
     // A reassignment needs both a source and a target.
     if adding.len() == replicas.len() || removing.len() == replicas.len() {
         (adding, removing) = (Vec::new(), Vec::new());

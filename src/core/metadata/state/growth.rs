@@ -27,7 +27,8 @@ pub(super) fn add_partitions(
     let outcomes = validated::add_partitions(state, added, delta);
     for ((_, item), _) in added.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
         let Some(topic) = state.topic_by_id(item.topic) else { continue };
-        let (earlier, resource) = (of(state, topic), ConfigResource::Topic(topic.name.clone()));
+        let earlier = of(state, topic);
+        let resource = ConfigResource::Topic(topic.name.clone());
         // A mirror copies its source's list, and would see another as a difference.
         if state.mirrors().is_mirrored(item.topic)
             && earlier.iter().any(|growth| growth.former_count == item.first)
@@ -44,5 +45,7 @@ pub(super) fn add_partitions(
 /// The latest additions to a topic, oldest first. Those of a copy include its original's.
 pub fn of(state: &State, topic: &Topic) -> Vec<Growth> {
     let configs = state.configs(&ConfigResource::Topic(topic.name.clone()));
-    configs.and_then(|it| it.get(GROWTH_CONFIG)).map_or_else(Vec::new, |it| Growth::parse_all(it))
+    configs
+        .and_then(|configs| configs.get(GROWTH_CONFIG))
+        .map_or_else(Vec::new, |text| Growth::parse_all(text))
 }

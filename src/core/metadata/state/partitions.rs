@@ -22,7 +22,8 @@ pub(super) fn create(
     delta: &mut Delta,
 ) -> Vec<TopicResult<()>> {
     let mut copy = state.clone();
-    let (mut changes, mut load) = (Delta::default(), Load::default());
+    let mut changes = Delta::default();
+    let mut load = Load::default();
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &command.topics {
         *seen.entry(topic.name.clone()).or_default() += 1;

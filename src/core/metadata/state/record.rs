@@ -366,7 +366,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     if !before.named_configs.ptr_eq(&after.named_configs) {
         let added = after.named_resources().filter(|name| before.named_configs(name).is_none());
         for resource in before.named_resources().chain(added) {
-            let (old, new) = (before.named_configs(resource), after.named_configs(resource));
+            let old = before.named_configs(resource);
+            let new = after.named_configs(resource);
             if old != new {
                 push(resource.key(), value(old), value(new));
             }
@@ -400,7 +401,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         push(node_key(*id), of(before), of(after));
     }
     for (id, change) in &delta.topics {
-        let (old, new) = (before.topic_by_id(*id), after.topic_by_id(*id));
+        let old = before.topic_by_id(*id);
+        let new = after.topic_by_id(*id);
         let of = |topic: Option<&Topic>| value(topic.map(TopicRecord::of).as_ref());
         push(topic_key(*id), of(old), of(new));
         let of = |topic: Option<&Topic>| value(topic?.replenish_to.as_ref());

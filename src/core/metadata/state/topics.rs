@@ -36,7 +36,8 @@ pub(super) fn create(
         now: command.now,
     };
     let mut results = Vec::with_capacity(command.topics.len());
-    let (mut created, mut load) = (Vec::new(), Load::default());
+    let mut created = Vec::new();
+    let mut load = Load::default();
     for new in command.topics {
         let name = new.name.clone();
         let outcome = if seen.get(&name).is_some_and(|count| *count > 1) {

@@ -62,7 +62,8 @@ impl Partition {
 
     /// Takes the partition out of `active` if it may rest.
     pub(super) fn rest(&self, active: &Arc<Active>) {
-        let (mut inner, now_ms) = (self.lock(), self.monotonic_ms());
+        let mut inner = self.lock();
+        let now_ms = self.monotonic_ms();
         match inner.activity {
             Activity::Busy => inner.activity = Activity::Quiet { since_ms: now_ms },
             Activity::Quiet { since_ms }

@@ -10,8 +10,10 @@ impl Inner {
         let Some(log) = self.log.as_ref().filter(|_| self.condition.failure().is_none()) else {
             return Ok(());
         };
-        let (view, high_watermark) = (self.replica.log(), self.replica.high_watermark());
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let view = self.replica.log();
+        let high_watermark = self.replica.high_watermark();
+        let start = log.log_start_offset();
+        let end = log.log_end_offset();
         let flushed = log.flushed_offset();
         let is_ordered = view.start <= high_watermark
             && high_watermark <= view.end

@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn a_watcher_hears_of_one_change_even_if_it_came_before_the_watch() {
-        let (changes, calls) = (Changes::default(), Arc::new(AtomicU64::new(0)));
+        let changes = Changes::default();
+        let calls = Arc::new(AtomicU64::new(0));
         let seen = changes.count();
         changes.add(seen, Box::new(Arc::clone(&calls)));
         assert_eq!(calls.load(Ordering::Relaxed), 0);

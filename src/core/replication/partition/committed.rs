@@ -94,7 +94,8 @@ impl Partition {
     /// The high watermark, unless no committed record is stored.
     pub fn watermark(&self) -> Option<Watermark> {
         let inner = self.lock();
-        let (log, offset) = (inner.log.as_ref()?, inner.replica.high_watermark());
+        let log = inner.log.as_ref()?;
+        let offset = inner.replica.high_watermark();
         let epoch = log.epoch_for_offset(offset.plus(-1))?;
         (offset > log.log_start_offset()).then_some(Watermark { offset, epoch })
     }
@@ -111,7 +112,8 @@ impl Partition {
         let offset = stored.offset.min(log.log_end_offset());
         let matches = log.epoch_for_offset(offset.plus(-1)) == Some(stored.epoch);
         if matches && offset > inner.replica.high_watermark() {
-            let (settings, view) = (inner.replica.settings(), inner.replica.log());
+            let settings = inner.replica.settings();
+            let view = inner.replica.log();
             inner.replica = replica::State::new(self.node, settings, view, offset);
         }
     }

@@ -113,7 +113,7 @@ impl Partition {
     /// Where this replica stands, if it follows and can append.
     #[must_use]
     pub fn fetch_position(&self) -> Option<FetchPosition> {
-        self.lock().follower_status(self.node).map(|it| it.position)
+        self.lock().follower_status(self.node).map(|status| status.position)
     }
 
     /// Needs no lock while the replica is sound.
@@ -447,10 +447,11 @@ impl Inner {
 /// that reaches back beyond it, because DeleteRecords went to the middle of it: the empty log then
 /// begins with the whole batch, and starts where it did.
 fn append(log: &mut Log, records: &Bytes) -> Result<Appended, AppendError> {
-    let (start, end) = (log.log_start_offset(), log.log_end_offset());
+    let start = log.log_start_offset();
+    let end = log.log_end_offset();
     let first = (start == end).then(|| BatchIter::new(records).next()?.ok()).flatten();
     let reaches_back = first
-        .map(|it| it.0)
+        .map(|batch| batch.0)
         .filter(|first| first.base_offset < start && first.last_offset() >= start);
     let Some(first) = reaches_back else {
         return log.append_as_follower(records.clone(), Origin::Replica);
@@ -499,7 +500,8 @@ fn check_epochs(log: &Log, leader_epoch: LeaderEpoch, records: &Bytes) -> Result
 }
 
 fn report_truncation(log: &Log, to: Offset, unclean: bool) {
-    let (dir, end) = (log.dir().display(), log.log_end_offset());
+    let dir = log.dir().display();
+    let end = log.log_end_offset();
     if unclean {
         purlin_base::error!(
             %dir, %to, %end,

@@ -96,7 +96,8 @@ impl Group {
 
     fn join(&mut self, partition: &Partition, inner: &mut Inner, appended: &Appended) {
         let waiter = self.waiter.get_or_insert_default();
-        let (row, needed) = (waiter.add_row(), appended.last_offset.next());
+        let row = waiter.add_row();
+        let needed = appended.last_offset.next();
         self.rows.push((partition.myself.clone(), needed));
         match inner.outcome_of(appended) {
             Some(outcome) => waiter.finish(row, outcome),

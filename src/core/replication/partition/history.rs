@@ -37,7 +37,8 @@ impl History {
     /// replica's leader epoch so far.
     fn withdrawn_from(&self, log: &Log, epoch: LeaderEpoch) -> Option<Offset> {
         let rewind = self.bounds.rewind?;
-        let (start, decided) = (log.log_start_offset(), self.bounds.log_start);
+        let start = log.log_start_offset();
+        let decided = self.bounds.log_start;
         if start == log.log_end_offset() {
             // Its records were evicted or deleted, and the rewind has lowered the log start.
             return (decided < start && epoch < rewind.leader_epoch).then_some(decided);

@@ -102,7 +102,7 @@ impl Inbox {
     }
 
     pub(super) fn post_fetch(&self, fetch: News) -> Tallied {
-        self.with(|contents| contents.tally().map_or(Tallied::Irregular, |it| it.hold(fetch)))
+        self.with(|contents| contents.tally().map_or(Tallied::Irregular, |tally| tally.hold(fetch)))
     }
 
     /// Where a follower stands, if it is in sync and intact.
@@ -137,7 +137,8 @@ impl Inbox {
     pub(super) fn renew(&self, inner: &mut Inner, node: NodeId) -> bool {
         self.with(|contents| {
             contents.deliver(inner, None);
-            let (epoch, deferred) = (inner.replica.leader_epoch(), &inner.deferred);
+            let epoch = inner.replica.leader_epoch();
+            let deferred = &inner.deferred;
             let is_lone = deferred.flush && deferred.appended_bytes == deferred.flush_bytes;
             let Some(log) = inner.log.as_mut().filter(|_| inner.condition.is_usable()) else {
                 *contents = Contents::default();
@@ -150,7 +151,9 @@ impl Inbox {
             contents.role = match inner.replica.leader() {
                 Some(_) if log.latest_epoch() > Some(epoch) => None,
                 Some(_) => Tally::of(&inner.replica).map(Role::Leader),
-                None => inner.follower_status(node).filter(|it| it.is_sound).map(Role::Follower),
+                None => {
+                    inner.follower_status(node).filter(|status| status.is_sound).map(Role::Follower)
+                }
             };
             contents.tally().is_some()
         })
@@ -167,7 +170,8 @@ impl Contents {
 
     /// Hands the flush back to the log. Returns the flushed offset if it has ended.
     fn end_flush(&mut self, inner: &mut Inner) -> Option<Offset> {
-        let (flush, log) = (self.flush.take()?, inner.log.as_mut()?);
+        let flush = self.flush.take()?;
+        let log = inner.log.as_mut()?;
         self.in_flight = None;
         match flush {
             Flush::Prepared(job) => {

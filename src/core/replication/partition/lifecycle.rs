@@ -152,7 +152,9 @@ impl Partition {
         // Only a leader adds a replica to others, once it has every committed record.
         let is_readmitted =
             isr.len() > 1 && isr.contains(&node) && !inner.replicas.is_in_sync(node);
-        if is_readmitted && inner.replica.follower().is_some_and(|it| it.epoch() <= epoch) {
+        if is_readmitted
+            && inner.replica.follower().is_some_and(|follower| follower.epoch() <= epoch)
+        {
             inner.forget_missing_tail();
         }
         if epoch > inner.replica.leader_epoch().max(LeaderEpoch(0)) {
@@ -284,7 +286,8 @@ impl Partition {
         let high_watermark = inner.replica.high_watermark();
         let flushed = inner.recovery_point();
         let log = inner.log.as_ref()?;
-        let (log_start, compacted) = (log.log_start_offset(), log.compacted_offset());
+        let log_start = log.log_start_offset();
+        let compacted = log.compacted_offset();
         inner.promise.note_checkpoint(flushed);
         Some(Checkpoint { flushed, high_watermark, log_start, compacted })
     }
@@ -336,7 +339,8 @@ impl Partition {
         if let Some(reason) = failure {
             return Err(Error::Storage(reason));
         }
-        let (log_start, compacted) = (log.log_start_offset(), log.compacted_offset());
+        let log_start = log.log_start_offset();
+        let compacted = log.compacted_offset();
         let flushed = log.close()?;
         Ok(Some(Checkpoint { flushed, high_watermark, log_start, compacted }))
     }

@@ -178,7 +178,8 @@ impl Inner {
             // Where one record speaks for all before it, cutting the front would take keys away.
             return Err(Error::NotDeletable(name.clone()));
         }
-        let (start, high_watermark) = (log.log_start_offset(), self.replica.high_watermark());
+        let start = log.log_start_offset();
+        let high_watermark = self.replica.high_watermark();
         let wanted = if upto == Offset::NONE { high_watermark } else { upto };
         if wanted > high_watermark || wanted < Offset::ZERO {
             return Err(Error::OffsetOutOfRange { requested: upto, start, end: high_watermark });
@@ -214,8 +215,9 @@ impl Inner {
             Isolation::ReadCommitted => log.last_stable_offset(high_watermark),
         };
         let uploaded = self.history.bounds().pointer().map(|pointer| pointer.end);
-        let at =
-            |offset: Option<Offset>| offset.map_or(ListedOffset::NOTHING, |it| self.at(log, it));
+        let at = |offset: Option<Offset>| {
+            offset.map_or(ListedOffset::NOTHING, |offset| self.at(log, offset))
+        };
         match spec {
             OffsetSpec::Earliest => Ok(self.at(log, self.log_start(log))),
             OffsetSpec::EarliestLocal => Ok(self.at(log, log.log_start_offset())),

@@ -35,7 +35,8 @@ impl Partition {
         if !inner.replica.knows_high_watermark() {
             return Err(Error::OffsetNotAvailable);
         }
-        let (start, end) = (inner.log_start(log), inner.replica.high_watermark());
+        let start = inner.log_start(log);
+        let end = inner.replica.high_watermark();
         let cut = OffsetSnapshot { start, stable: log.last_stable_offset(end), end };
         // Under the log's lock, so a round that misses it has read an earlier stable offset.
         let hold = holds.then(|| {
@@ -50,7 +51,7 @@ impl Partition {
 impl Point {
     /// Offers a snapshot for repairs.
     pub fn set_snapshot(&self, epoch: LeaderEpoch, prefix: ClusterId, snapshot: Option<Snapshot>) {
-        self.0.lock().snapshot = snapshot.map(|it| Box::new((epoch, prefix, it)));
+        self.0.lock().snapshot = snapshot.map(|snapshot| Box::new((epoch, prefix, snapshot)));
     }
 
     pub(super) fn snapshot(&self) -> Option<(LeaderEpoch, ClusterId, Snapshot)> {

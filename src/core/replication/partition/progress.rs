@@ -28,7 +28,8 @@ pub struct Stall {
 impl Progress {
     /// Called after each step of the replica.
     pub(super) fn mark(&mut self, replica: &State, clock: &dyn Clock) {
-        let (epoch, committed) = (replica.leader_epoch(), replica.high_watermark());
+        let epoch = replica.leader_epoch();
+        let committed = replica.high_watermark();
         let end = replica.log().end;
         if committed >= end || replica.leader().is_none() {
             self.0 = None;
@@ -44,10 +45,12 @@ impl Progress {
         node: NodeId,
         waited_ms_min: i64,
     ) -> Option<Stall> {
-        let (mark, leader) = (self.0?, replica.leader()?);
+        let mark = self.0?;
+        let leader = replica.leader()?;
         let waited_ms = now_ms - mark.since_ms;
         (waited_ms >= waited_ms_min).then_some(())?;
-        let (counting, log) = (replica.counting(), replica.log());
+        let counting = replica.counting();
+        let log = replica.log();
         let lacks = |id: &NodeId| {
             let reached = match leader.progress(*id) {
                 Some(progress) => counting.counted(progress.end, progress.flushed),

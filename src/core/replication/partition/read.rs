@@ -294,7 +294,8 @@ pub fn next_offset(batches: &Bytes) -> Option<Offset> {
 impl Inner {
     pub(super) fn admit_led(&self, request: &ReadRequest) -> Result<&Log, Error> {
         let log = self.led_log(request.current_leader_epoch)?;
-        let (start, end) = (self.log_start(log), log.log_end_offset());
+        let start = self.log_start(log);
+        let end = log.log_end_offset();
         if request.offset < start || request.offset > end {
             return Err(Error::OffsetOutOfRange { requested: request.offset, start, end });
         }
@@ -306,7 +307,8 @@ impl Inner {
             return self.admit_led(request);
         }
         let log = self.copied_log(request.current_leader_epoch)?;
-        let (start, end) = (self.log_start(log), log.log_end_offset());
+        let start = self.log_start(log);
+        let end = log.log_end_offset();
         // A follower can hear of an eviction before it hears that the tier has those records.
         let is_decided = request.offset < self.history.bounds().start();
         if request.offset < start && is_decided {

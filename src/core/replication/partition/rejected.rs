@@ -148,7 +148,8 @@ impl Rejected {
     fn rejected_elsewhere(&self, sent: &Sent, inner: &Inner) -> Option<Sequence> {
         let (next, oldest) =
             inner.log.as_ref()?.producer_state().next_sequence(sent.key.0, sent.key.1).unzip();
-        let first = Some(next.unwrap_or(Sequence(0))).filter(|it| is_after(sent.first, *it))?;
+        let first =
+            Some(next.unwrap_or(Sequence(0))).filter(|sequence| is_after(sent.first, *sequence))?;
         let leader = inner.replica.leader().filter(|leader| leader.replica_count() > 1)?;
         let now_ms = inner.clock.monotonic_ms();
         let is_young = inner.rerouted_ms.is_some_and(|since| now_ms - since < REROUTING_MS);

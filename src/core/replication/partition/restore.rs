@@ -42,9 +42,11 @@ impl Inner {
         if log.first_epoch_after(leader_epoch).is_some() {
             return Err(Error::NotLeader);
         }
-        let (before, last_offset) = (log.log_end_offset(), Offset(batches.end().0 - 1));
+        let before = log.log_end_offset();
+        let last_offset = Offset(batches.end().0 - 1);
         let result = log.append_restored(batches, leader_epoch);
-        let (log_start_offset, end) = (log.log_start_offset(), log.log_end_offset());
+        let log_start_offset = log.log_start_offset();
+        let end = log.log_end_offset();
         if let Err(AppendError::Failed(reason)) = result {
             self.fail(&reason);
             return Err(Error::Storage(reason));

@@ -207,7 +207,8 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         let now_ms = self.monotonic_ms();
         let leader_epoch = report.leader_epoch;
-        let (end, flushed) = (report.end, report.flushed);
+        let end = report.end;
+        let flushed = report.flushed;
         let mut inner = self.lock();
         inner.check_replica(follower, broker_epoch, leader_epoch)?;
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));

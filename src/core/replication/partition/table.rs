@@ -90,7 +90,8 @@ impl Table {
 
     /// The partitions that have changed lately, or have work left.
     pub fn active(&self) -> Vec<Arc<Partition>> {
-        let (inner, mut found) = (self.inner.read(), Vec::new());
+        let inner = self.inner.read();
+        let mut found = Vec::new();
         // A removed partition may have woken up.
         self.active.keys().retain(|key| {
             let partition = inner.by_id.get(key);

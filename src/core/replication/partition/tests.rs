@@ -97,7 +97,8 @@ impl Fixture {
     fn sharing(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, logs: Arc<Shared>) -> Self {
         let shared: Arc<dyn purlin_base::env::disk::Disk> = Arc::new(disk.clone());
         let flusher = Flusher::manual();
-        let (heard, clock) = (Arc::new(Heard::default()), ManualClock::at(NOW));
+        let heard = Arc::new(Heard::default());
+        let clock = ManualClock::at(NOW);
         let name = TopicPartition::new(TopicName::new("t").expect("valid"), PartitionIndex(0));
         let options = OpenOptions {
             name,
@@ -125,7 +126,8 @@ impl Fixture {
 
     /// As [`Self::idle`], with a write-ahead log.
     fn logged() -> Self {
-        let (disk, dir) = (MemoryDisk::new(), Path::new("/d"));
+        let disk = MemoryDisk::new();
+        let dir = Path::new("/d");
         let logs = Shared::new(Arc::new(disk.clone()), dir)
             .gated(VersionGate::new(MetadataVersion::LATEST))
             .with_wal(
@@ -650,7 +652,8 @@ async fn closing_flushes_and_ends_the_waits() {
 async fn the_table_finds_by_name_and_id_and_waits_for_newcomers() {
     let table = Arc::new(Table::new());
     let fixture = Fixture::led();
-    let (name, id) = (fixture.partition.topic_partition().clone(), fixture.partition.topic_id());
+    let name = fixture.partition.topic_partition().clone();
+    let id = fixture.partition.topic_id();
     assert!(table.get(&name).is_none());
     {
         let found = table.wait_for(id, PartitionIndex(0), soon());

@@ -109,7 +109,7 @@ impl TieredLog<'_> {
 
     /// The size of the block that holds `offset`, if reading there would wait for the bucket.
     pub fn missing_bytes(self, offset: Offset) -> Option<u64> {
-        self.source(self.evicted().filter(|it| it.offsets.contains(&offset))?.pointer)
+        self.source(self.evicted().filter(|evicted| evicted.offsets.contains(&offset))?.pointer)
             .missing_bytes(offset)
     }
 
@@ -125,7 +125,8 @@ impl TieredLog<'_> {
     /// The first batches of a range from the bucket, for a repair. `None` unless all of it is
     /// uploaded and can be read.
     pub async fn read_uploaded(self, offsets: Range<Offset>) -> Option<Bytes> {
-        let pointer = self.0.lock().history.bounds().pointer().filter(|it| offsets.end <= it.end);
+        let pointer =
+            self.0.lock().history.bounds().pointer().filter(|pointer| offsets.end <= pointer.end);
         let Some(pointer) = pointer else { return self.read_snapshot(offsets).await };
         let source = self.source(pointer);
         let read = settled(|| source.read(offsets.clone(), REPAIR_READ_BYTES_MAX, true)).await;
@@ -149,8 +150,8 @@ impl TieredLog<'_> {
         let wanted = BatchIter::new(&block)
             .flatten()
             .filter(|(batch, _)| offsets.contains(&batch.last_offset()));
-        Some(Bytes::from(Vec::from_iter(wanted.map(|it| it.1)).concat()))
-            .filter(|it| !it.is_empty())
+        Some(Bytes::from(Vec::from_iter(wanted.map(|batch| batch.1)).concat()))
+            .filter(|bytes| !bytes.is_empty())
     }
 
     /// Reads from the tier that has the offset. While remote records are on their way, the answer
@@ -161,12 +162,13 @@ impl TieredLog<'_> {
         mut request: ReadRequest,
         audience: Audience,
     ) -> Result<(ReadResult, Option<Miss>), Error> {
-        let (mut without_records, mut skips) = (None, 0);
+        let mut without_records = None;
+        let mut skips = 0;
         loop {
             let inner = self.0.lock();
             let log = admit(&inner, &request)?;
             let Some(evicted) =
-                inner.history.evicted(log).filter(|it| request.offset < it.offsets.end)
+                inner.history.evicted(log).filter(|evicted| request.offset < evicted.offsets.end)
             else {
                 let mut response = inner.read(log, request, audience)?;
                 if let Some(batch) = without_records.filter(|_| response.records.is_empty()) {
@@ -183,8 +185,8 @@ impl TieredLog<'_> {
             if request.bytes_max == 0 && !request.at_least_one {
                 return Ok((response, None));
             }
-            let (source, offsets) =
-                (self.source(evicted.pointer), request.offset..evicted.offsets.end);
+            let source = self.source(evicted.pointer);
+            let offsets = request.offset..evicted.offsets.end;
             let batches = match source.read(offsets, request.bytes_max, request.at_least_one) {
                 Ok(batches) => batches,
                 Err(Miss::Failed(error)) => return Err(self.note_fault(request.offset, error)),
@@ -220,7 +222,7 @@ impl TieredLog<'_> {
             OffsetSpec::MaxTimestamp => local.timestamp.max(TimestampMs(0)),
             _ => return Ok(local),
         };
-        let Some(evicted) = evicted.filter(|it| it.max_timestamp >= min_timestamp) else {
+        let Some(evicted) = evicted.filter(|evicted| evicted.max_timestamp >= min_timestamp) else {
             return Ok(local);
         };
         let source = self.source(evicted.pointer);
@@ -248,8 +250,9 @@ impl TieredLog<'_> {
         local: (LeaderEpoch, Offset),
         deadline: Instant,
     ) -> (LeaderEpoch, Offset) {
-        let evicted = self.evicted().filter(|it| local.0.is_known() && local.1 <= it.offsets.end);
-        let Some(evicted) = evicted.filter(|it| requested < it.pointer.last_epoch) else {
+        let evicted =
+            self.evicted().filter(|evicted| local.0.is_known() && local.1 <= evicted.offsets.end);
+        let Some(evicted) = evicted.filter(|evicted| requested < evicted.pointer.last_epoch) else {
             return local;
         };
         let source = self.source(evicted.pointer);
@@ -292,7 +295,7 @@ impl TieredLog<'_> {
         let Some(offset) = self.0.tiers.fault.lock().as_ref().map(|fault| fault.offset) else {
             return;
         };
-        if let Some(evicted) = self.evicted().filter(|it| it.offsets.contains(&offset)) {
+        if let Some(evicted) = self.evicted().filter(|evicted| evicted.offsets.contains(&offset)) {
             let source = self.source(evicted.pointer);
             if source.read(offset..offset.next(), 0, false).is_err() {
                 return;
@@ -305,8 +308,8 @@ impl TieredLog<'_> {
 impl History {
     pub(super) fn evicted(&self, log: &Log) -> Option<Evicted> {
         let bounds = self.bounds();
-        let (tier, offsets) =
-            (bounds.tier?, self.start_below(log.log_start_offset())..log.log_start_offset());
+        let tier = bounds.tier?;
+        let offsets = self.start_below(log.log_start_offset())..log.log_start_offset();
         let pointer = tier.pointer.filter(|_| !offsets.is_empty())?;
         // An unclean election moves the local start before the metadata does.
         let is_decided = offsets.end <= bounds.log_start;

@@ -83,8 +83,8 @@ impl Partition {
         if let Some(sequence) = sequence {
             log.producer_state_mut().await_batch(id, epoch, sequence);
         }
-        let (log_end, is_open) =
-            (log.log_end_offset(), log.producer_state().is_in_transaction(id, epoch));
+        let log_end = log.log_end_offset();
+        let is_open = log.producer_state().is_in_transaction(id, epoch);
         let sender = None;
         Ok(TxnGuard {
             id,

@@ -43,14 +43,16 @@ impl Uploads<'_> {
         let now = self.partition.clock.now();
         let inner = self.partition.lock();
         let log = inner.led_log(self.epoch)?;
-        let (start, high_watermark) = (log.log_start_offset(), inner.replica.high_watermark());
+        let start = log.log_start_offset();
+        let high_watermark = inner.replica.high_watermark();
         let pending = match position.filter(|known| known.offset == uploaded.max(start)) {
             Some(known) => known,
             None => *position.insert(log.segments().position_of(uploaded.max(start))?),
         };
         let retention = log.retention(now, high_watermark).with_pauses(pauses);
         let within = |limit: Retention| retention.local_start_within(limit);
-        let (stable, evict_upto) = (log.last_stable_offset(high_watermark), within(config.local)?);
+        let stable = log.last_stable_offset(high_watermark);
+        let evict_upto = within(config.local)?;
         let past_lag = config.copy_lag.map(within).transpose()?;
         Ok(LocalLog {
             start,

@@ -123,7 +123,7 @@ impl Waiters {
         let waiting = Waiting { needed, waiter: Arc::clone(waiter), row };
         match self.0.back() {
             Some(last) if last.needed > needed => {
-                self.0.insert(self.0.partition_point(|it| it.needed <= needed), waiting);
+                self.0.insert(self.0.partition_point(|entry| entry.needed <= needed), waiting);
             }
             _ => self.0.push_back(waiting),
         }
@@ -131,9 +131,9 @@ impl Waiters {
 
     /// Forgets a row of a waiter that gave up.
     pub(super) fn remove(&mut self, needed: Offset, waiter: &Arc<Waiter>) {
-        let first = self.0.partition_point(|it| it.needed < needed);
-        let mut same = self.0.range(first..).take_while(|it| it.needed == needed);
-        if let Some(skipped) = same.position(|it| Arc::ptr_eq(&it.waiter, waiter)) {
+        let first = self.0.partition_point(|entry| entry.needed < needed);
+        let mut same = self.0.range(first..).take_while(|entry| entry.needed == needed);
+        if let Some(skipped) = same.position(|entry| Arc::ptr_eq(&entry.waiter, waiter)) {
             self.0.remove(first + skipped);
         }
     }

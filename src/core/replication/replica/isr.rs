@@ -109,7 +109,8 @@ pub(super) fn consider_joining(state: &mut State, follower: NodeId, effects: &mu
 /// Proposes whoever could join or has lost records, after a decision has closed what was open:
 /// they may have nothing new to say.
 pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
-    let (log_end, high_watermark) = (state.log.end, state.high_watermark);
+    let log_end = state.log.end;
+    let high_watermark = state.high_watermark;
     let counting = state.counting();
     let Role::Leader(leader) = &mut state.role else { return };
     if !leader.may_propose() {
@@ -141,7 +142,8 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     tick_catch_ups(state, effects);
     let lag_ms_max = state.settings.lag_ms_max;
     let keeps_followers = state.keeps_followers;
-    let (log_end, high_watermark) = (state.log.end, state.high_watermark);
+    let log_end = state.log.end;
+    let high_watermark = state.high_watermark;
     let counting = state.counting();
     let Role::Leader(leader) = &mut state.role else { return };
     for progress in leader.followers.values_mut() {

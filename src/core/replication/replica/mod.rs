@@ -116,7 +116,8 @@ impl State {
         });
         let high_watermark = checkpointed.min(log.end).max(log.start);
         let role = Role::Idle { epoch: LeaderEpoch::NONE };
-        let (barrier, markers) = (Barrier::default(), Markers::NONE);
+        let barrier = Barrier::default();
+        let markers = Markers::NONE;
         Self { node, settings, log, high_watermark, role, barrier, markers, keeps_followers: false }
     }
 
@@ -181,7 +182,7 @@ impl State {
 
     /// Whether it leads, and a commit waits for the flush of a follower.
     pub(crate) fn awaits_followers(&self) -> bool {
-        !self.settings.write_caching && self.leader().is_some_and(|it| it.isr().len() > 1)
+        !self.settings.write_caching && self.leader().is_some_and(|leader| leader.isr().len() > 1)
     }
 
     /// Whether the leader knows the high watermark of the epochs before its own. Until then a
@@ -230,8 +231,8 @@ impl State {
         let end = Some(self.log.end);
         self.high_watermark == self.log.end
             && self.leader().is_none_or(|leader| {
-                let has_all = |(node, it): (NodeId, &Progress)| {
-                    it.end == end && it.flushed == end && leader.isr().contains(&node)
+                let has_all = |(node, progress): (NodeId, &Progress)| {
+                    progress.end == end && progress.flushed == end && leader.isr().contains(&node)
                 };
                 leader.may_propose() && leader.followers().all(has_all)
             })

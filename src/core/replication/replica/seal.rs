@@ -106,8 +106,9 @@ struct Closure {
 impl Handover {
     /// Refuses writes for `span_ms`. Returns the log end at which the refusals began.
     pub(crate) fn close(&mut self, state: &State, now_ms: i64, span_ms: u32) -> Offset {
-        let (epoch, until_ms) = (state.leader_epoch(), now_ms + i64::from(span_ms));
-        self.closure.take_if(|it| it.epoch != epoch || it.until_ms <= now_ms);
+        let epoch = state.leader_epoch();
+        let until_ms = now_ms + i64::from(span_ms);
+        self.closure.take_if(|closure| closure.epoch != epoch || closure.until_ms <= now_ms);
         let closure = self.closure.get_or_insert(Closure { epoch, end: state.log.end, until_ms });
         closure.until_ms = closure.until_ms.max(until_ms);
         closure.end
@@ -242,7 +243,7 @@ impl Handover {
 
     /// Reads the clock only under a seal or closure, because every write asks.
     pub fn intake(&self, state: &State, now_ms: impl Fn() -> i64) -> Intake {
-        if self.closure.is_some_and(|it| now_ms() < it.until_ms) {
+        if self.closure.is_some_and(|closure| now_ms() < closure.until_ms) {
             return Intake::Paused;
         }
         let collection = self.collection.as_ref().filter(|collection| !collection.is_over(state));

@@ -92,8 +92,8 @@ impl Tally {
             self.counting.counted(Some(end), Some(flushed)) > Some(self.high_watermark)
         };
         let mut members = self.members.iter().enumerate();
-        let commits =
-            is_ahead(None, self.own) && members.all(|(at, it)| is_ahead(Some(at), it.position));
+        let commits = is_ahead(None, self.own)
+            && members.all(|(at, member)| is_ahead(Some(at), member.position));
         if commits && !Mutant::TallyHoldsCommit.is_active() {
             return Tallied::Due;
         }
@@ -165,7 +165,8 @@ pub fn settle(
     if let Some(tally) = tally {
         for member in &mut tally.members {
             let Some(now_ms) = member.fetched_ms.take() else { continue };
-            let (broker_epoch, Position { end, flushed }) = (member.broker_epoch, member.position);
+            let broker_epoch = member.broker_epoch;
+            let Position { end, flushed } = member.position;
             let report = Report { broker_epoch, end, flushed, now_ms, fetch: true };
             leader::count(state, member.node, tally.epoch, report, effects);
         }
@@ -221,15 +222,21 @@ mod tests {
 
     #[test]
     fn a_tally_takes_only_a_fetch_that_would_be_served() {
-        let (epoch, follower, broker_epoch) = (LeaderEpoch(3), NodeId(2), BrokerEpoch(5));
+        let epoch = LeaderEpoch(3);
+        let follower = NodeId(2);
+        let broker_epoch = BrokerEpoch(5);
         let log = LogView { start: Offset::ZERO, end: Offset(2), flushed: Offset(2) };
         let mut state = State::new(NodeId(1), Settings::default(), log, Offset::ZERO);
         let replicas = [1, 2, 3].map(|id| (NodeId(id), Some(broker_epoch))).into();
-        let (isr, elr, now_ms) = ([NodeId(1), follower].into(), [].into(), 0);
+        let isr = [NodeId(1), follower].into();
+        let elr = [].into();
+        let now_ms = 0;
         let partition_epoch = PartitionEpoch(0);
         step(&mut state, Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms });
         assert_eq!(Tally::of(&state), None, "a member has yet to fetch");
-        let (leader_epoch, end, flushed) = (epoch, Offset(2), Offset(2));
+        let leader_epoch = epoch;
+        let end = Offset(2);
+        let flushed = Offset(2);
         step(
             &mut state,
             Input::Fetched { follower, leader_epoch, broker_epoch, end, flushed, now_ms },
@@ -260,7 +267,9 @@ mod tests {
 
     #[test]
     fn only_a_response_that_continues_a_matched_log_takes_the_short_path() {
-        let (epoch, start, end) = (LeaderEpoch(3), Offset(2), Offset(7));
+        let epoch = LeaderEpoch(3);
+        let start = Offset(2);
+        let end = Offset(7);
         let log = LogView { start, end, flushed: end };
         let mut state = State::new(NodeId(2), Settings::default(), log, start);
         step(&mut state, Input::Follow { leader: NodeId(1), epoch });

@@ -415,7 +415,8 @@ fn a_fetch_outside_the_leaders_range_is_not_served_and_the_follower_moves_into_i
         };
         leader.state.validate_fetch(&claim, (LeaderEpoch::NONE, Offset::NONE))
     });
-    let (out, served) = (FetchValidation::OutOfRange, FetchValidation::Serve);
+    let out = FetchValidation::OutOfRange;
+    let served = FetchValidation::Serve;
     assert_eq!(validations, [out, served, served, out]);
 
     let restart = Effect::Restart { at: Offset(5), unclean: false };
@@ -452,7 +453,8 @@ fn a_log_that_ends_at_the_leaders_start_in_a_forgotten_epoch_begins_anew() {
     assert!(!is_sent_back(0, 5, 1, 7) && !is_sent_back(0, 7, 1, 7), "its epoch is known here");
     assert!(!is_sent_back(0, 5, 3, 5), "it copied from this leader");
 
-    let (epoch, end) = (LeaderEpoch(1), Offset(5));
+    let epoch = LeaderEpoch(1);
+    let end = Offset(5);
     let mut follower = Script::new(5);
     follower.step(Input::Follow { leader: TWO, epoch: LeaderEpoch(3) });
     let input_of =
@@ -558,7 +560,8 @@ fn ahead_of_its_followers() -> Script {
 
 #[test]
 fn a_handover_waits_for_the_successor_and_a_stop_for_the_whole_isr() {
-    let (mut script, mut handover) = (ahead_of_its_followers(), Handover::default());
+    let mut script = ahead_of_its_followers();
+    let mut handover = Handover::default();
     assert_eq!(handover.drain_to(&script.state, LeaderEpoch(0), TWO, 0), Drain::Done);
     assert_eq!(handover.drain_to(&script.state, LeaderEpoch(2), TWO, 0), Drain::Pending);
     assert_eq!(handover.intake(&script.state, || 0), Intake::Open, "other epochs seal nothing");
@@ -576,7 +579,8 @@ fn a_handover_waits_for_the_successor_and_a_stop_for_the_whole_isr() {
 
 #[test]
 fn the_seal_of_a_collection_ends_when_its_collector_is_back_in_sync() {
-    let (mut script, mut handover) = (ahead_of_its_followers(), Handover::default());
+    let mut script = ahead_of_its_followers();
+    let mut handover = Handover::default();
     let intake = |handover: &Handover, script: &Script| handover.intake(&script.state, || 2_000);
     // The script's registration of this follower is 20.
     let [earlier, current] = [19, 20].map(|epoch| (TWO, BrokerEpoch(epoch)));
@@ -619,7 +623,8 @@ fn a_successor_is_close_once_it_fetches_a_backlog_in_time() {
 #[test]
 fn a_handover_that_does_not_finish_stalls_no_writes() {
     use seal::{PAUSE_MS, RETRY_MS, SEAL_MS};
-    let (mut script, mut handover) = (ahead_of_its_followers(), Handover::default());
+    let mut script = ahead_of_its_followers();
+    let mut handover = Handover::default();
     let drains = [0, RETRY_MS - 1]
         .map(|now_ms| handover.drain_to(&script.state, LeaderEpoch(1), TWO, now_ms));
     assert_eq!(drains, [Drain::Pending, Drain::Pending]);
@@ -639,7 +644,8 @@ fn a_handover_that_does_not_finish_stalls_no_writes() {
 fn catch_up(behind: i64, last_fetch: i64) -> (Vec<i64>, bool) {
     let mut script = Script::new(100);
     script.lead(0, 0, &[ME, TWO, THREE], &[ME, TWO]);
-    let (mut waits, mut joins) = (Vec::new(), false);
+    let mut waits = Vec::new();
+    let mut joins = false;
     for end in 101..800 {
         script.append(end);
         script.flush(end);

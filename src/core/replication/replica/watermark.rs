@@ -59,7 +59,8 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     if !enough && !Mutant::MinIsrNotChecked.is_active() {
         return;
     }
-    let (counting, log) = (state.counting(), state.log);
+    let counting = state.counting();
+    let log = state.log;
     let own = counting.counted(Some(log.end), Some(log.flushed)).unwrap_or(log.flushed);
     let least = if Mutant::AckBeforeFlush.is_active() { log.end } else { own };
     // The other members can only lower it, and there is nothing to withhold.
@@ -76,8 +77,12 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
         if node == state.node {
             return Some(least);
         }
-        let counted = leader.followers.get(&node).and_then(|it| {
-            if counts_appended { it.end } else { counting.counted(it.end, it.flushed) }
+        let counted = leader.followers.get(&node).and_then(|progress| {
+            if counts_appended {
+                progress.end
+            } else {
+                counting.counted(progress.end, progress.flushed)
+            }
         });
         if counted.is_none() && Mutant::UnreportedMemberCounted.is_active() {
             return Some(least);

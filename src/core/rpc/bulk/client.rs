@@ -75,7 +75,8 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
         transport: Wire<Req, Resp>,
         end: End,
     ) -> (Self, impl Future<Output = ()> + Send) {
-        let (task, (calls, next_id, alarm)) = (Waker::noop().clone(), Default::default());
+        let task = Waker::noop().clone();
+        let (calls, next_id, alarm) = Default::default();
         let state = Arc::new(Mutex::new(State {
             transport,
             task,
@@ -145,7 +146,7 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
     }
 
     fn finish(&mut self, id: u64, outcome: Result<Resp, RpcError>) {
-        if let Some(index) = self.calls.iter().position(|it| it.id == id) {
+        if let Some(index) = self.calls.iter().position(|call| call.id == id) {
             let _ = self.calls.swap_remove(index).caller.send(outcome);
         }
     }

@@ -53,18 +53,22 @@ impl Connection {
 
     fn take(&mut self, message: ClientMessage<ReplicaRequest>) {
         match message {
-            ClientMessage::Request(request) if self.calls.iter().any(|it| it.id == request.id) => {}
+            ClientMessage::Request(request)
+                if self.calls.iter().any(|call| call.id == request.id) => {}
             ClientMessage::Request(request) if self.calls.len() >= CALLS_MAX => {
                 let error =
                     ServerError::new(ErrorKind::WouldBlock, "too many calls at once".to_owned());
                 self.respond(request.id, Err(error));
             }
             ClientMessage::Request(request) => {
-                let (id, deadline) = (request.id, request.context.deadline.into());
+                let id = request.id;
+                let deadline = request.context.deadline.into();
                 self.calls.push(Call { id, deadline, future: (self.service)(request) });
                 self.poll_call(self.calls.len() - 1);
             }
-            ClientMessage::Cancel { request_id, .. } => self.calls.retain(|it| it.id != request_id),
+            ClientMessage::Cancel { request_id, .. } => {
+                self.calls.retain(|call| call.id != request_id)
+            }
             _ => {}
         }
     }
@@ -77,7 +81,8 @@ impl Connection {
     /// Returns whether the call is still open.
     fn poll_call(&mut self, index: usize) -> bool {
         let Some(Call { id, future, .. }) = self.calls.get_mut(index) else { return false };
-        let (id, waker) = (*id, self.signal.waker());
+        let id = *id;
+        let waker = self.signal.waker();
         match catch_unwind(AssertUnwindSafe(|| {
             future.as_mut().poll(&mut Context::from_waker(&waker))
         })) {
@@ -110,10 +115,10 @@ impl Connection {
                 self.take(message);
                 continue;
             }
-            while let Some(first) = self.calls.iter().map(|it| it.deadline).min()
+            while let Some(first) = self.calls.iter().map(|call| call.deadline).min()
                 && self.alarm.has_passed(first, cx)
             {
-                self.calls.retain(|it| it.deadline > first);
+                self.calls.retain(|call| call.deadline > first);
             }
             if self.signal.can_sleep(cx) {
                 return Poll::Pending;

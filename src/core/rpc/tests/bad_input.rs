@@ -243,7 +243,8 @@ fn a_small_frame_that_is_kept_keeps_nothing_else() {
     wire.extend(frame(3, 1, 0, 0, &[8; 1_000]));
     assert_eq!(reader.feed(&wire), wire.len());
     let mut next = || reader.next_frame().expect("sound").expect("whole");
-    let (first, second) = (next(), next());
+    let first = next();
+    let second = next();
     // What a follower keeps of it stays in memory for long, and the buffer it was read into is larger.
     let [kept] = <[Bytes; 1]>::try_from(first.raw).expect("one piece");
     drop(first.head);
@@ -313,7 +314,8 @@ fn frames_come_out_as_they_went_in_however_they_are_cut() {
         frames.push(frame);
     }
     let mut reader = FrameReader::new(1 << 20);
-    let (mut at, mut found) = (0, Vec::new());
+    let mut at = 0;
+    let mut found = Vec::new();
     while at < wire.len() {
         let piece = 1 + seeded.below(30_000) as usize;
         let end = (at + piece).min(wire.len());

@@ -10,7 +10,8 @@ fn fetch(session_id: i32) -> FetchRequest {
 #[tokio::test]
 async fn a_fetch_that_waits_delays_no_other_and_ends_with_its_deadline_or_its_caller() {
     let server = node(1, 1).await;
-    let (bulk, never) = (caller(2, 2).bulk(NodeId(1), &server.address), fetch(NO_RESPONSE));
+    let bulk = caller(2, 2).bulk(NodeId(1), &server.address);
+    let never = fetch(NO_RESPONSE);
     let TestService { calls, dropped, .. } = &*server.service;
     tokio::select! {
         response = bulk.fetch(&never, 100 * LONG) => panic!("{response:?}"),

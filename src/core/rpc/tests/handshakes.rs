@@ -18,7 +18,8 @@ async fn another_cluster_is_refused_by_name() {
     let server = node(1, 1).await;
     let pool = Pool::new(own(2, 2, 2, "127.0.0.1:1"));
     let error = call(&pool, 1, &server.address).await;
-    let (theirs, ours) = (ClusterId([1; 16]), ClusterId([2; 16]));
+    let theirs = ClusterId([1; 16]);
+    let ours = ClusterId([2; 16]);
     assert_eq!(error, Error::OtherCluster { address: server.address.clone(), theirs, ours });
     assert_eq!(server.service.calls.load(Ordering::SeqCst), 0);
 }
@@ -27,7 +28,8 @@ async fn another_cluster_is_refused_by_name() {
 async fn another_node_than_expected_is_refused_by_name() {
     let server = node(1, 1).await;
     let error = call(&caller(2, 2), 3, &server.address).await;
-    let (found, wanted) = (NodeId(1), NodeId(3));
+    let found = NodeId(1);
+    let wanted = NodeId(3);
     assert_eq!(error, Error::OtherNode { address: server.address.clone(), found, wanted });
 }
 

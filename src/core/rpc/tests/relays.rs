@@ -18,8 +18,10 @@ fn route(from: &Pool, target: i32, via: &TestNode) {
 
 #[tokio::test]
 async fn calls_pass_through_two_nodes_and_keep_their_caller() {
-    let (one, two, three, four) =
-        (caller(1, 1), node(2, 2).await, node(3, 3).await, node(4, 4).await);
+    let one = caller(1, 1);
+    let two = node(2, 2).await;
+    let three = node(3, 3).await;
+    let four = node(4, 4).await;
     let peer = one.raft(NodeId(4), NOWHERE);
     let query = || peer.vote(Payload::encode(&()), LONG);
     assert!(matches!(query().await, Err(Error::Unreachable { .. })));
@@ -40,7 +42,9 @@ async fn calls_pass_through_two_nodes_and_keep_their_caller() {
 
 #[tokio::test]
 async fn a_loop_or_a_missing_route_fails_without_sending_anything() {
-    let (one, two, three) = (caller(1, 1), node(2, 2).await, node(3, 3).await);
+    let one = caller(1, 1);
+    let two = node(2, 2).await;
+    let three = node(3, 3).await;
     route(&one, 4, &two);
     for is_loop in [false, true] {
         if is_loop {
@@ -56,7 +60,8 @@ async fn a_loop_or_a_missing_route_fails_without_sending_anything() {
 
 #[tokio::test]
 async fn a_ticket_works_once_and_a_guessed_one_never() {
-    let (one, two) = (caller(1, 1), node(2, 2).await);
+    let one = caller(1, 1);
+    let two = node(2, 2).await;
     let order = Order::new(NodeId(2), Class::Control);
     let ticket = one.direct(NodeId(2), &two.address).ticket(order, LONG).await.unwrap();
     for (ticket, is_valid) in [([0; 16], false), (ticket, true), (ticket, false)] {
@@ -70,7 +75,8 @@ async fn a_ticket_works_once_and_a_guessed_one_never() {
 
 #[tokio::test]
 async fn a_damaged_preface_is_rejected_or_read_exactly() {
-    let (whole, mut chance) = (preface(&[9; 16], "host:9192"), Seeded::new(1));
+    let whole = preface(&[9; 16], "host:9192");
+    let mut chance = Seeded::new(1);
     for _ in 0..5_000 {
         let mut bytes = whole.clone();
         for _ in 0..chance.below(3) {

@@ -49,7 +49,8 @@ async fn call(pool: &Pool, to: &TestNode) -> Result<u64, String> {
 #[tokio::test]
 async fn calls_larger_than_the_tls_buffer_pass_in_both_directions() {
     let cluster = Secured::new();
-    let (server, pool) = (serve(cluster.trust(Some(1))).await, claiming(2, cluster.trust(Some(2))));
+    let server = serve(cluster.trust(Some(1))).await;
+    let pool = claiming(2, cluster.trust(Some(2)));
     let raw = vec![Bytes::from(vec![7; 6 << 20])];
     let request = Payload::encode(&()).with_raw(raw.clone());
     let response = pool.raft(NodeId(1), &server.address).install_snapshot(request, LONG).await;
@@ -76,7 +77,8 @@ async fn only_a_valid_certificate_of_the_claimed_node_may_call() {
         assert!(error.contains(expected), "{error}");
     }
     // Nor does a removed node get in by leaving its id out.
-    let (removed, name) = (cluster.trust(Some(9)), Payload::encode(&"it"));
+    let removed = cluster.trust(Some(9));
+    let name = Payload::encode(&"it");
     let requested = admit(&server.address, IncarnationId([9; 16]), "", name, LONG, Some(&removed));
     assert!(matches!(requested.await, Err(Error::Removed { .. })));
     let next = cluster.keyring.advance(now_s()).unwrap();
@@ -109,7 +111,8 @@ async fn a_server_must_be_the_node_that_its_certificate_names() {
 async fn plaintext_is_used_only_if_allowed() {
     let cluster = Secured::new();
     let lenient = |node| cluster.trust(Some(node)).with_plaintext(true);
-    let (plain, migrating) = (node(1, 1).await, serve(lenient(1)).await);
+    let plain = node(1, 1).await;
+    let migrating = serve(lenient(1)).await;
     let error = call(&claiming(2, cluster.trust(Some(2))), &plain).await.unwrap_err();
     assert!(error.contains("--allow-plaintext"), "{error}");
     assert_eq!(call(&claiming(2, lenient(2)), &plain).await, Ok(2));

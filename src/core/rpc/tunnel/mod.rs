@@ -74,7 +74,8 @@ fn decode(opening: Bytes) -> Option<(Carries, Session)> {
     let payload = Payload::from_parts(opening, Vec::new());
     let plain = payload.decode::<Opening>().map(|opening| (opening, TokenGroups::default()));
     let ((carries, user, address, listener), groups) = plain.or_else(|_| payload.decode()).ok()?;
-    let carries = [Carries::Kafka, Carries::Http].into_iter().find(|it| *it as u8 == carries)?;
+    let carries =
+        [Carries::Kafka, Carries::Http].into_iter().find(|kind| *kind as u8 == carries)?;
     Some((
         carries,
         Session { principal: Principal::user(&user), address, listener: listener.into(), groups },
@@ -120,13 +121,20 @@ pub(super) async fn open(
         let mut outgoing = pool.tunnels.outgoing.lock();
         outgoing.retain(|_, (end, _)| end.reason().is_none());
         let (_, dialling) = outgoing.entry(node).or_insert_with(|| {
-            let (pool, end, _inside) = (pool.clone(), End::default(), runtime.enter());
+            let pool = pool.clone();
+            let end = End::default();
+            let _inside = runtime.enter();
             let own = end.clone();
             let task = spawn::spawn("tunnel connect", async move {
                 dial(&pool, node, &address, &own).await.inspect_err(|_| streams::close(&own))
             });
             let stopped = || Err("this node is stopping".to_owned());
-            (end, task.map(move |it| it.ok().flatten().unwrap_or_else(stopped)).boxed().shared())
+            (
+                end,
+                task.map(move |joined| joined.ok().flatten().unwrap_or_else(stopped))
+                    .boxed()
+                    .shared(),
+            )
         });
         dialling.clone()
     };

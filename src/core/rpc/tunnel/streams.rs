@@ -77,7 +77,8 @@ pub(super) fn close(end: &End) {
 impl Tunnel {
     pub(super) fn new(end: End) -> (Arc<Self>, mpsc::Receiver<Frame>) {
         let (outbox, frames) = mpsc::channel(FRAMES_QUEUED_MAX);
-        let (next_stream, silent_beats) = (AtomicU64::new(1), AtomicU32::new(0));
+        let next_stream = AtomicU64::new(1);
+        let silent_beats = AtomicU32::new(0);
         (
             Arc::new(Self { outbox, streams: Mutex::default(), next_stream, silent_beats, end }),
             frames,
@@ -131,8 +132,11 @@ impl Tunnel {
             let mut header = [0; HEADER_BYTES];
             socket.read_exact(&mut header).await.ok()?;
             let mut header = &header[..];
-            let (kind, stream, length) = (header.get_u8(), header.get_u64(), header.get_u32());
-            let length = usize::try_from(length).ok().filter(|it| *it <= Pipe::CHUNK_BYTES_MAX)?;
+            let kind = header.get_u8();
+            let stream = header.get_u64();
+            let length = header.get_u32();
+            let length =
+                usize::try_from(length).ok().filter(|length| *length <= Pipe::CHUNK_BYTES_MAX)?;
             let mut bytes = vec![0; length];
             socket.read_exact(&mut bytes).await.ok()?;
             self.silent_beats.store(0, Relaxed);
@@ -165,7 +169,8 @@ impl Tunnel {
     fn attach(self: &Arc<Self>, stream: u64) -> Option<Pipe> {
         let flow = Arc::new(Flow { credit: Semaphore::new(WINDOW_BYTES), unread: 0.into() });
         // Never full: each frame has at least one byte of the window.
-        let ((inbox, arrivals), (near, far)) = (mpsc::channel(WINDOW_BYTES), Pipe::pair());
+        let (inbox, arrivals) = mpsc::channel(WINDOW_BYTES);
+        let (near, far) = Pipe::pair();
         let mut streams = self.streams.lock();
         if streams.len() >= STREAMS_MAX || streams.contains_key(&stream) {
             return None;

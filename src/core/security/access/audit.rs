@@ -60,7 +60,9 @@ pub fn login_failed(
     reason: &str,
 ) {
     if LineLimiter::take(&LOGINS, "login failed") {
-        let (mechanism, user, reason) = (excerpt(mechanism), user.map(excerpt), excerpt(reason));
+        let mechanism = excerpt(mechanism);
+        let user = user.map(excerpt);
+        let reason = excerpt(reason);
         tracing::warn!(target: TARGET, %address, listener, mechanism, user, reason, "login failed");
     }
 }

@@ -119,7 +119,8 @@ impl Policy {
         if !self.restricts(&session.principal) {
             return if self.is_enabled { Decision::SuperUser } else { Decision::NoAuthorizer };
         }
-        let (mut is_protected, mut allowed_by) = (false, None);
+        let mut is_protected = false;
+        let mut allowed_by = None;
         for pattern in enforced.rules.acls().selecting(resource) {
             is_protected = true;
             for acl in pattern.deciding(enforced, session, operation) {

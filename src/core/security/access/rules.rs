@@ -108,7 +108,8 @@ impl Rules {
     pub fn diff(&self, after: &Self, mut each: impl FnMut(Option<Change>, Option<Change>)) {
         let [old, new] = [self, after].map(|rules| rules.acls.iter().map(|acl| (acl, &())));
         diff(old, new, &mut each, |acl, ()| Change::AddAcl(Acl::clone(acl)));
-        let (old, new) = (self.credentials.iter(), after.credentials.iter());
+        let old = self.credentials.iter();
+        let new = after.credentials.iter();
         diff(old, new, &mut each, |(user, mechanism), credential| Change::SetCredential {
             user: user.clone(),
             mechanism: *mechanism,
@@ -175,7 +176,9 @@ impl Rules {
     /// Changes with the user's credentials, and does not reveal them.
     pub fn password_digest(&self, user: &str) -> Vec<u8> {
         let mut context = digest::Context::new(&digest::SHA256);
-        for credential in ScramMechanism::ALL.iter().filter_map(|it| self.credential(user, *it)) {
+        for credential in
+            ScramMechanism::ALL.iter().filter_map(|mechanism| self.credential(user, *mechanism))
+        {
             context.update(&credential.stored_key);
         }
         context.finish().as_ref().to_vec()
@@ -239,7 +242,8 @@ fn diff<'a, K: Ord + 'a, V: PartialEq + 'a>(
     each: &mut impl FnMut(Option<Change>, Option<Change>),
     change: impl Fn(&K, &V) -> Change,
 ) {
-    let (mut old, mut new) = (old.peekable(), new.peekable());
+    let mut old = old.peekable();
+    let mut new = new.peekable();
     loop {
         let order = match (old.peek(), new.peek()) {
             (None, None) => return,

@@ -131,7 +131,8 @@ impl ScramCredential {
 
     /// A credential with a random salt and the default iteration count.
     pub fn generate(mechanism: ScramMechanism, password: &str) -> Self {
-        let (salt, iterations) = (Self::random_salt(), *SCRAM_ITERATIONS.start());
+        let salt = Self::random_salt();
+        let iterations = *SCRAM_ITERATIONS.start();
         let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
         Self::from_salted_password(mechanism, &salted, salt, iterations)
     }
@@ -170,7 +171,8 @@ impl ScramCredential {
     pub fn import(mechanism: ScramMechanism, iterations: u32, bytes: &[u8]) -> Option<Self> {
         let (stored_key, rest) = bytes.split_at_checked(mechanism.key_bytes())?;
         let (server_key, salt) = rest.split_at_checked(mechanism.key_bytes())?;
-        let (stored_key, server_key) = (stored_key.to_vec(), server_key.to_vec());
+        let stored_key = stored_key.to_vec();
+        let server_key = server_key.to_vec();
         Some(Self { salt: salt.to_vec(), stored_key, server_key, iterations })
     }
 }

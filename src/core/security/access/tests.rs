@@ -178,7 +178,8 @@ fn hosts_are_addresses_or_ranges() {
 #[test]
 fn write_on_some_topic_needs_an_allow_that_no_deny_covers() {
     let any = |acls: &[Acl]| {
-        let (rules, session) = (rules(acls.to_vec()), session("a", "::1"));
+        let rules = rules(acls.to_vec());
+        let session = session("a", "::1");
         policy("false").allows_any(enforced(&rules), &session, Write, ResourceType::Topic)
     };
     assert!(!any(&[]) && !any(&[acl(Allow, "a", Read, "*"), acl(Allow, "b", Write, "*")]));
@@ -225,7 +226,8 @@ proptest! {
         before in prop::collection::vec(any_acl(), 0..20),
         after in prop::collection::vec(any_acl(), 0..20),
     ) {
-        let (before, after) = (rules(before), rules(after));
+        let before = rules(before);
+let after = rules(after);
         let mut patched = before.clone();
         before.diff(&after, |old, new| {
             old.iter().map(Change::removal).chain(new).for_each(|change| patched.apply(change));
@@ -235,14 +237,17 @@ proptest! {
 }
 
 fn set_quota(rules: &mut Rules, parts: &[(&str, Option<&str>)], rate: f64) {
-    let (entity, kind) = (Entity::from_parts(parts.to_vec()).expect("valid"), QuotaKind::Produce);
+    let entity = Entity::from_parts(parts.to_vec()).expect("valid");
+    let kind = QuotaKind::Produce;
     rules.apply(Change::SetQuota(Quota { entity, kind, rate: kind.rate(rate).expect("valid") }));
 }
 
 #[test]
 fn the_most_specific_quota_applies() {
-    let (user, any_user) = (("user", Some("u")), ("user", None));
-    let (client, any_client) = (("client-id", Some("c")), ("client-id", None));
+    let user = ("user", Some("u"));
+    let any_user = ("user", None);
+    let client = ("client-id", Some("c"));
+    let any_client = ("client-id", None);
     let rising: [&[_]; 8] = [
         &[any_client],
         &[client],
@@ -272,7 +277,8 @@ fn limit(user: &str, client_id: &str) -> Limit {
 
 #[test]
 fn a_client_that_waits_out_its_delays_gets_its_rate() {
-    let (meters, start) = (Meters::default(), Instant::now());
+    let meters = Meters::default();
+    let start = Instant::now();
     let mut now = start;
     for client in 0..200 {
         now += meters.charge(&limit("u", &client.to_string()), 500.0, now);
@@ -283,7 +289,9 @@ fn a_client_that_waits_out_its_delays_gets_its_rate() {
 
 #[test]
 fn a_client_within_its_rate_saves_up_for_bursts_of_ten_seconds() {
-    let (meters, start, limit) = (Meters::default(), Instant::now(), limit("u", "c"));
+    let meters = Meters::default();
+    let start = Instant::now();
+    let limit = limit("u", "c");
     let charge = |at_s, bytes| meters.charge(&limit, bytes, start + Duration::from_secs(at_s));
     assert!(charge(0, 100.0).is_zero());
     assert!((1..=5).all(|period| charge(10 * period, 9000.0).is_zero()));
@@ -292,7 +300,9 @@ fn a_client_within_its_rate_saves_up_for_bursts_of_ten_seconds() {
 
 #[test]
 fn owners_beyond_the_bound_share_a_budget() {
-    let (meters, now, first) = (Meters::default(), Instant::now(), limit("u", "c"));
+    let meters = Meters::default();
+    let now = Instant::now();
+    let first = limit("u", "c");
     let of = |user: usize| {
         let user = Some(EntityName::Named(user.to_string().into()));
         Limit { owner: Entity { user, ..Entity::default() }, ..first.clone() }
@@ -306,7 +316,8 @@ fn owners_beyond_the_bound_share_a_budget() {
 fn a_credential_matches_rfc_7677() {
     use base64::Engine as _;
     let base64 = base64::engine::general_purpose::STANDARD;
-    let (mechanism, salt) = (ScramMechanism::Sha256, base64.decode("W22ZaJ0SNY7soEsUEjb6gQ=="));
+    let mechanism = ScramMechanism::Sha256;
+    let salt = base64.decode("W22ZaJ0SNY7soEsUEjb6gQ==");
     let salt = salt.expect("base64");
     let salted = mechanism.salted_password(b"pencil", &salt, 4096);
     let stored = ScramCredential::from_salted_password(mechanism, &salted, salt, 4096);

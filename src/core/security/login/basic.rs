@@ -155,7 +155,8 @@ impl BasicLogins {
         let permit = permit.ok().and_then(Result::ok).ok_or(BasicRefusal::Busy)?;
         // Others from this address may have failed meanwhile.
         self.admit(ip, &login.user)?;
-        let (rules, AdminLogin { user, password }) = (rules.clone(), login.clone());
+        let rules = rules.clone();
+        let AdminLogin { user, password } = login.clone();
         let checking = spawn::blocking("HTTP login", move || {
             let _permit = permit;
             verify_password(&rules, &user, Secret::expose(&password))

@@ -82,7 +82,8 @@ impl Guesses {
     }
 
     fn note(&self, address: IpAddr, user: &str, login: LastLogin) {
-        let (key, now) = (self.key(address, user), Instant::now());
+        let key = self.key(address, user);
+        let now = Instant::now();
         let mut names = self.names.lock();
         if names.swept.is_none_or(|at| now > at + FAILURE_MEMORY) {
             names.last.retain(|_, last| last.forgotten > now);

@@ -39,7 +39,8 @@ fn scram_matches_the_example_of_rfc_7677() {
 
 #[tokio::test(start_paused = true)]
 async fn an_address_gets_a_burst_of_failures_and_then_a_steady_rate() {
-    let (throttle, guesser) = (Throttle::default(), address("2001:db8::1"));
+    let throttle = Throttle::default();
+    let guesser = address("2001:db8::1");
     let guesses = || {
         let admitted = (0..100).take_while(|_| throttle.admit(guesser));
         admitted.inspect(|_| throttle.failed(guesser)).count()
@@ -52,7 +53,8 @@ async fn an_address_gets_a_burst_of_failures_and_then_a_steady_rate() {
 
 #[tokio::test(start_paused = true)]
 async fn a_guesser_who_ignores_the_delays_is_stopped_before_other_users_are() {
-    let (guesses, shared) = (Guesses::new(10), address("192.0.2.1"));
+    let guesses = Guesses::new(10);
+    let shared = address("192.0.2.1");
     let guess = |user: &str| guesses.admit(shared, user).then(|| guesses.failed(shared, user));
     guesses.succeeded(shared, "regular");
     let delays: Vec<Duration> = (0..1000).map_while(|_| guess("alice")).collect();

@@ -82,7 +82,8 @@ impl Pipe {
     pub const CHUNK_BYTES_MAX: usize = 64 * 1024;
 
     pub fn pair() -> (Self, Self) {
-        let (one, other) = (Arc::default(), Arc::default());
+        let one = Arc::default();
+        let other = Arc::default();
         let first =
             Self { reader: PipeReader(Arc::clone(&one)), writer: PipeWriter(Arc::clone(&other)) };
         (first, Self { reader: PipeReader(other), writer: PipeWriter(one) })
@@ -157,7 +158,8 @@ impl AsyncWrite for PipeWriter {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.0.lock().poll_push(context, || {
-            let length = slices.iter().map(|it| it.len()).sum::<usize>().min(Pipe::CHUNK_BYTES_MAX);
+            let length =
+                slices.iter().map(|slice| slice.len()).sum::<usize>().min(Pipe::CHUNK_BYTES_MAX);
             let mut chunk = Vec::with_capacity(length);
             for slice in slices {
                 chunk.extend_from_slice(&slice[..slice.len().min(length - chunk.len())]);

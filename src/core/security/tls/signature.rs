@@ -36,7 +36,8 @@ pub(super) fn is_signed_by(
     issuer: &X509Certificate<'_>,
     algorithms: &[&dyn SignatureVerificationAlgorithm],
 ) -> bool {
-    let (signed, signature) = (child.tbs_certificate.as_ref(), &child.signature_value.data);
+    let signed = child.tbs_certificate.as_ref();
+    let signature = &child.signature_value.data;
     algorithms.iter().any(|algorithm| {
         field(child.as_raw(), 1) == Some(algorithm.signature_alg_id().as_ref())
             && verifies(issuer, *algorithm, signed, signature)

@@ -142,7 +142,9 @@ impl MappingRules {
 /// Java's `String.replaceAll`, which Kafka calls once the whole subject has matched. It searches
 /// again without anchors, and also finds an empty match right after another.
 fn replace_all(pattern: &Regex, replacement: &[Piece], subject: &str) -> String {
-    let (mut name, mut copied, mut from) = (String::new(), 0, 0);
+    let mut name = String::new();
+    let mut copied = 0;
+    let mut from = 0;
     while from <= subject.len()
         && let Some(groups) = pattern.captures_at(subject, from)
         && let Some(found) = groups.get(0)

@@ -128,7 +128,8 @@ pub(super) fn check_name(
     name: &ServerName<'_>,
 ) -> Result<(), rustls::Error> {
     let Ok(parsed) = ParsedCertificate::try_from(leaf) else {
-        let (expected, presented) = (name.to_owned(), Vec::new());
+        let expected = name.to_owned();
+        let presented = Vec::new();
         return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
     };
     rustls::client::verify_server_name(&parsed, name)

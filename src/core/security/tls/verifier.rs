@@ -52,8 +52,8 @@ impl Verifier {
                 if store.is_outside_web_pki(certificate) {
                     store.verify(certificate, chain, Role::Server, now)?;
                 } else {
-                    let (parsed, roots) =
-                        (ParsedCertificate::try_from(certificate)?, store.roots());
+                    let parsed = ParsedCertificate::try_from(certificate)?;
+                    let roots = store.roots();
                     let all = self.algorithms.all;
                     verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, all)?;
                 }

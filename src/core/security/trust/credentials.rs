@@ -102,7 +102,8 @@ pub fn joining_config(pin: Option<[u8; 32]>) -> Result<Arc<ClientConfig>, Error>
 /// A self-signed certificate, so that probes are answered before the node has its own.
 pub fn placeholder() -> Result<Arc<CertifiedKey>, Error> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-    let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let chain = made.cert.pem();
+    let key = made.signing_key.serialize_pem();
     Ok(tls::key_pair(chain.as_bytes(), key.as_bytes(), "the temporary certificate")?)
 }
 

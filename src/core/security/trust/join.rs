@@ -37,7 +37,8 @@ impl ClusterSecret {
             )));
         }
         let iterations = const { NonZeroU32::new(CLUSTER_SECRET_ITERATIONS).expect("not zero") };
-        let (mut key, salt) = (Zeroizing::new([0; 32]), b"purlin cluster secret");
+        let mut key = Zeroizing::new([0; 32]);
+        let salt = b"purlin cluster secret";
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, salt, text.as_bytes(), &mut *key);
         Ok(Self(key))
     }

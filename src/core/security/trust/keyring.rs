@@ -116,7 +116,8 @@ impl Authority {
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
         let certificate = parameters.self_signed(&key)?;
-        let (pem, der) = (certificate.pem(), certificate.der().clone());
+        let pem = certificate.pem();
+        let der = certificate.der().clone();
         Ok(Self { pem, der, key_pem: key.serialize_pem().into() })
     }
 

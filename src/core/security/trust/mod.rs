@@ -95,7 +95,8 @@ pub fn now_s() -> i64 {
 
 /// A point in time as RFC 3339.
 pub fn time_text(unix_s: i64) -> String {
-    jiff::Timestamp::from_second(unix_s).map_or_else(|_| unix_s.to_string(), |it| it.to_string())
+    jiff::Timestamp::from_second(unix_s)
+        .map_or_else(|_| unix_s.to_string(), |timestamp| timestamp.to_string())
 }
 
 /// HMAC-SHA-256 over the parts. Each is prefixed with its length, so boundaries are unambiguous.

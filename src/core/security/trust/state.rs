@@ -124,7 +124,8 @@ impl Current {
             Source::Files(files) => {
                 let (credentials, digest) = files.load()?;
                 if let Some(node) = node.filter(|node| Some(*node) != credentials.subject.node) {
-                    let (path, subject) = (files.certificate.display(), &credentials.subject);
+                    let path = files.certificate.display();
+                    let subject = &credentials.subject;
                     return Err(Error(format!("{path} is for {subject}, but this is node {node}")));
                 }
                 (credentials, None, digest)
@@ -236,9 +237,11 @@ impl Trust {
         let Some(own) = self.keyring().filter(|own| own.cluster() == keyring.cluster()) else {
             return Err(Error("this node does not use that cluster's built-in CA".to_owned()));
         };
-        let (revision, stage) = (keyring.revision(), keyring.stage());
+        let revision = keyring.revision();
+        let stage = keyring.stage();
         if revision > own.revision() {
-            let (source, node) = (Source::BuiltIn(keyring.into()), self.credentials().subject.node);
+            let source = Source::BuiltIn(keyring.into());
+            let node = self.credentials().subject.node;
             let next = Current::new(source, node, &self.issuance, now_s())?;
             store::save(&self.dir, &next.source)?;
             *self.current.lock() = Arc::new(next);

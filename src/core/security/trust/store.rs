@@ -44,7 +44,8 @@ pub fn is_secure(dir: &Path) -> bool {
 
 /// Where the certificates of the node in `dir` come from, if that is stored.
 pub fn load(dir: &Path) -> Result<Option<Source>, Error> {
-    let (keyring, files) = (dir.join(KEYRING), dir.join(FILES));
+    let keyring = dir.join(KEYRING);
+    let files = dir.join(FILES);
     if keyring.exists() {
         let parsed = Keyring::parse(&tls::read_file(&keyring)?).map_err(|error| {
             Error(format!(

@@ -34,10 +34,14 @@ fn a_token_survives_wrapping_and_any_typo_is_noticed() {
 
 #[test]
 fn a_proof_counts_only_for_its_connection_cluster_and_lifetime() {
-    let (ours, other) = (keyring(), keyring());
+    let ours = keyring();
+    let other = keyring();
     let pass = Pass::Token(Token::issue(&ours, 100));
     let reason = |binding, keyring, now_s| {
-        pass.request(BINDING).decide(binding, keyring, None, now_s).err().map(|it| it.reason)
+        pass.request(BINDING)
+            .decide(binding, keyring, None, now_s)
+            .err()
+            .map(|refusal| refusal.reason)
     };
     assert_eq!(reason(BINDING, &ours, 99), None);
     assert_eq!(reason(BINDING, &ours, 100), Some("expired"));
@@ -54,9 +58,10 @@ fn a_proof_counts_only_for_its_connection_cluster_and_lifetime() {
 #[test]
 fn both_sides_must_know_the_cluster_secret() {
     let [right, wrong] =
-        ["0123456789abcdef", "0123456789abcdeF"].map(|it| ClusterSecret::new(it).unwrap());
+        ["0123456789abcdef", "0123456789abcdeF"].map(|secret| ClusterSecret::new(secret).unwrap());
     assert!(ClusterSecret::new("too short").is_err());
-    let (ours, pass) = (keyring(), Pass::Secret(right.clone()));
+    let ours = keyring();
+    let pass = Pass::Secret(right.clone());
     let decide = |secret| pass.request(BINDING).decide(BINDING, &ours, secret, 0);
     assert_eq!(decide(Some(&wrong)).err().unwrap().reason, "bad_credentials");
     assert_eq!(decide(None).err().unwrap().reason, "not_configured");
@@ -70,7 +75,7 @@ fn both_sides_must_know_the_cluster_secret() {
 #[test]
 fn neighbouring_stages_of_a_rotation_trust_each_other() {
     let trusts = |one: &Keyring, other: &Keyring| {
-        one.authorities().any(|it| it.fingerprint() == other.signer().fingerprint())
+        one.authorities().any(|authority| authority.fingerprint() == other.signer().fingerprint())
     };
     let first = keyring();
     let mut current = first.clone();
@@ -86,8 +91,10 @@ fn neighbouring_stages_of_a_rotation_trust_each_other() {
 
 #[test]
 fn only_a_newer_keyring_of_the_same_cluster_is_adopted_and_stored() {
-    let (dir, first) = (tempfile::tempdir().unwrap(), keyring());
-    let (trust, next) = (node(dir.path(), &first), first.advance(now_s()).unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let first = keyring();
+    let trust = node(dir.path(), &first);
+    let next = first.advance(now_s()).unwrap();
     assert_eq!(trust.adopt(next.clone()), Ok(next.revision()));
     assert_eq!(trust.adopt(first), Ok(next.revision()));
     assert!(trust.adopt(Keyring::generate("other", now_s()).unwrap()).is_err());
@@ -106,7 +113,8 @@ fn only_a_newer_keyring_of_the_same_cluster_is_adopted_and_stored() {
 #[test]
 fn a_certificate_is_renewed_after_two_thirds_and_when_the_clock_goes_back() {
     let dir = tempfile::tempdir().unwrap();
-    let (trust, now) = (node(dir.path(), &keyring()), now_s());
+    let trust = node(dir.path(), &keyring());
+    let now = now_s();
     let expiry_at = |at_s| {
         trust.refresh(at_s).unwrap();
         trust.credentials().expires_at_s() - CERTIFICATE_LIFETIME_S

@@ -47,7 +47,8 @@ impl BrokerConfig {
             std::sync::LazyLock::new(usage::memory_limit_bytes);
         let default = LIMIT.map(MemoryBudget::within).unwrap_or_default();
         let budget = MemoryBudget::new(broker::MEMORY_BYTES.get(self).unwrap_or(default.bytes()));
-        let has_http = self.get(broker::HTTP_LISTENER.name).is_some_and(|it| !it.is_empty());
+        let has_http =
+            self.get(broker::HTTP_LISTENER.name).is_some_and(|listener| !listener.is_empty());
         if has_http { budget.with_http() } else { budget }
     }
 

@@ -95,7 +95,8 @@ pub(super) fn read(
             });
         } else {
             let near = nearest(short, variables()).map(|near| format!("{PREFIX}{near}"));
-            let (name, hint) = (excerpt(&name), suggestion_text(near.as_deref()));
+            let name = excerpt(&name);
+            let hint = suggestion_text(near.as_deref());
             problems
                 .warnings
                 .push(format!("ignoring variable {name}, which is not a setting{hint}"));

@@ -42,7 +42,7 @@ pub(super) fn expand(layer: &mut Layer, home: &Path, problems: &mut Problems) {
             // Secrets and patterns may hold any character.
             false => {
                 let is_free =
-                    ["password", "secret", "jaas", "rules"].iter().any(|it| key.contains(it));
+                    ["password", "secret", "jaas", "rules"].iter().any(|word| key.contains(word));
                 !is_free && has_placeholder(value)
             }
         };

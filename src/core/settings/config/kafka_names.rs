@@ -116,7 +116,8 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
             let names = names().chain(RENAMED.map(|(kafka, _)| kafka));
             problems.errors.push(unknown(key, &setting.source_name, names));
         } else {
-            let (shown, file) = (excerpt(key), &setting.source_name);
+            let shown = excerpt(key);
+            let file = &setting.source_name;
             let hint = super::suggestion_text(nearest(key, names()));
             problems.warnings.push(format!("ignoring unknown setting '{shown}' in {file}{hint}"));
         }
@@ -133,8 +134,8 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
 /// Removes the controllers' listeners, whose work the rpc port does, and puts the brokers' last.
 fn keep_client_listeners(layer: &mut Layer) {
     let value = |key: &str| layer.get(key).map_or(String::new(), |setting| setting.value.clone());
-    let (controllers, brokers) =
-        (value("controller.listener.names"), value("inter.broker.listener.name"));
+    let controllers = value("controller.listener.names");
+    let brokers = value("inter.broker.listener.name");
     let is_among = |item: &str, names: &str| {
         let name = item.split("://").next().unwrap_or_default();
         items(names).any(|other| other.eq_ignore_ascii_case(name))

@@ -16,7 +16,7 @@ const PREFIX: &str = "listener.name.";
 
 /// The keys that can differ between listeners.
 pub(super) fn per_listener() -> impl Iterator<Item = &'static str> + Clone {
-    BROKER.iter().filter(|it| it.is_per_listener).map(Setting::name)
+    BROKER.iter().filter(|setting| setting.is_per_listener).map(Setting::name)
 }
 
 /// The listener and the plain key of `listener.name.<name>.<key>`.

@@ -240,7 +240,8 @@ impl NodeConfig {
 fn check_addresses(bound: &[Entry], advertised: &[Entry]) -> Result<(), Invalid> {
     for (index, (name, address)) in bound.iter().enumerate() {
         let clashes = |(_, other): &&Entry| {
-            let (one, other) = (bind_address(address), bind_address(other));
+            let one = bind_address(address);
+            let other = bind_address(other);
             one.port == other.port
                 && one.port != 0
                 && (one.host == other.host || one.is_wildcard() || other.is_wildcard())

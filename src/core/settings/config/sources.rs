@@ -128,7 +128,8 @@ impl Sources {
         let names = known.with_own();
         let mut overrides = layer_of_flags(flags, known, &mut problems);
         let mut kafka = KafkaVariables::default();
-        let (mut is_pod, mut home) = (false, PathBuf::new());
+        let mut is_pod = false;
+        let mut home = PathBuf::new();
         let variables = variables.into_iter().inspect(|(name, value)| {
             kafka.offer(name, value);
             is_pod |= name == environment::POD_VARIABLE;
@@ -381,7 +382,8 @@ fn replace_saved(
         if file.contains_key(key) || overrides.contains_key(key) {
             continue;
         }
-        let (value, node_toml) = (excerpt(&setting.value), &setting.source_name);
+        let value = excerpt(&setting.value);
+        let node_toml = &setting.source_name;
         match setting.origin {
             Origin::File if !derived => problems.warnings.push(format!(
                 "{key} is not in {path}, so its saved value {value} no longer applies"

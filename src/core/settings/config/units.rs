@@ -52,7 +52,8 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "ti" => Some(1 << 40),
         _ => None,
     };
-    let bytes = scale.zip(number.trim().parse::<f64>().ok()).map(|(scale, it)| it * scale as f64);
+    let bytes =
+        scale.zip(number.trim().parse::<f64>().ok()).map(|(scale, number)| number * scale as f64);
     // Larger numbers are not exact in floating point.
     let bytes = bytes.filter(|bytes| (0.0..=9e15).contains(bytes));
     bytes

@@ -227,8 +227,10 @@ impl Filter {
     ) -> Result<Option<FilteredBatch>, BatchError> {
         let (records, count) = unpack_records(batch, COMPACT_BATCH_BYTES_MAX)?;
         // Most large batches stay as they are, so the records are copied only after a gap.
-        let (mut kept, mut read_bytes) = (Cow::Borrowed(&records[..0]), 0);
-        let (mut kept_count, mut has_tombstone) = (0, false);
+        let mut kept = Cow::Borrowed(&records[..0]);
+        let mut read_bytes = 0;
+        let mut kept_count = 0;
+        let mut has_tombstone = false;
         let mut max = TimestampMs::NONE;
         for record in RawRecords::new(&records, count) {
             let record = record?;

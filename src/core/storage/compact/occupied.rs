@@ -35,7 +35,8 @@ pub enum Occupied {
 /// Copies only where a hidden batch lies between two others.
 pub fn occupied(batches: &Bytes, audience: Audience) -> Occupied {
     let mut runs: Vec<Range<usize>> = Vec::new();
-    let (mut last, mut next) = (0..0, Offset::ZERO);
+    let mut last = 0..0;
+    let mut next = Offset::ZERO;
     for (header, batch) in BatchIter::new(batches).map_while(Result::ok) {
         last = last.end..last.end + batch.len();
         let is_needed = audience.needs(&header);

@@ -203,7 +203,8 @@ impl<'a> Output<'a> {
         let mark = super::replace::mark_path(&plan.dir, base);
         plan.disk.open(&mark, OpenMode::CreateOrWrite).map_err(Error::io(&mark))?;
         plan.disk.sync_dir(&plan.dir).map_err(Error::io(&plan.dir))?;
-        let (has_txn_index, txn_crc) = (!aborted.is_empty(), txn_index::checksum_of(aborted));
+        let has_txn_index = !aborted.is_empty();
+        let txn_crc = txn_index::checksum_of(aborted);
         Ok(Some(Finished { base, size, indexed, has_txn_index, txn_crc, has_gap_index, sources }))
     }
 

@@ -58,7 +58,7 @@ impl Plan {
         if count > 0 {
             // A marker whose records are not seen loses its entry in the transaction index.
             let first = (count..self.sources.len())
-                .find(|it| !self.aborted.spans(self.sources[*it].files.base))?;
+                .find(|index| !self.aborted.spans(self.sources[*index].files.base))?;
             self.sources.drain(..first);
             self.is_partial = true;
         }
@@ -140,8 +140,9 @@ impl Log {
     /// Those of the disk.
     pub fn seal_for_compaction(&mut self, bytes_max: u64) -> Result<bool, Error> {
         self.dir.check_failure()?;
-        let (now, roll_ms, end) =
-            (self.dir.clock.now(), self.config.roll_ms(), self.segments.end());
+        let now = self.dir.clock.now();
+        let roll_ms = self.config.roll_ms();
+        let end = self.segments.end();
         let active = self.segments.active();
         let is_due = active.size > 0
             && (active.size >= bytes_max || now.since(begun(active, now)?).0 > roll_ms);

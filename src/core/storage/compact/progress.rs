@@ -32,7 +32,7 @@ impl Progress {
     }
 
     pub(super) fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
-        self.expiring.due(now).map(|it| it.min(self.upto))
+        self.expiring.due(now).map(|due| due.min(self.upto))
     }
 
     pub(super) fn restore(&mut self, offset: Offset, end: Offset) {

@@ -197,7 +197,9 @@ fn end_of(
     let file = disk.open(&path, OpenMode::Read).map_err(Error::io(&path))?;
     let length = file.len().map_err(Error::io(&path))?;
     let mut walker = Walker::new(&*file, Extent { base, size: length, end: End::UNKNOWN });
-    let (mut confirmed, mut end, mut has_markers) = (base, base, false);
+    let mut confirmed = base;
+    let mut end = base;
+    let mut has_markers = false;
     while let Some((_, header)) = walker.next_batch().map_err(Error::io(&path))? {
         confirmed = std::mem::replace(&mut end, header.next_offset());
         has_markers |= header.is_control();

@@ -25,7 +25,10 @@ struct Rows<E, D> {
 
 impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Rows<E, D> {
     fn new(file: Arc<dyn DiskFile>, path: Arc<Path>, size: usize, decode: D) -> Self {
-        let (position, before, waiting, ended) = (0, None, None, false);
+        let position = 0;
+        let before = None;
+        let waiting = None;
+        let ended = false;
         Self { file, path, position, size, before, decode, waiting, ended }
     }
 

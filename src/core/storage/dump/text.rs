@@ -89,7 +89,8 @@ pub(super) fn properties(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>,
         // `meta.properties` has '=', `partition.metadata` has ':'.
         entries.push(match line.split_once(['=', ':']) {
             Some((key, value)) => {
-                let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
+                let key = key.trim().to_owned();
+                let value = value.trim().to_owned();
                 Entry::Property { key, value }
             }
             None => problem(number, format!("'{line}' cannot be read")),

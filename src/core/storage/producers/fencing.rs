@@ -12,10 +12,10 @@ impl Producers {
     /// Forgets the idempotent producers that last wrote below `fork`. Their sequences went on in
     /// another cluster.
     pub fn forget_below(&mut self, fork: Offset) {
-        self.by_id.retain(|it| {
-            it.transaction_start.is_some()
-                || it.coordinator_epoch >= 0
-                || it.batches.back().is_none_or(|seen| seen.last_offset >= fork)
+        self.by_id.retain(|producer| {
+            producer.transaction_start.is_some()
+                || producer.coordinator_epoch >= 0
+                || producer.batches.back().is_none_or(|seen| seen.last_offset >= fork)
         });
     }
 
@@ -59,7 +59,7 @@ impl Producers {
         let producer = self.by_id.get(&id).filter(|known| known.epoch == epoch)?;
         let start = producer.transaction_start.filter(|_| producer.aborted_upto != Offset::ZERO)?;
         let first =
-            producer.batches.iter().find(|it| it.last_offset >= producer.void_upto(true))?;
+            producer.batches.iter().find(|batch| batch.last_offset >= producer.void_upto(true))?;
         (first.first_offset == start).then_some((first.first_sequence, start))
     }
 

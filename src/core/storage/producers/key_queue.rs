@@ -236,7 +236,8 @@ mod tests {
     fn it_behaves_like_a_plain_queue() {
         for seed in 0..20 {
             let mut random = Seeded::new(seed);
-            let (mut queue, mut model) = (KeyQueue::default(), VecDeque::<Entry>::new());
+            let mut queue = KeyQueue::default();
+            let mut model = VecDeque::<Entry>::new();
             for step in 0..3_000 {
                 let id = random.below(500) as i64;
                 // The queue grows and drains in turns.
@@ -268,7 +269,8 @@ mod tests {
 
     #[test]
     fn a_key_takes_no_more_than_it_is_charged() {
-        let (mut random, mut queue) = (Seeded::new(1), KeyQueue::default());
+        let mut random = Seeded::new(1);
+        let mut queue = KeyQueue::default();
         for number in 1..=20_000 {
             queue.push(&entry(&mut random, number, number));
             if number % 1_000 == 0 {

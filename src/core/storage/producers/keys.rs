@@ -165,15 +165,18 @@ impl Keys {
         let is_key = id >= KEY_PRODUCER_MIN
             && producer.coordinator_epoch < 0
             && producer.transaction_start.is_none();
-        let batch =
-            producer.batches.back().filter(|it| is_key && it.first_sequence.0 >= KEY_SEQUENCE_MIN);
+        let batch = producer
+            .batches
+            .back()
+            .filter(|batch| is_key && batch.first_sequence.0 >= KEY_SEQUENCE_MIN);
         batch.inspect(|batch| self.insert(id, producer.epoch, **batch, producer.heard)).is_some()
     }
 
     /// The keys as files and compaction see them, oldest first.
     pub(super) fn as_producers(&self) -> impl Iterator<Item = (ProducerId, Producer)> {
         self.entries.iter_from(0).map(|entry| {
-            let (timestamp, batches) = (entry.timestamp, [entry.seen()].into());
+            let timestamp = entry.timestamp;
+            let batches = [entry.seen()].into();
             (entry.id, Producer { timestamp, batches, ..Producer::new(entry.epoch, entry.heard) })
         })
     }

@@ -464,7 +464,8 @@ impl Producers {
             producer.aborted_upto = Offset::NONE;
         }
         // A leader's snapshot for a new replica has a row for each batch of the window.
-        producer.batches = self.by_id.remove(&row.id).map(|it| it.batches).unwrap_or_default();
+        producer.batches =
+            self.by_id.remove(&row.id).map(|known| known.batches).unwrap_or_default();
         producer.batches.truncate(limits::PRODUCER_BATCHES_KEPT - 1);
         producer.batches.extend(row.last);
         if let Some(first) = row.transaction_start {

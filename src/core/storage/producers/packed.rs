@@ -52,7 +52,8 @@ pub(super) fn pack(producer: &Producer, out: &mut Vec<u8>) {
     put(ended_at.0, 0);
     put((*saw_epoch_begin).into(), 0);
     put(batches.len() as i64, 0);
-    let (mut sequence, mut offset) = (0, 0);
+    let mut sequence = 0;
+    let mut offset = 0;
     for seen in batches {
         put(seen.first_sequence.0.into(), sequence);
         put(seen.first_offset.0, offset);
@@ -69,20 +70,22 @@ pub(super) fn unpack(bytes: &[u8]) -> Producer {
     let mut take = |near: i64| take_near(&mut bytes, near);
     let heard = take(0);
     let timestamp = take(heard);
-    let (mut sequence, mut offset) = (0, 0);
+    let mut sequence = 0;
+    let mut offset = 0;
     Producer {
         heard: TimestampMs(heard),
         timestamp: TimestampMs(timestamp),
         opened: TimestampMs(take(heard)),
         epoch: ProducerEpoch(take(0) as i16),
         coordinator_epoch: take(0) as i32,
-        transaction_start: Some(Offset(take(0))).filter(|it| *it != Offset::NONE),
+        transaction_start: Some(Offset(take(0))).filter(|offset| *offset != Offset::NONE),
         aborted_upto: Offset(take(0)),
         ended_at: Offset(take(0)),
         saw_epoch_begin: take(0) != 0,
         batches: (0..take(0))
             .map(|_| {
-                let (first_sequence, first_offset) = (take(sequence), take(offset));
+                let first_sequence = take(sequence);
+                let first_offset = take(offset);
                 (sequence, offset) = (take(first_sequence), take(first_offset));
                 Seen {
                     first_sequence: Sequence(first_sequence as i32),

@@ -54,7 +54,7 @@ impl Producers {
         let rows = self.iter_with_keys().flat_map(|(id, producer)| {
             let wanted = producer.void_upto(true)..start;
             let batches = producer.batches.clone().into_iter();
-            batches.filter(move |it| wanted.contains(&it.last_offset)).map(move |seen| Row {
+            batches.filter(move |batch| wanted.contains(&batch.last_offset)).map(move |seen| Row {
                 id,
                 epoch: producer.epoch,
                 coordinator_epoch: -1,

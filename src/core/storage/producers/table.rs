@@ -56,7 +56,10 @@ impl Table {
     }
 
     fn slot_of(&self, id: &ProducerId) -> Option<usize> {
-        self.slots.binary_search_by_key(id, |it| it.id).ok().filter(|at| self.slots[*at].bytes > 0)
+        self.slots
+            .binary_search_by_key(id, |slot| slot.id)
+            .ok()
+            .filter(|at| self.slots[*at].bytes > 0)
     }
 
     fn unpack(&self, slot: usize) -> Producer {
@@ -106,7 +109,7 @@ impl Table {
     /// Also packs those that stay.
     pub(super) fn retain(&mut self, keeps: impl Fn(&Producer) -> bool) {
         self.active.retain(|_, producer| keeps(producer));
-        for slot in self.slots.iter_mut().filter(|it| it.bytes > 0) {
+        for slot in self.slots.iter_mut().filter(|slot| slot.bytes > 0) {
             if !keeps(&packed::unpack(slot.within(&self.packed))) {
                 slot.bytes = 0;
                 self.vacant += 1;
@@ -125,7 +128,7 @@ impl Table {
 
     fn entries(&self) -> impl Iterator<Item = (ProducerId, Entry<'_>)> {
         let mut active = self.active.iter().peekable();
-        let mut slots = self.slots.iter().filter(|it| it.bytes > 0).peekable();
+        let mut slots = self.slots.iter().filter(|slot| slot.bytes > 0).peekable();
         std::iter::from_fn(move || {
             match slots.next_if(|slot| active.peek().is_none_or(|(id, _)| slot.id < **id)) {
                 Some(slot) => Some((slot.id, Entry::Packed(slot.within(&self.packed)))),
@@ -142,9 +145,11 @@ impl Table {
     }
 
     fn rebuild(&mut self) {
-        let (mut slots, mut packed) = (Vec::with_capacity(self.len()), Vec::new());
-        let end =
-            |it: &[u8]| u32::try_from(it.len()).expect("invariant: a log's producers are bounded");
+        let mut slots = Vec::with_capacity(self.len());
+        let mut packed = Vec::new();
+        let end = |bytes: &[u8]| {
+            u32::try_from(bytes.len()).expect("invariant: a log's producers are bounded")
+        };
         for (id, entry) in self.entries() {
             let start = end(&packed);
             match entry {

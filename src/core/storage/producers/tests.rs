@@ -82,7 +82,8 @@ fn a_producer_that_only_a_marker_names_continues_its_sequence() {
         end(&mut producers, 1, 10, kind);
         let rows = decode(&encode(&producers)).expect("a snapshot");
         for mut producers in [Producers::restored(rows, NOW), producers] {
-            let (id, epoch) = (ProducerId(1), ProducerEpoch(0));
+            let id = ProducerId(1);
+            let epoch = ProducerEpoch(0);
             let batch = |sequence| transactional(header(1, 0, sequence, 1, 11));
             assert_eq!(check(&producers, &batch(40)).expect("as a new producer"), None);
             producers.await_batch(id, epoch, Sequence(40));
@@ -244,7 +245,8 @@ fn a_transaction_that_spans_a_corrupt_range_stays_unstable() {
 
 #[test]
 fn the_table_behaves_as_a_map_whatever_is_packed() {
-    let (mut table, mut map) = (table::Table::default(), BTreeMap::<_, Producer>::new());
+    let mut table = table::Table::default();
+    let mut map = BTreeMap::<_, Producer>::new();
     for step in 0..3000_i64 {
         // Values of all lengths and both signs.
         let any =
@@ -272,15 +274,15 @@ fn the_table_behaves_as_a_map_whatever_is_packed() {
         assert_eq!(table.get(&id).as_deref(), map.get(&id));
         match step % 5 {
             0 if step % 100 == 0 => {
-                table.retain(|it| it.heard.0 < 0);
-                map.retain(|_, it| it.heard.0 < 0);
+                table.retain(|producer| producer.heard.0 < 0);
+                map.retain(|_, producer| producer.heard.0 < 0);
             }
             0 => assert_eq!(table.remove(&id), map.remove(&id)),
             1 => assert_eq!(table.get_mut(&id), map.get_mut(&id)),
             _ => assert_eq!(table.get_or_insert(id, new.clone()), map.entry(id).or_insert(new)),
         }
         assert_eq!(table.len(), map.len());
-        assert!(table.iter().eq(map.iter().map(|(id, it)| (*id, Cow::Borrowed(it)))));
+        assert!(table.iter().eq(map.iter().map(|(id, producer)| (*id, Cow::Borrowed(producer)))));
     }
     table.retain(|_| false);
     assert_eq!(table.bytes(), 0);
@@ -320,7 +322,8 @@ fn a_key_has_one_digest_and_is_no_producer_in_any_copy_of_the_state() {
 
 #[test]
 fn a_follower_keeps_the_later_use_of_a_key_for_its_whole_lifetime() {
-    let (mut producers, after) = (Producers::default(), |ms| TimestampMs(NOW.0 + ms));
+    let mut producers = Producers::default();
+    let after = |ms| TimestampMs(NOW.0 + ms);
     let again = header(KEY, 2, DIGEST, 1, 1);
     apply(&mut producers, &header(KEY, 1, DIGEST, 1, 0));
     producers.apply(&again, None, after(100));
@@ -336,7 +339,8 @@ fn only_replayed_keys_of_old_writes_make_way_and_only_in_a_crowded_table() {
     let cases =
         [(false, 100, 10, 5), (true, 100, 10, 10), (false, 99, 10, 10), (false, 100, 20, 10)];
     for (is_own, age_ms, count_max, left) in cases {
-        let (mut producers, now) = (Producers::default(), TimestampMs(NOW.0 + age_ms));
+        let mut producers = Producers::default();
+        let now = TimestampMs(NOW.0 + age_ms);
         for number in 0..10 {
             producers.apply(&header(KEY + number, 0, DIGEST, 1, number), None, now);
             if is_own {
@@ -350,7 +354,8 @@ fn only_replayed_keys_of_old_writes_make_way_and_only_in_a_crowded_table() {
 
 #[test]
 fn a_keys_age_is_that_of_its_write_in_any_copy_of_the_state() {
-    let (start, now) = (1_000_000, TimestampMs(1_000_100));
+    let start = 1_000_000;
+    let now = TimestampMs(1_000_100);
     let key = |number, attributes, base_ms| BatchHeader {
         attributes,
         base_timestamp: TimestampMs(base_ms),
@@ -415,7 +420,8 @@ fn partitions_share_the_rows_of_the_index() {
 
 #[test]
 fn the_index_has_the_keys_of_the_tables_in_use() {
-    let (index, mut producers) = (std::sync::Arc::<KeyIndex>::default(), Producers::default());
+    let index = std::sync::Arc::<KeyIndex>::default();
+    let mut producers = Producers::default();
     let listed = || [KEY, KEY + 1].map(|id| index.partitions(ProducerId(id)));
     apply(&mut producers, &header(KEY, 0, DIGEST, 1, 0));
     producers.keys.list_in(&index, purlin_base::types::PartitionIndex(7));

@@ -100,7 +100,8 @@ impl StagedFile {
         Push { is_cached, is_deferred }: Push,
     ) -> bool {
         let Some(stage) = &self.stage else { return false };
-        let (length, mut queue) = (bytes.len() as u64, self.queue.lock());
+        let length = bytes.len() as u64;
+        let mut queue = self.queue.lock();
         let has_space = is_deferred
             || position + length <= queue.reserved_end
             || Mutant::StagedWithoutSpace.is_active();
@@ -241,7 +242,7 @@ impl StagedFile {
         if let [batch] = batches {
             self.file.write_all_at(batch, position)?;
         } else {
-            let mut parts: Group<_> = batches.iter().map(|it| io::IoSlice::new(it)).collect();
+            let mut parts: Group<_> = batches.iter().map(|batch| io::IoSlice::new(batch)).collect();
             self.file.write_parts_at(&mut parts, position)?;
         }
         Ok(position + batches.iter().map(|batch| batch.len() as u64).sum::<u64>())
@@ -277,7 +278,8 @@ impl DiskFile for StagedFile {
             drop(queue);
             return self.file.read_at(buffer, position);
         }
-        let (start, batches) = (queue.bytes.start, queue.batches.clone());
+        let start = queue.bytes.start;
+        let batches = queue.batches.clone();
         drop(queue);
         let (before, rest) = buffer.split_at_mut((queued.start - position) as usize);
         let (middle, after) = rest.split_at_mut((queued.end - queued.start) as usize);

@@ -35,11 +35,11 @@ impl<T> Default for Gathering<T> {
 
 impl<T> Gathering<T> {
     pub(super) fn logs(&self) -> impl ExactSizeIterator<Item = &T> {
-        self.waiting.iter().map(|it| &it.log)
+        self.waiting.iter().map(|waiting| &waiting.log)
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.waiting.iter().map(|it| it.bytes).sum()
+        self.waiting.iter().map(|waiting| waiting.bytes).sum()
     }
 
     pub(super) fn push(&mut self, id: usize, bytes: u64, log: T) {
@@ -48,7 +48,7 @@ impl<T> Gathering<T> {
 
     /// Notes that a log, if it waits here, now has `bytes` to flush.
     pub(super) fn grow(&mut self, id: usize, bytes: u64) {
-        if let Some(known) = self.waiting.iter_mut().find(|it| it.id == id) {
+        if let Some(known) = self.waiting.iter_mut().find(|waiting| waiting.id == id) {
             known.bytes = known.bytes.max(bytes);
         }
     }
@@ -67,7 +67,7 @@ impl<T> Gathering<T> {
         self.group += 1;
         (self.unfinished, self.expected_bytes) = (self.waiting.len(), 0);
         (self.began, self.deadline) = (now, now + STREAM_STRAGGLER_WAIT);
-        (self.group, self.waiting.drain(..).map(|it| it.log).collect())
+        (self.group, self.waiting.drain(..).map(|waiting| waiting.log).collect())
     }
 
     /// Notes that a sync of `group` has ended, before its log acknowledges any of its `bytes`.

@@ -52,13 +52,15 @@ impl Node {
     }
 
     fn run(&mut self, device: Device, load: Load, seconds: f64) -> Outcome {
-        let (began, mut streamed, mut total) = (self.now, 0.0, 0.0);
+        let began = self.now;
+        let mut streamed = 0.0;
+        let mut total = 0.0;
         let bytes = (load.logs as u64 * load.window) as f64;
         // The producers of a steady load catch up after a stall.
         while self.now < began + seconds {
             assert!(!self.policy.admits(1_000, self.time()), "a trickle always shares a sync");
-            let (before, idle) =
-                (self.now, (began + total / load.rate - self.now).max(load.turnaround));
+            let before = self.now;
+            let idle = (began + total / load.rate - self.now).max(load.turnaround);
             self.now += idle;
             self.reclaiming = (self.reclaiming - idle * device.bytes).max(0.0);
             if self.policy.admits(load.window, self.time()) {
@@ -174,7 +176,8 @@ fn the_route_follows_a_device_whose_cap_changes() {
 
 #[test]
 fn streams_outlast_pauses_and_dips_but_not_a_load_that_stays_low() {
-    let (mut node, low) = (Node::default(), Load { rate: 5e6, ..JAVA });
+    let mut node = Node::default();
+    let low = Load { rate: 5e6, ..JAVA };
     node.run(CAPPED_BYTES, JAVA, 100.0);
     for pause in [0.3, 0.9, 2.0, 30.0] {
         node.now += pause;

@@ -158,7 +158,7 @@ impl<T> StreamQueue<T> {
 
     /// How many sleeping threads the caller has to wake.
     pub(crate) fn take_wake_ups(&mut self) -> usize {
-        let sooner = self.due().filter(|due| self.alarm.is_none_or(|it| *due < it));
+        let sooner = self.due().filter(|due| self.alarm.is_none_or(|alarm| *due < alarm));
         self.alarm = sooner.or(self.alarm);
         std::mem::take(&mut self.unannounced) + usize::from(sooner.is_some())
     }

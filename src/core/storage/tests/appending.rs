@@ -263,8 +263,10 @@ fn trap_4_state_survives_a_restart() {
 
 #[test]
 fn followers_take_what_a_leader_stamped() {
-    let (leader, follower) = (LogFixture::new(), LogFixture::new());
-    let (mut leader, mut copy) = (leader.open(), follower.open());
+    let leader = LogFixture::new();
+    let follower = LogFixture::new();
+    let mut leader = leader.open();
+    let mut copy = follower.open();
     let mut bytes = Vec::new();
     for number in 0..30 {
         let batch = if number % 2 == 0 { plain(2) } else { idempotent(1, number / 2, 1) };

@@ -507,5 +507,5 @@ fn the_scrub_keeps_the_index_of_a_segment_with_an_emptied_batch() {
     append(&mut log, keyed(&[("a", Some("3"))]).build());
     let mut log = round(log);
     log.scrub_all().expect("scrub");
-    assert_eq!(log.max_timestamp(ALL).expect("read").map(|it| it.offset), Some(Offset(2)));
+    assert_eq!(log.max_timestamp(ALL).expect("read").map(|found| found.offset), Some(Offset(2)));
 }

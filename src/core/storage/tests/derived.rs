@@ -21,10 +21,8 @@ pub(super) fn try_open(fixture: &LogFixture, redundancy: Redundancy) -> Result<L
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
     let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
     let shared = Some(shared.gated(VersionGate::new(MetadataVersion::LATEST)));
-    let (hints, clock) = (
-        OpenHints { shared, redundancy, ..fixture.hints.clone() },
-        Arc::new(fixture.clock.clone()),
-    );
+    let hints = OpenHints { shared, redundancy, ..fixture.hints.clone() };
+    let clock = Arc::new(fixture.clock.clone());
     Ok(Log::open(disk, Path::new(DIR), fixture.config.clone(), clock, hints)?.0)
 }
 
@@ -157,7 +155,8 @@ fn a_repair_that_stops_anywhere_still_owes_its_rebuild() {
         let mut fixture = fixture(1000);
         let (log, expected) = with_aborts(&mut fixture);
         let read = log.read(Offset(2), Offset(3), 1000, true).and_then(|plan| plan.execute());
-        let (good, before) = (read.expect("read"), read_all(&log, Offset::ZERO));
+        let good = read.expect("read");
+        let before = read_all(&log, Offset::ZERO);
         drop(log);
         let position = before[..2].iter().map(BatchHeader::total_bytes).sum::<usize>();
         fixture.disk.flip_bit(&file(0, "log"), position as u64 + 65, 0);
@@ -254,8 +253,8 @@ fn an_unreadable_end_is_given_up_only_with_peers_or_by_an_operator() {
             continue;
         }
         let offline = OfflineLogs::new(Arc::new(fixture.disk.clone()), Path::new("/data"));
-        let (offline, name) =
-            (offline.expect("list"), TopicPartition::parse("t-0").expect("valid"));
+        let offline = offline.expect("list");
+        let name = TopicPartition::parse("t-0").expect("valid");
         assert!(!offline.inspect(&name).expect("inspect").is_intact());
         offline.repair(&name, Arc::new(fixture.clock.clone())).expect("repair");
         let log = open(&fixture);
@@ -268,7 +267,8 @@ fn no_unreadable_derived_file_keeps_a_log_from_opening() {
     for number in 0.. {
         let mut fixture = fixture(1000);
         let (log, expected) = with_aborts(&mut fixture);
-        let (producers, epochs) = (log.producers(), log.epochs_with_records());
+        let producers = log.producers();
+        let epochs = log.epochs_with_records();
         log.close().expect("close");
         fixture.hints.clean_shutdown = true;
         let names =

@@ -32,8 +32,10 @@ impl Node {
             shared: Some(Arc::clone(&self.shared)),
             ..OpenHints::default()
         };
-        let (dir, clock) = (format!("/data/t-{index}"), Arc::new(self.fixture.clock.clone()));
-        let (disk, config) = (Arc::clone(&self.cached), self.fixture.config.clone());
+        let dir = format!("/data/t-{index}");
+        let clock = Arc::new(self.fixture.clock.clone());
+        let disk = Arc::clone(&self.cached);
+        let config = self.fixture.config.clone();
         Log::open(disk, Path::new(&dir), config, clock, hints).expect("open").0
     }
 

@@ -150,7 +150,8 @@ fn room_for_batches_to_come_is_no_loss() {
         append(&mut log, plain(1));
         flush(&mut log);
     }
-    let (end, first) = (log.log_end_offset(), length(&fixture));
+    let end = log.log_end_offset();
+    let first = length(&fixture);
     let second = log.segments[1].base();
     assert_eq!(first, log.segments[0].size);
     log.close().expect("closes");

@@ -31,7 +31,7 @@ fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
     for epochs in [&EPOCHS[..], &EPOCHS[..8]] {
         let peer = with_epochs(&fixture(10_000), epochs);
         let flips = (0..epochs.len()).flat_map(|at| [0, 1, 2, 16, 31].map(|bit| (at, bit)));
-        for ((batch, bit), is_killed) in flips.flat_map(|it| [(it, true), (it, false)]) {
+        for ((batch, bit), is_killed) in flips.flat_map(|flip| [(flip, true), (flip, false)]) {
             let fixture = fixture(10_000);
             let log = with_epochs(&fixture, epochs);
             if is_killed {
@@ -52,7 +52,10 @@ fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
             }
             if log.log_end_offset() < peer.log_end_offset() {
                 assert_eq!(log.log_end_offset().0, batch as i64, "{case}");
-                assert!(log.dir.shared.discards().is_some_and(|it| it.includes("t-0")), "{case}");
+                assert!(
+                    log.dir.shared.discards().is_some_and(|discards| discards.includes("t-0")),
+                    "{case}"
+                );
                 let rest = read(&peer, log.log_end_offset(), ALL).expect("read");
                 log.append_as_follower(rest, Origin::Replica).expect("append");
             }
@@ -136,7 +139,7 @@ fn truncated_records_in_an_older_copy_of_a_sealed_segment_are_not_served() {
     assert_eq!(read(&log, Offset::ZERO, ALL).expect("read"), copy[..copy.len() / 3]);
     assert!(matches!(read(&log, Offset(2), ALL), Err(Error::Corrupt { .. })));
     log.scrub_all().expect("scrub");
-    assert_eq!(Vec::from_iter(log.holes().map(|it| (it.from.0, it.upto.0))), [(1, 3)]);
+    assert_eq!(Vec::from_iter(log.holes().map(|hole| (hole.from.0, hole.upto.0))), [(1, 3)]);
 }
 
 #[test]
@@ -318,7 +321,7 @@ fn a_base_offset_that_moves_within_a_gap_is_never_served() {
     let batches = read(&leader, Offset::ZERO, ALL).expect("read");
     let flips = (0..7).flat_map(|batch| (0..4).map(move |bit| (batch, bit)));
     for ((batch, bit), origin) in
-        flips.flat_map(|it| ["cleaner", "leader", "scrub"].map(|o| (it, o)))
+        flips.flat_map(|flip| ["cleaner", "leader", "scrub"].map(|o| (flip, o)))
     {
         let mut fixture = compacted();
         let mut log = if origin == "leader" { open(&fixture) } else { with_gaps(&mut fixture) };
@@ -360,7 +363,8 @@ fn a_corrupt_gap_index_costs_no_record_and_is_rebuilt() {
     fixture.config.compact = true;
     let mut log = with_gaps(&mut fixture);
     let stored = || read_small(&fixture.disk, &file(0, "gapindex")).expect("read").expect("exists");
-    let (records, index) = (contents(&log), stored());
+    let records = contents(&log);
+    let index = stored();
     for bit in 0..index.len() as u64 * 8 {
         fixture.disk.flip_bit(&file(0, "gapindex"), bit / 8, (bit % 8) as u8);
         assert_eq!(contents(&log), records);

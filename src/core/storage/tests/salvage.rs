@@ -35,7 +35,8 @@ impl Node {
         let shared = Some(in_layout_of(self.version, shared));
         let hints =
             OpenHints { shared, redundancy: Redundancy::Sole, ..self.fixture.hints.clone() };
-        let (config, clock) = (self.fixture.config.clone(), Arc::new(self.fixture.clock.clone()));
+        let config = self.fixture.config.clone();
+        let clock = Arc::new(self.fixture.clock.clone());
         Ok(Log::open(disk, Path::new(DIR), config, clock, hints)?.0)
     }
 
@@ -185,8 +186,9 @@ fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
     log.checkpoint().expect("checkpoint");
     node.fixture.hints.flushed_checkpoint = Some(log.recovery_point());
     node.produce(&mut log, 28);
-    let (shared, epochs, producers) =
-        (Arc::clone(&log.dir.shared), log.epochs_with_records(), log.producers());
+    let shared = Arc::clone(&log.dir.shared);
+    let epochs = log.epochs_with_records();
+    let producers = log.producers();
     let running = if moment == Moment::CleanStop {
         node.fixture.hints.flushed_checkpoint = Some(log.close().expect("close"));
         node.fixture.hints.clean_shutdown = true;
@@ -198,7 +200,8 @@ fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
     let Some((path, bytes)) = node.files().into_iter().nth(file) else { return false };
     println!("PURLIN_TEST_SEED={seed}: {fault:?} of {} at {moment:?}", path.display());
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
-    let (at, bit) = (rng.below(used as u64) as usize, rng.below(8));
+    let at = rng.below(used as u64) as usize;
+    let bit = rng.below(8);
     match fault {
         Fault::BitFlip => node.alter(&path, |bytes| {
             bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << bit)
@@ -475,7 +478,8 @@ fn a_corrupt_abort_marker_never_makes_its_transaction_stable() {
 
 /// The offsets of the records that a `read_committed` consumer gets.
 fn committed_offsets(log: &Log) -> Vec<i64> {
-    let (start, stable) = (log.log_start_offset(), log.last_stable_offset(log.log_end_offset()));
+    let start = log.log_start_offset();
+    let stable = log.last_stable_offset(log.log_end_offset());
     let is_visible = |header: &BatchHeader| {
         let at = header.base_offset;
         let aborted = log.aborted_transactions(at, at.plus(1)).expect("read");
@@ -493,8 +497,10 @@ fn transactions_keep_their_outcomes_once_a_corrupt_range_is_deleted() {
         let mut dice = Seeded::new(seed);
         let mut node = Node::new(MetadataVersion::LATEST);
         let mut log = node.open();
-        let (mut open, mut sequences) = (BTreeMap::<i64, Vec<i64>>::new(), [0; 4]);
-        let (mut committed, mut batches) = (Vec::new(), Vec::new());
+        let mut open = BTreeMap::<i64, Vec<i64>>::new();
+        let mut sequences = [0; 4];
+        let mut committed = Vec::new();
+        let mut batches = Vec::new();
         while batches.len() < 40 || !open.is_empty() {
             let id = dice.below(4) as i64;
             let is_late = batches.len() >= 40;
@@ -521,10 +527,12 @@ fn transactions_keep_their_outcomes_once_a_corrupt_range_is_deleted() {
         let victim = dice.below(batches.len() as u64 - 1) as usize;
         for (path, bytes) in node.files() {
             if let Some(at) =
-                bytes.windows(batches[victim].len()).position(|it| it == batches[victim])
+                bytes.windows(batches[victim].len()).position(|window| window == batches[victim])
             {
                 node.alter(&path, |bytes| bytes[at + BatchHeader::SIZE + 2] ^= 1);
-            } else if path.extension().is_some_and(|it| it == "snapshot") && dice.chance(50) {
+            } else if path.extension().is_some_and(|extension| extension == "snapshot")
+                && dice.chance(50)
+            {
                 node.fixture.disk.remove_file(&path).expect("removed");
             }
         }

@@ -36,7 +36,8 @@ impl Buffer {
     /// Moves the bytes only if the memory has grown since the last call.
     pub(super) fn aligned(&mut self) -> &[u8] {
         self.memory.reserve(DIRECT_ALIGNMENT_BYTES);
-        let (wanted, length) = (misalignment(&self.memory), self.len());
+        let wanted = misalignment(&self.memory);
+        let length = self.len();
         if wanted != self.skipped {
             self.memory.resize(wanted.max(self.skipped) + length, 0);
             self.memory.copy_within(self.skipped..self.skipped + length, wanted);
@@ -53,7 +54,8 @@ mod tests {
 
     #[test]
     fn the_bytes_stay_whole_and_aligned_while_the_buffer_grows() {
-        let (mut buffer, mut expected) = (Buffer::default(), Vec::new());
+        let mut buffer = Buffer::default();
+        let mut expected = Vec::new();
         for round in 0..20 {
             let more = Vec::from_iter((0..=250).cycle().take(1 << round));
             buffer.end().extend(&more);

@@ -151,7 +151,9 @@ mod tests {
 
     #[test]
     fn the_format_is_stable_and_every_flip_or_truncation_is_detected() {
-        let (from, upto, segment) = (Offset(7), Offset(8), Offset(9));
+        let from = Offset(7);
+        let upto = Offset(8);
+        let segment = Offset(9);
         let header = Header {
             number: 1,
             synced: 2,
@@ -164,7 +166,8 @@ mod tests {
         };
         let mut bytes = Vec::new();
         header.encode(11, &mut bytes);
-        let (narrow, wide) = (|n: u32| n.to_le_bytes(), |n: u64| n.to_le_bytes());
+        let narrow = |n: u32| n.to_le_bytes();
+        let wide = |n: u64| n.to_le_bytes();
         let expected = [
             &[1, 2, 3, 4].map(narrow).concat()[..],
             &wide(5),

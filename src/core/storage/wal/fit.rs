@@ -114,7 +114,8 @@ impl Target<'_> {
     /// Whether the segment lacks some of the bytes that `entry` has for these positions.
     fn differs(&self, entry: &Stored, bytes: Range<u64>) -> io::Result<bool> {
         let count = (bytes.end - bytes.start) as usize;
-        let (mut stored, mut logged) = (vec![0; count], vec![0; count]);
+        let mut stored = vec![0; count];
+        let mut logged = vec![0; count];
         entry
             .file
             .read_at(&mut logged, entry.bytes.start + (bytes.start - entry.location.position))?;

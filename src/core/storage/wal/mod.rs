@@ -173,7 +173,8 @@ impl Wal {
     }
 
     pub(super) fn stats(&self) -> WalStats {
-        let (bytes, rejections) = (&self.bytes, &self.rejections);
+        let bytes = &self.bytes;
+        let rejections = &self.rejections;
         WalStats {
             bytes: bytes.load(Ordering::Relaxed),
             rejections: rejections.load(Ordering::Relaxed),

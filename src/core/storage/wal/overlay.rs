@@ -47,7 +47,8 @@ impl View for Overlay {
         let first = self.entries.partition_point(|entry| end_of(entry) <= position);
         for entry in self.entries[first..].iter().take_while(|entry| entry.location.position < end)
         {
-            let (from, upto) = (entry.location.position.max(position), end_of(entry).min(end));
+            let from = entry.location.position.max(position);
+            let upto = end_of(entry).min(end);
             if from < upto {
                 let part = &mut buffer[(from - position) as usize..(upto - position) as usize];
                 entry.file.read_at(part, entry.bytes.start + (from - entry.location.position))?;

@@ -131,7 +131,8 @@ impl Wal {
     /// Syncs one segment at a time, which leaves the device free for acknowledgements, or many at
     /// once when that is too slow for the load. `syncfs` would also wait for other programs' writes.
     fn sync_segments(&self, members: &[Arc<Member>], is_busy: bool) -> Result<(), Error> {
-        let (synced, failure) = (AtomicUsize::new(0), Mutex::new(None));
+        let synced = AtomicUsize::new(0);
+        let failure = Mutex::new(None);
         let sync = |member: &Arc<Member>| match member.sync_segment() {
             Ok(()) => _ = synced.fetch_add(1, Ordering::Relaxed),
             Err(error) => {
@@ -165,7 +166,8 @@ impl Wal {
             let Some(old) = writer.sealed.front().copied() else { return Ok(()) };
             (old, writer.next_id())
         };
-        let (from, to) = (self.dir.join(old.id.name()), self.dir.join(id.name()));
+        let from = self.dir.join(old.id.name());
+        let to = self.dir.join(id.name());
         // The new name has another salt, which empties the file.
         let is_renamed = reuses && old.is_reusable && self.disk.rename(&from, &to).is_ok();
         let spare = File { id, ..old };

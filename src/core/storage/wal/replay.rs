@@ -67,7 +67,8 @@ impl Stream {
             Err(error) if error.is_shortage() => return Err(error),
             _ => {}
         }
-        let (disk, base) = (&**disk, first.location.segment);
+        let disk = &**disk;
+        let base = first.location.segment;
         let bases = Listing::read(disk, dir)?.bases;
         let next = bases.iter().copied().find(|other| *other > base);
         let segment = path_of(dir, base, FileKind::Log);
@@ -156,7 +157,8 @@ impl Wal {
         if streams.is_empty() {
             return Ok(());
         }
-        let (done, failure) = (Mutex::new(Vec::new()), Mutex::new(None));
+        let done = Mutex::new(Vec::new());
+        let failure = Mutex::new(None);
         let threads = if self.bounds.is_threaded { WAL_THREADS } else { 1 };
         spawn::in_parallel(
             "replay",
@@ -201,10 +203,11 @@ impl Wal {
             discards.record(None)?;
         }
         for found in corruptions {
-            let (path, bytes) = (found.path.display(), found.bytes);
+            let path = found.path.display();
+            let bytes = found.bytes;
             purlin_base::error!(%path, ?bytes, "the write-ahead log is corrupt; check the disk");
-            let (offsets, cause) =
-                (Offset::ZERO..Offset::ZERO, (self.clock.now(), Reason::Corrupt));
+            let offsets = Offset::ZERO..Offset::ZERO;
+            let cause = (self.clock.now(), Reason::Corrupt);
             self.shared()?.quarantine.keep(DIR, offsets, cause, &[(&found.file, bytes)])?;
         }
         let generation = streams.values().map(|stream| stream.generation).max().unwrap_or(0);
@@ -223,7 +226,8 @@ impl Wal {
     }
 
     fn replay(&self, name: &str, stream: &Stream) -> Result<(), Error> {
-        let (shared, dir) = (self.shared()?, self.logs_dir.join(name));
+        let shared = self.shared()?;
+        let dir = self.logs_dir.join(name);
         let key = key_of(Some(stream.topic_id), &dir);
         let Some(plan) = stream.plan(&self.disk, &dir, shared.durable.get(key)?)? else {
             return Ok(());

@@ -110,7 +110,8 @@ impl Contents {
         self.has_invalid_bytes |=
             !corrupt.is_empty() || is_torn(&*tolerant, &found, length, id.salt)?;
         for bytes in corrupt {
-            let (path, file) = (path.to_owned(), Arc::clone(&tolerant));
+            let path = path.to_owned();
+            let file = Arc::clone(&tolerant);
             self.corruptions.push(Corruption { path, bytes, file });
         }
         for mut entry in found {
@@ -180,7 +181,8 @@ pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<
 fn corrupt_ranges(found: &[Found], synced: u32, length: u64) -> Vec<Range<u64>> {
     let mut ranges = Vec::new();
     // Where the last intact entry ends, and the number of the next.
-    let (mut end, mut next) = (0, 0);
+    let mut end = 0;
+    let mut next = 0;
     for entry in found.iter().filter(|entry| entry.is_intact) {
         if next < entry.number.min(synced) {
             ranges.push(end..entry.bytes.start);
@@ -208,8 +210,10 @@ fn is_torn(file: &dyn DiskFile, found: &[Found], length: u64, salt: u64) -> io::
 /// The entries with an intact header, and how many of the file's entries are known to have been durable.
 fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<Found>, u32)> {
     let mut source = Scanner::new(&**file, 0, length);
-    let (mut found, mut synced) = (Vec::new(), 0);
-    let (mut at, mut last_end) = (0, 0);
+    let mut found = Vec::new();
+    let mut synced = 0;
+    let mut at = 0;
+    let mut last_end = 0;
     while let Some(start) =
         find(&mut source, at..length.min(last_end + WAL_RESYNC_BYTES_MAX), salt)?
     {
@@ -217,7 +221,8 @@ fn entries(file: &Arc<dyn DiskFile>, length: u64, salt: u64) -> io::Result<(Vec<
         let head = source.bytes(start, HEADER_BYTES_MAX)?;
         let Some(header) = Header::decode(salt, head).filter(is_plausible) else { continue };
         let Header { number, crc, generation, topic_id, location, .. } = header;
-        let (name, from) = (header.name.to_owned(), start + header.bytes() as u64);
+        let name = header.name.to_owned();
+        let from = start + header.bytes() as u64;
         let bytes = from..from + u64::from(header.length);
         synced = synced.max(header.synced);
         let count = header.length as usize;

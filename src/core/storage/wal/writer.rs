@@ -283,7 +283,9 @@ impl Current {
         buffer: &mut Buffer,
         block_bytes: u64,
     ) -> io::Result<()> {
-        let (start, synced, block) = (self.position, self.entries, block_bytes as usize);
+        let start = self.position;
+        let synced = self.entries;
+        let block = block_bytes as usize;
         // A failed write leaves its bytes behind.
         buffer.consume(buffer.len());
         for Item { name, topic_id, generation, location, batches } in items {

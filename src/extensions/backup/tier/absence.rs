@@ -15,7 +15,7 @@ fn recent_catalog<'a>(undo: &Undo<'a>) -> Option<&'a Catalog> {
     undo.contents
         .catalog
         .as_ref()
-        .filter(|it| it.point.as_ref().is_some_and(|point| point.cut_ms.is_some()))
+        .filter(|catalog| catalog.point.as_ref().is_some_and(|point| point.cut_ms.is_some()))
 }
 
 /// Why the topic may have had later records than the bucket shows, if it is deleted.
@@ -38,7 +38,7 @@ pub(super) fn unsaved_end(undo: &Undo<'_>, id: TopicId, facts: &TopicFacts) -> O
     }
     // A tier keeps its receipt for as long as its objects. Snapshots can outlast theirs, or get none.
     let stages = undo.past.stages(id);
-    let last = stages.iter().rfind(|it| it.topic.facts.is_some())?;
+    let last = stages.iter().rfind(|stage| stage.topic.facts.is_some())?;
     // A topic of another copy of the cluster was never deleted.
     (!last.is_legacy && !last.ends_history).then(|| SKIPPED.to_owned())
 }
@@ -50,14 +50,19 @@ pub(super) fn topics(undo: &Undo<'_>, filter: &TopicFilter) -> Vec<Missing> {
     if let Some(catalog) = &contents.catalog {
         if catalog.history.has_expired(at) {
             let cause = "the time is older than the grace period, so deleted topics may be gone";
-            let patterns = filter.patterns().into_iter().filter(|it| it.contains(['*', '?', '[']));
-            missing.extend(patterns.map(|it| Missing::of_topic(&it, cause)));
+            let patterns =
+                filter.patterns().into_iter().filter(|pattern| pattern.contains(['*', '?', '[']));
+            missing.extend(patterns.map(|pattern| Missing::of_topic(&pattern, cause)));
         }
-        let receipts =
-            catalog.receipts.values().filter(|it| it.created_ms <= at && filter.includes(&it.name));
-        missing.extend(receipts.filter_map(|it| deleted_topic(undo, it)));
+        let receipts = catalog
+            .receipts
+            .values()
+            .filter(|receipt| receipt.created_ms <= at && filter.includes(&receipt.name));
+        missing.extend(receipts.filter_map(|receipt| deleted_topic(undo, receipt)));
     }
-    if let Some((catalog, live)) = recent_catalog(undo).filter(|it| it.taken_ms < at).zip(live) {
+    if let Some((catalog, live)) =
+        recent_catalog(undo).filter(|catalog| catalog.taken_ms < at).zip(live)
+    {
         let new = live.names.iter().filter(|(id, _)| {
             !catalog.topics.contains_key(&id.to_string()) && !contents.topics.contains_key(id)
         });
@@ -68,8 +73,8 @@ pub(super) fn topics(undo: &Undo<'_>, filter: &TopicFilter) -> Vec<Missing> {
     for (_, stages) in past.topics() {
         let Some((first, last)) = stages.first().zip(stages.last()) else { continue };
         if (first.moment.cut_ms..=last.moment.cut_ms).contains(&at)
-            && last.topic.partitions.iter().any(|it| it.cut.end > Offset::ZERO)
-            && contents.topics.values().all(|it| it.name != last.topic.name)
+            && last.topic.partitions.iter().any(|partition| partition.cut.end > Offset::ZERO)
+            && contents.topics.values().all(|topic| topic.name != last.topic.name)
         {
             missing.push(Missing::of_topic(&last.topic.name, ABSENT));
         }
@@ -81,7 +86,7 @@ pub(super) fn topics(undo: &Undo<'_>, filter: &TopicFilter) -> Vec<Missing> {
 fn deleted_topic(undo: &Undo<'_>, receipt: &CatalogReceipt) -> Option<Missing> {
     let name = &receipt.name;
     let is_meant = undo.at <= receipt.deleted_ms || receipt.failure.is_some();
-    match undo.contents.topics.values().find(|it| it.name == *name) {
+    match undo.contents.topics.values().find(|topic| topic.name == *name) {
         Some(chosen) if chosen.created >= receipt.created_ms => None,
         Some(_) if is_meant => Some(Missing::of_topic(name, SUPERSEDED)),
         // Clients often recreate a deleted topic, and the operator deletes that one for the restore.

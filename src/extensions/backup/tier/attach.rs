@@ -51,8 +51,9 @@ impl Attachments<'_> {
     ) -> Result<Loaded, Error> {
         let Contents { url, cluster, extents, .. } = self.contents;
         let key = (loader.topic.id, PartitionIndex(loader.index));
-        let Some(extent) =
-            extents.get(&key).filter(|it| it.end > Offset::ZERO && !self.attached.contains(&key))
+        let Some(extent) = extents
+            .get(&key)
+            .filter(|extent| extent.end > Offset::ZERO && !self.attached.contains(&key))
         else {
             return Ok(Loaded::default());
         };
@@ -72,7 +73,8 @@ impl Attachments<'_> {
         let aborted_transactions = rewriter.finish(end);
         sent_bytes += loader.send(rewriter.take()).await?;
         if attached > Offset::ZERO {
-            let (url, retired) = ((*url).to_owned(), extent.retired.map(|it| (it, start)));
+            let url = (*url).to_owned();
+            let retired = extent.retired.map(|pointer| (pointer, start));
             loader
                 .attach(&Attachment {
                     url,
@@ -101,8 +103,8 @@ impl Attachments<'_> {
         let offsets = offsets.start.max(rewriter.end())..offsets.end;
         let spans = |since| {
             let spans = tier.manifest.keys_since(since);
-            let spans = spans.map(|it| it.start.max(offsets.start)..it.end.min(offsets.end));
-            Vec::from_iter(spans.filter(|it| !it.is_empty()))
+            let spans = spans.map(|span| span.start.max(offsets.start)..span.end.min(offsets.end));
+            Vec::from_iter(spans.filter(|span| !span.is_empty()))
         };
         if !loader.keeps_keys || spans(TimestampMs::NONE).is_empty() {
             return Ok(0);
@@ -132,7 +134,9 @@ impl Attachments<'_> {
 
     /// The retry of a lost record has to be stored, so its key is not needed.
     fn unless_lost<T: Default>(&self, result: Result<T, purlin_remote::Error>) -> Result<T, Error> {
-        result.or_else(|it| if it.is_loss() { Ok(T::default()) } else { Err(self.failed(it)) })
+        result.or_else(
+            |error| if error.is_loss() { Ok(T::default()) } else { Err(self.failed(error)) },
+        )
     }
 
     fn failed(&self, error: purlin_remote::Error) -> Error {
@@ -148,18 +152,21 @@ impl Attachments<'_> {
         rewriter: &mut Rewriter,
         mut marker: Option<BatchHeader>,
     ) -> Result<u64, Error> {
-        let (mut next, mut sent_bytes) = (extent.start.max(extent.attached), 0);
+        let mut next = extent.start.max(extent.attached);
+        let mut sent_bytes = 0;
         for blocks in &extent.copied {
             for block in &blocks.entries {
                 let batches =
-                    blocks.objects().batches(block).await.map_err(|it| self.failed(it))?;
+                    blocks.objects().batches(block).await.map_err(|error| self.failed(error))?;
                 // A manifest may use only a part of a block.
                 let used = next.max(block.start)..block.end.min(extent.end);
                 let (batches, Some(end)) = overlapping(&batches, used) else { continue };
-                if let Some(marker) = marker.take_if(|it| it.base_offset < end)
-                    && !extent.gaps.iter().any(|it| it.contains(&marker.base_offset))
+                if let Some(marker) = marker.take_if(|marker| marker.base_offset < end)
+                    && !extent.gaps.iter().any(|gap| gap.contains(&marker.base_offset))
                     && !BatchHeader::parse(overlapping(batches, marker.base_offset..end).0)
-                        .is_ok_and(|it| it.is_control() && it.max_timestamp == marker.max_timestamp)
+                        .is_ok_and(|header| {
+                            header.is_control() && header.max_timestamp == marker.max_timestamp
+                        })
                 {
                     return Err(changed(loader));
                 }
@@ -167,8 +174,8 @@ impl Attachments<'_> {
                 next = end;
             }
             // Otherwise a later marker would decide the transactions whose markers are missing.
-            let end = blocks.entries.last().map(|it| it.end);
-            if let Some(gap) = extent.gaps.iter().find(|it| Some(it.start) == end)
+            let end = blocks.entries.last().map(|block| block.end);
+            if let Some(gap) = extent.gaps.iter().find(|gap| Some(gap.start) == end)
                 && gap.end.since(gap.start)
                     >= (blocks.markers.len() + rewriter.open_transactions()) as i64
             {
@@ -183,7 +190,9 @@ impl Attachments<'_> {
 
 /// The setting of the partition's leader in the target, or the default if the user may not read it.
 async fn key_lifetime_ms(loader: &Loader<'_>) -> Result<i64, Error> {
-    let (session, topic, name) = (loader.session, &loader.topic.name, HTTP_IDEMPOTENCY_MS.name);
+    let session = loader.session;
+    let topic = &loader.topic.name;
+    let name = HTTP_IDEMPOTENCY_MS.name;
     let describe = async || {
         let (node, _) = session.leader(topic, loader.index)?;
         let request = Resource::Cluster.request(&[&node.to_string()], Some(&[name]));
@@ -191,7 +200,7 @@ async fn key_lifetime_ms(loader: &Loader<'_>) -> Result<i64, Error> {
     };
     let found = session.retrying(Some(&[topic]), describe).await;
     let found = none_if(ErrorCode::ClusterAuthorizationFailed, found)?.unwrap_or_default();
-    let value = found.values().find_map(|it| it.effective.get(name)?.parse().ok());
+    let value = found.values().find_map(|configs| configs.effective.get(name)?.parse().ok());
     Ok(value.unwrap_or_else(|| HTTP_IDEMPOTENCY_MS.default()))
 }
 
@@ -215,7 +224,7 @@ async fn batch_before(loader: &Loader<'_>, end: Offset) -> Result<Option<BatchHe
 /// Markers that an earlier run wrote for a lower end could end the wrong transactions.
 async fn check_markers_begin_at(loader: &Loader<'_>, end: Offset) -> Result<(), Error> {
     let last = batch_before(loader, end).await?;
-    let fits = last.is_some_and(|it| !it.is_control() && it.next_offset() == end);
+    let fits = last.is_some_and(|header| !header.is_control() && header.next_offset() == end);
     if fits { Ok(()) } else { Err(changed(loader)) }
 }
 

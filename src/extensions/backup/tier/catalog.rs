@@ -102,7 +102,8 @@ pub(super) struct Former {
 impl Former {
     /// `url` ends with the cluster's id.
     pub(super) fn advice(&self, url: &str) -> String {
-        let (name, at) = (&self.topic.name, self.since_ms.0 - 1);
+        let name = &self.topic.name;
+        let at = self.since_ms.0 - 1;
         format!(
             "an earlier snapshot of '{name}' has more records; to load it: purlin cluster restore \
              {url} --at {at} --topic {name} --as NAME"
@@ -147,45 +148,48 @@ impl Catalog {
         previous: &Self,
         is_unread: impl Fn(&str) -> bool,
     ) {
-        let (ids, ids_before) = (self.topic_ids(), previous.topic_ids());
+        let ids = self.topic_ids();
+        let ids_before = previous.topic_ids();
         let names: BTreeMap<TopicId, &str> =
             ids.iter().map(|(name, id)| (*id, *name)).collect_tree();
         // An offset in a deleted topic must not apply to its namesake.
         let survives = |topic: &str| ids.get(topic) == ids_before.get(topic);
 
         let mut groups: Vec<Group> =
-            previous.groups.iter().filter(|it| is_unread(&it.name)).cloned().collect();
-        groups.iter_mut().for_each(|group| group.offsets.retain(|it| survives(&it.topic)));
+            previous.groups.iter().filter(|group| is_unread(&group.name)).cloned().collect();
+        groups.iter_mut().for_each(|group| group.offsets.retain(|commit| survives(&commit.topic)));
         for (name, rows) in &read.offsets {
-            let current = rows.iter().filter(|it| {
-                ids.get(&*it.topic).is_some_and(|id| *id == it.topic_id || it.topic_id.is_zero())
+            let current = rows.iter().filter(|row| {
+                ids.get(&*row.topic).is_some_and(|id| *id == row.topic_id || row.topic_id.is_zero())
             });
-            let offsets = current.map(|it| GroupOffset {
-                topic: it.topic.clone(),
-                partition: it.partition.0,
-                offset: it.offset,
-                metadata: it.metadata.clone(),
+            let offsets = current.map(|row| GroupOffset {
+                topic: row.topic.clone(),
+                partition: row.partition.0,
+                offset: row.offset,
+                metadata: row.metadata.clone(),
             });
             groups.push(Group { name: name.clone(), offsets: offsets.collect() });
         }
-        groups.retain(|it| !it.offsets.is_empty());
+        groups.retain(|group| !group.offsets.is_empty());
         groups.sort_dyn_by(|a, b| a.name.cmp(&b.name));
 
         let mut shares: Vec<ShareGroup> =
-            previous.share_groups.iter().filter(|it| is_unread(&it.name)).cloned().collect();
-        shares.iter_mut().for_each(|group| group.partitions.retain(|it| survives(&it.topic)));
+            previous.share_groups.iter().filter(|group| is_unread(&group.name)).cloned().collect();
+        shares
+            .iter_mut()
+            .for_each(|group| group.partitions.retain(|partition| survives(&partition.topic)));
         for (name, rows) in &read.shares {
-            let partitions = rows.iter().filter_map(|it| {
+            let partitions = rows.iter().filter_map(|row| {
                 Some(SharePartition {
-                    topic: (*names.get(&it.topic_id)?).to_owned(),
-                    partition: it.partition.0,
-                    start: it.start,
-                    finished: it.finished.iter().map(|&range| range.into()).collect(),
+                    topic: (*names.get(&row.topic_id)?).to_owned(),
+                    partition: row.partition.0,
+                    start: row.start,
+                    finished: row.finished.iter().map(|&range| range.into()).collect(),
                 })
             });
             shares.push(ShareGroup { name: name.clone(), partitions: partitions.collect() });
         }
-        shares.retain(|it| !it.partitions.is_empty());
+        shares.retain(|group| !group.partitions.is_empty());
         shares.sort_dyn_by(|a, b| a.name.cmp(&b.name));
         (self.groups, self.share_groups) = (groups, shares);
     }
@@ -209,9 +213,10 @@ impl Catalog {
         let Some(point) = stored.point.as_ref().filter(|_| is_rest_same) else {
             return Difference::Contents;
         };
-        let [now, before] = [&*self, stored].map(|it| {
+        let [now, before] = [&*self, stored].map(|catalog| {
             BTreeSet::of(
-                positions(&it.groups, &it.share_groups).map(|(group_partition, _)| group_partition),
+                positions(&catalog.groups, &catalog.share_groups)
+                    .map(|(group_partition, _)| group_partition),
             )
         });
         let ids = stored.topic_ids();
@@ -233,20 +238,24 @@ impl Catalog {
     pub fn keep_points(&mut self, previous: &Self, grace_ms: u64, now: Option<TimestampMs>) {
         (self.point, self.former) = (previous.point.clone(), previous.former.clone());
         self.history.clone_from(&previous.history);
-        self.former.retain(|it| {
-            now.is_none_or(|now| now.0 < it.since_ms.0.saturating_add_unsigned(grace_ms))
+        self.former.retain(|former| {
+            now.is_none_or(|now| now.0 < former.since_ms.0.saturating_add_unsigned(grace_ms))
         });
     }
 
     /// Keeps the last snapshots of a topic that has lost records, or whose configs have changed, perhaps
     /// to a wrong retention; and of all topics unless the point `continues` their history.
     pub fn set_point(&mut self, point: Point, continues: bool) {
-        let before = self.point.take().into_iter().flat_map(|it| it.topics);
-        for (id, topic) in before.filter(|it| it.1.facts.is_some()) {
+        let before = self.point.take().into_iter().flat_map(|point| point.topics);
+        for (id, topic) in before.filter(|entry| entry.1.facts.is_some()) {
             let next = point.topics.get(&id);
-            let is_last_copy =
-                next.is_some_and(|it| it.partitions.iter().any(|it| it.follows_loss));
-            if !continues || is_last_copy || next.is_none_or(|it| it.facts != topic.facts) {
+            let is_last_copy = next.is_some_and(|topic| {
+                topic.partitions.iter().any(|partition| partition.follows_loss)
+            });
+            if !continues
+                || is_last_copy
+                || next.is_none_or(|successor| successor.facts != topic.facts)
+            {
                 self.former.push(Former { since_ms: point.taken_ms, id, topic, is_last_copy });
             }
         }
@@ -255,21 +264,25 @@ impl Catalog {
 
     /// How to load the snapshots with records that the logs have lost, if there are any.
     pub fn last_copies(&self, url: &str) -> Option<String> {
-        let all =
-            self.former.iter().filter(|it| it.is_last_copy && self.topics.contains_key(&it.id));
-        all.take(ADVICE_MAX).map(|it| it.advice(url)).reduce(|one, next| format!("{one}; {next}"))
+        let all = self
+            .former
+            .iter()
+            .filter(|former| former.is_last_copy && self.topics.contains_key(&former.id));
+        all.take(ADVICE_MAX)
+            .map(|former| former.advice(url))
+            .reduce(|one, next| format!("{one}; {next}"))
     }
 
     /// The ids of the snapshots that it names, without those that only its history names.
     pub fn snapshots(&self) -> BTreeSet<ClusterId> {
-        let former = self.former.iter().flat_map(|it| it.topic.snapshots());
+        let former = self.former.iter().flat_map(|former| former.topic.snapshots());
         self.point.iter().flat_map(Point::snapshots).chain(former).collect_tree()
     }
 
     pub(super) fn topic_ids(&self) -> BTreeMap<&str, TopicId> {
         let topics = self.topics.iter();
         topics
-            .filter_map(|(id, it)| Some((it.facts.name.as_str(), TopicId::parse(id)?)))
+            .filter_map(|(id, topic)| Some((topic.facts.name.as_str(), TopicId::parse(id)?)))
             .collect_tree()
     }
 
@@ -328,13 +341,13 @@ pub fn version(cluster: ClusterId, applied: u64, sequence: u64, writer: NodeId) 
 
 /// The count of metadata entries in a version's name.
 pub fn position(version: &str) -> u64 {
-    version.rsplit('/').next().and_then(|it| it.split('-').next()?.parse().ok()).unwrap_or(0)
+    version.rsplit('/').next().and_then(|name| name.split('-').next()?.parse().ok()).unwrap_or(0)
 }
 
 /// The names of the stored versions, oldest first.
 pub async fn versions(bucket: &Bucket, cluster: ClusterId) -> io::Result<BTreeSet<String>> {
     let listed = bucket.list(&directory(cluster))?;
-    let mut names: BTreeSet<String> = listed.map_ok(|it| it.name).try_collect().await?;
+    let mut names: BTreeSet<String> = listed.map_ok(|object| object.name).try_collect().await?;
     names.retain(|name| {
         let parts = name.rsplit('/').next().unwrap_or_default().split('-');
         parts.map(|part| part.parse::<u64>().is_ok()).eq([true; 3])

@@ -103,11 +103,11 @@ fn topics<'a>(
     if let Some((at, past)) = earlier {
         for (id, _) in past.topics() {
             let stages = past.stages_from(id, at);
-            let Some(then) = stages.first().and_then(|it| it.topic.facts.as_ref()) else {
+            let Some(then) = stages.first().and_then(|stage| stage.topic.facts.as_ref()) else {
                 continue;
             };
             let (_, facts) = known.entry(id).or_insert_with(|| (at, then.clone()));
-            let later = stages.iter().filter_map(|it| it.topic.facts.as_ref());
+            let later = stages.iter().filter_map(|stage| stage.topic.facts.as_ref());
             *facts = later.fold(grown(then.clone(), facts), grown);
         }
         known.retain(|_, (_, facts)| facts.created <= at);
@@ -143,7 +143,8 @@ pub(super) async fn uploaded(
                     head.written,
                 )
                 .await;
-                let manifest = rebuilt.map_err(|it| if it.is_loss() { lost } else { it })?;
+                let manifest =
+                    rebuilt.map_err(|error| if error.is_loss() { lost } else { error })?;
                 return Ok(Some(Uploaded { head, manifest, has_head: true }));
             }
         }
@@ -157,7 +158,11 @@ pub(super) async fn uploaded(
 impl Uploaded {
     /// The decided transactions whose markers are not uploaded.
     pub(super) fn markers(&self) -> Vec<(Unfinished, TimestampMs)> {
-        self.manifest.unfinished().iter().map(|it| (*it, self.head.pointer.max_timestamp)).collect()
+        self.manifest
+            .unfinished()
+            .iter()
+            .map(|transaction| (*transaction, self.head.pointer.max_timestamp))
+            .collect()
     }
 
     async fn blocks(&self, objects: Objects<'_>) -> Result<Vec<Entry>, purlin_remote::Error> {
@@ -193,7 +198,8 @@ async fn replace_lost_heads(
     let mut lost = BTreeSet::new();
     let Some(catalog) = catalog else { return Ok(lost) };
     for (id, facts) in topics {
-        let uploaded = catalog.topics.get(&id.to_string()).into_iter().flat_map(|it| &it.uploaded);
+        let uploaded =
+            catalog.topics.get(&id.to_string()).into_iter().flat_map(|topic| &topic.uploaded);
         for index in uploaded.copied().map(PartitionIndex) {
             if !heads.contains_key(&(*id, index))
                 && let Some(pointer) = purlin_remote::newest_pointer(Objects {
@@ -229,19 +235,26 @@ impl<'a> Contents<'a> {
     ) -> Result<Self, Error> {
         let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
         let catalog = Catalog::newest(tier.store.bucket(), cluster, skipped).await?;
-        let mut heads = heads::all(&tier.store, cluster).await.map_err(|it| tier.failed(it))?;
-        let times = heads.values().map(|it| it.written).chain(catalog.iter().map(|it| it.taken_ms));
+        let mut heads =
+            heads::all(&tier.store, cluster).await.map_err(|error| tier.failed(error))?;
+        let times = heads
+            .values()
+            .map(|head| head.written)
+            .chain(catalog.iter().map(|catalog| catalog.taken_ms));
         let Some(last_write) = times.max() else {
             let cause = format!("cluster {cluster} has uploaded nothing to {}", tier.url);
             return Err(Error::refused(cause, "the URL of another cluster, or a backup"));
         };
         let store = &tier.store;
-        let (mut past, mut retired) = (Past::default(), BTreeMap::new());
+        let mut past = Past::default();
+        let mut retired = BTreeMap::new();
         if options.at.is_some() {
             past = Past::read(tier, cluster, catalog.as_ref(), &options.topics, meter).await?;
-            retired = past.last_heads(store, &heads).await.map_err(|it| tier.failed(it))?;
+            retired = past.last_heads(store, &heads).await.map_err(|error| tier.failed(error))?;
         } else {
-            heads.retain(|key, head| catalog.as_ref().is_none_or(|it| !is_void(it, *key, head)));
+            heads.retain(|key, head| {
+                catalog.as_ref().is_none_or(|catalog| !is_void(catalog, *key, head))
+            });
         }
         let mut topics =
             topics(catalog.as_ref(), heads.iter().chain(&retired), options.at.zip(Some(&past)));
@@ -249,7 +262,7 @@ impl<'a> Contents<'a> {
         heads.retain(|(topic, _), _| topics.contains_key(topic));
         let lost = &replace_lost_heads(store, cluster, catalog.as_ref(), &topics, &mut heads)
             .await
-            .map_err(|it| tier.failed(it))?;
+            .map_err(|error| tier.failed(error))?;
         let reads = heads.into_iter().map(|(key, head)| async move {
             let objects =
                 Objects { store, home: &Home::new(head.pointer.cluster, key.0), index: key.1 };
@@ -259,8 +272,9 @@ impl<'a> Contents<'a> {
             let loss = found.check(objects).await;
             Ok(Some((key, Uploaded { has_head: !lost.contains(&key), ..found }, loss)))
         });
-        let found = concurrently(reads).await.map_err(|it| tier.failed(it))?;
-        let (mut partitions, mut lost_objects) = (BTreeMap::new(), Vec::new());
+        let found = concurrently(reads).await.map_err(|error| tier.failed(error))?;
+        let mut partitions = BTreeMap::new();
+        let mut lost_objects = Vec::new();
         for (key, uploaded, loss) in found.into_iter().flatten() {
             partitions.insert(key, uploaded);
             match loss {
@@ -283,7 +297,7 @@ impl<'a> Contents<'a> {
             lost_objects,
         };
         let Some(at) = options.at else {
-            let point_ms = contents.point().map(|it| it.taken_ms);
+            let point_ms = contents.point().map(|point| point.taken_ms);
             return Ok(Self {
                 extents: contents.choose_extents(tier, options).await?,
                 point_ms,
@@ -292,7 +306,7 @@ impl<'a> Contents<'a> {
         };
         let undo = Undo { at, later: options.later, past: &past, live, contents: &contents, meter };
         let (extents, missing) =
-            undo.extents(&options.topics).await.map_err(|it| tier.failed(it))?;
+            undo.extents(&options.topics).await.map_err(|error| tier.failed(error))?;
         Ok(Self { extents, missing, point_ms: undo.point_ms(), ..contents })
     }
 
@@ -313,11 +327,12 @@ impl<'a> Contents<'a> {
         let point = self.point();
         let has_groups = !options.without_groups && options.rename.is_none();
         let unprocessed = point.zip(self.catalog.as_ref()).filter(|_| has_groups);
-        let unprocessed = &unprocessed.map(|(point, it)| point.unprocessed(it)).unwrap_or_default();
+        let unprocessed =
+            &unprocessed.map(|(point, catalog)| point.unprocessed(catalog)).unwrap_or_default();
         let snapshots: &BTreeMap<_, _> = &point
             .iter()
-            .flat_map(|it| &it.topics)
-            .filter(|it| it.1.facts.is_some())
+            .flat_map(|point| &point.topics)
+            .filter(|entry| entry.1.facts.is_some())
             .collect_tree();
         let partitions = self
             .topics
@@ -330,16 +345,17 @@ impl<'a> Contents<'a> {
                 (Some(topic), _) if source.tier.is_none() => source
                     .snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default())
                     .await
-                    .map(|mut it| {
-                        let skips = unprocessed.get(&key).is_some_and(|from| *from < it.start);
-                        it.departures.extend(skips.then_some(Departure::Deleted));
-                        it
+                    .map(|mut extent| {
+                        let skips = unprocessed.get(&key).is_some_and(|from| *from < extent.start);
+                        extent.departures.extend(skips.then_some(Departure::Deleted));
+                        extent
                     }),
                 _ if !has_flag(&facts.configs, topic::REMOTE_STORAGE_ENABLE) => {
                     // One that was created after the point was empty then.
                     let opts_in = has_flag(&facts.configs, topic::REMOTE_SNAPSHOT_ENABLE)
                         || facts.name == PIPELINES_TOPIC;
-                    let is_new = point.is_some_and(|it| !it.topics.contains_key(&id.to_string()));
+                    let is_new =
+                        point.is_some_and(|point| !point.topics.contains_key(&id.to_string()));
                     return Ok((opts_in && is_new).then(|| (key, Extent::default())));
                 }
                 (_, None) => Ok(source.whole()),
@@ -353,7 +369,7 @@ impl<'a> Contents<'a> {
                         .await
                 }
             };
-            extent.map(|it| Some((key, it))).map_err(|error| match error.is_loss() {
+            extent.map(|extent| Some((key, extent))).map_err(|error| match error.is_loss() {
                 true => Error::refused(
                     format!("{}-{index} cannot be restored: {error}", facts.name),
                     AFTER_LOSS,
@@ -401,7 +417,7 @@ impl<'a> Contents<'a> {
         };
         snapshot.topics.sort_dyn_by(|a, b| a.name.cmp(&b.name));
         self.drop_offsets_of_namesakes(&mut snapshot);
-        let replaying = self.point().map(|it| it.rewind(&mut snapshot)).unwrap_or_default();
+        let replaying = self.point().map(|point| point.rewind(&mut snapshot)).unwrap_or_default();
         snapshot.fit_groups();
         snapshot.check(self.url.as_ref())?;
         Ok((snapshot, replaying))
@@ -414,10 +430,10 @@ impl<'a> Contents<'a> {
         let kept: BTreeSet<&String> =
             listed.filter(|(id, _)| is_kept(id)).map(|(_, topic)| &topic.facts.name).collect_tree();
         for group in &mut snapshot.groups {
-            group.offsets.retain(|it| kept.contains(&it.topic));
+            group.offsets.retain(|commit| kept.contains(&commit.topic));
         }
         for group in &mut snapshot.share_groups {
-            group.partitions.retain(|it| kept.contains(&it.topic));
+            group.partitions.retain(|partition| kept.contains(&partition.topic));
         }
     }
 
@@ -430,21 +446,29 @@ impl<'a> Contents<'a> {
         }
         let extent = |index| self.extents.get(&(id, PartitionIndex(index)));
         let partition = |index| {
-            let (start, end) = extent(index).map(|it| (it.start, it.end)).unwrap_or_default();
+            let (start, end) =
+                extent(index).map(|extent| (extent.start, extent.end)).unwrap_or_default();
             Partition::new(start, end, self.last_write)
         };
         let extents = || (0..facts.partitions).filter_map(extent);
-        let edition = extents().any(|it| it.attached < it.end && it.start < it.end).then(|| {
-            let parts = extents().map(|it| {
-                (it.start, it.attached, it.end, it.copied_blocks().next().map(|it| it.object))
+        let edition = extents()
+            .any(|extent| extent.attached < extent.end && extent.start < extent.end)
+            .then(|| {
+                let parts = extents().map(|extent| {
+                    (
+                        extent.start,
+                        extent.attached,
+                        extent.end,
+                        extent.copied_blocks().next().map(|block| block.object),
+                    )
+                });
+                crc32c::crc32c(format!("{:?}", Vec::from_iter(parts)).as_bytes())
             });
-            crc32c::crc32c(format!("{:?}", Vec::from_iter(parts)).as_bytes())
-        });
-        if extents().any(|it| it.departures.contains(&Departure::Undeleted)) {
+        if extents().any(|extent| extent.departures.contains(&Departure::Undeleted)) {
             // Retention would delete them again before their group starts.
             configs.extend(
                 [topic::RETENTION_MS.name, topic::RETENTION_BYTES.name]
-                    .map(|it| (it.to_owned(), "-1".to_owned())),
+                    .map(|name| (name.to_owned(), "-1".to_owned())),
             );
         }
         let own = &Only(Some(&configs));

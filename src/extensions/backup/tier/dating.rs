@@ -34,7 +34,8 @@ impl Dating {
 
     /// Takes every batch from `start` on, to find those that were compacted.
     pub(super) fn endless(start: Offset) -> Self {
-        let (at, plausible) = (TimestampMs(i64::MAX), i64::MIN..=i64::MAX);
+        let at = TimestampMs(i64::MAX);
+        let plausible = i64::MIN..=i64::MAX;
         Self { at, plausible, next: start, compacted: None, trusts_producers: false }
     }
 
@@ -44,7 +45,8 @@ impl Dating {
     }
 
     pub(super) fn push(&mut self, batch: &BatchHeader) -> Option<Stop> {
-        let (base, end) = (batch.base_offset, batch.next_offset());
+        let base = batch.base_offset;
+        let end = batch.next_offset();
         if end <= self.next {
             return None;
         }

@@ -61,9 +61,9 @@ pub(super) enum Departure {
 
 impl Blocks {
     pub(super) fn clip(&mut self, offsets: &Range<Offset>) {
-        self.entries.retain_mut(|it| {
-            (it.start, it.end) = (it.start.max(offsets.start), it.end.min(offsets.end));
-            it.start < it.end
+        self.entries.retain_mut(|block| {
+            (block.start, block.end) = (block.start.max(offsets.start), block.end.min(offsets.end));
+            block.start < block.end
         });
     }
 
@@ -119,7 +119,8 @@ impl Source<'_> {
         snapshot: &Snapshot,
         offsets: Range<Offset>,
     ) -> Result<Blocks, purlin_remote::Error> {
-        let (store, pointer) = (self.store.snapshots(self.cluster)?, &snapshot.pointer);
+        let store = self.store.snapshots(self.cluster)?;
+        let pointer = &snapshot.pointer;
         let objects = Objects {
             store: &store,
             home: &Home::new(pointer.cluster, self.key.0),
@@ -143,7 +144,7 @@ impl Source<'_> {
                 )
                 .await;
                 rebuilt
-                    .map_err(|it| if it.is_loss() { missing(&root) } else { it })?
+                    .map_err(|error| if error.is_loss() { missing(&root) } else { error })?
                     .entries()
                     .to_vec()
             }
@@ -157,7 +158,8 @@ impl Source<'_> {
     /// All that is uploaded.
     pub(super) fn whole(&self) -> Extent {
         let Some(tier) = self.tier else { return Extent::default() };
-        let (end, markers) = (tier.head.pointer.end, tier.markers());
+        let end = tier.head.pointer.end;
+        let markers = tier.markers();
         let retired = (!tier.has_head).then_some(tier.head.pointer);
         Extent {
             start: tier.head.start.min(end),
@@ -190,16 +192,16 @@ impl Source<'_> {
     ) -> Result<Extent, purlin_remote::Error> {
         let mut extent = self.whole();
         let uploaded_end = extent.end;
-        let reaches = |it: &Saved| {
-            uploaded_end.max(it.cut.start)
-                >= it.snapshot.map_or(it.cut.end, |it| it.pointer.first.0)
+        let reaches = |saved: &Saved| {
+            uploaded_end.max(saved.cut.start)
+                >= saved.snapshot.map_or(saved.cut.end, |snapshot| snapshot.pointer.first.0)
         };
         let Some(Saved { cut, snapshot, .. }) = saved.filter(reaches) else {
             extent.departures.push(Departure::Unsaved);
             return Ok(extent);
         };
-        let is_plain =
-            cut.stable == cut.end && self.tier.is_none_or(|it| it.manifest.plain_from() <= cut.end);
+        let is_plain = cut.stable == cut.end
+            && self.tier.is_none_or(|tier| tier.manifest.plain_from() <= cut.end);
         let goes_on =
             uploaded_end > cut.end && (later == Later::All || (later == Later::Plain && is_plain));
         if goes_on {
@@ -232,11 +234,11 @@ impl Source<'_> {
         {
             extent.copied.push(self.of_snapshot(snapshot, rest).await?);
         }
-        extent.copied.sort_dyn_by_key(|it| it.entries.first().map(|it| it.start));
+        extent.copied.sort_dyn_by_key(|blocks| blocks.entries.first().map(|block| block.start));
         let first = extent.start.max(extent.attached);
         let covered = extent
             .copied_blocks()
-            .fold(first, |end, it| if it.start <= end { end.max(it.end) } else { end });
+            .fold(first, |end, block| if block.start <= end { end.max(block.end) } else { end });
         if !deleted.is_empty() && (extent.start > deleted.start || covered < extent.end) {
             extent.departures.push(Departure::Deleted);
         }
@@ -248,23 +250,26 @@ impl Source<'_> {
         &self,
         mut offsets: Range<Offset>,
     ) -> Result<Vec<Uploaded>, purlin_remote::Error> {
-        let (store, home, index) = (self.store, &Home::new(self.cluster, self.key.0), self.key.1);
-        let (mut heads, mut chosen) = (Vec::<Head>::new(), Vec::new());
+        let store = self.store;
+        let home = &Home::new(self.cluster, self.key.0);
+        let index = self.key.1;
+        let mut heads = Vec::<Head>::new();
+        let mut chosen = Vec::new();
         let mut retired = if offsets.is_empty() {
             Vec::new()
         } else {
             Retired::list(store, &home.retired(index)).await?
         };
         while let Some(last) = retired.pop()
-            && heads.last().is_none_or(|it| it.pointer.first.0 > offsets.start)
+            && heads.last().is_none_or(|head| head.pointer.first.0 > offsets.start)
         {
             heads.push(last.read(store).await?);
         }
         let start = |head: &Head, from: Offset| head.pointer.first.0.max(from);
         while let Some(head) = heads
             .iter()
-            .filter(|it| start(it, offsets.start) < it.pointer.end.min(offsets.end))
-            .min_by_key(|it| (start(it, offsets.start), Reverse(it.pointer.end)))
+            .filter(|head| start(head, offsets.start) < head.pointer.end.min(offsets.end))
+            .min_by_key(|head| (start(head, offsets.start), Reverse(head.pointer.end)))
         {
             let head = Head { start: start(head, offsets.start), ..head.clone() };
             offsets.start = head.pointer.end;
@@ -276,6 +281,6 @@ impl Source<'_> {
 
 impl Extent {
     pub(super) fn copied_blocks(&self) -> impl Iterator<Item = &Entry> {
-        self.copied.iter().flat_map(|it| &it.entries)
+        self.copied.iter().flat_map(|blocks| &blocks.entries)
     }
 }

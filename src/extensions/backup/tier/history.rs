@@ -58,7 +58,7 @@ impl Ending {
             Some(later)
                 if later.facts == topic.facts
                     && !later.partitions.is_empty()
-                    && !later.partitions.iter().any(|it| it.follows_loss) =>
+                    && !later.partitions.iter().any(|partition| partition.follows_loss) =>
             {
                 let goes_on = topic.facts.is_none() || topic.snapshots().eq(later.snapshots());
                 let mut pairs = topic.partitions.iter().zip(&later.partitions);
@@ -96,7 +96,7 @@ impl History {
 
     /// The ids of the parts that hold the points.
     pub fn parts(&self) -> impl Iterator<Item = ClusterId> {
-        self.points.iter().map(|it| it.part)
+        self.points.iter().map(|point| point.part)
     }
 
     /// Keeps `point`, which `next` replaces, under the new id `part`.
@@ -118,7 +118,8 @@ impl History {
         loop {
             // The point after an ending is the first to show it, and so is as important.
             let costs = self.points.windows(2).zip(1..).map(|(pair, index)| {
-                let (before, point) = (&pair[0], &pair[1]);
+                let before = &pair[0];
+                let point = &pair[1];
                 let gap_ms = point.until_ms.since(before.cut_ms).0;
                 let excess_ms = gap_ms - now.since(point.cut_ms).0 / GAPS_PER_AGE;
                 ((before.ends.max(point.ends), excess_ms), index)
@@ -138,9 +139,9 @@ impl History {
             ms == 0 || now.is_some_and(|now| now.0 >= point.until_ms.0.saturating_add_unsigned(ms))
         };
         let longest_ms = grace_ms.saturating_add(grace_ms / EXPIRIES_PER_GRACE);
-        if self.points.first().is_some_and(|it| is_older(it, longest_ms)) {
-            let count = self.points.iter().take_while(|it| is_older(it, grace_ms)).count();
-            self.since_ms = self.points.drain(..count).map(|it| it.until_ms).max();
+        if self.points.first().is_some_and(|point| is_older(point, longest_ms)) {
+            let count = self.points.iter().take_while(|point| is_older(point, grace_ms)).count();
+            self.since_ms = self.points.drain(..count).map(|point| point.until_ms).max();
         }
     }
 }
@@ -156,29 +157,42 @@ mod tests {
     fn kept(count: i64, grace_ms: i64, ends: impl Fn(i64) -> Ending) -> Vec<i64> {
         let mut history = History::default();
         for number in 0..count {
-            let [cut_ms, until_ms] = [number, number + 1].map(|it| TimestampMs(it * INTERVAL_MS));
-            let (part, ends) = (ClusterId::ZERO, ends(number));
+            let [cut_ms, until_ms] =
+                [number, number + 1].map(|interval| TimestampMs(interval * INTERVAL_MS));
+            let part = ClusterId::ZERO;
+            let ends = ends(number);
             history.add(Kept { part, cut_ms, until_ms, ends, unstored: None });
             history.expire(grace_ms as u64, Some(until_ms));
             history.expire(1, None);
             assert!(!history.has_expired(TimestampMs(until_ms.0 - grace_ms)));
         }
-        history.points.iter().map(|it| it.cut_ms.0 / INTERVAL_MS).collect()
+        history.points.iter().map(|point| point.cut_ms.0 / INTERVAL_MS).collect()
     }
 
     #[test]
     fn points_thin_with_age_and_cover_the_grace_period() {
         let left =
-            kept(600, DAY_MS, |it| if it == 333 { Ending::Snapshot } else { Ending::Nothing });
+            kept(
+                600,
+                DAY_MS,
+                |number| if number == 333 { Ending::Snapshot } else { Ending::Nothing },
+            );
         assert!(left.len() < 80 && (270..=312).contains(&left[0]), "{left:?}");
-        assert!((576..600).chain([333, 334]).all(|it| left.contains(&it)), "{left:?}");
-        assert!(left.windows(2).all(|it| it[1] - it[0] <= 1.max((600 - it[0]) / 12)), "{left:?}");
+        assert!((576..600).chain([333, 334]).all(|number| left.contains(&number)), "{left:?}");
+        assert!(
+            left.windows(2).all(|pair| pair[1] - pair[0] <= 1.max((600 - pair[0]) / 12)),
+            "{left:?}"
+        );
     }
 
     #[test]
     fn a_full_history_keeps_the_last_point_of_a_topic() {
         let left =
-            kept(700, 7 * DAY_MS, |it| if it == 5 { Ending::Topic } else { Ending::Snapshot });
+            kept(
+                700,
+                7 * DAY_MS,
+                |number| if number == 5 { Ending::Topic } else { Ending::Snapshot },
+            );
         assert!(left.len() == POINTS_MAX && left.contains(&5), "{left:?}");
     }
 }

@@ -82,25 +82,26 @@ impl Lag {
         shard_of: &dyn Fn(&str) -> Option<PartitionIndex>,
     ) {
         let before: BTreeSet<_> = positions(&last.groups, &[]).collect_tree();
-        let moved = positions(&catalog.groups, &[]).filter(|it| !before.contains(it));
+        let moved = positions(&catalog.groups, &[]).filter(|position| !before.contains(position));
         let moved: BTreeSet<_> = moved.map(|((group, topic, _), _)| (group, topic)).collect_tree();
         loop {
-            let (size, names) = (self.topics.len() + self.groups.len(), self.topic_names());
+            let size = self.topics.len() + self.groups.len();
+            let names = self.topic_names();
             let shards: BTreeSet<_> =
-                self.groups.iter().filter_map(|it| shard_of(it)).collect_tree();
+                self.groups.iter().filter_map(|group| shard_of(group)).collect_tree();
             let mut tied = Tie::default();
-            for tie in ties.iter().chain(last.lag.iter().flat_map(|it| &it.ties)) {
+            for tie in ties.iter().chain(last.lag.iter().flat_map(|lag| &lag.ties)) {
                 if !(tie.topics.is_disjoint(&names) && tie.shards.is_disjoint(&shards)) {
                     tied.topics.extend(tie.topics.iter().cloned());
                     tied.shards.extend(&tie.shards);
                     self.ties.insert(tie.clone());
                 }
             }
-            let topics = next.saved_topics().filter(|(_, it)| tied.topics.contains(&it.name));
-            self.topics.extend(topics.map(|(id, it)| (id.clone(), it.name.clone())));
+            let topics = next.saved_topics().filter(|(_, topic)| tied.topics.contains(&topic.name));
+            self.topics.extend(topics.map(|(id, topic)| (id.clone(), topic.name.clone())));
             let groups = moved.iter().filter(|(group, topic)| {
                 (names.contains(*topic) && !self.unsaved.contains(*topic))
-                    || shard_of(group).is_some_and(|it| tied.shards.contains(&it))
+                    || shard_of(group).is_some_and(|shard| tied.shards.contains(&shard))
             });
             self.groups.extend(groups.map(|(group, _)| (*group).to_owned()));
             if self.topics.len() + self.groups.len() == size {
@@ -132,24 +133,29 @@ impl Point {
             self.topics.remove(id);
             if let Some(mut topic) = last.topics.get(id).cloned() {
                 topic.as_of = topic.as_of.or(Some(last.moment()));
-                topic.partitions.iter_mut().for_each(|it| it.follows_loss = false);
+                topic.partitions.iter_mut().for_each(|partition| partition.follows_loss = false);
                 self.topics.insert(id.clone(), topic);
             }
         }
         let same = self.saved_topics().filter(|(id, _)| last.topics.contains_key(*id));
-        let same: BTreeSet<_> = same.map(|(_, it)| &it.name).collect_tree();
-        let (mut groups, mut shares) = (catalog.groups.clone(), catalog.share_groups.clone());
-        for group in groups.iter_mut().filter(|it| lag.has_group(&it.name)) {
-            let before = last.groups.iter().filter(|it| it.name == group.name);
-            let rows = before.flat_map(|it| &it.offsets).filter(|it| same.contains(&it.topic));
+        let same: BTreeSet<_> = same.map(|(_, topic)| &topic.name).collect_tree();
+        let mut groups = catalog.groups.clone();
+        let mut shares = catalog.share_groups.clone();
+        for group in groups.iter_mut().filter(|group| lag.has_group(&group.name)) {
+            let before = last.groups.iter().filter(|previous| previous.name == group.name);
+            let rows = before
+                .flat_map(|previous| &previous.offsets)
+                .filter(|commit| same.contains(&commit.topic));
             group.offsets = rows.cloned().collect();
         }
         // A share group takes part in no transaction, so its other topics go on.
         let names = lag.topic_names();
         for group in &mut shares {
-            let before = last.share_groups.iter().filter(|it| it.name == group.name);
-            let rows = before.flat_map(|it| &it.partitions).filter(|it| names.contains(&it.topic));
-            group.partitions.retain(|it| !names.contains(&it.topic));
+            let before = last.share_groups.iter().filter(|previous| previous.name == group.name);
+            let rows = before
+                .flat_map(|previous| &previous.partitions)
+                .filter(|partition| names.contains(&partition.topic));
+            group.partitions.retain(|partition| !names.contains(&partition.topic));
             group.partitions.extend(rows.cloned());
         }
         self.set_groups(groups, shares);
@@ -204,40 +210,44 @@ mod tests {
         }
         let cuts = TOPICS
             .into_iter()
-            .map(|it| (id(it), OffsetSnapshot { end, ..OffsetSnapshot::default() }));
+            .map(|topic| (id(topic), OffsetSnapshot { end, ..OffsetSnapshot::default() }));
         (Point::new(0, &catalog, cuts, |_| false), catalog)
     }
 
     /// The topics and groups that stay behind with `a`. A commit has letters for topics and groups.
     fn held(commits: &[(&str, &str)]) -> [String; 2] {
-        let ((last, _), (mut next, catalog)) = (state(Offset(1)), state(Offset(2)));
+        let (last, _) = state(Offset(1));
+        let (mut next, catalog) = state(Offset(2));
         let ties = commits.iter().map(|(topics, groups)| Tie {
             topics: topics.chars().map(String::from).collect(),
-            shards: groups.chars().map(|it| shard(&it.to_string())).collect(),
+            shards: groups.chars().map(|group| shard(&group.to_string())).collect(),
         });
         let mut lag = Lag::default();
         lag.add(id("a"), "a", "a-0 has no leader");
-        next.hold_back(lag, &last, &catalog, &ties.collect(), &|it| Some(shard(it)));
-        let topics = next.topics.values().filter(|it| it.partitions[0].cut.end == Offset(1));
-        let groups = next.groups.iter().filter(|it| it.offsets[0].offset == Offset(1));
-        let topics = BTreeSet::from_iter(topics.map(|it| &*it.name));
-        [topics.into_iter().collect(), groups.map(|it| &*it.name).collect()]
+        next.hold_back(lag, &last, &catalog, &ties.collect(), &|group| Some(shard(group)));
+        let topics = next.topics.values().filter(|topic| topic.partitions[0].cut.end == Offset(1));
+        let groups = next.groups.iter().filter(|group| group.offsets[0].offset == Offset(1));
+        let topics = BTreeSet::from_iter(topics.map(|topic| &*topic.name));
+        [topics.into_iter().collect(), groups.map(|group| &*group.name).collect()]
     }
 
     #[test]
     fn a_topic_that_recovers_catches_up_with_its_ties_although_another_still_lags() {
         let tie =
             |topics: [&str; 2]| Tie { topics: topics.map(String::from).into(), ..Tie::default() };
-        let (mut last, mut ties) =
-            (state(Offset(1)).0, BTreeSet::from([tie(["a", "b"]), tie(["c", "d"])]));
+        let mut last = state(Offset(1)).0;
+        let mut ties = BTreeSet::from([tie(["a", "b"]), tie(["c", "d"])]);
         for (end, at_fault) in [(2, &["a", "c"][..]), (3, &["a"])] {
-            let ((mut next, catalog), mut lag) = (state(Offset(end)), Lag::default());
-            at_fault.iter().for_each(|it| lag.add(id(it), it, "no leader"));
-            next.hold_back(lag, &last, &catalog, &std::mem::take(&mut ties), &|it| Some(shard(it)));
+            let (mut next, catalog) = state(Offset(end));
+            let mut lag = Lag::default();
+            at_fault.iter().for_each(|topic| lag.add(id(topic), topic, "no leader"));
+            next.hold_back(lag, &last, &catalog, &std::mem::take(&mut ties), &|group| {
+                Some(shard(group))
+            });
             last = next;
         }
         assert_eq!(
-            TOPICS.map(|it| last.topics[&id(it).to_string()].partitions[0].cut.end.0),
+            TOPICS.map(|topic| last.topics[&id(topic).to_string()].partitions[0].cut.end.0),
             [1, 1, 3, 3]
         );
     }
@@ -245,18 +255,19 @@ mod tests {
     #[test]
     fn a_topic_that_is_not_saved_holds_back_its_transactions_but_not_its_readers() {
         let lag_with = |written: &[&str]| {
-            let ((last, _), (mut next, mut catalog)) = (state(Offset(1)), state(Offset(2)));
+            let (last, _) = state(Offset(1));
+            let (mut next, mut catalog) = state(Offset(2));
             let row = GroupOffset { topic: "x".into(), ..catalog.groups[0].offsets[0].clone() };
             catalog.groups[0].offsets.push(row);
             let tie = |topics: &[&str], groups: &[&str]| Tie {
-                topics: topics.iter().map(|it| (*it).to_owned()).collect(),
-                shards: groups.iter().map(|it| shard(it)).collect(),
+                topics: topics.iter().map(|topic| (*topic).to_owned()).collect(),
+                shards: groups.iter().map(|group| shard(group)).collect(),
             };
             let ties = BTreeSet::from([tie(&["b"], &["a"]), tie(written, &[])]);
             let mut lag = Lag::default();
             lag.add_unsaved(id("x"), "x", "x-0 has no leader");
-            next.hold_back(lag, &last, &catalog, &ties, &|it| Some(shard(it)));
-            next.lag.map(|it| String::from_iter(it.topic_names()))
+            next.hold_back(lag, &last, &catalog, &ties, &|group| Some(shard(group)));
+            next.lag.map(|lag| String::from_iter(lag.topic_names()))
         };
         assert_eq!(lag_with(&["c"]), None);
         assert_eq!(lag_with(&["c", "x"]).as_deref(), Some("c"));

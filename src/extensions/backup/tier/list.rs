@@ -57,13 +57,14 @@ async fn list_unboxed(
     let cluster = tier.only_source().await?;
     let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
     let catalog = Catalog::newest(tier.store.bucket(), cluster, skipped).await?.unwrap_or_default();
-    let mut heads = heads::all(&tier.store, cluster).await.map_err(|it| tier.failed(it))?;
+    let mut heads = heads::all(&tier.store, cluster).await.map_err(|error| tier.failed(error))?;
     let past = Past::read(tier, cluster, Some(&catalog), filter, meter).await?;
-    let retired = past.last_heads(&tier.store, &heads).await.map_err(|it| tier.failed(it))?;
+    let retired = past.last_heads(&tier.store, &heads).await.map_err(|error| tier.failed(error))?;
     heads.extend(retired);
 
-    let (mut points, mut topics) = (BTreeMap::new(), BTreeMap::new());
-    for ((id, _), head) in heads.iter().filter(|(_, it)| filter.includes(&it.topic.name)) {
+    let mut points = BTreeMap::new();
+    let mut topics = BTreeMap::new();
+    for ((id, _), head) in heads.iter().filter(|(_, head)| filter.includes(&head.topic.name)) {
         let new = LastState { facts: &head.topic, at_ms: head.written, offsets: 0 };
         let last = topics.entry(*id).or_insert(new);
         last.offsets += head.pointer.end.since(head.start).max(0);
@@ -73,13 +74,15 @@ async fn list_unboxed(
     }
     for (id, stages) in past.topics() {
         for stage in stages {
-            let (at_ms, cuts) = (stage.moment.cut_ms, stage.topic.partitions.iter());
-            let offsets: i64 = cuts.map(|it| it.cut.end.since(it.cut.start).max(0)).sum();
+            let at_ms = stage.moment.cut_ms;
+            let cuts = stage.topic.partitions.iter();
+            let offsets: i64 =
+                cuts.map(|partition| partition.cut.end.since(partition.cut.start).max(0)).sum();
             let point = points.entry(at_ms).or_insert(ListedPoint { at_ms, topics: 0, offsets: 0 });
             point.topics += 1;
             point.offsets += offsets;
             if let Some(facts) = &stage.topic.facts
-                && topics.get(&id).is_none_or(|it| it.at_ms <= at_ms)
+                && topics.get(&id).is_none_or(|topic| topic.at_ms <= at_ms)
             {
                 topics.insert(id, LastState { facts, at_ms, offsets });
             }
@@ -105,11 +108,16 @@ fn deleted(catalog: &Catalog, topics: &BTreeMap<TopicId, LastState<'_>>) -> Vec<
         if catalog.topics.contains_key(&id) || facts.created >= catalog.taken_ms {
             continue;
         }
-        let all =
-            topics.values().map(|it| it.facts).chain(catalog.topics.values().map(|it| &it.facts));
-        let successors = all.filter(|it| it.name == facts.name && it.created > facts.created);
-        let at_ms = successors.map(|it| TimestampMs(it.created.0 - 1)).fold(at_ms, Ord::min);
-        let (name, at_ms) = (facts.name.clone(), at_ms.max(facts.created));
+        let all = topics
+            .values()
+            .map(|topic| topic.facts)
+            .chain(catalog.topics.values().map(|topic| &topic.facts));
+        let successors =
+            all.filter(|other| other.name == facts.name && other.created > facts.created);
+        let at_ms =
+            successors.map(|successor| TimestampMs(successor.created.0 - 1)).fold(at_ms, Ord::min);
+        let name = facts.name.clone();
+        let at_ms = at_ms.max(facts.created);
         rows.push(DeletedTopic { name, id, at_ms, partitions: facts.partitions, offsets });
     }
     rows.sort_dyn_by(|a, b| (&a.name, a.at_ms).cmp(&(&b.name, b.at_ms)));

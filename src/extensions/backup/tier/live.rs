@@ -22,7 +22,8 @@ pub(super) struct Live {
 /// Reads the offsets of the selected topics, and then has the cluster take a restore point.
 pub(super) async fn catch_up(session: &Session<'_>, filter: &TopicFilter) -> Result<Live, Error> {
     let read = async || {
-        let (cluster, mut live) = (session.all_topics().await?, Live::default());
+        let cluster = session.all_topics().await?;
+        let mut live = Live::default();
         let mut led = BTreeMap::new();
         for (name, topic) in cluster.topics.iter().filter(|(name, _)| filter.includes(name)) {
             live.names.extend((!topic.internal).then(|| (topic.id, name.clone())));
@@ -48,12 +49,13 @@ pub(super) async fn catch_up(session: &Session<'_>, filter: &TopicFilter) -> Res
     let response = async { session.cluster.any_connection().await?.call(&request).await }.await;
     let failure = response.map_or_else(
         |error| Some(error.to_string()),
-        |it| {
-            let has_failed = it
+        |response| {
+            let has_failed = response
                 .unknown_tagged_fields
                 .get(RESTORE_POINT_TAG)
-                .is_some_and(|it| it[..] == *b"false");
-            let refusal = it.error_message.as_deref().filter(|_| !it.error_code.is_ok());
+                .is_some_and(|value| value[..] == *b"false");
+            let refusal =
+                response.error_message.as_deref().filter(|_| !response.error_code.is_ok());
             refusal.or(has_failed.then_some("it failed, or its uploads go on")).map(str::to_owned)
         },
     );

@@ -42,7 +42,9 @@ async fn holds(bucket: &Bucket, cluster: ClusterId) -> io::Result<bool> {
 
 async fn clusters(bucket: &Bucket) -> io::Result<Vec<ClusterId>> {
     let mut found = Vec::new();
-    for cluster in bucket.directories("").await?.iter().filter_map(|it| ClusterId::parse(it)) {
+    for cluster in
+        bucket.directories("").await?.iter().filter_map(|directory| ClusterId::parse(directory))
+    {
         found.extend(holds(bucket, cluster).await?.then_some(cluster));
     }
     Ok(found)
@@ -85,7 +87,8 @@ impl Tier {
 
     async fn of_cluster(url: &str, options: ConnectOptions) -> Option<Self> {
         let (url, last) = url.rsplit_once('/')?;
-        let (cluster, bucket) = (ClusterId::parse(last)?, Bucket::open(url, options).ok()?);
+        let cluster = ClusterId::parse(last)?;
+        let bucket = Bucket::open(url, options).ok()?;
         let exists = holds(&bucket, cluster).await.ok()?;
         exists.then(|| Self {
             url: url.to_owned(),
@@ -115,7 +118,8 @@ impl Tier {
     ) -> Result<Option<Self>, Error> {
         match (Self::at(location, options).await?, wants_tier) {
             (Some(Self { url, clusters, .. }), false) => {
-                let tiers: Vec<_> = clusters.iter().map(|it| format!("{url}/{it}")).collect();
+                let tiers: Vec<_> =
+                    clusters.iter().map(|cluster| format!("{url}/{cluster}")).collect();
                 Err(Error::refused(
                     format!("{url} holds both a backup and tiered storage"),
                     format!("--snapshot N for the backup; for a tier, {}", tiers.join(" or ")),
@@ -130,11 +134,14 @@ impl Tier {
 
     /// The one cluster other than the target; or the target, if its records are to be copied.
     pub(super) async fn source(&self, target: &str, copies: bool) -> Result<ClusterId, Error> {
-        if let Some(own) = self.clusters.iter().find(|it| copies && it.to_string() == target) {
+        if let Some(own) =
+            self.clusters.iter().find(|cluster| copies && cluster.to_string() == target)
+        {
             return Ok(*own);
         }
-        let others = self.clusters.iter().copied().filter(|it| it.to_string() != target);
-        let (others, url) = (others.collect::<Vec<_>>(), &self.url);
+        let others = self.clusters.iter().copied().filter(|cluster| cluster.to_string() != target);
+        let others = others.collect::<Vec<_>>();
+        let url = &self.url;
         match others[..] {
             [source] => Ok(source),
             [] => Err(Error::refused(
@@ -156,7 +163,7 @@ impl Tier {
     async fn ambiguous(&self, clusters: &[ClusterId], flags: &str) -> Error {
         let mut rows = Vec::new();
         for cluster in clusters {
-            let about = self.describe(*cluster).await.unwrap_or_else(|it| it.to_string());
+            let about = self.describe(*cluster).await.unwrap_or_else(|error| error.to_string());
             rows.push(format!("{cluster} ({about})"));
         }
         Error::refused(
@@ -167,12 +174,17 @@ impl Tier {
 
     async fn describe(&self, cluster: ClusterId) -> Result<String, Error> {
         let catalog = Catalog::newest(self.store.bucket(), cluster, |_| ()).await?;
-        let heads = heads::all(&self.store, cluster).await.map_err(|it| self.failed(it))?;
-        let times = heads.values().map(|it| it.written).chain(catalog.iter().map(|it| it.taken_ms));
+        let heads = heads::all(&self.store, cluster).await.map_err(|error| self.failed(error))?;
+        let times = heads
+            .values()
+            .map(|head| head.written)
+            .chain(catalog.iter().map(|catalog| catalog.taken_ms));
         let Some(last) = times.max() else { return Ok("empty".to_owned()) };
-        let topics = catalog.iter().flat_map(|it| it.topics.values()).map(|it| &it.facts);
-        let topics = topics.chain(heads.values().map(|it| &it.topic));
-        let names = Vec::from_iter(topics.map(|it| it.name.as_str()).collect_tree::<BTreeSet<_>>());
+        let topics =
+            catalog.iter().flat_map(|catalog| catalog.topics.values()).map(|topic| &topic.facts);
+        let topics = topics.chain(heads.values().map(|head| &head.topic));
+        let names =
+            Vec::from_iter(topics.map(|topic| topic.name.as_str()).collect_tree::<BTreeSet<_>>());
         let names = if names.is_empty() { "none".to_owned() } else { listed(&names) };
         Ok(format!("last write {} ago, topics: {names}", age(last)))
     }

@@ -70,10 +70,8 @@ async fn restore_unboxed(
     check_options(options)?;
     session.meter.begin("reading the bucket", 0);
 
-    let (target, copies) = (
-        session.retrying(Some(&[]), async || own_prefix(session).await).await?,
-        options.at.is_some(),
-    );
+    let target = session.retrying(Some(&[]), async || own_prefix(session).await).await?;
+    let copies = options.at.is_some();
     let source = tier.source(&target, copies).await?;
     if !copies {
         session.require_bucket("a restore from a tier", NEEDS_BUCKET).await?;
@@ -136,7 +134,7 @@ async fn own_prefix(session: &Session<'_>) -> Result<String, purlin_client_core:
             None,
         ));
     };
-    Ok(report.and_then(|it| it.bucket_prefix).unwrap_or(cluster.id))
+    Ok(report.and_then(|report| report.bucket_prefix).unwrap_or(cluster.id))
 }
 
 /// Warns of the missing records if they are accepted, and otherwise refuses them.
@@ -177,17 +175,17 @@ fn prepare_copy(snapshot: &mut Snapshot, contents: &Contents<'_>) -> String {
     (snapshot.groups, snapshot.share_groups) = Default::default();
     for topic in &mut snapshot.topics {
         topic.configs.extend(
-            [RETENTION_MS.name, RETENTION_BYTES.name].map(|it| (it.to_owned(), "-1".to_owned())),
+            [RETENTION_MS.name, RETENTION_BYTES.name]
+                .map(|name| (name.to_owned(), "-1".to_owned())),
         );
         topic.retention_ms = -1;
         let all = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
-        let ranges = contents
-            .extents
-            .range(all)
-            .map(|(_, it)| (it.start, &it.gaps, (!it.may_grow).then_some(it.end)));
+        let ranges = contents.extents.range(all).map(|(_, extent)| {
+            (extent.start, &extent.gaps, (!extent.may_grow).then_some(extent.end))
+        });
         topic.edition = Some(crc32c::crc32c(format!("{:?}", Vec::from_iter(ranges)).as_bytes()));
     }
-    let ids = Vec::from_iter(snapshot.topics.iter().map(|it| it.id));
+    let ids = Vec::from_iter(snapshot.topics.iter().map(|topic| topic.id));
     format!("{COPY_MARKER}{:08x}", crc32c::crc32c(format!("{ids:?}").as_bytes()))
 }
 

@@ -69,7 +69,7 @@ pub(super) async fn read_version(
 ) -> Result<Option<Catalog>, Error> {
     let invalid = |error: serde_json::Error| Error::corrupt(version.as_ref(), error.to_string());
     let Some(mut fields) = read::<Fields>(bucket, version).await? else { return Ok(None) };
-    let parts = fields.get(PARTS).map_or("[]", |it| it.get());
+    let parts = fields.get(PARTS).map_or("[]", |json| json.get());
     let parts: Vec<ClusterId> = serde_json::from_str(parts).map_err(invalid)?;
     for part in parts {
         let [first, spare] = COPIES.map(|copy| name(cluster, part, copy));
@@ -80,7 +80,7 @@ pub(super) async fn read_version(
         let Some(found) = found else { return Ok(None) };
         fields.extend(found);
     }
-    serde_json::to_vec(&fields).and_then(|it| serde_json::from_slice(&it)).map_err(invalid)
+    serde_json::to_vec(&fields).and_then(|json| serde_json::from_slice(&json)).map_err(invalid)
 }
 
 /// The fields that one writer has stored as parts.
@@ -100,9 +100,9 @@ impl Parts {
     /// The parts of a predecessor's version of which both copies are intact.
     pub async fn of_version(bucket: &Bucket, cluster: ClusterId, version: &str) -> Self {
         let read = async |name: &str| read::<Fields>(bucket, name).await.ok().flatten();
-        let listed = read(version)
-            .await
-            .and_then(|it| serde_json::from_str::<Vec<ClusterId>>(it.get(PARTS)?.get()).ok());
+        let listed = read(version).await.and_then(|fields| {
+            serde_json::from_str::<Vec<ClusterId>>(fields.get(PARTS)?.get()).ok()
+        });
         let mut parts = Self::default();
         for id in listed.into_iter().flatten() {
             let [first, spare] = COPIES.map(|copy| name(cluster, id, copy));
@@ -130,7 +130,7 @@ impl Parts {
         let is_point_steady = catalog.point.iter().flat_map(Point::saved_topics).next().is_none();
         let mut parts = Self::default();
         for field in STEADY_FIELDS.into_iter().chain(is_point_steady.then_some("point")) {
-            if fields.get(field).is_some_and(|it| it.get().len() > INLINE_BYTES_MAX) {
+            if fields.get(field).is_some_and(|json| json.get().len() > INLINE_BYTES_MAX) {
                 let bytes = encode(&Fields::of(fields.remove_entry(field)))?;
                 let same = self.stored.get(field).filter(|(_, stored)| *stored == bytes).cloned();
                 let part = same.unwrap_or_else(|| (ClusterId(rng::id_bytes()), bytes));

@@ -33,7 +33,7 @@ pub(super) struct Stage {
 impl Stage {
     /// Whether all that it shows, deletions included, had happened by `at`.
     pub(super) fn precedes(&self, at: TimestampMs) -> bool {
-        self.moment.cut_ms <= at && self.topic.raised_ms.is_none_or(|it| it <= at)
+        self.moment.cut_ms <= at && self.topic.raised_ms.is_none_or(|raised_ms| raised_ms <= at)
     }
 }
 
@@ -55,7 +55,7 @@ impl Past {
     ) -> Result<Self, Error> {
         let mut past = Self::default();
         let retired = Retired::list(&tier.store, &format!("{cluster}/retired")).await;
-        for head in retired.map_err(|it| tier.failed(it))? {
+        for head in retired.map_err(|error| tier.failed(error))? {
             past.retired.entry(head.partition_id).or_default().push(head);
         }
         let Some(catalog) = catalog else { return Ok(past) };
@@ -73,8 +73,8 @@ impl Past {
                 Err(error) => return Err(error),
             }
             if kept.ends == Ending::History {
-                let last = past.stages.values_mut().filter_map(|it| it.last_mut());
-                last.for_each(|it| it.ends_history = it.topic.facts.is_some());
+                let last = past.stages.values_mut().filter_map(|stages| stages.last_mut());
+                last.for_each(|stage| stage.ends_history = stage.topic.facts.is_some());
             }
         }
         catalog.point.iter().for_each(|point| past.add(point, filter));
@@ -83,11 +83,11 @@ impl Past {
     }
 
     fn add(&mut self, point: &Point, filter: &TopicFilter) {
-        for (id, topic) in point.saved_topics().filter(|(_, it)| filter.includes(&it.name)) {
+        for (id, topic) in point.saved_topics().filter(|(_, topic)| filter.includes(&topic.name)) {
             let Some(id) = TopicId::parse(id) else { continue };
             let moment = topic.as_of.unwrap_or(point.moment());
             let stages = self.stages.entry(id).or_default();
-            if stages.last().is_none_or(|it| it.moment != moment) {
+            if stages.last().is_none_or(|stage| stage.moment != moment) {
                 stages.push(Stage {
                     moment,
                     topic: topic.clone(),
@@ -100,12 +100,15 @@ impl Past {
 
     /// Adds the snapshots from before the cluster kept its points. Only their last moment is known.
     fn add_former(&mut self, catalog: &Catalog, filter: &TopicFilter) {
-        for former in catalog.former.iter().rev().filter(|it| filter.includes(&it.topic.name)) {
+        for former in
+            catalog.former.iter().rev().filter(|former| filter.includes(&former.topic.name))
+        {
             let Some(id) = TopicId::parse(&former.id) else { continue };
-            let (stages, topic) = (self.stages.entry(id).or_default(), former.topic.clone());
-            let is_known = |it: &Stage| {
-                (&it.topic.facts, &it.topic.partitions) == (&topic.facts, &topic.partitions)
-                    || former.since_ms.since(it.moment.taken_ms).0 > UPLOAD_MS
+            let stages = self.stages.entry(id).or_default();
+            let topic = former.topic.clone();
+            let is_known = |stage: &Stage| {
+                (&stage.topic.facts, &stage.topic.partitions) == (&topic.facts, &topic.partitions)
+                    || former.since_ms.since(stage.moment.taken_ms).0 > UPLOAD_MS
             };
             if topic.as_of.is_some() || stages.iter().any(is_known) {
                 continue;
@@ -133,13 +136,13 @@ impl Past {
     /// The topic's last stage up to `at` if there is one, and all later ones.
     pub(super) fn stages_from(&self, topic: TopicId, at: TimestampMs) -> &[Stage] {
         let all = self.stages(topic);
-        &all[all.iter().rposition(|it| it.precedes(at)).unwrap_or(0)..]
+        &all[all.iter().rposition(|stage| stage.precedes(at)).unwrap_or(0)..]
     }
 
     /// The same for a partition's retired heads.
     pub(super) fn retired_from(&self, key: Key, at: TimestampMs) -> &[Retired] {
         let all = self.retired.get(&key).map_or(&[][..], Vec::as_slice);
-        &all[all.iter().take_while(|it| it.since <= at).count().saturating_sub(1)..]
+        &all[all.iter().take_while(|retired| retired.since <= at).count().saturating_sub(1)..]
     }
 
     /// The last retired head of each partition that `heads` lacks.
@@ -148,12 +151,15 @@ impl Past {
         store: &Store,
         heads: &BTreeMap<Key, Head>,
     ) -> Result<BTreeMap<Key, Head>, purlin_remote::Error> {
-        let last = self.retired.values().filter_map(|it| it.last());
-        let reads = last.filter(|it| !heads.contains_key(&it.partition_id)).map(|it| async move {
-            Ok::<_, purlin_remote::Error>(
-                unless_lost(it.read(store).await)?.map(|head| (it.partition_id, head)),
-            )
-        });
+        let last = self.retired.values().filter_map(|retired| retired.last());
+        let reads = last.filter(|retired| !heads.contains_key(&retired.partition_id)).map(
+            |retired| async move {
+                Ok::<_, purlin_remote::Error>(
+                    unless_lost(retired.read(store).await)?
+                        .map(|head| (retired.partition_id, head)),
+                )
+            },
+        );
         Ok(concurrently(reads).await?.into_iter().flatten().collect_tree())
     }
 }
@@ -176,9 +182,11 @@ mod tests {
 
     #[test]
     fn a_deletion_during_a_points_uploads_is_not_dated_to_its_cut() {
-        let (id, mut past) = (TopicId([1; 16]), Past::default());
+        let id = TopicId([1; 16]);
+        let mut past = Past::default();
         for (ms, start) in [(100, 0), (200, 0), (300, 7)] {
-            let (name, mut saved) = ("t".to_owned(), Saved::default());
+            let name = "t".to_owned();
+            let mut saved = Saved::default();
             let topic = PointTopic { name, partitions: vec![saved], ..PointTopic::default() };
             let topics = [(id.to_string(), topic)].into();
             let mut point = Point { cut_ms: Some(TimestampMs(ms)), topics, ..Point::default() };

@@ -30,7 +30,7 @@ impl<'a> Patchwork<'a> {
     }
 
     pub(super) fn gaps_in(&self, offsets: &Range<Offset>) -> Vec<Range<Offset>> {
-        self.gaps.iter().map(|it| overlap(it, offsets)).filter(|it| !it.is_empty()).collect()
+        self.gaps.iter().map(|gap| overlap(gap, offsets)).filter(|gap| !gap.is_empty()).collect()
     }
 
     /// In the order of their offsets.
@@ -40,10 +40,10 @@ impl<'a> Patchwork<'a> {
 
     fn fill(&mut self, offsets: &Range<Offset>, mut piece: Blocks) {
         let around = [self.offsets.start..offsets.start, offsets.end..self.offsets.end];
-        self.gaps = around.iter().flat_map(|it| self.gaps_in(it)).collect();
+        self.gaps = around.iter().flat_map(|range| self.gaps_in(range)).collect();
         piece.clip(offsets);
-        let start = |piece: &Blocks| piece.entries.first().map(|it| it.start);
-        let index = self.pieces.partition_point(|it| start(it) < start(&piece));
+        let start = |piece: &Blocks| piece.entries.first().map(|block| block.start);
+        let index = self.pieces.partition_point(|other| start(other) < start(&piece));
         self.pieces.insert(index, piece);
     }
 
@@ -87,7 +87,8 @@ impl<'a> Patchwork<'a> {
         gap: Range<Offset>,
         head: &Head,
     ) -> Result<(), purlin_remote::Error> {
-        let (Source { store, key: (topic, index), .. }, pointer) = (self.source, head.pointer);
+        let Source { store, key: (topic, index), .. } = self.source;
+        let pointer = head.pointer;
         let objects = Objects { store, home: &Home::new(pointer.cluster, topic), index };
         // DeleteRecords moves the log start before the head is retired.
         let head = Head { start: pointer.first.0, ..head.clone() };
@@ -95,29 +96,32 @@ impl<'a> Patchwork<'a> {
         let mut empty = self.source.of_tier(&tier, gap.clone()).await?;
         let blocks = std::mem::take(&mut empty.entries);
         let lost = objects.lost(&blocks, &BTreeMap::new()).await?;
-        for run in blocks.split(|it| lost.binary_search_by_key(&it.start, |it| it.start).is_ok()) {
+        for run in blocks
+            .split(|block| lost.binary_search_by_key(&block.start, |missing| missing.start).is_ok())
+        {
             let Some((first, last)) = run.first().zip(run.last()) else { continue };
-            let (offsets, mut piece) = (overlap(&gap, &(first.start..last.end)), empty.clone());
+            let offsets = overlap(&gap, &(first.start..last.end));
+            let mut piece = empty.clone();
             piece.entries = run.to_vec();
             if offsets.end == pointer.end {
                 piece.markers = tier.markers();
             }
             self.fill(&offsets, piece);
         }
-        lost.first().map_or(Ok(()), |it| Err(purlin_remote::Error::Missing(objects.name(it))))
+        lost.first().map_or(Ok(()), |block| Err(purlin_remote::Error::Missing(objects.name(block))))
     }
 
     /// The pieces below `end`, without a gap before the first or after the last.
     pub(super) fn finish(mut self, end: Offset) -> Extent {
         let mut offsets = self.offsets.start..end;
         let mut gaps = self.gaps_in(&offsets);
-        if gaps.first().is_some_and(|it| it.start == offsets.start) {
+        if gaps.first().is_some_and(|gap| gap.start == offsets.start) {
             offsets.start = gaps.remove(0).end;
         }
-        offsets.end = gaps.pop_if(|it| it.end == end).map_or(end, |it| it.start);
-        self.pieces.iter_mut().for_each(|it| it.clip(&offsets));
-        self.pieces.retain(|it| !it.entries.is_empty());
-        let markers = self.pieces.last().map(|it| it.markers.clone()).unwrap_or_default();
+        offsets.end = gaps.pop_if(|gap| gap.end == end).map_or(end, |gap| gap.start);
+        self.pieces.iter_mut().for_each(|piece| piece.clip(&offsets));
+        self.pieces.retain(|piece| !piece.entries.is_empty());
+        let markers = self.pieces.last().map(|piece| piece.markers.clone()).unwrap_or_default();
         let Range { start, end } = offsets;
         Extent { start, end, copied: self.pieces, markers, gaps, ..Extent::default() }
     }

@@ -63,7 +63,7 @@ pub(super) struct PointTopic {
 
 impl PointTopic {
     pub(super) fn snapshots(&self) -> impl Iterator<Item = ClusterId> {
-        self.partitions.iter().filter_map(|it| Some(it.snapshot?.pointer.cluster))
+        self.partitions.iter().filter_map(|partition| Some(partition.snapshot?.pointer.cluster))
     }
 }
 
@@ -79,13 +79,13 @@ impl Point {
         cuts.for_each(|(id, cut)| {
             saved.entry(id).or_default().push(Saved { cut, ..Saved::default() })
         });
-        let topics = catalog.topics.iter().filter_map(|(key, it)| {
+        let topics = catalog.topics.iter().filter_map(|(key, topic)| {
             let id = TopicId::parse(key)?;
-            let facts = (saved.contains_key(&id) && has_snapshots(id)).then(|| it.facts.clone());
+            let facts = (saved.contains_key(&id) && has_snapshots(id)).then(|| topic.facts.clone());
             Some((
                 key.clone(),
                 PointTopic {
-                    name: it.facts.name.clone(),
+                    name: topic.facts.name.clone(),
                     facts,
                     partitions: saved.remove(&id).unwrap_or_default(),
                     ..PointTopic::default()
@@ -106,11 +106,11 @@ impl Point {
     pub(super) fn set_groups(&mut self, mut groups: Vec<Group>, mut share_groups: Vec<ShareGroup>) {
         let names = by_name(&self.topics);
         groups.retain_mut(|group| {
-            group.offsets.retain(|it| names.contains_key(&*it.topic));
+            group.offsets.retain(|commit| names.contains_key(&*commit.topic));
             !group.offsets.is_empty()
         });
         share_groups.retain_mut(|group| {
-            group.partitions.retain(|it| names.contains_key(&*it.topic));
+            group.partitions.retain(|partition| names.contains_key(&*partition.topic));
             !group.partitions.is_empty()
         });
         (self.groups, self.share_groups) = (groups, share_groups);
@@ -121,13 +121,14 @@ impl Point {
     }
 
     pub(super) fn saved_topics(&self) -> impl Iterator<Item = (&String, &PointTopic)> {
-        self.topics.iter().filter(|(_, it)| !it.partitions.is_empty())
+        self.topics.iter().filter(|(_, topic)| !topic.partitions.is_empty())
     }
 
     /// The part of it that `--at` reads.
     pub(super) fn only_saved_topics(&self) -> Self {
         let Self { id, taken_ms, cut_ms, .. } = *self;
-        let topics = self.saved_topics().map(|(id, it)| (id.clone(), it.clone())).collect_tree();
+        let topics =
+            self.saved_topics().map(|(id, topic)| (id.clone(), topic.clone())).collect_tree();
         Self { id, taken_ms, cut_ms, topics, ..Self::default() }
     }
 
@@ -173,13 +174,13 @@ impl Point {
 
     /// Records that compaction had left gaps in what this point uploaded of the topic.
     pub fn note_gaps(&mut self, topic: TopicId) {
-        self.topics.entry(topic.to_string()).and_modify(|it| it.gaps_ms = self.cut_ms);
+        self.topics.entry(topic.to_string()).and_modify(|topic| topic.gaps_ms = self.cut_ms);
     }
 
     /// Repeats what `last` knows of gaps, because thinning may drop that point.
     pub fn inherit_gaps(&mut self, last: &Self) {
         for (id, topic) in &mut self.topics {
-            topic.gaps_ms = last.topics.get(id).and_then(|it| it.gaps_ms);
+            topic.gaps_ms = last.topics.get(id).and_then(|previous| previous.gaps_ms);
         }
     }
 
@@ -194,8 +195,8 @@ impl Point {
                 && one
                     .partitions
                     .iter()
-                    .map(|it| it.cut)
-                    .eq(other.partitions.iter().map(|it| it.cut))
+                    .map(|partition| partition.cut)
+                    .eq(other.partitions.iter().map(|partition| partition.cut))
         };
         (&self.groups, &self.share_groups) == (&other.groups, &other.share_groups)
             && self.lag == other.lag
@@ -207,14 +208,21 @@ impl Point {
     /// or that `last` has left out, or the configs of a topic with snapshots have changed.
     pub fn is_urgent(&self, last: &Self, catalog: &Catalog) -> bool {
         let is_restored = |id| {
-            catalog.topics.get(id).is_some_and(|it| it.facts.configs.contains_key(LINEAGE_CONFIG))
+            catalog
+                .topics
+                .get(id)
+                .is_some_and(|topic| topic.facts.configs.contains_key(LINEAGE_CONFIG))
         };
         let lagging = |point: &Self| point.lag.as_ref().map(Lag::topic_names).unwrap_or_default();
         !lagging(last).is_subset(&lagging(self))
             || self.saved_topics().any(|(id, topic)| match last.topics.get(id) {
                 Some(before) => before.partitions.is_empty() || before.facts != topic.facts,
                 None => {
-                    is_restored(id) || topic.partitions.iter().any(|it| it.cut.start > Offset::ZERO)
+                    is_restored(id)
+                        || topic
+                            .partitions
+                            .iter()
+                            .any(|partition| partition.cut.start > Offset::ZERO)
                 }
             })
     }
@@ -223,7 +231,10 @@ impl Point {
     pub fn overtaken_groups(&self) -> usize {
         let topics = by_name(&self.topics);
         let start = |topic, index| {
-            topics.get(topic)?.get(index as usize).map(|it| it.cut.start.min(it.cut.end))
+            topics
+                .get(topic)?
+                .get(index as usize)
+                .map(|partition| partition.cut.start.min(partition.cut.end))
         };
         positions(&self.groups, &self.share_groups)
             .filter(|((_, topic, index), offset)| Some(*offset) < start(*topic, *index))
@@ -236,7 +247,8 @@ impl Point {
         catalog: &Catalog,
     ) -> BTreeMap<(TopicId, PartitionIndex), Offset> {
         let then: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect_tree();
-        let (ids, mut all) = (catalog.topic_ids(), BTreeMap::new());
+        let ids = catalog.topic_ids();
+        let mut all = BTreeMap::new();
         for (group_partition @ (group, topic, index), latest) in
             positions(&catalog.groups, &catalog.share_groups)
         {
@@ -245,13 +257,13 @@ impl Point {
             let offset = then
                 .get(&group_partition)
                 .filter(|_| self.topics.contains_key(&key.0.to_string()))
-                .map_or(cut.start, |it| *it);
+                .map_or(cut.start, |offset| *offset);
             // One that stays behind the log start is abandoned.
             if offset >= cut.start || latest != offset {
-                let lags = self.lag.as_ref().is_some_and(|it| it.has_group(group));
+                let lags = self.lag.as_ref().is_some_and(|lag| lag.has_group(group));
                 let offset = if lags { offset } else { offset.max(cut.start) };
                 all.entry(key)
-                    .and_modify(|it: &mut Offset| *it = offset.min(*it))
+                    .and_modify(|lowest: &mut Offset| *lowest = offset.min(*lowest))
                     .or_insert(offset);
             }
         }
@@ -266,7 +278,10 @@ impl Point {
             .groups
             .iter()
             .flat_map(|group| {
-                group.offsets.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it))
+                group
+                    .offsets
+                    .iter()
+                    .map(|commit| ((&*group.name, &*commit.topic, commit.partition), commit))
             })
             .collect_tree();
         for group in &mut snapshot.groups {
@@ -276,8 +291,9 @@ impl Point {
                 else {
                     continue;
                 };
-                let (offset, metadata) =
-                    then.map_or((start, String::new()), |it| (it.offset, it.metadata.clone()));
+                let (offset, metadata) = then.map_or((start, String::new()), |commit| {
+                    (commit.offset, commit.metadata.clone())
+                });
                 (row.offset, row.metadata) = (offset.max(start), metadata);
             }
         }
@@ -285,7 +301,9 @@ impl Point {
             .share_groups
             .iter()
             .flat_map(|group| {
-                group.partitions.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it))
+                group.partitions.iter().map(|partition| {
+                    ((&*group.name, &*partition.topic, partition.partition), partition)
+                })
             })
             .collect_tree();
         for group in &mut snapshot.share_groups {
@@ -295,8 +313,9 @@ impl Point {
                 else {
                     continue;
                 };
-                (row.start, row.finished) =
-                    then.map_or((start, Vec::new()), |it| (it.start, it.finished.clone()));
+                (row.start, row.finished) = then.map_or((start, Vec::new()), |partition| {
+                    (partition.start, partition.finished.clone())
+                });
             }
         }
         rewind.replaying
@@ -315,10 +334,13 @@ struct Rewind {
 
 impl Rewind {
     fn new(point: &Point, snapshot: &Snapshot) -> Self {
-        let saved =
-            snapshot.topics.iter().filter(|it| point.saved(it.id, PartitionIndex(0)).is_some());
+        let saved = snapshot
+            .topics
+            .iter()
+            .filter(|topic| point.saved(topic.id, PartitionIndex(0)).is_some());
         let topics = saved.map(|topic| {
-            let offsets = topic.partitions.iter().map(|it| it.start..it.end).collect();
+            let offsets =
+                topic.partitions.iter().map(|partition| partition.start..partition.end).collect();
             (topic.name.clone(), (offsets, point.topics.contains_key(&topic.id.to_string())))
         });
         Self { topics: topics.collect_tree(), replaying: Replaying::new() }
@@ -346,8 +368,8 @@ impl Rewind {
 fn by_name(topics: &BTreeMap<String, PointTopic>) -> BTreeMap<&str, &[Saved]> {
     topics
         .values()
-        .filter(|it| !it.partitions.is_empty())
-        .map(|it| (&*it.name, &*it.partitions))
+        .filter(|topic| !topic.partitions.is_empty())
+        .map(|topic| (&*topic.name, &*topic.partitions))
         .collect_tree()
 }
 
@@ -357,9 +379,14 @@ pub(super) fn positions<'a>(
     shares: &'a [ShareGroup],
 ) -> impl Iterator<Item = (GroupPartition<'a>, Offset)> {
     let offsets = groups.iter().flat_map(|group| {
-        group.offsets.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it.offset))
+        group
+            .offsets
+            .iter()
+            .map(|commit| ((&*group.name, &*commit.topic, commit.partition), commit.offset))
     });
     offsets.chain(shares.iter().flat_map(|group| {
-        group.partitions.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it.start))
+        group.partitions.iter().map(|partition| {
+            ((&*group.name, &*partition.topic, partition.partition), partition.start)
+        })
     }))
 }

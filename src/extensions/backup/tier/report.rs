@@ -55,12 +55,17 @@ pub(super) fn age(time: TimestampMs) -> String {
 }
 
 fn names<'a>(job: &Job<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {
-    job.snapshot.topics.iter().filter(|it| filter(it)).map(|it| it.name.as_str()).collect()
+    job.snapshot
+        .topics
+        .iter()
+        .filter(|topic| filter(topic))
+        .map(|topic| topic.name.as_str())
+        .collect()
 }
 
 fn heads<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
     let keys = (0..).take(topic.partitions.len()).map(|index| (topic.id, PartitionIndex(index)));
-    keys.filter_map(|key| contents.partitions.get(&key)).map(|it| &it.head).collect()
+    keys.filter_map(|key| contents.partitions.get(&key)).map(|partition| &partition.head).collect()
 }
 
 impl TierReport {
@@ -78,7 +83,8 @@ impl TierReport {
         warn(job, contents);
         warn_of_departures(job, contents);
         warn_of_point(job, contents, &replaying_groups, is_own);
-        let all: Vec<_> = job.snapshot.topics.iter().flat_map(|it| heads(contents, it)).collect();
+        let all: Vec<_> =
+            job.snapshot.topics.iter().flat_map(|topic| heads(contents, topic)).collect();
         let written = || all.iter().map(|head| head.written);
         let catalog_ms = contents.catalog.as_ref().map(|catalog| catalog.taken_ms);
         let url = format!("{}/{}", contents.url, contents.cluster);
@@ -87,7 +93,8 @@ impl TierReport {
 
         let mut notes = Vec::new();
         if let Some((newest, oldest)) = written().max().zip(written().min()) {
-            let (newest, oldest) = (age(newest), age(oldest));
+            let newest = age(newest);
+            let oldest = age(oldest);
             let ages = if newest == oldest { newest } else { format!("{newest} to {oldest}") };
             notes.push(format!("the partitions last wrote to the bucket {ages} ago"));
             let is_attached = job.options.at.is_none();
@@ -96,10 +103,10 @@ impl TierReport {
             );
         }
         notes.extend(job.options.at.map(|_| COPIED.to_owned()));
-        notes.extend(contents.point_ms.filter(|_| job.options.at.is_none()).map(|it| {
+        notes.extend(contents.point_ms.filter(|_| job.options.at.is_none()).map(|point_ms| {
             format!(
                 "groups, transactions and snapshots are as of the restore point, {} ago",
-                age(it)
+                age(point_ms)
             )
         }));
         if let Some(time) = catalog_ms {
@@ -126,8 +133,8 @@ impl TierReport {
             copied_bytes: contents
                 .extents
                 .values()
-                .flat_map(|it| it.copied_blocks())
-                .map(|it| it.bytes)
+                .flat_map(|extent| extent.copied_blocks())
+                .map(|block| block.bytes)
                 .sum(),
             oldest_head_ms: written().min(),
             newest_head_ms: written().max(),
@@ -139,8 +146,9 @@ impl TierReport {
 
 /// Whether every transaction is restored in all its saved partitions or in none.
 pub(super) fn is_consistent(contents: &Contents<'_>) -> bool {
-    let mut all = contents.extents.values().flat_map(|it| &it.departures);
-    contents.point().is_some() && !all.any(|it| matches!(it, Departure::Ahead | Departure::Unsaved))
+    let mut all = contents.extents.values().flat_map(|extent| &extent.departures);
+    contents.point().is_some()
+        && !all.any(|departure| matches!(departure, Departure::Ahead | Departure::Unsaved))
 }
 
 fn departures<'a>(
@@ -148,12 +156,13 @@ fn departures<'a>(
     topic: &Topic,
 ) -> impl Iterator<Item = &'a Departure> + use<'a> {
     let all = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
-    contents.extents.range(all).flat_map(|it| &it.1.departures)
+    contents.extents.range(all).flat_map(|entry| &entry.1.departures)
 }
 
 fn left_out(contents: &Contents<'_>) -> i64 {
-    let all = contents.extents.values().flat_map(|it| &it.departures);
-    all.map(|it| if let Departure::LeftOut(offsets) = it { *offsets } else { 0 }).sum()
+    let all = contents.extents.values().flat_map(|extent| &extent.departures);
+    all.map(|departure| if let Departure::LeftOut(offsets) = departure { *offsets } else { 0 })
+        .sum()
 }
 
 /// Says what is newer than the restore point.
@@ -168,9 +177,11 @@ fn warn_of_point(job: &Job<'_>, contents: &Contents<'_>, replaying: &Replaying, 
             ));
         }
     } else if let Some(lag) = &point.lag {
-        let cuts = point.topics.values().filter_map(|it| Some(it.as_of?.taken_ms));
-        let since =
-            cuts.min().map_or_else(|| "their creation".to_owned(), |it| format!("{} ago", age(it)));
+        let cuts = point.topics.values().filter_map(|topic| Some(topic.as_of?.taken_ms));
+        let since = cuts.min().map_or_else(
+            || "their creation".to_owned(),
+            |taken_ms| format!("{} ago", age(taken_ms)),
+        );
         meter.warn(format!(
             "some topics lack changes since {since}, and other groups can be ahead of their output \
              in them, because later restore points failed: {}",
@@ -198,18 +209,21 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
                 .to_owned(),
         );
     }
-    if let Some(cause) = contents.catalog.as_ref().and_then(|it| it.point_failure.as_ref()) {
+    if let Some(cause) =
+        contents.catalog.as_ref().and_then(|catalog| catalog.point_failure.as_ref())
+    {
         let since = contents
             .point()
-            .map_or_else(|| "the start".to_owned(), |it| format!("{} ago", age(it.taken_ms)));
+            .map_or_else(|| "the start".to_owned(), |point| format!("{} ago", age(point.taken_ms)));
         job.session.meter.warn(format!(
             "snapshots and groups lack all changes since {since}, because later restore \
              points failed: {cause}"
         ));
     }
-    for former in contents.catalog.iter().flat_map(|it| &it.former) {
-        let mut own = job.snapshot.topics.iter().filter(|it| it.id.to_string() == former.id);
-        let is_missed = |topic| departures(contents, topic).any(|it| *it == Departure::Unsaved);
+    for former in contents.catalog.iter().flat_map(|catalog| &catalog.former) {
+        let mut own = job.snapshot.topics.iter().filter(|topic| topic.id.to_string() == former.id);
+        let is_missed =
+            |topic| departures(contents, topic).any(|departure| *departure == Departure::Unsaved);
         if job.options.at.is_none_or(|at| at >= former.since_ms)
             && own.any(|topic| former.is_last_copy || is_missed(topic))
         {
@@ -242,7 +256,8 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
         ),
     ] {
         let topics = names(job, |topic| {
-            departures(contents, topic).any(|it| discriminant(it) == discriminant(&kind))
+            departures(contents, topic)
+                .any(|departure| discriminant(departure) == discriminant(&kind))
         });
         if !topics.is_empty() {
             job.session.meter.warn(format!("{text}: {}", listed(&topics)));
@@ -251,7 +266,8 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
 }
 
 fn warn(job: &Job<'_>, contents: &Contents<'_>) {
-    let (meter, now) = (job.session.meter, SystemClock.now());
+    let meter = job.session.meter;
+    let now = SystemClock.now();
     let is_marked = |topic: &Topic| super::shortfall::was_being_restored(contents, topic);
     let marked = names(job, |topic| job.options.at.is_some() && is_marked(topic));
     if !marked.is_empty() {

@@ -21,9 +21,13 @@ pub(super) async fn fit_to_target(
     let names = snapshot.topics.iter().map(|topic| topic.name.as_str());
     let existing: Vec<&str> = names.filter(|name| target.topics.contains_key(*name)).collect();
     let markers = session
-        .describe(Resource::Topic, &existing, None, |mut it| it.own.remove(RESTORE_CONFIG))
+        .describe(Resource::Topic, &existing, None, |mut configs| {
+            configs.own.remove(RESTORE_CONFIG)
+        })
         .await?;
-    let (mut attached, mut unmarked, mut is_resumed) = (BTreeSet::new(), Vec::new(), false);
+    let mut attached = BTreeSet::new();
+    let mut unmarked = Vec::new();
+    let mut is_resumed = false;
     for topic in &mut snapshot.topics {
         match (markers.get(&topic.name), target.topics.get(&topic.name)) {
             (Some(None), _) => unmarked.push(Topic { configs: Configs::new(), ..topic.clone() }),
@@ -49,12 +53,14 @@ pub(super) fn check_kept_ends(
     snapshot: &Snapshot,
     contents: &Contents<'_>,
 ) -> Result<(), Error> {
-    let (mut torn, mut short) = (Vec::new(), Vec::new());
+    let mut torn = Vec::new();
+    let mut short = Vec::new();
     for (topic, index, kept) in snapshot.partitions() {
         let key = (topic.id, PartitionIndex(index));
-        let saved = contents.point().and_then(|it| it.saved(key.0, key.1));
-        let needed =
-            saved.zip(contents.extents.get(&key)).map(|(saved, it)| saved.cut.end.min(it.end));
+        let saved = contents.point().and_then(|point| point.saved(key.0, key.1));
+        let needed = saved
+            .zip(contents.extents.get(&key))
+            .map(|(saved, extent)| saved.cut.end.min(extent.end));
         if let Some(tier) = contents.partitions.get(&key).filter(|_| Some(kept.end) < needed) {
             let names = if tier.manifest.plain_from() > kept.end { &mut torn } else { &mut short };
             names.push(topic.name.as_str());
@@ -76,7 +82,8 @@ pub(super) fn check_kept_ends(
 
 /// In a marked topic the local start moves last: to the attached end, or to the start of a copy.
 async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<Vec<Key>, Error> {
-    let (name, count) = (topic.name.as_str(), topic.partitions.len());
+    let name = topic.name.as_str();
+    let count = topic.partitions.len();
     let partitions = Vec::from_iter((0..).take(count).map(|index| (name, index)));
     let local_starts = session.retry_offsets(&partitions, Bound::LocalStart).await?;
     let mut attached = Vec::new();

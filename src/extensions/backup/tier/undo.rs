@@ -44,7 +44,8 @@ pub(super) struct Missing {
 
 impl Missing {
     pub(super) fn of_topic(topic: &str, cause: impl Into<String>) -> Self {
-        let (topic, cause) = (topic.to_owned(), cause.into());
+        let topic = topic.to_owned();
+        let cause = cause.into();
         Self { topic, partition: None, start: None, end: None, cause }
     }
 }
@@ -80,7 +81,8 @@ impl Undo<'_> {
         &self,
         filter: &TopicFilter,
     ) -> Result<(BTreeMap<Key, Extent>, Vec<Missing>), purlin_remote::Error> {
-        let (mut jobs, mut missing) = (Vec::new(), absence::topics(self, filter));
+        let mut jobs = Vec::new();
+        let mut missing = absence::topics(self, filter);
         for (id, facts) in &self.contents.topics {
             if self.past.stages_from(*id, self.at).is_empty() && !uses_bucket(facts) {
                 missing.push(Missing::of_topic(&facts.name, "it has no tier and no snapshots"));
@@ -103,13 +105,14 @@ impl Undo<'_> {
                 if tables.contains(&key.0) { one.table().await? } else { one.log().await? };
             Ok::<_, purlin_remote::Error>((key, extent, one))
         });
-        let (mut extents, mut warnings) = (BTreeMap::new(), BTreeSet::new());
+        let mut extents = BTreeMap::new();
+        let mut warnings = BTreeSet::new();
         for (key, extent, one) in concurrently(jobs).await? {
             extents.insert(key, extent);
             missing.extend(one.missing);
             warnings.extend(one.warnings);
         }
-        warnings.into_iter().for_each(|it| self.meter.warn(it));
+        warnings.into_iter().for_each(|warning| self.meter.warn(warning));
         missing.sort_dyn();
         missing.dedup();
         Ok((extents, missing))
@@ -118,7 +121,7 @@ impl Undo<'_> {
     /// The latest restore point up to the time that has one of the topics.
     pub(super) fn point_ms(&self) -> Option<TimestampMs> {
         let first = |id: &TopicId| Some(self.past.stages_from(*id, self.at).first()?.moment.cut_ms);
-        self.contents.topics.keys().filter_map(first).filter(|it| *it <= self.at).max()
+        self.contents.topics.keys().filter_map(first).filter(|point_ms| *point_ms <= self.at).max()
     }
 }
 
@@ -136,7 +139,7 @@ fn saved(stage: &Stage, index: PartitionIndex) -> Saved {
 }
 
 fn last_of_each_snapshot(all: &[Saved]) -> impl Iterator<Item = &Saved> {
-    let id = |saved: &Saved| saved.snapshot.map(|it| it.pointer.cluster);
+    let id = |saved: &Saved| saved.snapshot.map(|snapshot| snapshot.pointer.cluster);
     all.chunk_by(move |one, next| id(one) == id(next)).filter_map(<[_]>::last)
 }
 
@@ -161,8 +164,9 @@ impl<'a> Timeline<'a> {
         let goes_on =
             |one: &Stage, next: &Stage| !one.ends_history && !saved(next, key.1).follows_loss;
         let stages = all.chunk_by(goes_on).next().unwrap_or_default();
-        let before = stages.first().filter(|it| it.precedes(undo.at));
-        let (source, later) = (undo.contents.source(key), &stages[usize::from(before.is_some())..]);
+        let before = stages.first().filter(|stage| stage.precedes(undo.at));
+        let source = undo.contents.source(key);
+        let later = &stages[usize::from(before.is_some())..];
         let is_forked = stages.len() < all.len();
         Self {
             undo,
@@ -177,12 +181,12 @@ impl<'a> Timeline<'a> {
     }
 
     fn saved(&self, stage: Option<&Stage>) -> Saved {
-        stage.map(|it| saved(it, self.source.key.1)).unwrap_or_default()
+        stage.map(|stage| saved(stage, self.source.key.1)).unwrap_or_default()
     }
 
     /// The place in `later` of the first point that has all that was written until the time.
     fn first_after(&self) -> Option<usize> {
-        self.later.iter().position(|it| it.moment.taken_ms >= self.undo.at)
+        self.later.iter().position(|stage| stage.moment.taken_ms >= self.undo.at)
     }
 
     /// The configs of the time, if the topic had snapshots.
@@ -192,14 +196,14 @@ impl<'a> Timeline<'a> {
 
     /// Whether every record counted at the time, so that later compaction is a loss.
     fn was_log(&self) -> bool {
-        self.facts_then().is_some_and(|it| !is_compacted(it))
+        self.facts_then().is_some_and(|facts| !is_compacted(facts))
     }
 
     /// The policy can change and change back between two points, so any kept point counts, and so do
     /// the gaps that compaction has left.
     async fn is_table(&self) -> Result<bool, purlin_remote::Error> {
         let mut facts =
-            self.undo.past.stages(self.source.key.0).iter().flat_map(|it| &it.topic.facts);
+            self.undo.past.stages(self.source.key.0).iter().flat_map(|stage| &stage.topic.facts);
         Ok(self.facts_then().is_some()
             && (facts.any(is_compacted) || self.later_gaps().await?.is_some()))
     }
@@ -207,14 +211,14 @@ impl<'a> Timeline<'a> {
     /// The offsets after the point before the time, among which records were compacted before their
     /// upload. It downloads them only if a point has seen gaps since.
     async fn later_gaps(&self) -> Result<Option<Range<Offset>>, purlin_remote::Error> {
-        let known = self.before.and_then(|it| it.topic.gaps_ms);
-        if self.later.iter().all(|it| !it.is_legacy && it.topic.gaps_ms == known) {
+        let known = self.before.and_then(|stage| stage.topic.gaps_ms);
+        if self.later.iter().all(|stage| !stage.is_legacy && stage.topic.gaps_ms == known) {
             return Ok(None);
         }
         let from = self.saved(self.before).cut.end;
         let end = self.saved(self.later.last()).cut.end.max(from);
         let mut patchwork = Patchwork::new(self.source, self.undo.meter, from..end);
-        let all = Vec::from_iter(self.later.iter().map(|it| self.saved(Some(it))));
+        let all = Vec::from_iter(self.later.iter().map(|stage| self.saved(Some(stage))));
         for saved in last_of_each_snapshot(&all) {
             patchwork.add_snapshot(saved, from).await?;
         }
@@ -231,7 +235,7 @@ impl<'a> Timeline<'a> {
     /// Accounts for the last records of a deleted topic.
     fn check_deletion(&mut self) {
         let cause = absence::unsaved_end(self.undo, self.source.key.0, self.facts);
-        self.missing.extend(cause.map(|it| Missing::of_topic(&self.facts.name, it)));
+        self.missing.extend(cause.map(|cause| Missing::of_topic(&self.facts.name, cause)));
     }
 
     /// For a table that ends at `end`. `points` are the flags for the nearest restore points.
@@ -254,7 +258,8 @@ impl<'a> Timeline<'a> {
 
     fn lacks(&mut self, start: Offset, end: Option<Offset>, cause: &str) {
         if end.is_none_or(|end| start < end) {
-            let (partition, start) = (Some(self.source.key.1.0), Some(start));
+            let partition = Some(self.source.key.1.0);
+            let start = Some(start);
             let topic = Missing::of_topic(&self.facts.name, cause);
             self.missing.push(Missing { partition, start, end, ..topic });
         }
@@ -269,9 +274,13 @@ impl<'a> Timeline<'a> {
 
     /// Accounts for records from `end` on, when no point shows where the partition ended at the time.
     fn check_tail(&mut self, end: Offset) {
-        let (Undo { live, contents, .. }, key) = (self.undo, self.source.key);
-        let lag = contents.point().and_then(|it| it.lag.as_ref()).filter(|it| it.has_topic(key.0));
-        match (live.and_then(|it| it.offsets.get(&key)), lag) {
+        let Undo { live, contents, .. } = self.undo;
+        let key = self.source.key;
+        let lag = contents
+            .point()
+            .and_then(|point| point.lag.as_ref())
+            .filter(|lag| lag.has_topic(key.0));
+        match (live.and_then(|live| live.offsets.get(&key)), lag) {
             _ if self.is_forked => self.undo.meter.warn(format!(
                 "{}-{} ends at offset {end}, after which it lost records or another copy of the \
                  cluster took over; a later --at gives what it has since",
@@ -283,7 +292,9 @@ impl<'a> Timeline<'a> {
             }
             (Some(None), _) => self.lacks(end, None, "it has no leader to upload them"),
             (None, Some(lag)) => self.lacks(end, None, &lag.describe()),
-            (None, None) if contents.point().is_some_and(|it| it.saved(key.0, key.1).is_none()) => {
+            (None, None)
+                if contents.point().is_some_and(|point| point.saved(key.0, key.1).is_none()) =>
+            {
                 self.lacks(end, None, "the topic is no longer saved");
             }
             (None, None) => {}
@@ -292,28 +303,32 @@ impl<'a> Timeline<'a> {
 
     /// The partition as it was at the time.
     async fn table(&mut self) -> Result<Extent, purlin_remote::Error> {
-        let (base, meter) = (self.saved(self.before), self.undo.meter);
-        let is_exact = self.before.is_some_and(|it| it.moment.cut_ms == self.undo.at);
+        let base = self.saved(self.before);
+        let meter = self.undo.meter;
+        let is_exact = self.before.is_some_and(|stage| stage.moment.cut_ms == self.undo.at);
         let count = self.first_after().map_or(self.later.len(), |index| index + 1);
         let window = &self.later[..if is_exact { 0 } else { count }];
-        let all =
-            Vec::from_iter(self.before.into_iter().chain(window).map(|it| self.saved(Some(it))));
+        let all = Vec::from_iter(
+            self.before.into_iter().chain(window).map(|stage| self.saved(Some(stage))),
+        );
         let Range { start, mut end } =
             base.cut.start..self.saved(window.last()).cut.end.max(base.cut.end);
 
         // A later snapshot must not stand in for a lost one: compaction may have changed it.
-        let (mut patchwork, mut from) = (Patchwork::new(self.source, meter, start..end), start);
+        let mut patchwork = Patchwork::new(self.source, meter, start..end);
+        let mut from = start;
         for saved in &all {
             patchwork.add_snapshot(saved, from).await?;
             from = saved.cut.end;
         }
-        let earliest = self.before.map_or(self.facts.created, |it| it.moment.taken_ms);
-        let latest = window.last().map_or(earliest, |it| it.moment.cut_ms);
+        let earliest = self.before.map_or(self.facts.created, |stage| stage.moment.taken_ms);
+        let latest = window.last().map_or(earliest, |stage| stage.moment.cut_ms);
         let mut dating = Dating::new(self.undo.at, base.cut.end, earliest..latest);
         let stop = find_stop(&patchwork, base.cut.end, &mut dating).await?;
 
         let nearest = self.before.into_iter().chain(window.last());
-        let nearest = Vec::from_iter(nearest.map(|it| format!("--at {}", it.moment.cut_ms.0)));
+        let nearest =
+            Vec::from_iter(nearest.map(|stage| format!("--at {}", stage.moment.cut_ms.0)));
         let cause = |cause| format!("{cause}; {} gives a restore point", nearest.join(" or "));
         if let Some(Stop::Undated(offset)) = stop {
             self.lacks(
@@ -347,13 +362,14 @@ impl<'a> Timeline<'a> {
 
     /// The last head that was retired up to the time, and all later ones of that history.
     async fn heads(&mut self) -> Result<Vec<Head>, purlin_remote::Error> {
-        let (Source { store, key, tier, .. }, at) = (self.source, self.undo.at);
+        let Source { store, key, tier, .. } = self.source;
+        let at = self.undo.at;
         let mut heads = Vec::new();
         for retired in self.undo.past.retired_from(key, at) {
             heads.extend(unless_lost(retired.read(store).await)?);
         }
-        heads.extend(tier.map(|it| it.head.clone()));
-        heads.sort_dyn_by_key(|it| it.pointer.manifest.generation);
+        heads.extend(tier.map(|tier| tier.head.clone()));
+        heads.sort_dyn_by_key(|head| head.pointer.manifest.generation);
         let is_truncated =
             |pair: &[Head]| pair[0].written > at && pair[1].pointer.end < pair[0].pointer.end;
         if let Some(index) = heads.windows(2).position(is_truncated) {
@@ -365,10 +381,11 @@ impl<'a> Timeline<'a> {
 
     /// The records of that time, and all later ones.
     async fn log(&mut self) -> Result<Extent, purlin_remote::Error> {
-        let (heads, at) = (self.heads().await?, self.undo.at);
+        let heads = self.heads().await?;
+        let at = self.undo.at;
         let stages = self.before.into_iter().chain(self.later);
-        let all = Vec::from_iter(stages.map(|it| self.saved(Some(it))));
-        let earlier = heads.iter().filter(|it| it.written <= at).map(|it| it.start);
+        let all = Vec::from_iter(stages.map(|stage| self.saved(Some(stage))));
+        let earlier = heads.iter().filter(|head| head.written <= at).map(|head| head.start);
         let start = earlier.fold(self.saved(self.before).cut.start, Offset::max);
         // A head is retired just before its deletion. So its records are taken, but not required.
         let needed_from = match &heads[..] {
@@ -380,9 +397,9 @@ impl<'a> Timeline<'a> {
         let live = self.live();
         let end = all
             .iter()
-            .map(|it| if it.snapshot.is_some() { it.cut.end } else { it.cut.start })
-            .chain(heads.last().map(|it| it.pointer.end))
-            .chain(live.as_ref().map(|it| it.start))
+            .map(|saved| if saved.snapshot.is_some() { saved.cut.end } else { saved.cut.start })
+            .chain(heads.last().map(|head| head.pointer.end))
+            .chain(live.as_ref().map(|offsets| offsets.start))
             .fold(needed_from, Offset::max);
 
         let mut patchwork = Patchwork::new(self.source, self.undo.meter, start..end);
@@ -400,8 +417,9 @@ impl<'a> Timeline<'a> {
         self.lacks(end, Some(required), NOT_UPLOADED);
         if after.is_none() || self.is_forked {
             self.check_tail(end.max(required));
-        } else if let Some(live) = live.filter(|it| it.end > end.max(required)) {
-            let (name, index) = (&self.facts.name, self.source.key.1);
+        } else if let Some(live) = live.filter(|offsets| offsets.end > end.max(required)) {
+            let name = &self.facts.name;
+            let index = self.source.key.1;
             self.undo.meter.warn(format!("{name}-{index} has the later offsets {end} to {}, which are not uploaded, and so are left out", live.end.plus(-1)));
         }
         // Otherwise such gaps would have made it a table.
@@ -418,7 +436,7 @@ impl<'a> Timeline<'a> {
     /// Retired heads expire in order, so then all later ones exist.
     fn has_retired_head_before(&self) -> bool {
         let Undo { past, at, .. } = self.undo;
-        past.retired_from(self.source.key, *at).first().is_some_and(|it| it.since <= *at)
+        past.retired_from(self.source.key, *at).first().is_some_and(|retired| retired.since <= *at)
     }
 }
 
@@ -429,7 +447,7 @@ async fn find_stop(
     dating: &mut Dating,
 ) -> Result<Option<Stop>, purlin_remote::Error> {
     for piece in patchwork.pieces() {
-        for block in piece.entries.iter().filter(|it| it.end > from) {
+        for block in piece.entries.iter().filter(|block| block.end > from) {
             dating.skip_to(block.start);
             let batches = piece.objects().batches(block).await?;
             let stop = BatchIter::new(&batches)

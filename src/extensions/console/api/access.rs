@@ -69,7 +69,8 @@ pub(super) async fn acls(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "principal", "skip", "limit"])?;
     call.may.require(Operation::Describe, Resource::CLUSTER, "list ACLs")?;
     let all = all_acls(call).await?;
-    let (matches, principal) = (params.search(), params.text("principal"));
+    let matches = params.search();
+    let principal = params.text("principal");
     let mut shown: Vec<&Acl> = all.iter().flatten().collect();
     shown.retain(|acl| {
         principal.is_none_or(|principal| acl.principal == principal)

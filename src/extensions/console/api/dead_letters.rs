@@ -50,8 +50,11 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     call.check_exposure()?;
     let params = call.params(&["id", "skip", "limit"])?;
     let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;
-    let (skip, limit) = (params.number("skip", 0..=1_000_000)?.unwrap_or(0), params.limit()?);
-    let (letters, mut rows, mut seen) = (open(call, id).await?, Vec::new(), 0);
+    let skip = params.number("skip", 0..=1_000_000)?.unwrap_or(0);
+    let limit = params.limit()?;
+    let letters = open(call, id).await?;
+    let mut rows = Vec::new();
+    let mut seen = 0;
     let mut visit = |letter: Letter| {
         if (skip..skip + limit).contains(&seen) {
             rows.push(json!({
@@ -62,7 +65,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
                 "source_partition": letter.source.1,
                 "source_offset": letter.source_offset.0,
                 "deliveries": letter.deliveries,
-                "cause": letter.cause.as_ref().map(|it| format!("{it:.500}")),
+                "cause": letter.cause.as_ref().map(|cause| format!("{cause:.500}")),
                 "has_copy": letter.has_copy(),
             }));
         }

@@ -33,7 +33,8 @@ pub(super) async fn listing(
 ) -> (Vec<GroupListing>, Vec<NodeId>) {
     let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
     let lists = nodes.iter().map(|node| fan_out::promptly(session.admin.groups_of(*node)));
-    let (mut groups, mut missing) = (BTreeMap::new(), snapshot.absent_group_coordinators());
+    let mut groups = BTreeMap::new();
+    let mut missing = snapshot.absent_group_coordinators();
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
         match list {
             Some(list) => groups.extend(list.into_iter().map(|one| (one.group.clone(), one))),

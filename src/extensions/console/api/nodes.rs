@@ -121,7 +121,8 @@ fn quorum(facts: &Facts) -> Option<Value> {
 pub(super) async fn replicas(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "internal", "skip", "limit"])?;
     call.may.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
-    let (matches, internal) = (params.search(), params.flag("internal")?);
+    let matches = params.search();
+    let internal = params.flag("internal")?;
     let facts = call.session().await?.facts().await?;
     let mut topics: Vec<&TopicInfo> = Vec::new();
     for topic in facts.topics.topics.values() {

@@ -108,7 +108,8 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
         "value_format",
     ])?;
     let formats = decode::formats(params.text("key_format"), params.text("value_format"))?;
-    let (seek, limit) = (Seek::parse(&params)?, params.limit()?);
+    let seek = Seek::parse(&params)?;
+    let limit = params.limit()?;
     let isolation = match params.choice("isolation", &["read_committed", "read_uncommitted"])? {
         "read_committed" => Isolation::ReadCommitted,
         _ => Isolation::ReadUncommitted,

@@ -60,7 +60,8 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let number = |parameter| -> Result<Option<i32>, Error> {
         Ok(params.number(parameter, 1..=i32::MAX as usize)?.map(|number| number as i32))
     };
-    let (chosen, compared) = (number("version")?, number("compare")?);
+    let chosen = number("version")?;
+    let compared = number("compare")?;
     call.may.require(Operation::Read, Resource::subject(name), "read this subject")?;
     let registry = &call.session().await?.registry;
     let numbers = registry.numbers(name).await?;

@@ -80,7 +80,8 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let snapshot = session.topics().await?;
     let ((mut listed, missing), queues) =
         tokio::join!(groups::listing(call, &session, &snapshot, true), call.console.queues());
-    let (topic, matches) = (params.text("topic"), params.search());
+    let topic = params.text("topic");
+    let matches = params.search();
     let figures = by_group(call, &queues, topic);
     let of = |one: &GroupListing| figures.get(one.group.as_str()).map_or(&[][..], Vec::as_slice);
     listed.retain(|one| matches(&one.group) && (topic.is_none() || !of(one).is_empty()));

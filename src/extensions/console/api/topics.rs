@@ -72,8 +72,8 @@ impl<'a> Summary<'a> {
             state: states().max().unwrap_or(State::Offline),
             unhealthy_partitions: states().filter(|state| *state != State::Healthy).count(),
             bytes: disks.partitions.of_topic(&topic.name).copied().reduce(|sum, one| sum + one),
-            remote_bytes: total(|it| it.remote_bytes),
-            pending_bytes: total(|it| it.pending_bytes),
+            remote_bytes: total(|usage| usage.remote_bytes),
+            pending_bytes: total(|usage| usage.pending_bytes),
             records: None,
             end_offset_sum: None,
         }
@@ -88,7 +88,8 @@ impl<'a> Summary<'a> {
     fn count(&mut self, bounds: &ByPartition<Bounds>) {
         let all =
             || self.topic_partitions().map(|(topic, number)| bounds.get(topic, number).copied());
-        let (records, ends) = (all().map(|one| one?.len()).sum(), all().map(|one| one?.end).sum());
+        let records = all().map(|one| one?.len()).sum();
+        let ends = all().map(|one| one?.end).sum();
         (self.records, self.end_offset_sum) = (records, ends);
     }
 }
@@ -104,7 +105,8 @@ async fn disks(call: &Call<'_>, session: &Session) -> Arc<Disks> {
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "internal", "sort", "skip", "limit"])?;
-    let (matches, internal) = (params.search(), params.flag("internal")?);
+    let matches = params.search();
+    let internal = params.flag("internal")?;
     let sort = params.choice("sort", &["name", "partitions", "bytes", "state"])?;
     let session = call.session().await?;
     let listed = match may_see_replicas(call) {

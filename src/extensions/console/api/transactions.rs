@@ -21,7 +21,8 @@ fn is_open(listing: &TransactionListing) -> bool {
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "open", "skip", "limit"])?;
-    let (matches, only_open) = (params.search(), params.flag("open")?);
+    let matches = params.search();
+    let only_open = params.flag("open")?;
     let session = call.session().await?;
     let snapshot = session.topics().await?;
     let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();

@@ -73,7 +73,8 @@ impl Format {
     ) -> Result<(), Error> {
         let unfit = |cause: &str| {
             let ConsumerRecord { topic, partition, offset, .. } = record;
-            let (part, format) = (part.name(), self.name());
+            let part = part.name();
+            let format = self.name();
             let message = format!(
                 "the {part} at offset {offset} of {topic}-{partition} is not {format}: {cause}; \
                  move past it with POST positions, or use a consumer with the format binary"

@@ -51,8 +51,8 @@ pub(crate) async fn topic(call: Call) -> Result<Response, Error> {
     let resource = admin::Resource::Topic(topic.name.clone());
     let entries = admin.describe_configs(&resource, false).boxed().await;
     let entries = requests::none_if(ErrorCode::TopicAuthorizationFailed, entries)?;
-    let configs: Option<Map<String, Value>> =
-        entries.map(|all| all.into_iter().map(|it| (it.name, it.value.into())).collect());
+    let configs: Option<Map<String, Value>> = entries
+        .map(|all| all.into_iter().map(|config| (config.name, config.value.into())).collect());
     let others = json!({ "name": topic.name, "configs": configs });
     listing(move || with_partitions(&others, rows(&topic))).await
 }
@@ -76,7 +76,8 @@ pub(crate) async fn partition(call: Call) -> Result<Response, Error> {
 /// `GET /topics/T/partitions/P/offsets`
 pub(crate) async fn offsets(call: Call) -> Result<Response, Error> {
     let one = [partition_number(&call)?];
-    let (id, session) = (describe(&call, &one).await?.id, call.session().await?);
+    let id = describe(&call, &one).await?.id;
+    let session = call.session().await?;
     let mut body = json!({});
     for (name, start) in [("beginning_offset", StartAt::Earliest), ("end_offset", StartAt::Latest)]
     {

@@ -19,16 +19,23 @@ struct Parsed(Mutex<VecDeque<(Version, Encoder)>>);
 
 impl Parsed {
     fn get(&self, wanted: &Version) -> Option<Encoder> {
-        let is_wanted = |it: &Version| {
-            it.id == wanted.id && it.subject == wanted.subject && it.source == wanted.source
+        let is_wanted = |version: &Version| {
+            version.id == wanted.id
+                && version.subject == wanted.subject
+                && version.source == wanted.source
         };
-        self.0.lock().iter().find(|(it, _)| is_wanted(it)).map(|(_, encoder)| encoder.clone())
+        self.0
+            .lock()
+            .iter()
+            .find(|(version, _)| is_wanted(version))
+            .map(|(_, encoder)| encoder.clone())
     }
 
     fn insert(&self, version: Version, encoder: Encoder) {
         let mut all = self.0.lock();
         while all.len() >= PARSED_MAX
-            || all.iter().map(|(it, _)| it.source.text.len()).sum::<usize>() > PARSED_BYTES_MAX
+            || all.iter().map(|(version, _)| version.source.text.len()).sum::<usize>()
+                > PARSED_BYTES_MAX
         {
             all.pop_front();
         }
@@ -49,12 +56,13 @@ pub(super) async fn load(call: &Call, params: &Params) -> Result<Encoders, Error
 /// `name` is `SUBJECT` or `SUBJECT:VERSION`.
 async fn named(call: &Call, name: &str) -> Result<Encoder, Error> {
     let versioned =
-        name.rsplit_once(':').and_then(|(subject, it)| Some((subject, it.parse().ok()?)));
+        name.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
     let (subject, selector) = versioned.unwrap_or((name, Selector::Latest));
     if subject.is_empty() {
         return Err(Error::bad_request("name a subject"));
     }
-    let (session, parsed) = (call.session().await?, call.port().state::<Parsed>());
+    let session = call.session().await?;
+    let parsed = call.port().state::<Parsed>();
     let version = session.registry.version(subject, selector, false).await?;
     if let Some(encoder) = parsed.get(&version) {
         return Ok(encoder);

@@ -163,7 +163,8 @@ impl Link {
         deadline: Instant,
     ) -> Result<(), ClientError> {
         let partition = exchange.partition;
-        let (mut backoff, mut last) = (Backoff::new(BACKOFF_MS), None);
+        let mut backoff = Backoff::new(BACKOFF_MS);
+        let mut last = None;
         let cause = loop {
             if let Some(until) = self.throttle.until() {
                 if until >= deadline {
@@ -214,7 +215,7 @@ struct Exchange<'a> {
 impl Exchange<'_> {
     fn leader(&mut self) -> Result<NodeId, ClientError> {
         let Link { port, topic, .. } = self.link;
-        let current = port.host().topics().rules(&topic.name).filter(|it| it.id == topic.id);
+        let current = port.host().topics().rules(&topic.name).filter(|rules| rules.id == topic.id);
         let gone =
             || ClientError::UnknownTopic { topic: topic.name.to_string(), known: Vec::new() };
         let known =
@@ -234,8 +235,9 @@ impl Exchange<'_> {
                 ..Default::default()
             });
         }
-        let has_key =
-            |it: &Batch| BatchHeader::parse(&it.bytes).is_ok_and(|it| it.has_idempotency_key());
+        let has_key = |batch: &Batch| {
+            BatchHeader::parse(&batch.bytes).is_ok_and(|header| header.has_idempotency_key())
+        };
         if self.batches.first().is_some_and(has_key) {
             let count = self.link.topic.leaders.len();
             topic.unknown_tagged_fields.push_count(KNOWN_PARTITIONS_TAG, count);
@@ -249,7 +251,8 @@ impl Exchange<'_> {
     }
 
     async fn attempt(&mut self) -> Result<(), ClientError> {
-        let (link, leader) = (self.link, self.leader()?);
+        let link = self.link;
+        let leader = self.leader()?;
         let cluster = &link.session.cluster;
         let connection = match cluster.connection(leader, Purpose::Produce).await {
             // The leader has started since the session did.
@@ -274,7 +277,7 @@ impl Exchange<'_> {
             match outcome(link, row) {
                 Err(cause) if cause.is_retriable() && !is_full => {
                     let named = row.current_leader.leader_id;
-                    self.hint = Some(named).filter(|it| ![NodeId::NONE, leader].contains(it));
+                    self.hint = Some(named).filter(|node| ![NodeId::NONE, leader].contains(node));
                     result = Err(cause);
                 }
                 outcome => batch.outcome = Some(outcome),
@@ -290,7 +293,8 @@ fn outcome(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, Client
         let earlier_count = row.unknown_tagged_fields.count(KEY_RECORDS_TAG);
         return Ok(Stored { offset: row.base_offset, append_time, earlier_count });
     }
-    let detail = row.record_errors.first().and_then(|it| it.batch_index_error_message.as_deref());
+    let detail =
+        row.record_errors.first().and_then(|error| error.batch_index_error_message.as_deref());
     Err(link.refusal(row.index.0, row.error_code, detail.or(row.error_message.as_deref())))
 }
 

@@ -100,7 +100,9 @@ impl Shape {
         }
         let template = ProducerRecord {
             topic: topic.name.clone(),
-            partition: params.number("partition", 0..=i32::MAX as usize)?.map(|it| it as i32),
+            partition: params
+                .number("partition", 0..=i32::MAX as usize)?
+                .map(|partition| partition as i32),
             timestamp_ms: None,
             key: params.bytes("key")?.map(Bytes::copy_from_slice),
             value: None,
@@ -155,7 +157,8 @@ impl Shape {
 
     /// Blank lines between JSON are no records.
     fn lines<'a>(&self, body: &'a [u8]) -> impl Iterator<Item = (usize, &'a [u8])> + use<'a> {
-        let (is_whole, is_json) = (self.input == Input::Value, self.is_json());
+        let is_whole = self.input == Input::Value;
+        let is_json = self.is_json();
         let breaks = memchr::memchr_iter(b'\n', if is_whole { &[] } else { body });
         let has_tail = is_whole || body.last().is_some_and(|last| *last != b'\n');
         let mut start = 0;
@@ -185,7 +188,8 @@ impl Shape {
             _ => cause.replace("leave out -i jsonl", "use input=lines"),
         })?;
         if let Some(part) = read.unencoded {
-            let (name, parameter) = (part.name(), part.pick("key_schema", "schema"));
+            let name = part.name();
+            let parameter = part.pick("key_schema", "schema");
             return Err(format!(
                 "the {name} was decoded with a schema; add {parameter}=SUBJECT to encode it again, \
                  or remove '{name}_schema_id' to store it as text"

@@ -54,7 +54,7 @@ impl Key {
     /// them the partitions, where a retry would not find its first attempt.
     pub(super) fn cover_keys(&mut self, records: &[ProducerRecord]) {
         let mut keys = crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme);
-        records.iter().filter_map(|it| it.key.as_deref()).for_each(|key| keys.update(key));
+        records.iter().filter_map(|record| record.key.as_deref()).for_each(|key| keys.update(key));
         self.cover("keys", &keys.finalize().to_be_bytes());
     }
 
@@ -77,7 +77,11 @@ impl Key {
 /// The earlier partition counts under which a key may still be stored.
 pub(super) fn former_counts(topic: &TopicRules, now: TimestampMs) -> Vec<usize> {
     let oldest = now.0.saturating_sub(topic.key_lifetime_ms).saturating_sub(CLOCK_SLACK_MS);
-    let recent = topic.growths.iter().filter(|it| it.at.0 >= oldest).map(|it| it.former_count);
+    let recent = topic
+        .growths
+        .iter()
+        .filter(|growth| growth.at.0 >= oldest)
+        .map(|growth| growth.former_count);
     recent.filter(|count| *count < topic.leaders.len()).collect()
 }
 

@@ -84,9 +84,12 @@ pub(super) fn check(
     record: &ProducerRecord,
     now: TimestampMs,
 ) -> Result<(), Error> {
-    let (name, count, bytes_max) = (&topic.name, topic.leaders.len(), topic.batch_bytes_max);
-    if let Some(partition) =
-        record.partition.filter(|it| !usize::try_from(*it).is_ok_and(|it| it < count))
+    let name = &topic.name;
+    let count = topic.leaders.len();
+    let bytes_max = topic.batch_bytes_max;
+    if let Some(partition) = record
+        .partition
+        .filter(|partition| !usize::try_from(*partition).is_ok_and(|index| index < count))
     {
         let topic = name.to_string();
         return Err(purlin_client_core::Error::UnknownPartition { topic, partition, count }.into());
@@ -203,7 +206,8 @@ pub(super) mod tests {
 
     #[test]
     fn every_accepted_record_is_in_one_batch_that_fits_and_in_order() {
-        let (topic, now) = (topic(3), TimestampMs(0));
+        let topic = topic(3);
+        let now = TimestampMs(0);
         let record = |bytes: usize| ProducerRecord {
             topic: topic.name.clone(),
             partition: None,
@@ -213,12 +217,13 @@ pub(super) mod tests {
             headers: Vec::new(),
         };
         let records: Vec<_> =
-            (0..600).map(record).filter(|it| check(&topic, it, now).is_ok()).collect();
+            (0..600).map(record).filter(|record| check(&topic, record, now).is_ok()).collect();
         let parts = divide(&topic, &records, 3, 0);
         let largest = parts.iter().map(|part| part.batch(&records, now, None).len()).max();
         assert_eq!(largest, Some(topic.batch_bytes_max));
         assert!(
-            by_partition(&parts).all(|it| it.iter().flat_map(|part| &part.indexes).is_sorted())
+            by_partition(&parts)
+                .all(|parts| parts.iter().flat_map(|part| &part.indexes).is_sorted())
         );
         let mut all: Vec<_> = parts.into_iter().flat_map(|part| part.indexes).collect();
         all.sort_unstable();

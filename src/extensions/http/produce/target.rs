@@ -50,7 +50,8 @@ impl Outcome {
     /// The failure that speaks for the request: a permanent one, or else one that may have written.
     /// Among equals, it is the one with the longest wait.
     pub(crate) fn worst(outcomes: &[Self]) -> Option<&Error> {
-        let errors = outcomes.iter().filter_map(|it| it.result.as_ref().err().map(Arc::as_ref));
+        let errors =
+            outcomes.iter().filter_map(|outcome| outcome.result.as_ref().err().map(Arc::as_ref));
         errors.min_by_key(|error| {
             (error.is_retriable(), error.code() != "outcome_unknown", Reverse(error.wait()))
         })
@@ -92,7 +93,7 @@ impl Target {
         let session = caller.session().await?;
         let throttle = session.state::<Throttle>();
         if let Some(wait) =
-            throttle.until().map(|it| it - Instant::now()).filter(|it| *it > SHORT_WAIT)
+            throttle.until().map(|until| until - Instant::now()).filter(|wait| *wait > SHORT_WAIT)
         {
             let error = Error::busy(format!("{} is over its quota", caller.principal()));
             return Err(error.next("Try again after Retry-After.").retry_after(wait));
@@ -104,7 +105,7 @@ impl Target {
     /// Waits until the caller's quota allows another write.
     pub(crate) async fn pace(caller: &Caller) {
         if let Some(until) =
-            caller.session().await.ok().and_then(|it| it.state::<Throttle>().until())
+            caller.session().await.ok().and_then(|session| session.state::<Throttle>().until())
         {
             tokio::time::sleep_until(until).await;
         }
@@ -155,14 +156,15 @@ impl Target {
 
     /// Checks one record as [`Self::write`] will, for a caller that goes on without it.
     pub(crate) async fn check(&self, record: &ProducerRecord) -> Result<(), Error> {
-        let (topic, now) = (self.rules(), self.topics().clock().now());
+        let topic = self.rules();
+        let now = self.topics().clock().now();
         plan::check(topic, record, now)?;
         if topic.validates_schemas {
             let batch = plan::alone(record, now);
             self.topics()
                 .validate(self.owner(), &topic.name, &batch)
                 .await
-                .map_err(|it| it.error)?;
+                .map_err(|failure| failure.error)?;
         }
         Ok(())
     }
@@ -173,8 +175,10 @@ impl Target {
         records: Records,
         mut key: Option<Key>,
     ) -> Result<Vec<Outcome>, Fault> {
-        let (now, deadline) = (self.topics().clock().now(), Instant::now() + WRITE_TIMEOUT);
-        let (records, is_outdated) = (Arc::new(records), AtomicBool::new(false));
+        let now = self.topics().clock().now();
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        let records = Arc::new(records);
+        let is_outdated = AtomicBool::new(false);
         let mut flight = Flight { records, key: None, now, deadline, is_outdated };
         if let Err(fault) = self.check_all(&flight) {
             // The topic may have been altered a moment ago, through another node.
@@ -200,8 +204,9 @@ impl Target {
     /// Returns whether the topic has more partitions than this write knew.
     async fn follow_growth(&mut self) -> bool {
         let known = Arc::clone(&self.link.topic);
-        let has_grown =
-            |it: &Arc<TopicRules>| it.id == known.id && it.leaders.len() > known.leaders.len();
+        let has_grown = |rules: &Arc<TopicRules>| {
+            rules.id == known.id && rules.leaders.len() > known.leaders.len()
+        };
         let current = match self.topics().rules(&known.name).filter(has_grown) {
             None => current_rules(&self.caller, &known.name).await.ok().filter(has_grown),
             current => current,
@@ -260,13 +265,13 @@ impl Target {
 
     /// Skips partitions without a leader.
     fn sticky_partition(&self, bytes: usize) -> i32 {
-        let (TopicRules { id, leaders, .. }, rotation) =
-            (self.rules(), self.link.port.state::<Rotation>());
+        let TopicRules { id, leaders, .. } = self.rules();
+        let rotation = self.link.port.state::<Rotation>();
         let progress = &rotation.0[usize::from(id.0[14] % 32)][usize::from(id.0[15] % 32)];
         let turn = progress.fetch_add(bytes.clamp(STICKY_BYTES / 32, STICKY_BYTES), Relaxed)
             / STICKY_BYTES;
-        let mut candidates = (turn..turn + leaders.len()).map(|it| it % leaders.len());
-        candidates.find(|it| leaders[*it].is_some()).unwrap_or(0) as i32
+        let mut candidates = (turn..turn + leaders.len()).map(|index| index % leaders.len());
+        candidates.find(|index| leaders[*index].is_some()).unwrap_or(0) as i32
     }
 
     /// The former partition count under which an earlier attempt wrote something. If there is none,
@@ -361,8 +366,10 @@ impl Target {
         parts: &[Part],
         mut probed: Option<Stored>,
     ) -> Vec<Outcome> {
-        let (partition, mut parts) = (parts[0].partition, VecDeque::from(parts.to_vec()));
-        let (mut all, mut key) = (Vec::new(), flight.key);
+        let partition = parts[0].partition;
+        let mut parts = VecDeque::from(parts.to_vec());
+        let mut all = Vec::new();
+        let mut key = flight.key;
         for number in 0.. {
             let Some(part) = parts.pop_front() else { break };
             if let Some((key, count)) = key.filter(|_| probed.is_none()) {
@@ -371,7 +378,7 @@ impl Target {
                 let deadline = flight.deadline - SHORT_WAIT;
                 probed = self.link.send(partition, empty, deadline).await.ok();
             }
-            let result = match probed.take().filter(|it| it.offset != Offset::NONE) {
+            let result = match probed.take().filter(|stored| stored.offset != Offset::NONE) {
                 Some(stored) => Ok(stored),
                 None => {
                     key = None;
@@ -380,7 +387,7 @@ impl Target {
             };
             let mut count = part.indexes.len();
             if let Some(stored) = other_count(&part, &result) {
-                let later = parts.iter().flat_map(|it| &it.indexes);
+                let later = parts.iter().flat_map(|part| &part.indexes);
                 let indexes: Vec<usize> = part.indexes.iter().chain(later).copied().collect();
                 count = stored.min(indexes.len());
                 let rest = indexes[count..].iter().map(|index| (partition, *index));
@@ -405,7 +412,8 @@ impl Target {
     ) -> Result<Stored, Arc<Error>> {
         let Flight { now, deadline, .. } = *flight;
         let stamp = flight.key.map(|(key, count)| key.stamp(count, number));
-        let (records, (done, result)) = (Arc::clone(&flight.records), oneshot::channel());
+        let records = Arc::clone(&flight.records);
+        let (done, result) = oneshot::channel();
         let write = Write { records, part: part.clone(), stamp, now, deadline, done };
         self.link.session.state::<WriteQueues>().push(&self.link, write);
         // Its batch may go on for the sake of a younger request.
@@ -428,8 +436,9 @@ fn partitions(parts: &[Part]) -> Vec<i32> {
 
 /// Fails if a probed partition has the key from another request.
 fn refuse_reuse(responses: &[Result<Stored, Failure>]) -> Result<(), Error> {
-    let mut failures = responses.iter().filter_map(|it| it.as_ref().err());
-    let reuse = failures.find(|it| it.cause.code() == Some(ErrorCode::InvalidProducerEpoch));
+    let mut failures = responses.iter().filter_map(|result| result.as_ref().err());
+    let reuse =
+        failures.find(|failure| failure.cause.code() == Some(ErrorCode::InvalidProducerEpoch));
     reuse.map_or(Ok(()), |reuse| Err(reuse.clone().into()))
 }
 

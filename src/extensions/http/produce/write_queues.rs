@@ -65,7 +65,8 @@ struct WriteQueue {
 
 impl WriteQueues {
     pub(super) fn push(self: Arc<Self>, link: &Link, write: Write) {
-        let (partition, has_keys) = (write.part.partition, write.stamp.is_some());
+        let partition = write.part.partition;
+        let has_keys = write.stamp.is_some();
         let partition_count = link.topic.leaders.len();
         let write_key = WriteKey { topic: link.topic.id, partition, has_keys, partition_count };
         let mut queues = self.0.lock();
@@ -89,7 +90,8 @@ impl WriteQueues {
     fn take(&self, write_key: WriteKey) -> Option<Vec<Write>> {
         let mut queues = self.0.lock();
         let pending = queues.get_mut(&write_key)?;
-        let (mut writes, mut bytes) = (Vec::new(), 0);
+        let mut writes = Vec::new();
+        let mut bytes = 0;
         while pending
             .queue
             .front()
@@ -116,7 +118,7 @@ impl WriteQueues {
         while let Some(writes) = self.take(write_key) {
             let batches = writes
                 .iter()
-                .map(|it| it.part.batch(it.records.list(), it.now, it.stamp))
+                .map(|write| write.part.batch(write.records.list(), write.now, write.stamp))
                 .collect();
             let results =
                 link.send_each(write_key.partition, batches, last_deadline(&writes)).await;

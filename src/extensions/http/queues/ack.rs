@@ -56,12 +56,15 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         call.caller().require(Operation::Read, Resource::topic(&source.topic))?;
     }
     let session = call.session().await?;
-    let (settler, mut outcome) = (Settler::of(&session), Outcome::default());
+    let settler = Settler::of(&session);
+    let mut outcome = Outcome::default();
     // Renewals go first, so that nothing has changed if the group forbids them.
     let (renewals, others) = items.into_iter().partition(|(_, verb)| *verb == Verb::Renew);
     for items in [renewals, others] {
         outcome.settle(call.host(), &settler, items).await;
-        if let Some(error) = outcome.error.take_if(|it| it.status() == StatusCode::BAD_REQUEST) {
+        if let Some(error) =
+            outcome.error.take_if(|error| error.status() == StatusCode::BAD_REQUEST)
+        {
             return Err(error);
         }
     }
@@ -90,7 +93,8 @@ fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
         ("reject", Verb::Reject, reject),
         ("renew", Verb::Renew, renew),
     ];
-    let (mut items, mut seen) = (Vec::new(), BTreeMap::new());
+    let mut items = Vec::new();
+    let mut seen = BTreeMap::new();
     for (name, verb, texts) in lists {
         for (index, text) in texts.into_iter().flatten().enumerate() {
             let bad = |what: String| Error::bad_request(format!("{name}[{index}] {what}"));

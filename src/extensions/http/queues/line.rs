@@ -62,7 +62,8 @@ pub(super) struct Line {
 
 impl Line {
     pub(super) fn of(session: &Session, source: Source, node: NodeId) -> Arc<Self> {
-        let (lines, now) = (session.state::<Lines>(), Instant::now());
+        let lines = session.state::<Lines>();
+        let now = Instant::now();
         let mut lines = lines.0.lock();
         if let Some((line, used)) = lines.get_mut(&source) {
             *used = now;
@@ -116,7 +117,8 @@ impl Line {
     }
 
     fn watch(&self, (node, partitions): Target) -> BoxFuture<'static, ()> {
-        let (leaders, source) = (self.leaders.clone(), self.source.clone());
+        let leaders = self.leaders.clone();
+        let source = self.source.clone();
         let pause = MISS_PAUSE * self.misses.load(Relaxed).saturating_sub(1).min(MISSES_MAX);
         let fetch =
             Fetch { mode: FetchMode::Watch, records_max: 1, bytes_max: 1, wait: WATCH_WAIT };

@@ -42,7 +42,8 @@ impl Membership {
     /// Waits only for a join, so that jobs flow while the coordinator fails over.
     pub(super) async fn keep(self: &Arc<Self>) -> Result<(), Error> {
         let _only = self.joining.lock().await;
-        let (now, sent) = (Instant::now(), *self.sent.lock());
+        let now = Instant::now();
+        let sent = *self.sent.lock();
         match sent.map(|at| now - at) {
             Some(age) if age < HEARTBEAT_INTERVAL => {}
             Some(age) if age < SESSION => {

@@ -44,9 +44,9 @@ async fn describe(
     name: &str,
 ) -> Result<Arc<TopicInfo>, ClientError> {
     let cached = cluster.topic(name).filter(|topic| {
-        host.topic(name).map(|it| (it.id, it.partitions))
+        host.topic(name).map(|current| (current.id, current.partitions))
             == Some((topic.id, topic.partitions.len()))
-            && topic.partitions.iter().all(|it| it.leader.is_some())
+            && topic.partitions.iter().all(|partition| partition.leader.is_some())
     });
     match cached {
         Some(topic) => Ok(topic),

@@ -45,8 +45,9 @@ impl Receipt {
         let (fields, sum) = bytes.split_last_chunk::<4>()?;
         let fields = fields.strip_prefix(&[VERSION]).filter(|_| checksum(group, fields) == *sum)?;
         let (id, mut rest) = fields.split_first_chunk::<16>()?;
-        let partition = rest.try_get_i32().ok().filter(|it| *it >= 0)?;
-        let offset = Offset(rest.try_get_i64().ok().filter(|it| (0..i64::MAX).contains(it))?);
+        let partition = rest.try_get_i32().ok().filter(|partition| *partition >= 0)?;
+        let offset =
+            Offset(rest.try_get_i64().ok().filter(|offset| (0..i64::MAX).contains(offset))?);
         let holder = Holder(rest.try_get_u64().ok()?);
         let topic = str::from_utf8(rest).ok()?.into();
         let source = Source { group: group.into(), topic, topic_id: TopicId(*id) };
@@ -89,7 +90,7 @@ mod tests {
             bytes.extend((0..length).map(|_| random.next_u64() as u8));
             bytes.extend(checksum("g", &bytes));
             let text = URL_SAFE_NO_PAD.encode(bytes);
-            assert!(Receipt::parse("g", &text).is_none_or(|it| it.text() == text));
+            assert!(Receipt::parse("g", &text).is_none_or(|receipt| receipt.text() == text));
         }
     }
 }

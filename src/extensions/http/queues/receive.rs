@@ -57,7 +57,9 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let topic =
         topic.ok_or_else(|| Error::bad_request("topic is missing; name the jobs' topic"))?;
     let limit = params.number("limit", 1..=RECEIPTS_MAX)?.unwrap_or(1);
-    let (group, wait, decodes) = (group_of(&call)?, params.wait()?, params.flag("decode")?);
+    let group = group_of(&call)?;
+    let wait = params.wait()?;
+    let decodes = params.flag("decode")?;
     let consumer = params.text("consumer")?;
     consumer.map_or(Ok(()), named::check)?;
     let rights =
@@ -98,7 +100,8 @@ impl Receiver<'_> {
 
     async fn find(&self, wait: Duration) -> Result<Option<Found>, Error> {
         let began = Instant::now();
-        let (mut backoff, mut target) = (self.session.cluster.backoff(), None);
+        let mut backoff = self.session.cluster.backoff();
+        let mut target = None;
         let mut has_queried_all = false;
         loop {
             let queries_all = target.is_none();
@@ -166,7 +169,8 @@ impl Receiver<'_> {
         let earlier_throttle = throttle();
         targets.retain(|(node, _)| line.leaders.throttle(*node).is_zero());
         let mut limits = TakeLimits { jobs_max: self.limit, bytes_max, is_first: true };
-        let (mut takes, mut failure) = (Vec::new(), None);
+        let mut takes = Vec::new();
+        let mut failure = None;
         while let Some(target) =
             targets.pop().filter(|_| limits.jobs_max > 0 && limits.bytes_max > 0)
         {
@@ -222,7 +226,8 @@ async fn respond(call: &Call, renderer: &Renderer, found: Found) -> Result<Respo
         let mut count = 0;
         while let Some(job) = jobs.get(count).filter(|_| body.len() < RESPONSE_BYTES_FULL) {
             renderer.write(job.record.clone(), &mut body).await?;
-            let (receipt, deliveries) = (locks.receipt(&job.record).text(), job.deliveries);
+            let receipt = locks.receipt(&job.record).text();
+            let deliveries = job.deliveries;
             // Reopens the record's object.
             body.pop();
             body.extend(format!(r#","receipt":"{receipt}","deliveries":{deliveries}}},"#).bytes());

@@ -50,8 +50,11 @@ impl Settler {
         let silent = || Err(Error::refused("acknowledging", ErrorCode::RequestTimedOut, None));
         let mut results: Results = open.keys().map(|index| (*index, silent())).collect_tree();
         let attempts = async {
-            let mut cached =
-                self.leaders.cluster().topic(&source.topic).filter(|it| it.id == source.topic_id);
+            let mut cached = self
+                .leaders
+                .cluster()
+                .topic(&source.topic)
+                .filter(|topic| topic.id == source.topic_id);
             let mut backoff = self.leaders.cluster().backoff();
             loop {
                 results.extend(self.attempt(host, source, cached.take(), &open).await);
@@ -122,7 +125,7 @@ impl Settler {
 /// A node that lags may not have heard of the topic yet, so only current metadata counts.
 async fn is_deleted(host: &dyn Host, source: &Source) -> bool {
     host.catch_up().await.is_ok()
-        && host.topic(&source.topic).is_none_or(|it| it.id != source.topic_id)
+        && host.topic(&source.topic).is_none_or(|topic| topic.id != source.topic_id)
 }
 
 fn all_failed(acks: &Acks, error: &Error) -> Results {

@@ -142,7 +142,8 @@ impl Take {
     /// Picks the acquired records out of the batches. Fails only for lack of memory.
     pub(super) async fn unpack(&mut self, memory: &mut Reservation) -> Result<(), crate::Error> {
         for mut row in std::mem::take(&mut self.rows) {
-            let (index, mut missing) = (row.partition_index.0, acquired(&row));
+            let index = row.partition_index.0;
+            let mut missing = acquired(&row);
             let verb = loop {
                 if missing.is_empty() || row.records.is_empty() {
                     self.has_gaps |= !missing.is_empty();
@@ -183,8 +184,8 @@ impl Take {
         decompressed_bytes_max: usize,
     ) -> Result<(), Error> {
         let offset = *missing.keys().next().expect("invariant: a job is missing");
-        let (topic, partition_index) =
-            (Arc::clone(&self.locks.line.source.topic), row.partition_index);
+        let topic = Arc::clone(&self.locks.line.source.topic);
+        let partition_index = row.partition_index;
         let corrupt = |cause| Error::Corrupt {
             topic: topic.to_string(),
             partition: partition_index.0,
@@ -220,14 +221,16 @@ fn acquired(row: &ShareFetchedPartition) -> BTreeMap<Offset, i16> {
 }
 
 fn size(record: &ConsumerRecord) -> usize {
-    let values = record.headers.iter().map(|it| &it.value).chain([&record.key, &record.value]);
-    let names: usize = record.headers.iter().map(|it| it.key.len()).sum();
+    let values =
+        record.headers.iter().map(|header| &header.value).chain([&record.key, &record.value]);
+    let names: usize = record.headers.iter().map(|header| header.key.len()).sum();
     names + values.flatten().map(bytes::Bytes::len).sum::<usize>()
 }
 
 impl Locks {
     pub(super) fn receipt(&self, record: &ConsumerRecord) -> Receipt {
-        let (source, holder) = (self.line.source.clone(), self.holder);
+        let source = self.line.source.clone();
+        let holder = self.holder;
         Receipt { source, partition: record.partition, offset: record.offset, holder }
     }
 
@@ -237,7 +240,8 @@ impl Locks {
         for Job { record, .. } in jobs {
             unsent.extend(self.unsent.remove_entry(&(record.partition, record.offset)));
         }
-        let (port, line) = (Arc::clone(&self.port), Arc::clone(&self.line));
+        let port = Arc::clone(&self.port);
+        let line = Arc::clone(&self.line);
         Self { port, line, holder: self.holder, unconfirmed: Vec::new(), unsent }
     }
 
@@ -249,7 +253,8 @@ impl Locks {
 
 impl Drop for Locks {
     fn drop(&mut self) {
-        let (holder, mut acks) = (self.holder, Acks::new());
+        let holder = self.holder;
+        let mut acks = Acks::new();
         for (&(index, at), &verb) in &self.unsent {
             acks.entry(index).or_default().push(Ack { holder, first: at, last: at, verb });
         }
@@ -261,7 +266,8 @@ impl Drop for Locks {
         let Ok(permit) = Arc::clone(&self.port.state::<Revocations>().0).try_acquire_owned() else {
             return;
         };
-        let (line, port) = (Arc::clone(&self.line), Arc::clone(&self.port));
+        let line = Arc::clone(&self.line);
+        let port = Arc::clone(&self.port);
         let stop = port.delay_stop();
         drop(spawn::spawn("http revocation", async move {
             let _held = (permit, stop);

@@ -85,7 +85,8 @@ impl Cursor {
     fn parse(body: &[u8]) -> Option<Self> {
         let [VERSION, flags @ 0..8, turn, rest @ ..] = body else { return None };
         let (topic_id, mut rest) = rest.split_first_chunk()?;
-        let (is_whole, turn) = (flags & 1 == 1, usize::from(*turn));
+        let is_whole = flags & 1 == 1;
+        let turn = usize::from(*turn);
         let start = match flags >> 1 {
             0 => None,
             1 => Some(read_varint(&mut rest).and(Some(StartAt::Earliest))?),
@@ -116,7 +117,8 @@ impl Cursor {
     /// Keeps only these partitions. The error is one that the cursor does not cover.
     pub(super) fn narrow(&mut self, partitions: &[i32]) -> Result<(), i32> {
         let position = |&partition: &i32| {
-            let known = self.positions.iter().find(|it| it.partition == partition).copied();
+            let known =
+                self.positions.iter().find(|position| position.partition == partition).copied();
             known.or(self.is_whole.then(|| Position::new(partition, Offset::ZERO))).ok_or(partition)
         };
         if !partitions.is_empty() {
@@ -183,7 +185,12 @@ mod tests {
             let mut body = valid[..valid.len() - 4].to_vec();
             body[at] = byte;
             let Some(cursor) = Cursor::parse(&body) else { continue };
-            assert!(cursor.positions.iter().all(|it| it.offset.0 >= 0 && it.partition >= 0));
+            assert!(
+                cursor
+                    .positions
+                    .iter()
+                    .all(|position| position.offset.0 >= 0 && position.partition >= 0)
+            );
             assert_eq!(Cursor::decode(&cursor.encode()), Some(cursor));
             parsed += 1;
         }

@@ -174,10 +174,10 @@ impl Fetcher {
             self.leaders.give_back(Some(node), connection);
         }
         let check = |read_position: &ReadPosition| {
-            let own = topics.iter().filter(|it| *it.topic == *read_position.topic);
+            let own = topics.iter().filter(|topic| *topic.topic == *read_position.topic);
             let end = own
-                .flat_map(|it| &it.partitions)
-                .find(|it| it.partition.0 == read_position.at.partition);
+                .flat_map(|topic| &topic.partitions)
+                .find(|partition| partition.partition.0 == read_position.at.partition);
             let end = end.ok_or_else(|| read_position.refusal(ErrorCode::LeaderNotAvailable))?;
             if end.error_code.is_err() {
                 return Err(read_position.refusal(end.error_code));

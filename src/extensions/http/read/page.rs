@@ -24,7 +24,8 @@ pub(super) async fn read(caller: &Caller, query: &Query) -> Result<Response, Err
     if let Some(error) = scan.outage.take().filter(|_| Instant::now() >= until) {
         return Err(error);
     }
-    let (mut out, rights) = (OPENING.to_vec(), query.rights());
+    let mut out = OPENING.to_vec();
+    let rights = query.rights();
     let filled = tokio::select! {
         biased;
         filled = fill(&mut scan, query, limit, until, &mut out) => filled,
@@ -50,7 +51,8 @@ async fn fill(
     until: Instant,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let (mut count, mut deadline) = (0, until.max(Instant::now()) + GRACE);
+    let mut count = 0;
+    let mut deadline = until.max(Instant::now()) + GRACE;
     while count < limit && scan.reader.has_capacity(out.len()) {
         let (wait, prefix) = if count == 0 { (Wait::Until(until), "") } else { (Wait::No, ",") };
         let Some(record) = scan.reader.peek(wait).await? else { break };

@@ -151,7 +151,7 @@ impl Query {
                 narrow.narrow(partitions).map_err(|partition| {
                     Error::bad_request(format!("the cursor does not cover partition {partition}"))
                 })?;
-                if narrow.positions.iter().any(|it| !cursor.positions.contains(it)) {
+                if narrow.positions.iter().any(|position| !cursor.positions.contains(position)) {
                     find_topic(caller, topic, partitions).await?;
                 }
                 return Ok(narrow);
@@ -174,7 +174,7 @@ impl Query {
             is_whole,
             turn: 0,
             start: Some(start),
-            positions: read_positions.iter().map(|it| it.at).collect(),
+            positions: read_positions.iter().map(|partition| partition.at).collect(),
         })
     }
 }
@@ -211,8 +211,8 @@ impl Scan {
     ) -> Result<(), Error> {
         let facts = caller.port().host().topic(&query.topic);
         let count = facts
-            .filter(|it| self.is_whole && it.id == self.topic_id)
-            .map_or(0, |it| it.partitions);
+            .filter(|topic| self.is_whole && topic.id == self.topic_id)
+            .map_or(0, |topic| topic.partitions);
         check_count(&query.topic, count)?;
         let known = self.reader.read_positions().len();
         for partition in known..count {

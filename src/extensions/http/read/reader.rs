@@ -109,7 +109,8 @@ impl Reader {
         output_bytes: usize,
     ) -> Self {
         let bytes_max = caller.port().memory().output_bytes_max();
-        let (fetch_bytes, output_bytes) = (fetch_bytes.min(bytes_max), output_bytes.min(bytes_max));
+        let fetch_bytes = fetch_bytes.min(bytes_max);
+        let output_bytes = output_bytes.min(bytes_max);
         Self {
             caller: caller.clone(),
             session: Arc::clone(session),
@@ -370,7 +371,7 @@ impl Reader {
             .session
             .cluster
             .topic(&read_position.topic)
-            .filter(|it| it.id == read_position.topic_id)?;
+            .filter(|topic| topic.id == read_position.topic_id)?;
         let partition = topic.partition(read_position.at.partition)?;
         (partition.leader_epoch >= read_position.at.epoch && !read_position.at.is_pending())
             .then_some((partition.leader?, partition.leader_epoch))
@@ -432,7 +433,8 @@ impl Reader {
     }
 
     fn contradiction(&self) -> Option<(usize, Gone)> {
-        let (host, mut topics) = (self.caller.port().host(), BTreeMap::new());
+        let host = self.caller.port().host();
+        let mut topics = BTreeMap::new();
         self.read_positions().enumerate().find_map(|(cursor_index, read_position)| {
             let topic = topics.entry(&read_position.topic).or_insert_with(|| {
                 let id = host.topic(&read_position.topic)?.id;
@@ -521,7 +523,8 @@ impl Reader {
     async fn handle_error(&mut self, cursor_index: usize, error: ClientError) -> Result<(), Error> {
         if error.code() == Some(ErrorCode::OffsetOutOfRange) {
             let ReadPosition { topic, at, .. } = self.cursors[cursor_index].read_position.clone();
-            let (cluster, one) = (Arc::clone(&self.session.cluster), [at.partition]);
+            let cluster = Arc::clone(&self.session.cluster);
+            let one = [at.partition];
             let find =
                 |query| list_offsets(&cluster, &topic, &one, query, Isolation::ReadUncommitted);
             let start = find(OffsetQuery::Earliest).await?.remove(&at.partition);

@@ -55,7 +55,7 @@ impl Renderer {
 
     /// A part that cannot be decoded stays as it is, so that one bad record stops no reader.
     async fn decode(&self, record: &ConsumerRecord, part: Part) -> Result<Option<Decoded>, Error> {
-        let Some(decoder) = self.0.as_ref().filter(|it| it.applies(record, part)) else {
+        let Some(decoder) = self.0.as_ref().filter(|decoder| decoder.applies(record, part)) else {
             return Ok(None);
         };
         match Box::pin(decoder.decode(record, part)).await {

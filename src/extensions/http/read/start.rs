@@ -31,7 +31,7 @@ pub(crate) async fn find_topic(
             return Err(ClientError::UnknownTopic { topic, known: Vec::new() }.into());
         };
         let count = facts.partitions;
-        match partitions.iter().find(|it| !(0..count as i32).contains(it)) {
+        match partitions.iter().find(|partition| !(0..count as i32).contains(partition)) {
             Some(&partition) => {
                 Err(ClientError::UnknownPartition { topic, partition, count }.into())
             }
@@ -110,12 +110,18 @@ pub(crate) async fn find_available_positions(
     start: StartAt,
 ) -> Result<Vec<ReadPosition>, Error> {
     let leader = |partition: &i32| {
-        session.cluster.topic(topic).filter(|it| it.id == topic_id)?.partition(*partition)?.leader
+        session
+            .cluster
+            .topic(topic)
+            .filter(|metadata| metadata.id == topic_id)?
+            .partition(*partition)?
+            .leader
     };
-    if partitions.iter().any(|it| leader(it).is_none()) {
+    if partitions.iter().any(|partition| leader(partition).is_none()) {
         Fetcher::of(session).refresh(&[topic]).await?;
     }
-    let (mut read_positions, mut by_leader) = (BTreeMap::new(), BTreeMap::<_, Vec<i32>>::new());
+    let mut read_positions = BTreeMap::new();
+    let mut by_leader = BTreeMap::<_, Vec<i32>>::new();
     for &partition in partitions {
         let at = Position::new(partition, Offset::NONE);
         read_positions.insert(partition, ReadPosition { topic: Arc::clone(topic), topic_id, at });
@@ -126,7 +132,7 @@ pub(crate) async fn find_available_positions(
     let lookups = by_leader.into_values().map(|led| async move {
         // A look-up that fails renews the metadata, and would then wait for an election.
         let leaderless = async {
-            while led.iter().all(|it| leader(it).is_some()) {
+            while led.iter().all(|partition| leader(partition).is_some()) {
                 sleep(LEADER_CHECK_EVERY).await;
             }
         };
@@ -138,7 +144,9 @@ pub(crate) async fn find_available_positions(
     });
     for found in join_all(lookups).await {
         match found {
-            Ok(found) => read_positions.extend(found.into_iter().map(|it| (it.at.partition, it))),
+            Ok(found) => {
+                read_positions.extend(found.into_iter().map(|start| (start.at.partition, start)))
+            }
             Err(error) if error.is_retriable() => {}
             Err(error) => return Err(error),
         }

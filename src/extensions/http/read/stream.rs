@@ -34,7 +34,7 @@ pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
     let lists = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     lists
         .flat_map(|list| list.split([',', ';']))
-        .any(|it| it.trim().eq_ignore_ascii_case(EVENT_STREAM))
+        .any(|media_type| media_type.trim().eq_ignore_ascii_case(EVENT_STREAM))
 }
 
 /// An outage is only a comment, since the client reconnects by itself.
@@ -96,7 +96,8 @@ struct Stream<'a> {
 impl Stream<'_> {
     async fn run(&mut self) -> Result<(), Error> {
         let mut left = self.query.limit.unwrap_or(usize::MAX);
-        let (mut position_due, mut last_record) = (Instant::now() + POSITION_EVERY, Instant::now());
+        let mut position_due = Instant::now() + POSITION_EVERY;
+        let mut last_record = Instant::now();
         while left > 0 {
             if Instant::now() >= position_due {
                 self.send(position(&self.scan)).await;

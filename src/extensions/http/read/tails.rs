@@ -185,7 +185,8 @@ impl Tails {
     }
 
     async fn run(self: Arc<Self>, fetcher: Fetcher, pool: Budget, node: NodeId) {
-        let (mut wait, mut pruned) = (WAIT_FIRST, Instant::now());
+        let mut wait = WAIT_FIRST;
+        let mut pruned = Instant::now();
         while let Some((rows, outdated)) = self.plan(node, &mut pruned) {
             fetcher.wait_for_quota().await;
             let fetched = tokio::select! {
@@ -227,7 +228,7 @@ impl Tails {
         let mut has_woken = false;
         for (row, slice) in rows.iter().zip(slices) {
             let end = slice.as_ref().map(Slice::stable_end);
-            let records = slice.filter(|it| it.bytes() > 0).zip(lease.clone()).map(Arc::new);
+            let records = slice.filter(|slice| slice.bytes() > 0).zip(lease.clone()).map(Arc::new);
             has_woken |= poll.wake(row, end, records.as_ref());
         }
         has_woken
@@ -245,7 +246,8 @@ mod tests {
 
     #[test]
     fn a_poll_asks_for_the_lowest_position_and_wakes_only_readers_with_news() {
-        let (mut poll, inbox) = (Poll::default(), Arc::<Inbox>::default());
+        let mut poll = Poll::default();
+        let inbox = Arc::<Inbox>::default();
         let woken =
             || inbox.take().into_iter().map(|(cursor_index, _)| cursor_index).collect::<Vec<_>>();
         for (cursor_index, offset, outdates) in

@@ -91,7 +91,9 @@ mod tests {
 
     #[test]
     fn a_ticket_works_once_with_its_secret_and_within_its_lifetime() {
-        let (mut book, now, ann) = (Book::default(), Instant::now(), Principal::user("ann"));
+        let mut book = Book::default();
+        let now = Instant::now();
+        let ann = Principal::user("ann");
         let [first, second] = [(); 2].map(|()| book.issue(now, &ann, SECRET, GRANT).expect("room"));
         let last = now + LIFETIME.saturating_sub(SECOND);
         assert_eq!(book.redeem(last, first, &[8; 16]), None);
@@ -103,8 +105,10 @@ mod tests {
 
     #[test]
     fn a_user_with_too_many_leaves_room_for_others_and_learns_when_to_retry() {
-        let (mut book, now) = (Book::default(), Instant::now());
-        let (ann, bob) = (Principal::user("ann"), Principal::user("bob"));
+        let mut book = Book::default();
+        let now = Instant::now();
+        let ann = Principal::user("ann");
+        let bob = Principal::user("bob");
         let count = (0..).take_while(|_| book.issue(now, &ann, SECRET, GRANT).is_ok()).count();
         assert!(count > 5_000 && book.bytes <= BYTES_MAX / 2);
         let wait = book.issue(now + SECOND, &ann, SECRET, GRANT).expect_err("full");

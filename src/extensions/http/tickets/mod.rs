@@ -129,14 +129,16 @@ pub(crate) fn issue(call: Call) -> impl Future<Output = Result<Response, Error>>
 }
 
 fn new_ticket(call: &Call) -> Result<Ticket, Error> {
-    let (scope, caller) = (Scope::of(call, &call.params(&["key", "decode"])?)?, call.caller());
+    let scope = Scope::of(call, &call.params(&["key", "decode"])?)?;
+    let caller = call.caller();
     caller.require(Operation::Read, Resource::topic(&scope.topic))?;
     let grant: Grant = (caller.login().to_voucher(), scope);
     let grant = serde_json::to_vec(&grant).expect("invariant: a grant has no maps");
     let mut secret = Secret::default();
     aws_lc_rs::rand::fill(&mut secret)
         .map_err(|_| Error::unavailable("this node has no random numbers"))?;
-    let (issued, grant) = (call.port().state::<Issued>(), grant.into_boxed_slice().into());
+    let issued = call.port().state::<Issued>();
+    let grant = grant.into_boxed_slice().into();
     let number = issued.0.lock().issue(Instant::now(), caller.principal(), secret, grant);
     let number = number.map_err(|wait| {
         Error::busy("this user has too many unused tickets")
@@ -148,7 +150,8 @@ fn new_ticket(call: &Call) -> Result<Ticket, Error> {
 
 /// Serves [`REDEEM_PATH`], whose body is the ticket.
 pub(crate) async fn redeem_for_node(call: Call) -> Result<Response, Error> {
-    let grant = Ticket::parse(&call.body().await?).and_then(|it| it.redeem_here(call.port()));
+    let grant =
+        Ticket::parse(&call.body().await?).and_then(|ticket| ticket.redeem_here(call.port()));
     grant.map(json).ok_or_else(|| Error::not_found("there is no such ticket"))
 }
 

@@ -44,7 +44,8 @@ impl Alteration {
     /// The records at which a sink must compare its columns, by index: each truncation that has an
     /// alteration, and the first of a run of rows that share one. A row comes with its members.
     pub fn among(records: &[Record]) -> Vec<(usize, Self, Option<Object<'_>>)> {
-        let (mut found, mut last) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut last = None;
         for (index, record) in records.iter().enumerate() {
             let Some(json) = header(record) else { continue };
             let table = record.headers.first().and_then(|header| header.value.as_deref());

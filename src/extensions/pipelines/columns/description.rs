@@ -52,7 +52,8 @@ impl Description {
         let row = json!({
             "type": ["object", "null"], "properties": columns, "additionalProperties": false,
         });
-        let (text, integer) = (json!({"type": "string"}), json!({"type": "integer"}));
+        let text = json!({"type": "string"});
+        let integer = json!({"type": "integer"});
         let source = json!({
             "version": text, "connector": text, "name": text, "generation": text, "db": text,
             "schema": text, "table": text, "sequence": text, "snapshot": text,

@@ -100,7 +100,8 @@ impl<'a> Event<'a> {
         });
         let stand_ins = unchanged.map_or(StandIns::Unlisted, StandIns::Listed);
         let in_us = || value.positive("ts_ms")?.checked_mul(1000);
-        let (before, handled_us) = (value.get("before"), value.positive("ts_us").or_else(in_us));
+        let before = value.get("before");
+        let handled_us = value.positive("ts_us").or_else(in_us);
         Ok(Some(Self { op, action, before, row, source, source_position, stand_ins, handled_us }))
     }
 

@@ -68,7 +68,7 @@ impl<'a> StandIns<'a> {
     pub fn omits(&self, name: &str, json: &RawValue) -> Result<bool, String> {
         let json = json.get();
         let is_stand_in =
-            json.strip_prefix('"').and_then(|it| it.strip_suffix('"')) == Some(UNCHANGED);
+            json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) == Some(UNCHANGED);
         let reason = match self {
             Self::Unlisted => return Ok(is_stand_in || OTHER_FORMS.contains(&json)),
             Self::Listed(names) if names.is_empty() => return Ok(false),

@@ -51,7 +51,8 @@ impl<'a> Order<'a> {
     fn in_header(record: &'a Record) -> Option<Self> {
         let header = record.headers.iter().find(|header| header.key == SOURCE_POSITION_HEADER)?;
         let mut parts = str::from_utf8(header.value.as_deref()?).ok()?.rsplitn(3, ':');
-        let (second, first) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let second = parts.next()?.parse().ok()?;
+        let first = parts.next()?.parse().ok()?;
         let sequence = (first, second);
         Some(match parts.next().filter(|name| !name.contains('\0'))? {
             "" => Self::Lsn(sequence),
@@ -275,7 +276,8 @@ impl Truncations {
             }
             _ => {}
         }
-        let (own, time) = (arrival.own(), (0, record.timestamp_ms.unwrap_or(0)));
+        let own = arrival.own();
+        let time = (0, record.timestamp_ms.unwrap_or(0));
         let before = own.and_then(|source_position| self.get(&source_position.generation));
         let is_obsolete =
             own.is_some_and(|source_position| Some(source_position.sequence) <= before);
@@ -316,8 +318,10 @@ impl Truncations {
         index: i32,
         arrival: &Arrival<'_>,
     ) -> Result<bool, String> {
-        let (lsn, clock) = (arrival.lsn(), arrival.clock);
-        let (lsn_key, clock_key) = (format!("{topic}/lsn"), format!("{topic}/clock"));
+        let lsn = arrival.lsn();
+        let clock = arrival.clock;
+        let lsn_key = format!("{topic}/lsn");
+        let clock_key = format!("{topic}/clock");
         let is_obsolete = match lsn {
             Some(mark) => self.get(&lsn_key).is_some_and(|last| is_up_to(mark, last)),
             None if self.is_surely_later(topic, arrival) => false,
@@ -340,7 +344,7 @@ impl Truncations {
             }
             return Ok(true);
         }
-        if self.latest(&lsn_key).any(|(_, it)| lsn.is_none_or(|mark| is_up_to(mark, *it))) {
+        if self.latest(&lsn_key).any(|(_, latest)| lsn.is_none_or(|mark| is_up_to(mark, *latest))) {
             return Err(would_delete("later rows"));
         }
         // After a crash, Debezium repeats a truncation with a new time, and then the later events.
@@ -550,16 +554,16 @@ mod tests {
     fn debeziums_truncation_overtakes_later_events_unless_it_has_the_only_partition() {
         let cases = [(true, [4, 5, 6]), (false, [4, 6, 5])];
         for ((has_siblings, expected), kind) in
-            cases.into_iter().flat_map(|it| [(it, "-"), (it, "@")])
+            cases.into_iter().flat_map(|case| [(case, "-"), (case, "@")])
         {
             let records = ["1 c - 4 4", "1 c - 6 6", "0 t - 5 5"];
             let records =
                 records.map(|text| Record { has_siblings, ..record(&text.replace('-', kind)) });
-            let (mut arrivals, mut state) =
-                (records.each_ref().map(arrival), Truncations::default());
+            let mut arrivals = records.each_ref().map(arrival);
+            let mut state = Truncations::default();
             advance_truncations(&mut arrivals, |arrival| (0, arrival));
             assert!(arrivals.iter().all(|arrival| state.admit(arrival) == Ok(true)));
-            assert_eq!(arrivals.map(|it| it.record.timestamp_ms), expected.map(Some));
+            assert_eq!(arrivals.map(|arrival| arrival.record.timestamp_ms), expected.map(Some));
         }
     }
 
@@ -570,10 +574,12 @@ mod tests {
             let partition = record.origin.partition().expect("a partition").1;
             record.origin = Origin::Topic { topic: "t".into(), partition, offset };
         }
-        let (mut arrivals, mut state) = (records.each_ref().map(arrival), Truncations::default());
+        let mut arrivals = records.each_ref().map(arrival);
+        let mut state = Truncations::default();
         advance_truncations(&mut arrivals, |arrival| (0, arrival));
-        let applied = arrivals.iter().filter(|it| state.admit(it).expect("no bad record"));
-        assert!(applied.map(|it| it.origin().1).eq([2, 0, 3]));
+        let applied =
+            arrivals.iter().filter(|arrival| state.admit(arrival).expect("no bad record"));
+        assert!(applied.map(|arrival| arrival.origin().1).eq([2, 0, 3]));
     }
 
     #[test]

@@ -41,9 +41,13 @@ impl CsvScan {
     }
 
     pub(super) fn add(&mut self, path: &Path, mut file: &File) {
-        let (mut bad, mut first_bad, mut last_open, mut notes) = (0, None, None, Vec::new());
+        let mut bad = 0;
+        let mut first_bad = None;
+        let mut last_open = None;
+        let mut notes = Vec::new();
         let mut reader = Reader::new(self.options.clone());
-        let (name, records) = (Arc::<str>::from(path.to_string_lossy()), RefCell::new(Vec::new()));
+        let name = Arc::<str>::from(path.to_string_lossy());
+        let records = RefCell::new(Vec::new());
         let mut each = |span: RowSpan, row: Result<Row, String>| {
             let origin = Origin::File { path: name.clone(), byte: span.offset };
             let record = |row: Row| Record::new(row.key, Some(row.json), origin);

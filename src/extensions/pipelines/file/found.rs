@@ -40,7 +40,8 @@ pub(super) struct Found {
 
 impl Found {
     pub(super) fn new(handle: Handle) -> io::Result<Self> {
-        let (metadata, peeked) = (handle.file.metadata()?, Mark::peek(&handle.file)?);
+        let metadata = handle.file.metadata()?;
+        let peeked = Mark::peek(&handle.file)?;
         Ok(Self { handle, metadata, peeked, archive: None, is_unpacked: false })
     }
 

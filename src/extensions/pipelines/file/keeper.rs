@@ -43,7 +43,8 @@ pub(super) async fn keep(globs: Arc<[Glob]>, open_files: Arc<Mutex<OpenFiles>>) 
             tokio::time::sleep_until(late_at.into()).await;
             continue;
         }
-        let (globs, open_files) = (globs.clone(), open_files.clone());
+        let globs = globs.clone();
+        let open_files = open_files.clone();
         // The follower meets the same errors, and reports them.
         let _ = super::blocking(move || open_new(&globs, &open_files)).await;
         tokio::time::sleep_until(next_scan(started).into()).await;

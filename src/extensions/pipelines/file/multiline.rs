@@ -73,12 +73,14 @@ impl Multiline {
         files: &[(&Tail, bool)],
         bytes_max: usize,
     ) -> io::Result<Option<Joined>> {
-        let (mut value, mut parts) = (Vec::new(), Vec::new());
+        let mut value = Vec::new();
+        let mut parts = Vec::new();
         for (index, &(tail, is_complete)) in files.iter().enumerate() {
             let Some(buffer) = tail.fetch(2 * (bytes_max + 1))? else { return Ok(None) };
             let new = &buffer[tail.position.mark.window()..];
             let is_last = is_complete && new.len() as u64 == tail.unread_bytes();
-            let (mut count, mut has_ended) = (0, false);
+            let mut count = 0;
+            let mut has_ended = false;
             for line in new.split_inclusive(|byte| *byte == b'\n') {
                 let text = line.strip_suffix(b"\n").unwrap_or(line);
                 let is_too_long = !value.is_empty() && value.len() + text.len() > bytes_max;

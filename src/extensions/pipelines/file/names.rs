@@ -223,7 +223,7 @@ pub(super) fn is_rotated_name(path: &Path, live: &Path) -> bool {
 /// letters in it.
 pub(super) fn was_followed(globs: &[Glob], path: &Path) -> bool {
     base_of(path).is_some_and(|base| {
-        let [name, kept] = [path, &base].map(|it| it.file_name().unwrap_or_default());
+        let [name, kept] = [path, &base].map(|path| path.file_name().unwrap_or_default());
         let suffix = &name.as_encoded_bytes()[kept.len()..];
         !suffix.iter().any(u8::is_ascii_alphabetic) && globs.iter().any(|glob| glob.matches(&base))
     })

@@ -55,8 +55,10 @@ impl Mark {
     /// The mark at `offset`; `None` if the file is shorter.
     pub(super) fn at(file: &File, offset: u64) -> io::Result<Option<Self>> {
         let window = Self { offset, ..Self::default() }.window();
-        let (head, tail) = (read(file, 0, window)?, read(file, offset - window as u64, window)?);
-        let (head_crc, tail_crc) = (crc32c::crc32c(&head), crc32c::crc32c(&tail));
+        let head = read(file, 0, window)?;
+        let tail = read(file, offset - window as u64, window)?;
+        let head_crc = crc32c::crc32c(&head);
+        let tail_crc = crc32c::crc32c(&tail);
         Ok((tail.len() == window).then_some(Self { offset, head_crc, tail_crc }))
     }
 
@@ -204,7 +206,8 @@ pub(super) fn checksum(file: &File, end: u64) -> io::Result<u32> {
 
 /// Reads up to `count` bytes: fewer only at the end of the file.
 pub(super) fn read(file: &File, offset: u64, count: usize) -> io::Result<Vec<u8>> {
-    let (mut buffer, mut filled) = (vec![0; count], 0);
+    let mut buffer = vec![0; count];
+    let mut filled = 0;
     while filled < count {
         match file.read_at(&mut buffer[filled..], offset + filled as u64) {
             Ok(0) => break,

@@ -31,7 +31,8 @@ impl Rewrites {
     /// Whether the content before the position has changed. A position of release 497593f or earlier
     /// gets its checksum here.
     pub(super) fn find(&mut self, file: &File, position: &mut Position) -> io::Result<bool> {
-        let (began, end) = (Instant::now(), position.mark.offset);
+        let began = Instant::now();
+        let end = position.mark.offset;
         if !self.is_suspected || began < self.due {
             return Ok(false);
         }

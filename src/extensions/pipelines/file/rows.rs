@@ -103,7 +103,8 @@ impl Rows {
         position: &Position,
         options: &Options,
     ) -> io::Result<Result<(), String>> {
-        let (offset, open) = (position.mark.offset, position.open_bytes);
+        let offset = position.mark.offset;
+        let open = position.open_bytes;
         self.open_row = position::read(file, offset.saturating_sub(open as u64), open)?;
         if self.reader.is_some() || offset == 0 {
             return Ok(Ok(()));
@@ -161,10 +162,12 @@ impl Rows {
         options: &Options,
         is_last: bool,
     ) -> Result<(Vec<Record>, usize), String> {
-        let (path, offset) = (Arc::<str>::from(&*position.path), position.mark.offset);
+        let path = Arc::<str>::from(&*position.path);
+        let offset = position.mark.offset;
         let (before, new) = buffer.split_at(position.mark.window());
         self.reader.take_if(|_| offset == 0);
-        let is_continued = self.reader.as_ref().is_some_and(|it| !it.is_between_lines(before, new));
+        let is_continued =
+            self.reader.as_ref().is_some_and(|reader| !reader.is_between_lines(before, new));
         let again = if is_continued { position.open_bytes.min(self.open_row.len()) } else { 0 };
         let raw = if again > 0 {
             [&self.open_row[..again], new].concat().into()
@@ -172,7 +175,8 @@ impl Rows {
             buffer.slice_ref(new)
         };
         let reader = self.reader.get_or_insert_with(|| Reader::new(options.clone()));
-        let (mut records, mut open) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut open = None;
         let count = reader.read(&raw, is_last, &mut |span, row| {
             if records.len() == limits::BATCH_RECORDS_MAX {
                 return false;

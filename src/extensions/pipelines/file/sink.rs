@@ -73,7 +73,8 @@ impl SinkConnector for FileSink {
     }
 
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
-        let (sink, pipeline) = (self.clone(), context.pipeline.clone());
+        let sink = self.clone();
+        let pipeline = context.pipeline.clone();
         Box::pin(blocking(move || {
             sink.load(&pipeline)?;
             let exists = sink.exists()?;
@@ -89,7 +90,8 @@ impl SinkConnector for FileSink {
     }
 
     fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
-        let (sink, pipeline) = (self.clone(), context.pipeline.clone());
+        let sink = self.clone();
+        let pipeline = context.pipeline.clone();
         Box::pin(blocking(move || {
             let directory = directory_of(&sink.path);
             sink.exists()?;
@@ -107,7 +109,8 @@ impl SinkConnector for FileSink {
     }
 
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
-        let (sink, pipeline) = (self.clone(), context.pipeline.clone());
+        let sink = self.clone();
+        let pipeline = context.pipeline.clone();
         Box::pin(blocking(move || {
             let Some(state) = sink.load(&pipeline)? else { return Ok(()) };
             let _lock = sink.lock()?;
@@ -170,7 +173,8 @@ impl FileSink {
     }
 
     fn store(&self, state: &State) -> Result<(), Error> {
-        let (next, path) = (self.beside("next"), self.beside("offsets"));
+        let next = self.beside("next");
+        let path = self.beside("offsets");
         let replace = || {
             let mut file = File::create(&next)?;
             file.write_all(&serde_json::to_vec(state)?)?;
@@ -316,7 +320,8 @@ impl Sink for Appender {
     }
 
     fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>> {
-        let (state, key) = (&self.output.lock().state, key_of(partition));
+        let state = &self.output.lock().state;
+        let key = key_of(partition);
         let basis = state.bases.get(&key).copied();
         let stored = state.offsets.get(&key).map(|at| Bookmark { offset: Offset(*at), basis });
         Box::pin(std::future::ready(Ok(stored)))
@@ -341,7 +346,8 @@ impl Sink for Appender {
     }
 
     fn commit<'a>(&'a mut self, advances: &'a [Advance]) -> Reply<'a, ()> {
-        let (output, advances) = (self.output.clone(), advances.to_vec());
+        let output = self.output.clone();
+        let advances = advances.to_vec();
         let lines = std::mem::take(&mut self.lines);
         Box::pin(blocking(move || output.lock().append(&lines, &advances)))
     }

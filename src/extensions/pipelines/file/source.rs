@@ -64,7 +64,9 @@ pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SourceConnect
 
 impl FileSource {
     fn csv_for(&self, context: &Context) -> Option<csv::Options> {
-        self.csv.clone().map(|it| csv::Options { is_typed_later: context.types_cells, ..it })
+        self.csv
+            .clone()
+            .map(|options| csv::Options { is_typed_later: context.types_cells, ..options })
     }
 }
 
@@ -75,11 +77,11 @@ impl SourceConnector for FileSource {
     }
 
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
-        let (globs, mut scan) =
-            (self.globs.clone(), self.csv_for(context).map(|csv| CsvScan::new(csv, context)));
+        let globs = self.globs.clone();
+        let mut scan = self.csv_for(context).map(|csv| CsvScan::new(csv, context));
         Box::pin(blocking(move || {
             let lines: Result<Vec<_>, _> =
-                globs.iter().map(|it| check_glob(it, scan.as_mut())).collect();
+                globs.iter().map(|glob| check_glob(glob, scan.as_mut())).collect();
             Ok([lines?, scan.map_or(Ok(Vec::new()), CsvScan::finish)?].concat())
         }))
     }
@@ -89,13 +91,15 @@ impl SourceConnector for FileSource {
         context: &'a Context,
         committed: watch::Receiver<Positions>,
     ) -> Reply<'a, Box<dyn Source>> {
-        let (bytes_max, multiline) = (context.record_bytes_max, self.multiline.clone());
+        let bytes_max = context.record_bytes_max;
+        let multiline = self.multiline.clone();
         let csv = self.csv_for(context);
         let options = Options {
             globs: self.globs.clone(),
             framing: Framing { bytes_max, multiline, csv, rotate_wait: self.rotate_wait },
         };
-        let (report, open_files) = (context.report.clone(), self.open_files.clone());
+        let report = context.report.clone();
+        let open_files = self.open_files.clone();
         Box::pin(blocking(move || {
             for glob in options.globs.iter() {
                 if !list_one(glob)?.files.iter().any(is_matching_file) {

@@ -236,15 +236,18 @@ impl Tail {
         if self.position.mark.offset == 0 {
             (self.position.crc, self.position.open_bytes) = (framing.csv.as_ref().map(|_| 0), 0);
         }
-        let (before, unread) = (self.position.clone(), self.unread_bytes());
-        let (mark, window) = (before.mark, before.mark.window());
+        let before = self.position.clone();
+        let unread = self.unread_bytes();
+        let mark = before.mark;
+        let window = before.mark.window();
         // The second size holds the largest record, and the line that ends it.
         for size in [limits::BATCH_BYTES, 2 * (framing.bytes_max + 1)] {
             let Some(buffer) = self.fetch(size)? else {
                 self.is_suspect = true;
                 return Ok(Read::Truncated);
             };
-            let (new, has_all) = (buffer.slice(window..), (buffer.len() - window) as u64 == unread);
+            let new = buffer.slice(window..);
+            let has_all = (buffer.len() - window) as u64 == unread;
             let split = match &framing.csv {
                 // Its newlines are not single bytes.
                 None if mark.offset == 0 && is_wide(&buffer) => {
@@ -307,12 +310,14 @@ impl Tail {
     /// Returns the records of `new`, and how many bytes they take.
     fn split(&mut self, new: &Bytes, framing: &Framing, is_last: bool) -> (Vec<Record>, usize) {
         let Framing { bytes_max, multiline, .. } = framing;
-        let (path, offset) = (Arc::<str>::from(&*self.position.path), self.position.mark.offset);
+        let path = Arc::<str>::from(&*self.position.path);
+        let offset = self.position.mark.offset;
         let record = |bytes: Range<usize>| {
             let origin = Origin::File { path: path.clone(), byte: offset + bytes.start as u64 };
             Record::new(None, Some(new.slice(bytes)), origin)
         };
-        let (mut records, mut start) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut start = 0;
         // The lines of a record that the next line may continue.
         let mut open: Option<Range<usize>> = None;
         while start < new.len() && records.len() < limits::BATCH_RECORDS_MAX {

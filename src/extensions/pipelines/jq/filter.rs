@@ -101,7 +101,9 @@ impl Filters {
             emit(key.as_deref(), input.value.as_deref());
             return Ok(1);
         };
-        let (mut count, mut bytes, mut text) = (0, 0, Vec::new());
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut text = Vec::new();
         for result in evaluate(filter, parsed, &variables, subject) {
             let result = result?;
             let key = self.key_of(input, &result, &variables, subject)?;

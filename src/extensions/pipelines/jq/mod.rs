@@ -111,7 +111,8 @@ impl Transform {
     }
 
     fn start(&self) -> Result<Process, Error> {
-        let (program, record_bytes_max) = (self.program.clone(), self.record_bytes_max);
+        let program = self.program.clone();
+        let record_bytes_max = self.record_bytes_max;
         let setup = serde_json::to_vec(&worker::Setup { program, record_bytes_max });
         let setup = setup.expect("invariant: a program is plain data");
         Process::start("jq-worker", setup, limits::JQ_MS_MAX)
@@ -158,7 +159,8 @@ impl Transform {
 
 /// Returns the request, and how many records it has.
 fn encode(input: &VecDeque<Record>, count_max: usize, program: &Program) -> (Vec<u8>, usize) {
-    let (mut request, mut count) = (Vec::new(), 0);
+    let mut request = Vec::new();
+    let mut count = 0;
     for record in input.iter().take(count_max) {
         // A record that is sent without key and value passes unchanged.
         let is_filtered = record.fault.is_none()
@@ -188,7 +190,8 @@ fn decode(
     while let Some(tag) = response.tag() {
         match tag {
             worker::RESULT => {
-                let (key, value) = (response.field()?, response.field()?);
+                let key = response.field()?;
+                let value = response.field()?;
                 let source = input.front_mut()?;
                 if source.result == 0 && program.sets_value() {
                     events::keep_source_position(source);

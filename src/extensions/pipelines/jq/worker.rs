@@ -46,7 +46,9 @@ pub fn serve() -> io::Result<()> {
     let mut warning = None;
     while let Some(request) = sandbox.receive()? {
         let mut request = frame::Fields::new(request);
-        let (mut response, mut results, started) = (Vec::new(), 0, Instant::now());
+        let mut response = Vec::new();
+        let mut results = 0;
+        let started = Instant::now();
         while let (Some(value), Some(key), Some(source), Some(numbers)) =
             (request.field(), request.field(), request.field(), request.offsets())
         {
@@ -83,7 +85,8 @@ fn respond(
         response.push(UNCHANGED);
         return 0;
     };
-    let (start, has_warned) = (response.len(), warning.is_some());
+    let start = response.len();
+    let has_warned = warning.is_some();
     let outcome = filters.run(&input, warning, |key, value| {
         response.push(RESULT);
         frame::put(response, key);

@@ -171,7 +171,9 @@ impl Table {
             .map(|number| columns.iter().position(|column| column.number == *number))
             .collect::<Option<_>>()
             .unwrap_or_default();
-        let (schema, name, is_partitioned) = (table.get(0), table.get(1), table.get(2));
+        let schema = table.get(0);
+        let name = table.get(1);
+        let is_partitioned = table.get(2);
         Ok(Some(Self { oid, schema, name, is_partitioned, columns, key }))
     }
 

@@ -36,7 +36,8 @@ pub(super) struct Database {
 impl Database {
     /// Reads `url` and `password`.
     pub(super) fn parse(settings: &mut Settings) -> Result<Self, Error> {
-        let (url, password) = (settings.secret("url")?, settings.secret("password")?);
+        let url = settings.secret("url")?;
+        let password = settings.secret("password")?;
         let url =
             url.ok_or_else(|| settings.missing("url", &format!("url = \"{URL_EXAMPLE}\"")))?;
         let mut database = Self::at(url.expose()).map_err(|why| settings.invalid("url", &why))?;
@@ -60,7 +61,9 @@ impl Database {
         }
         let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
         // tokio-postgres knows neither the verifying modes nor `sslrootcert`.
-        let (mut mode, mut root_file, mut others) = (None, None, Vec::new());
+        let mut mode = None;
+        let mut root_file = None;
+        let mut others = Vec::new();
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             match parameter.split_once('=') {
                 Some(("sslmode", name)) => {
@@ -222,7 +225,8 @@ impl<T> OrCannot<T> for Result<T, tokio_postgres::Error> {
     fn or_cannot(self, action: &str) -> Result<T, Error> {
         self.map_err(|error| {
             if let Some(error) = error.as_db_error() {
-                let (code, message) = (error.code().code(), error.message());
+                let code = error.code().code();
+                let message = error.message();
                 // Errors are stored in the cluster. One about data, or from a trigger, may quote a row.
                 let is_about_data = matches!(code.get(..2), Some("22" | "23" | "P0"));
                 if is_about_data || error.where_().is_some() {

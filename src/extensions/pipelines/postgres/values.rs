@@ -183,7 +183,8 @@ impl Kind {
                 }
                 [b'{', ..] => self.write_array(rest, depth + 1, out)?,
                 [b'"', quoted @ ..] => {
-                    let (mut bytes, mut element) = (quoted.iter(), Vec::new());
+                    let mut bytes = quoted.iter();
+                    let mut element = Vec::new();
                     loop {
                         match bytes.next()? {
                             b'"' => break,

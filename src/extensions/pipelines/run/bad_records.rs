@@ -50,7 +50,8 @@ impl Runner {
         else {
             return;
         };
-        let (source, origin) = (source_of(&last.origin), &last.origin);
+        let source = source_of(&last.origin);
+        let origin = &last.origin;
         let news =
             format!("{length} records of {source} in a row became dead letters, up to {origin}");
         report.set_last_error(&format!("{news}; their header purlin.error has the cause"));
@@ -67,7 +68,8 @@ impl Runner {
 
 /// The error of a run that is too long. It is stored, so only the log gets the record's cause.
 pub(super) fn too_many(record: &Record, max: u64) -> Error {
-    let (source, origin) = (source_of(&record.origin), &record.origin);
+    let source = source_of(&record.origin);
+    let origin = &record.origin;
     purlin_base::warn!("bad record in {origin}: {}", cause_of(record));
     Error::Fatal(format!(
         "more than {max} records of {source} in a row are bad; stopped before {origin}, whose \

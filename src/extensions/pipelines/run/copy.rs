@@ -38,7 +38,9 @@ async fn pump(
     let mut input = VecDeque::new();
     loop {
         let due = Instant::now() + runner.pipeline.commit_interval;
-        let (mut stop, mut is_revoking, mut has_work) = (None, false, false);
+        let mut stop = None;
+        let mut is_revoking = false;
+        let mut has_work = false;
         while Instant::now() < due && stop.is_none() && !is_revoking {
             is_revoking = reader.gather(&mut input, limits::BATCH_BYTES, due).await?;
             has_work |= !input.is_empty();

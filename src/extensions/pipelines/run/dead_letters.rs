@@ -63,7 +63,8 @@ impl<'a> DeadLetters<'a> {
                 // Without ids, a recreated topic would pass for its predecessor.
                 && let Some(id) = Some(reader.topic_id(topic)).filter(|id| !id.is_zero())
             {
-                let (partition_id, letter) = ((id, *partition), (*offset, record.result));
+                let partition_id = (id, *partition);
+                let letter = (*offset, record.result);
                 if self.sent.letters.get(&partition_id).is_some_and(|sent| sent.contains(&letter)) {
                     continue;
                 }

@@ -114,7 +114,8 @@ pub(super) async fn find_reload(
         true => scan.all_tables(),
         false => Vec::from_iter(captures.iter().map(|capture| capture.table.clone())),
     };
-    let (mut tables, mut missing) = (BTreeMap::new(), Vec::new());
+    let mut tables = BTreeMap::new();
+    let mut missing = Vec::new();
     for table in wanted {
         match scan.beginning(&table, starts) {
             Some(beginning) => drop(tables.insert(table, beginning)),

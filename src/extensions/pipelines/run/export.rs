@@ -192,7 +192,8 @@ impl Export<'_> {
         self.claim().await?;
         while !runner.options.shutdown.has_begun() {
             if self.pending.is_none() {
-                let (now, mut interval) = (Instant::now(), runner.pipeline.commit_interval);
+                let now = Instant::now();
+                let mut interval = runner.pipeline.commit_interval;
                 if self.is_taking_over {
                     interval = interval.min(TAKEOVER_INTERVAL);
                 }
@@ -312,7 +313,7 @@ impl Export<'_> {
             let stored = bookmark.map(|bookmark| bookmark.offset);
             let (next, forebears) =
                 self.lineage.resume(&mut *self.sink, self.source, &partition, stored).await?;
-            let first_partitions = match bookmark.and_then(|it| it.basis) {
+            let first_partitions = match bookmark.and_then(|bookmark| bookmark.basis) {
                 Some(basis) => basis.partitions,
                 None => self.first_partitions(&partition).await?,
             };
@@ -327,7 +328,10 @@ impl Export<'_> {
             };
             let basis = bookmark.and_then(|bookmark| bookmark.basis);
             self.reader.seek(&topic_partition, next);
-            let proof = match bookmark.filter(|it| it.offset == next).map(|it| it.basis) {
+            let proof = match bookmark
+                .filter(|bookmark| bookmark.offset == next)
+                .map(|bookmark| bookmark.basis)
+            {
                 Some(Some(basis)) => Proof::Epoch(LeaderEpoch(basis.leader_epoch)),
                 Some(None) => Proof::Missing,
                 None => Proof::Needless,
@@ -377,7 +381,7 @@ impl Export<'_> {
     /// Partition 0 has it, unless the sink has yet to store a basis for this topic.
     async fn first_partitions(&mut self, of: &Partition) -> Result<i32, Error> {
         let first = self.sink.bookmark(&Partition { index: 0, ..of.clone() }).await?;
-        let stored = first.and_then(|it| it.basis).map(|basis| basis.partitions);
+        let stored = first.and_then(|bookmark| bookmark.basis).map(|basis| basis.partitions);
         Ok(stored.unwrap_or_else(|| self.reader.partition_count(&of.topic)))
     }
 
@@ -444,7 +448,8 @@ impl Export<'_> {
     ) -> Result<(), Error> {
         loop {
             let before = input.len();
-            let (mut output, mut bytes) = (Vec::new(), 0);
+            let mut output = Vec::new();
+            let mut bytes = 0;
             while !input.is_empty() && bytes < limits::WRITE_BYTES {
                 let part = self.attempt.steps.process(input).await?;
                 bytes += part.iter().map(Record::memory).sum::<usize>();

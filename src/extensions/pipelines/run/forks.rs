@@ -141,7 +141,8 @@ pub(super) async fn locate(
     topic: &str,
     spots: &BTreeMap<i32, Spot>,
 ) -> Result<BTreeMap<i32, (Spot, LeaderEpoch)>, Error> {
-    let (mut found, mut published) = (BTreeMap::new(), None);
+    let mut found = BTreeMap::new();
+    let mut published = None;
     for (index, log) in describe_logs(attempt.cluster, topic, spots).await? {
         let spot = spots[&index];
         let mut offset = spot.offset;
@@ -300,8 +301,8 @@ mod tests {
 
     #[test]
     fn only_evidence_of_a_fork_moves_an_offset() {
-        let (rewind, reason) =
-            (|| ResumeAction::Rewind(Offset(10)), ResumeAction::Unverified(Offset(10)));
+        let rewind = || ResumeAction::Rewind(Offset(10));
+        let reason = ResumeAction::Unverified(Offset(10));
         for (spot, fork, end, expected) in [
             (at(15, Some(0)), Some(10), 12, rewind()),
             (at(15, Some(0)), Some(10), 20, rewind()),
@@ -315,7 +316,8 @@ mod tests {
             (at(4, Some(0)), None, 5, ResumeAction::OutOfRange),
             (at(5, Some(0)), None, 5, ResumeAction::Continue),
         ] {
-            let (end, fork) = (Some(Offset(end)), fork.map(Offset));
+            let end = Some(Offset(end));
+            let fork = fork.map(Offset);
             let log = Log { epoch: LeaderEpoch(EPOCH_GAP), start: Offset(5), end, fork };
             assert_eq!(spot.resume_action(log, false), expected, "{spot:?} {log:?}");
         }
@@ -323,7 +325,8 @@ mod tests {
 
     #[test]
     fn an_election_is_checked_but_only_a_cut_over_is_stored() {
-        let requested = |spot: Spot, current| spot.question(LeaderEpoch(current)).map(|it| it.0);
+        let requested =
+            |spot: Spot, current| spot.question(LeaderEpoch(current)).map(|epoch| epoch.0);
         assert_eq!([3, 4].map(|current| requested(at(1, Some(3)), current)), [None, Some(3)]);
         assert_eq!(
             [9, EPOCH_GAP].map(|current| requested(at(1, None), current)),

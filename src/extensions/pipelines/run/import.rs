@@ -90,7 +90,8 @@ async fn run_as_owner(
     writer: &mut Writer,
     ownership: &mut Ownership,
 ) -> Result<(), Error> {
-    let (cluster, context) = (attempt.cluster, &attempt.runner.context);
+    let cluster = attempt.cluster;
+    let context = &attempt.runner.context;
     let name = &context.pipeline;
     writer.send(store::set(name, Entry::Owner, &ownership.token)).await?;
     writer.commit().await?;
@@ -110,7 +111,8 @@ async fn run_as_owner(
     }
     let (sender, batches) = mpsc::channel(READ_AHEAD_BATCHES);
     let _reader = Task::start("connect-source", read_ahead(source, sender));
-    let (token, changes) = (ownership.token.as_str(), PositionChanges::new());
+    let token = ownership.token.as_str();
+    let changes = PositionChanges::new();
     let mut import = Import { attempt, targets, writer, committed, changes, token };
     import.pump(batches).await
 }
@@ -160,7 +162,9 @@ impl Import<'_> {
         let runner = self.attempt.runner;
         let mut shutdown = runner.options.shutdown.clone();
         let idle = Duration::from_millis(FENCE_CHECK_MS);
-        let (mut due, mut has_work, mut is_first) = (Instant::now() + idle, false, true);
+        let mut due = Instant::now() + idle;
+        let mut has_work = false;
+        let mut is_first = true;
         loop {
             let batch = tokio::select! {
                 biased;

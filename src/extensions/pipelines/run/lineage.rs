@@ -90,7 +90,9 @@ impl Lineage {
         own: Option<Offset>,
     ) -> Result<(Option<Offset>, Vec<Forebear>), Error> {
         let Partition { topic, index, .. } = partition;
-        let (mut next, mut forebears, mut end) = (own, Vec::new(), Offset(i64::MAX));
+        let mut next = own;
+        let mut forebears = Vec::new();
+        let mut end = Offset(i64::MAX);
         for ancestor in self.0.get(&**topic).into_iter().flatten() {
             let partition = Partition { topic_id: ancestor.id, ..partition.clone() };
             let stored = sink.bookmark(&partition).await?.map(|bookmark| bookmark.offset);

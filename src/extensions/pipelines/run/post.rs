@@ -183,7 +183,8 @@ impl Poster<'_> {
     async fn pump(&mut self) -> Result<(), Error> {
         let runner = self.attempt.runner;
         let mut shutdown = runner.options.shutdown.clone();
-        let (mut due, mut is_at_end) = (Instant::now(), false);
+        let mut due = Instant::now();
+        let mut is_at_end = false;
         while !shutdown.has_begun() {
             self.reader.check_topics()?;
             self.forget_if_lost();
@@ -229,7 +230,9 @@ impl Poster<'_> {
             return Ok(());
         };
         let offsets: Vec<Offset> = self.held.input.iter().map(offset_of).collect();
-        let (mut uncounted, mut rest, mut result) = (&offsets[..], None, Ok(()));
+        let mut uncounted = &offsets[..];
+        let mut rest = None;
+        let mut result = Ok(());
         // The steps keep state about the input, so they get all of it, even after a refusal.
         while let Some(next) = self.held.input.front().map(offset_of) {
             match self.attempt.steps.process(&mut self.held.input).await {
@@ -257,7 +260,9 @@ impl Poster<'_> {
     /// Starts as many records as may be in flight.
     async fn start(&mut self) -> Result<(), Error> {
         loop {
-            let (mut bad, mut stop, now) = (Vec::new(), Ok(()), self.began.elapsed());
+            let mut bad = Vec::new();
+            let mut stop = Ok(());
+            let now = self.began.elapsed();
             while stop.is_ok()
                 && (bad.is_empty() || self.dead_letters.is_some())
                 && let Some(number) = self.held.schedule.start(&mut self.held.window, now)
@@ -288,7 +293,8 @@ impl Poster<'_> {
         let pipeline = crc32c::crc32c(self.attempt.runner.pipeline.name.as_bytes());
         let topic = self.reader.topic_id(topic);
         let id = format!("msg_{pipeline:08x}_{topic}_{partition}_{offset}_{result}");
-        let (endpoint, value) = (self.endpoint.clone(), value.clone().unwrap_or_default());
+        let endpoint = self.endpoint.clone();
+        let value = value.clone().unwrap_or_default();
         let request = spawn::spawn("webhook", async move { endpoint.post(&id, value).await });
         let task = Task(request.abort_handle());
         self.held.requests.push(Box::pin(async move {
@@ -302,8 +308,8 @@ impl Poster<'_> {
     async fn settle(&mut self, number: u64, outcome: PostOutcome) -> Result<(), Error> {
         let runner = self.attempt.runner;
         let Held { schedule, window, .. } = &mut self.held;
-        let (now, is_throttled) =
-            (self.began.elapsed(), matches!(outcome, PostOutcome::Throttled(..)));
+        let now = self.began.elapsed();
+        let is_throttled = matches!(outcome, PostOutcome::Throttled(..));
         let (cause, fault, is_in_flight) = match outcome {
             PostOutcome::Done => {
                 schedule.succeeded(number, now);
@@ -395,7 +401,8 @@ impl Poster<'_> {
     /// Completes what was begun, commits, and moves the reader back to there. Retries go on only
     /// while that can save later records from being repeated.
     async fn drain(&mut self) -> Result<(), Error> {
-        let (deadline, mut result) = (Instant::now() + DRAIN, Ok(()));
+        let deadline = Instant::now() + DRAIN;
+        let mut result = Ok(());
         self.forget_if_lost();
         self.held.window.close();
         while Instant::now() < deadline {

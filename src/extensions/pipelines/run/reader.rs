@@ -72,7 +72,8 @@ impl Reader {
         let cluster = attempt.cluster.clone();
         let group = store::client_name(&attempt.runner.pipeline.name);
         let exit_at_end = attempt.runner.options.exit_at_end;
-        let (mut topics, mut ends) = (BTreeMap::new(), Offsets::new());
+        let mut topics = BTreeMap::new();
+        let mut ends = Offsets::new();
         let mut starts = Offsets::new();
         for name in &source.topics {
             let info = attempt.require_topic(name).await?;
@@ -106,13 +107,16 @@ impl Reader {
                 consumer: ConsumerOptions { reset: Some(StartAt::Earliest), ..consumer },
                 ..GroupOptions::default()
             };
-            let (id, skips) = (attempt.client_id(), source.skips_deleted);
+            let id = attempt.client_id();
+            let skips = source.skips_deleted;
             Input::Group(Box::new(
                 GroupConsumer::join_as(cluster.clone(), options, &id, skips).await?,
             ))
         };
-        let (ends, now) = (exit_at_end.then_some(ends), Instant::now());
-        let (epoch, refresh_due) = ((None, now), now);
+        let ends = exit_at_end.then_some(ends);
+        let now = Instant::now();
+        let epoch = (None, now);
+        let refresh_due = now;
         Ok(Self {
             cluster,
             group,
@@ -135,12 +139,14 @@ impl Reader {
         bytes_max: usize,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let (mut bytes, mut is_revoking) = (0, false);
+        let mut bytes = 0;
+        let mut is_revoking = false;
         while bytes < bytes_max && !is_revoking {
             let Ok(next) = tokio::time::timeout_at(deadline, self.next()).await else { break };
             match explained(&self.cluster, next).await? {
                 Next::Records(batch) => {
-                    let (known, count) = (into.len(), self.partition_count(&batch.place().0));
+                    let known = into.len();
+                    let count = self.partition_count(&batch.place().0);
                     bytes += append(into, batch)?;
                     into.range_mut(known..).for_each(|record| record.has_siblings = count > 1);
                 }
@@ -438,7 +444,8 @@ impl Reader {
 
 /// The offset of the first of `records` in each partition.
 pub(super) fn first_offsets(records: &VecDeque<Record>) -> Offsets {
-    let (mut first, mut previous) = (BTreeMap::new(), None);
+    let mut first = BTreeMap::new();
+    let mut previous = None;
     for record in records {
         if let Origin::Topic { topic, partition, offset } = &record.origin
             && previous.replace((topic, partition)) != Some((topic, partition))
@@ -452,7 +459,8 @@ pub(super) fn first_offsets(records: &VecDeque<Record>) -> Offsets {
 /// The log start offset of a partition.
 pub(super) async fn find_start(cluster: &Cluster, partition: &Partition) -> Result<Offset, Error> {
     let Partition { topic, index, .. } = partition;
-    let (query, isolation) = (OffsetQuery::Earliest, Isolation::ReadCommitted);
+    let query = OffsetQuery::Earliest;
+    let isolation = Isolation::ReadCommitted;
     let starts = list_offsets(cluster, topic, &[*index], query, isolation).await?;
     Ok(starts.get(index).copied().unwrap_or(Offset::ZERO))
 }
@@ -496,7 +504,9 @@ pub(super) fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize,
     let mut bytes = 0;
     for read in batch {
         let read = read?;
-        let (topic, partition, offset) = (read.topic, read.partition, read.offset.0);
+        let topic = read.topic;
+        let partition = read.partition;
+        let offset = read.offset.0;
         let mut record =
             Record::new(read.key, read.value, Origin::Topic { topic, partition, offset });
         record.headers = read.headers;

@@ -30,7 +30,9 @@ pub(crate) async fn take(
     source: &TopicSource,
     steps: &mut Steps<'_>,
 ) -> Result<Sample, Error> {
-    let (mut input, mut output, mut bytes) = (VecDeque::new(), Vec::new(), 0);
+    let mut input = VecDeque::new();
+    let mut output = Vec::new();
+    let mut bytes = 0;
     for topic in &source.topics {
         input.extend(read(cluster, pipeline, source, topic).await?);
     }
@@ -50,7 +52,8 @@ async fn read(
     topic: &str,
 ) -> Result<VecDeque<Record>, Error> {
     let shares = source.topics.len();
-    let (mut records, mut bytes) = (VecDeque::new(), 0);
+    let mut records = VecDeque::new();
+    let mut bytes = 0;
     let ends = match cluster.require_topic(topic).await {
         Err(purlin_client_core::Error::UnknownTopic { .. }) => return Ok(records),
         info => reader::find_ends(cluster, topic, info?.partitions.len()).await?,
@@ -166,7 +169,8 @@ fn summarize_bad(
     cause: &str,
     is_hopeless: bool,
 ) -> Result<String, Error> {
-    let (origin, cause) = (&first.origin, shorten(cause));
+    let origin = &first.origin;
+    let cause = shorten(cause);
     let line = format!("bad records among the first {all}: {bad}; the first is {origin}: {cause}");
     if is_hopeless { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(line) }
 }

@@ -37,9 +37,11 @@ pub(super) async fn offsets(
     let Some(start) = &source.start else {
         return if is_new { after_loss(attempt, source, topic).await } else { Ok(None) };
     };
-    let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline.name);
+    let cluster = attempt.cluster;
+    let pipeline = &attempt.runner.pipeline.name;
     let info = cluster.require_topic(topic).await?;
-    let (key, topic_id) = (format!("start/{topic}"), info.id.to_string());
+    let key = format!("start/{topic}");
+    let topic_id = info.id.to_string();
     let positions = store::load(cluster, pipeline, View::Complete).await?.positions;
     let stored = positions.get(&key).and_then(|value| Stored::deserialize(value).ok());
     match stored.filter(|stored| !is_new || stored.setting == start.setting) {
@@ -63,7 +65,8 @@ async fn after_loss(
     source: &TopicSource,
     topic: &str,
 ) -> Result<Option<Vec<Offset>>, Error> {
-    let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline);
+    let cluster = attempt.cluster;
+    let pipeline = &attempt.runner.pipeline;
     let starts = attempt.log_starts(topic).await?;
     if starts.values().all(|start| *start == Offset::ZERO) {
         return Ok(None);

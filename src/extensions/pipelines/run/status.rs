@@ -39,7 +39,8 @@ pub(super) struct CompetingWriters {
 
 impl Reporter {
     pub(super) fn start(cluster: Arc<Cluster>, context: Context) -> Self {
-        let (producer, competing_writers) = (OnceCell::new(), OnceCell::new());
+        let producer = OnceCell::new();
+        let competing_writers = OnceCell::new();
         let shared = Arc::new(Shared { cluster, context, producer, competing_writers });
         Self { task: Task::start("connect-status", shared.clone().keep_reporting()), shared }
     }
@@ -114,7 +115,8 @@ impl Shared {
     /// Removes old instances.
     async fn inherit(&self) -> Result<CompetingWriters, Error> {
         let Context { pipeline, report, .. } = &self.context;
-        let (own, mut competing_writers) = (report.status(), CompetingWriters::default());
+        let own = report.status();
+        let mut competing_writers = CompetingWriters::default();
         let statuses = store::load(&self.cluster, pipeline, View::Statuses).await?.statuses;
         // Otherwise each restart would turn as many records into dead letters again.
         let alike =

@@ -74,9 +74,10 @@ impl Superseded {
             };
             let ahead = self.partitions.entry((topic.clone(), *partition)).or_default();
             if !ahead.searched.contains(offset) {
-                let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline);
-                let (topic_partition, running) =
-                    ((&**topic, *partition), Some((attempt, &mut *reader)));
+                let cluster = attempt.cluster;
+                let pipeline = &attempt.runner.pipeline;
+                let topic_partition = (&**topic, *partition);
+                let running = Some((attempt, &mut *reader));
                 Box::pin(ahead.search(cluster, pipeline, running, topic_partition, *offset))
                     .await?;
             }
@@ -110,7 +111,8 @@ pub(crate) async fn remove_from_sample(
     pipeline: &Pipeline,
     sample: &mut Vec<Record>,
 ) -> Result<bool, Error> {
-    let (mut superseded, count) = (Superseded::new(true), sample.len());
+    let mut superseded = Superseded::new(true);
+    let count = sample.len();
     for record in sample.iter().filter(|record| table_of(record).is_some()) {
         let Origin::Topic { topic, partition, offset } = &record.origin else { continue };
         let ahead = superseded.partitions.entry((topic.clone(), *partition)).or_default();
@@ -147,7 +149,8 @@ impl Lookahead {
             let running = running.as_mut().map(|(attempt, reader)| (*attempt, &mut **reader));
             let Some(input) = best_effort(ahead.next(running)).await else {
                 // The broker may be slow, or an open transaction may hide the end.
-                let (query, isolation) = (OffsetQuery::Latest, Isolation::ReadCommitted);
+                let query = OffsetQuery::Latest;
+                let isolation = Isolation::ReadCommitted;
                 let stable = list_offsets(cluster, topic, &[partition], query, isolation).await?;
                 end = stable.into_values().fold(end, Offset::min);
                 ahead.stop_at(topic, partition, end);

@@ -104,7 +104,8 @@ fn reach(attempt: &Attempt<'_>, record: &Record, count: usize) -> Option<Range<i
     };
     // Each source partition has its own copy. That is enough if keys keep their partitions.
     let sets_key = transform.is_some_and(Program::sets_key);
-    let is_alike = attempt.cluster.topic(topic).is_some_and(|it| it.partitions.len() == count);
+    let is_alike =
+        attempt.cluster.topic(topic).is_some_and(|metadata| metadata.partitions.len() == count);
     Some(if is_alike && !sets_key { index..index + 1 } else { all })
 }
 
@@ -169,7 +170,8 @@ impl Writer {
                 self.counts.written += 1;
                 self.counts.written_bytes += record.bytes() as u64;
                 let topic = targets.topic_of(&record).expect("invariant: the record was admitted");
-                let (name, count) = (topic.name.clone(), topic.partitions);
+                let name = topic.name.clone();
+                let count = topic.partitions;
                 if let Some(partitions) = reach(attempt, &record, count) {
                     for partition in partitions {
                         self.send(outgoing(name.clone(), partition, record.clone())).await?;

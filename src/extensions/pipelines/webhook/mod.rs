@@ -50,9 +50,10 @@ pub(super) struct Webhook {
 
 impl Webhook {
     pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Self, Error> {
-        let (url, secret) = (settings.secret("url")?, settings.secret("secret")?);
-        let (headers, ca_file) =
-            (Headers::parse(settings, &RESERVED_HEADERS)?.current(), settings.path("ca_file")?);
+        let url = settings.secret("url")?;
+        let secret = settings.secret("secret")?;
+        let headers = Headers::parse(settings, &RESERVED_HEADERS)?.current();
+        let ca_file = settings.path("ca_file")?;
         let timeout = settings.duration("timeout")?.unwrap_or(TIMEOUT_DEFAULT);
         let concurrency = settings.integer("concurrency", 1..=CONCURRENCY_MAX)?;
         let attempts = settings.integer("attempts", 1..=u32::MAX.into())?;
@@ -83,7 +84,8 @@ impl Webhook {
 
 /// Stricter than a browser, which would mend a typing error into some other address.
 fn parse_url(text: &str) -> Result<Url, &'static str> {
-    if text.contains(|it: char| !it.is_ascii_graphic() && !it.is_alphanumeric())
+    if text
+        .contains(|character: char| !character.is_ascii_graphic() && !character.is_alphanumeric())
         || text.contains('\\')
     {
         return Err(

@@ -296,8 +296,8 @@ mod tests {
     fn good_keys_pass_any_mix_of_failing_ones_and_all_arrive_in_the_end() {
         for seed in 0..30 {
             let mut rng = Seeded::new(seed);
-            let (mut run, bad) =
-                (Run::new([1, 2, 3, 16, 64][seed as usize % 5], 0..0), rng.below(40));
+            let mut run = Run::new([1, 2, 3, 16, 64][seed as usize % 5], 0..0);
+            let bad = rng.below(40);
             (0..300).for_each(|_| run.push(rng.below(60)));
             run.pass(3_600_000, &mut |key| match key {
                 _ if key < bad => [ERROR, HANG, (5, Some(20_000))][key as usize % 3],
@@ -318,7 +318,8 @@ mod tests {
             let wait_ms = [0, 0, 1_000, 120_000][rng.below(4) as usize];
             let mut run = Run::new(slots, 0..1_000);
             run.attempts = rng.chance(60).then(|| 1 + rng.below(12));
-            let (mut at, mut requests) = (Duration::ZERO, 0);
+            let mut at = Duration::ZERO;
+            let mut requests = 0;
             let attempts = run.attempts.unwrap_or(u64::MAX);
             for ms in [1_000, 10_000, 60_000, 600_000] {
                 run.pass(ms, &mut |_| (request_ms, Some(wait_ms)));

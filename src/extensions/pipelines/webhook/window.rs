@@ -114,7 +114,7 @@ impl Window {
     pub(crate) fn has_overtaken(&self) -> bool {
         self.partitions.values().any(|Pending { queue, .. }| {
             let finished = queue.iter().map(|(number, _)| self.finished.contains(number));
-            finished.skip_while(|it| *it).any(|it| it)
+            finished.skip_while(|is_finished| *is_finished).any(|is_finished| is_finished)
         })
     }
 
@@ -225,7 +225,10 @@ impl Window {
 
 /// Copies the record's bytes. One that a filter has picked would keep its whole fetch in memory.
 fn detach(record: &mut Record) {
-    let headers = record.headers.iter_mut().flat_map(|it| it.value.iter_mut().chain([&mut it.key]));
+    let headers = record
+        .headers
+        .iter_mut()
+        .flat_map(|header| header.value.iter_mut().chain([&mut header.key]));
     for bytes in headers.chain(&mut record.key).chain(&mut record.value) {
         *bytes = Bytes::copy_from_slice(bytes);
     }
@@ -244,8 +247,10 @@ mod tests {
 
     #[test]
     fn keys_keep_their_order_and_offsets_stay_at_the_first_unfinished_record() {
-        let (mut rng, mut window) = (Seeded::new(81), Window::default());
-        let (mut unfinished, mut started) = (BTreeMap::new(), Vec::new());
+        let mut rng = Seeded::new(81);
+        let mut window = Window::default();
+        let mut unfinished = BTreeMap::new();
+        let mut started = Vec::new();
         for number in 0..1_000 {
             let key = rng.below(6) as u8;
             window.push(record(key, number, 1));

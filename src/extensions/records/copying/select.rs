@@ -95,7 +95,8 @@ pub fn check(bytes: &[u8], offsets: &mut Range<Offset>) -> Result<usize, BatchEr
 
 /// The batches that have any of these `offsets`, and the offset after them. `bytes` are verified.
 pub fn overlapping(bytes: &[u8], offsets: Range<Offset>) -> (&[u8], Option<Offset>) {
-    let (mut range, mut next) = (0..0, None);
+    let mut range = 0..0;
+    let mut next = None;
     for (header, batch) in BatchIter::new(bytes).flatten() {
         if header.base_offset >= offsets.end {
             break;

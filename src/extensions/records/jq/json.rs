@@ -18,7 +18,8 @@ pub(super) fn valid(text: &[u8]) -> Option<&[u8]> {
 /// The JSON of `.NAME`, if there is such a member. `None` if the text is not a JSON
 /// object, or has an escaped name that might be this one.
 pub(super) fn member<'a>(text: &'a [u8], name: &[u8]) -> Option<Option<&'a [u8]>> {
-    let (mut found, mut is_certain) = (None, true);
+    let mut found = None;
+    let mut is_certain = true;
     let end = object(text, space(text, 0), 0, |key, value| {
         is_certain &= key.len() < name.len() || !key.contains(&b'\\');
         if key == name {
@@ -129,7 +130,8 @@ fn string(text: &[u8], at: usize) -> Option<usize> {
         while let Some(bytes) = text.get(at..)?.first_chunk() {
             let word = u64::from_le_bytes(*bytes);
             let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word;
-            let (quotes, backslashes) = (word ^ (ONES * 0x22), word ^ (ONES * 0x5c));
+            let quotes = word ^ (ONES * 0x22);
+            let backslashes = word ^ (ONES * 0x5c);
             let found =
                 (below(quotes, 1) | below(backslashes, 1) | below(word, 0x20)) & (ONES << 7);
             at += found.trailing_zeros() as usize / 8;

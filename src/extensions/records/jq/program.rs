@@ -109,7 +109,8 @@ pub fn evaluate<'a>(
     variables: &[Val],
     subject: &'a Subject,
 ) -> impl Iterator<Item = Result<Val, String>> + use<'a> {
-    let (rules, filter) = (Rules::new(subject, &filter.names), &filter.filter);
+    let rules = Rules::new(subject, &filter.names);
+    let filter = &filter.filter;
     let context =
         Ctx::<Data>::new(Context { lut: &filter.lut, rules }, Vars::new(variables.to_vec()));
     filter.id.run((context, value)).map(|result| {

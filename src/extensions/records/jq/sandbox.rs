@@ -65,11 +65,13 @@ impl Sandbox {
 
 /// Counts ticks rather than elapsed time, so that a suspended machine does not blame a record.
 fn watch(record_ms: u64, memory_bytes: Option<u64>) {
-    let (mut last, mut ticks, mut cpu_before_ms) = (0, 0, 0);
+    let mut last = 0;
+    let mut ticks = 0;
+    let mut cpu_before_ms = 0;
     loop {
         std::thread::sleep(Duration::from_millis(TICK_MS));
         let current = CURRENT.load(Ordering::Relaxed);
-        let is_over = |limit| usage::of(None).is_some_and(|it| it.resident_bytes > limit);
+        let is_over = |limit| usage::of(None).is_some_and(|usage| usage.resident_bytes > limit);
         if current != 0 && memory_bytes.is_some_and(is_over) {
             // The parent then sees what it sees where the system enforces the limit.
             handle_alloc_error(Layout::new::<u8>());

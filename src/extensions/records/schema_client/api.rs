@@ -232,10 +232,12 @@ impl Registry {
 
     /// A registry may cut a long list off without saying so, or may ignore `offset`.
     async fn all_names(&self, path: &str) -> Result<BTreeSet<String>, Error> {
-        let (mut names, mut page_path) = (BTreeSet::new(), path.to_owned());
+        let mut names = BTreeSet::new();
+        let mut page_path = path.to_owned();
         while names.len() <= SUBJECTS_MAX {
             let page: Vec<String> = self.get(page_path).await?;
-            let (before, is_long) = (names.len(), page.len() >= SHORT_LIST_MAX);
+            let before = names.len();
+            let is_long = page.len() >= SHORT_LIST_MAX;
             names.extend(page);
             if !is_long || names.len() == before {
                 return Ok(names);
@@ -339,7 +341,7 @@ impl Registry {
             )
         };
         let highest =
-            read(known.id).await?.and_then(|it| i32::try_from(it["maxId"].as_i64()?).ok());
+            read(known.id).await?.and_then(|body| i32::try_from(body["maxId"].as_i64()?).ok());
         let Some(highest) = highest.filter(|id| *id > known.id) else { return Ok(None) };
         Ok(read(highest).await?.is_none().then_some(highest))
     }

@@ -30,7 +30,8 @@ pub(super) struct Ids {
 impl Ids {
     /// `None` if the registry has no export, or the user may not read it.
     pub(super) async fn read(registry: &Registry) -> Result<Option<Self>, Error> {
-        let (mut all, mut after) = (Self::default(), Some(0));
+        let mut all = Self::default();
+        let mut after = Some(0);
         while let Some(start) = after {
             let (entries, next) = match unless_refused(registry.export(start).await) {
                 // Another product may respond to an unknown route with any page.
@@ -55,7 +56,8 @@ impl Ids {
     }
 
     pub(super) fn once_meant_another(&self, id: &Id, other: &Self) -> bool {
-        let former = self.guids.get(id).filter(|it| **it != UNKNOWN && self.retired.contains(id));
+        let former =
+            self.guids.get(id).filter(|guid| **guid != UNKNOWN && self.retired.contains(id));
         former.zip(other.guids.get(id)).is_some_and(|(former, present)| former != present)
     }
 
@@ -92,11 +94,13 @@ pub(super) fn copies(
     known: &BTreeSet<String>,
 ) -> BTreeSet<String> {
     let differing = target.iter().filter(|(subject_version, held)| {
-        source.get(*subject_version).is_none_or(|it| it.id != held.id)
+        source.get(*subject_version).is_none_or(|version| version.id != held.id)
     });
     let differing = BTreeSet::of(differing.map(|((subject, _), _)| subject));
     let all = source.keys().chain(target.keys()).map(|(subject, _)| subject);
-    all.filter(|it| known.contains(*it) || !differing.contains(it)).cloned().collect_tree()
+    all.filter(|subject| known.contains(*subject) || !differing.contains(subject))
+        .cloned()
+        .collect_tree()
 }
 
 /// The target's versions that have to go before it can have the source's. A subject that the source
@@ -110,12 +114,12 @@ pub(super) fn replaced(
     let goes = |(subject_version, held): &(&SubjectVersion, &Version)| {
         let id = id_of(held);
         let evidence = Evidence {
-            theirs: source.get(*subject_version).map(|it| (it.id, it.is_deleted)),
+            theirs: source.get(*subject_version).map(|version| (version.id, version.is_deleted)),
             is_shared: copies.contains(&held.subject)
                 && source_ids
                     .guids
                     .get(&id)
-                    .is_some_and(|it| target_ids.guids.get(&id) == Some(it)),
+                    .is_some_and(|guid| target_ids.guids.get(&id) == Some(guid)),
             is_withdrawn: source_ids.retired.contains(&id) && subjects.contains(&held.subject),
         };
         is_replaced(held.id, held.is_deleted, evidence)

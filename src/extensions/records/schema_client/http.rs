@@ -29,7 +29,8 @@ pub(super) struct Http {
 
 impl Http {
     pub(super) fn new(settings: &Outside) -> Result<Self, Error> {
-        let (mut urls, mut user_info) = (Vec::new(), settings.user_info.clone());
+        let mut urls = Vec::new();
+        let mut user_info = settings.user_info.clone();
         for text in settings.urls.split(',').map(str::trim).filter(|text| !text.is_empty()) {
             let (url, login) = split_url(text).map_err(Error::Settings)?;
             user_info = login.or(user_info);
@@ -75,7 +76,8 @@ impl Http {
         if let Some(authorization) = &self.authorization {
             head = head.header("Authorization", authorization.expose());
         }
-        let (agent, body) = (self.agent.clone(), request.body.clone());
+        let agent = self.agent.clone();
+        let body = request.body.clone();
         let exchange = move || -> Result<Reply, ureq::Error> {
             let mut response = match body.is_empty() {
                 true => agent.run(head.body(())?)?,

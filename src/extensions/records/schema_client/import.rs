@@ -133,15 +133,15 @@ impl Contents {
         read: Result<Config, Error>,
     ) -> Result<(), Error> {
         let config = self.allowed(&scope, read)?;
-        self.configs.extend(config.map(|it| (scope, it)));
+        self.configs.extend(config.map(|config| (scope, config)));
         Ok(())
     }
 
     /// A list omits what the user may not describe. Without an export, an unused name tells whether it may
     /// describe every subject.
     async fn find_hidden(&mut self, ids: Option<&Ids>) -> Result<(), Error> {
-        let is_unlisted = |it: &Option<String>| {
-            !self.configs.contains_key(it) && !self.unreadable.contains_key(it)
+        let is_unlisted = |scope: &Option<String>| {
+            !self.configs.contains_key(scope) && !self.unreadable.contains_key(scope)
         };
         let scopes: Vec<_> = match ids {
             Some(ids) => ids.subjects.iter().cloned().map(Some).filter(is_unlisted).collect(),
@@ -162,7 +162,7 @@ impl Contents {
         let mut lost = Vec::new();
         for (name, highest) in versions
             .into_iter()
-            .map(|it| (context(&it.subject), it))
+            .map(|version| (context(&version.subject), version))
             .collect_tree::<BTreeMap<_, _>>()
         {
             lost.extend(
@@ -260,24 +260,28 @@ impl Plan {
             Some(theirs) => theirs.guids.clone(),
             None => source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect_tree(),
         };
-        let (their_ids, mut ids) = (their_ids.unwrap_or_default(), ids.unwrap_or_default());
+        let their_ids = their_ids.unwrap_or_default();
+        let mut ids = ids.unwrap_or_default();
         let versions = [&source.versions, &held.versions];
         let copies = follow::copies(versions, copies);
         let replaced = follow::replaced(versions, [&their_ids, &ids], &copies);
-        let mut removals =
-            ordered(replaced.iter().filter_map(|it| held.versions.remove_entry(it)).collect_tree());
+        let mut removals = ordered(
+            replaced.iter().filter_map(|key| held.versions.remove_entry(key)).collect_tree(),
+        );
         removals.reverse();
         // An id that was reserved for the source's schema is free for that schema.
         ids.retired.retain(|id| their_ids.guids.get(id) != ids.guids.get(id));
-        let reused =
-            held.versions.values().filter(|it| their_ids.once_meant_another(&id_of(it), &ids));
-        let reused = Vec::from_iter(reused.map(|it| {
+        let reused = held
+            .versions
+            .values()
+            .filter(|version| their_ids.once_meant_another(&id_of(version), &ids));
+        let reused = Vec::from_iter(reused.map(|version| {
             Problem::of_id(
-                &it.subject,
+                &version.subject,
                 format!(
                     "{} has id {} here, which once was another schema at the source",
-                    named(it),
-                    it.id
+                    named(version),
+                    version.id
                 ),
             )
         }));
@@ -290,8 +294,9 @@ impl Plan {
         };
         let resets: Vec<_> =
             held.configs.iter().filter(has_more).filter_map(|(scope, _)| scope.clone()).collect();
-        held.configs
-            .retain(|scope, _| scope.as_ref().is_none_or(|it| resets.binary_search(it).is_err()));
+        held.configs.retain(|scope, _| {
+            scope.as_ref().is_none_or(|subject| resets.binary_search(subject).is_err())
+        });
         let mut plan =
             Self { copies, removals, resets, ..Self::between(source, held, &ids, lost).await? };
         plan.conflicts.extend(reused);
@@ -301,11 +306,13 @@ impl Plan {
 
     /// Leaves the target's side of each conflict as it is. The source's ids are still kept from use.
     fn spare_conflicting(&mut self) {
-        let spared = BTreeSet::of(self.conflicts.iter().filter_map(|it| it.subject.as_ref()));
-        self.deletions.retain(|it| !spared.contains(&it.subject));
-        self.removals.retain(|it| !spared.contains(&it.subject));
-        self.resets.retain(|it| !spared.contains(it));
-        self.configs.retain(|(scope, _)| scope.as_ref().is_none_or(|it| !spared.contains(it)));
+        let spared =
+            BTreeSet::of(self.conflicts.iter().filter_map(|conflict| conflict.subject.as_ref()));
+        self.deletions.retain(|deletion| !spared.contains(&deletion.subject));
+        self.removals.retain(|removal| !spared.contains(&removal.subject));
+        self.resets.retain(|subject| !spared.contains(subject));
+        self.configs
+            .retain(|(scope, _)| scope.as_ref().is_none_or(|subject| !spared.contains(subject)));
         let planned =
             std::mem::take(&mut self.versions).into_iter().zip(std::mem::take(&mut self.guids));
         for (version, guid) in planned {
@@ -325,11 +332,14 @@ impl Plan {
         ids: &Ids,
         mut used: BTreeMap<follow::Id, Guid>,
     ) -> Result<Self, Error> {
-        let (target, mut plan, mut missing) = (&held.registry, Self::default(), BTreeSet::new());
+        let target = &held.registry;
+        let mut plan = Self::default();
+        let mut missing = BTreeSet::new();
         let by_id: BTreeMap<_, _> =
             held.versions.values().map(|one| (id_of(one), one)).collect_tree();
         for (subject_version, version) in &source.versions {
-            let (name, id) = (named(version), version.id);
+            let name = named(version);
+            let id = version.id;
             used.remove(&id_of(version));
             plan.subjects.insert(version.subject.clone());
             match (held.versions.get(subject_version), by_id.get(&id_of(version))) {
@@ -349,8 +359,12 @@ impl Plan {
                 (None, _) => drop(missing.insert(subject_version.clone())),
             }
         }
-        let live = held.versions.values().filter(|it| !it.is_deleted).map(|it| it.subject.clone());
-        plan.surplus = live.filter(|it| !plan.subjects.contains(it)).collect_tree();
+        let live = held
+            .versions
+            .values()
+            .filter(|version| !version.is_deleted)
+            .map(|version| version.subject.clone());
+        plan.surplus = live.filter(|subject| !plan.subjects.contains(subject)).collect_tree();
         used.retain(|id, _| !by_id.contains_key(id) && !ids.guids.contains_key(id));
         plan.reservations
             .extend(used.iter().map(|((name, id), guid)| reservation(name, *id, *guid)));
@@ -395,7 +409,9 @@ impl Plan {
         source: &Registry,
         former: Option<&Guid>,
     ) -> Result<(), Error> {
-        let (name, id, mut guid) = (named(&version), version.id, version.source.guid());
+        let name = named(&version);
+        let id = version.id;
+        let mut guid = version.source.guid();
         let is_too_large = version.source.text.len() > TEXT_BYTES_MAX
             || version.source.references.len() > REFERENCES_MAX;
         match source.parse(&version.subject, &version.source).await {
@@ -429,11 +445,11 @@ impl Plan {
         let changed = self
             .deletions
             .iter()
-            .map(|it| &it.subject)
-            .chain(self.configs.iter().filter_map(|it| it.0.as_ref()));
+            .map(|deletion| &deletion.subject)
+            .chain(self.configs.iter().filter_map(|config| config.0.as_ref()));
         let all = changed
             .map(|name| (name, false))
-            .chain(self.versions.iter().map(|it| (&it.subject, true)));
+            .chain(self.versions.iter().map(|version| (&version.subject, true)));
         for (subject, gains_versions) in all.collect_tree::<BTreeMap<_, _>>() {
             for scope in
                 [subject.clone(), beside(subject, "")].iter().filter(|scope| !scope.is_empty())
@@ -461,7 +477,8 @@ impl Plan {
         target: &Registry,
         report: &dyn Fn(usize),
     ) -> Result<Vec<Problem>, Error> {
-        let (mut refusals, mut reservations) = (self.refused.clone(), self.reservations.clone());
+        let mut refusals = self.refused.clone();
+        let mut reservations = self.reservations.clone();
         let mut note =
             |subject: Option<&String>, what: String, result: Result<(), Error>| match result {
                 Err(error @ Error::Refused { .. }) if !error.is_forbidden() => {
@@ -554,7 +571,9 @@ fn ordered(mut waiting: BTreeMap<SubjectVersion, Version>) -> Vec<Version> {
     let mut order = Vec::with_capacity(waiting.len());
     // A stack instead of recursion: a subject may have many thousands of versions.
     let mut stack: Vec<Version> = Vec::new();
-    while let Some(version) = stack.pop().or_else(|| waiting.pop_first().map(|(_, it)| it)) {
+    while let Some(version) =
+        stack.pop().or_else(|| waiting.pop_first().map(|(_, version)| version))
+    {
         let subject = &version.subject;
         let earlier = (subject.clone(), i32::MIN)..(subject.clone(), version.version);
         let earlier =

@@ -56,8 +56,8 @@ impl Kafka {
         // Within a node, brokers have addresses that a user could not type.
         let brokers = self.cluster.snapshot().brokers;
         let mut known =
-            brokers.values().map(|it| &it.address).chain(&self.cluster.options().bootstrap);
-        let known = known.find(|it| it.to_string() == node).cloned();
+            brokers.values().map(|broker| &broker.address).chain(&self.cluster.options().bootstrap);
+        let known = known.find(|address| address.to_string() == node).cloned();
         let address = known
             .map_or_else(|| Address::parse(node), Ok)
             .map_err(|error| Failed::Unreachable(error.to_string()))?;

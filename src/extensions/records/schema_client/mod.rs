@@ -130,7 +130,8 @@ impl Registry {
                 }
                 known.insert(reference, found.source);
             }
-            let (source, sources) = (source.clone(), known.clone());
+            let source = source.clone();
+            let sources = known.clone();
             let bytes = sources.values().chain([&source]).map(|one| one.text.len()).sum();
             let parse = move || {
                 let lookup = |one: &Reference| sources.get(one).cloned();

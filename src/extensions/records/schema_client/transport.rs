@@ -57,7 +57,8 @@ impl Transport {
     }
 
     pub(super) async fn call(&self, request: &Request) -> Result<Outcome, Error> {
-        let (begun, mut backoff) = (Instant::now(), Backoff::new(BACKOFF_MS));
+        let begun = Instant::now();
+        let mut backoff = Backoff::new(BACKOFF_MS);
         let is_past = |ms| begun.elapsed() >= Duration::from_millis(ms);
         let mut is_repeat = false;
         loop {
@@ -67,7 +68,9 @@ impl Transport {
                 Route::Local(_) => vec!["this node".to_owned()],
             };
             let first = self.preferred.load(Ordering::Relaxed);
-            let (mut causes, mut is_absent, mut is_reached) = (Vec::new(), false, false);
+            let mut causes = Vec::new();
+            let mut is_absent = false;
+            let mut is_reached = false;
             for index in (0..nodes.len()).map(|step| (first + step) % nodes.len()) {
                 let node = &nodes[index];
                 let reply = match &self.route {

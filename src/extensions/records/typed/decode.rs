@@ -42,9 +42,9 @@ impl Part {
         match header.and_then(|header| header.value.as_deref()) {
             None if !matches!(bytes, [0 | 1, _, _, _, _, ..]) => None,
             None => Framed::parse(None, bytes).ok().map(Ok),
-            header => {
-                Some(Framed::parse(header, bytes).map_err(|it| Error::Invalid(it.to_string())))
-            }
+            header => Some(
+                Framed::parse(header, bytes).map_err(|error| Error::Invalid(error.to_string())),
+            ),
         }
     }
 }

@@ -48,7 +48,8 @@ impl Encoders {
         csv: Option<&crate::typed::csv::Options>,
         budget: &WorkBudget<'_>,
     ) -> Result<Option<String>, String> {
-        let (mut warning, key_column) = (None, csv.and_then(|csv| csv.key_column.as_deref()));
+        let mut warning = None;
+        let key_column = csv.and_then(|csv| csv.key_column.as_deref());
         let parts = [
             (Part::Key, &self.key, &mut record.key),
             (Part::Value, &self.value, &mut record.value),

@@ -11,19 +11,21 @@ const NESTING_MAX: usize = 3;
 /// Text that holds JSON, with one more level of escapes replaced each time, while that may reveal `wanted`.
 pub fn unescaped(text: &[u8], wanted: &str) -> impl Iterator<Item = Vec<u8>> {
     let first = unescape(text, wanted);
-    let is_nested =
-        first.is_some() && text.windows(3).any(|it| matches!(it, [b'{' | b'[', b'\\', b'"']));
+    let is_nested = first.is_some()
+        && text.windows(3).any(|window| matches!(window, [b'{' | b'[', b'\\', b'"']));
     std::iter::successors(first, move |outer| is_nested.then(|| unescape(outer, wanted))?)
         .take(NESTING_MAX)
 }
 
 fn unescape(json: &[u8], wanted: &str) -> Option<Vec<u8>> {
-    let matters =
-        |letter| letter == '\\' || wanted.chars().any(|it| it.eq_ignore_ascii_case(&letter));
+    let matters = |letter| {
+        letter == '\\' || wanted.chars().any(|character| character.eq_ignore_ascii_case(&letter))
+    };
     if !escapes(json).any(|(_, letter)| matters(letter)) || !json.contains(&b'"') {
         return None;
     }
-    let (mut plain, mut copied) = (Vec::with_capacity(json.len()), 0);
+    let mut plain = Vec::with_capacity(json.len());
+    let mut copied = 0;
     for (position, letter) in escapes(json) {
         plain.extend_from_slice(&json[copied..position.start]);
         plain.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());

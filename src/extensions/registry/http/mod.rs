@@ -154,7 +154,7 @@ impl Port {
         let login = head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
         let rules = || self.registry.host.current_rules();
         let session = self.guard.authenticate(&rules, peer, login).await.map_err(refusal)?.session;
-        let path = head.uri.path_and_query().map_or("/", |it| it.as_str()).to_owned();
+        let path = head.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
         if is_read {
             return Ok((
                 session,

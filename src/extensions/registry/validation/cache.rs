@@ -71,20 +71,25 @@ impl Lookup {
 pub(crate) fn find(store: &Store, lookup: &Lookup) -> Result<Found, Error> {
     let schemas: Vec<&SchemaEntry> = match lookup.id {
         Id::Number(id) => store.schema("", id).into_iter().collect(),
-        Id::Guid(guid) => store.with_guid(Guid(guid)).filter(|it| it.context.is_empty()).collect(),
+        Id::Guid(guid) => {
+            store.with_guid(Guid(guid)).filter(|schema| schema.context.is_empty()).collect()
+        }
     };
     let content = schemas.iter().find_map(|schema| schema.content.clone());
     let content = content.ok_or_else(|| Error::new(code::NO_SCHEMA, "it is not registered"))?;
     let subjects: BTreeSet<Name> = match &lookup.subjects {
         Subjects::Exactly(name) => {
-            if !schemas.iter().any(|it| store.uses_under(name, it.id).next().is_some()) {
+            if !schemas.iter().any(|schema| store.uses_under(name, schema.id).next().is_some()) {
                 let message = format!("it is not registered under subject '{name}'");
                 return Err(Error::new(code::NO_SCHEMA, message));
             }
             Tree::of([Arc::clone(name)])
         }
         Subjects::Prefixed(prefix) => {
-            let names = schemas.iter().flat_map(|it| store.uses("", it.id)).map(|it| &it.subject);
+            let names = schemas
+                .iter()
+                .flat_map(|schema| store.uses("", schema.id))
+                .map(|version| &version.subject);
             let mut names: Vec<&Name> = names.filter(|name| name.starts_with(&**prefix)).collect();
             // A popular schema has a subject for each topic, and those rarely name a record.
             names.sort_dyn_by_key(|name| name.ends_with("-key") || name.ends_with("-value"));

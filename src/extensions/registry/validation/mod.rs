@@ -67,7 +67,8 @@ impl Registry {
         // The log rejects a malformed or corrupt batch, with the same error on every topic.
         let Ok(header) = BatchHeader::parse(batch) else { return Ok(()) };
         let writer = || -> Writer {
-            let epoch = self.host.metadata.image().partition(partition).map(|it| it.leader_epoch);
+            let epoch =
+                self.host.metadata.image().partition(partition).map(|state| state.leader_epoch);
             (header.producer_id, header.producer_epoch, partition.clone(), epoch)
         };
         let sequence = header.base_sequence.0;
@@ -111,7 +112,7 @@ impl Registry {
         decoder: Decoder<'_>,
     ) -> Result<(), Rejection> {
         let is_heavy = rules.is_full
-            || BatchHeader::parse(batch).is_ok_and(|it| Incoming::is_slow_to_read(&it));
+            || BatchHeader::parse(batch).is_ok_and(|header| Incoming::is_slow_to_read(&header));
         let mut scan = Scan::new(partition.topic.as_str(), rules, &self.validator.cache);
         let mut deadline = None;
         loop {
@@ -124,8 +125,8 @@ impl Registry {
                 let budget = WorkBudget::new(bytes.saturating_sub(records.len()), &is_late);
                 Ok((scan.pass(&records, count, &budget)?, budget.exceeded()))
             };
-            let needs_more = |it: &_| {
-                matches!(it, Err(BatchError::TooLarge(_)) | Ok((_, Some(Exceeded::Memory))))
+            let needs_more = |result: &_| {
+                matches!(result, Err(BatchError::TooLarge(_)) | Ok((_, Some(Exceeded::Memory))))
             };
             let pass =
                 if is_heavy { decoder.run(walk, needs_more).await } else { walk(usize::MAX) };

@@ -73,7 +73,10 @@ impl<'a> Scan<'a> {
             accepted_prefix: None,
             accepted_name: None,
         };
-        Self { cache, parts: [rules.key.map(|it| part(0, it)), rules.value.map(|it| part(1, it))] }
+        Self {
+            cache,
+            parts: [rules.key.map(|rule| part(0, rule)), rules.value.map(|rule| part(1, rule))],
+        }
     }
 
     pub(super) fn learn(&mut self, missing: &Missing, response: Result<Arc<Known>, String>) {

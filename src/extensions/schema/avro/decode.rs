@@ -161,7 +161,8 @@ impl<'a> Decoder<'a> {
         // Printing looks at the other branches.
         let cost = if self.json.is_some() { branches.len() / VALUES_PER_BYTE } else { 0 };
         self.values_left = self.values_left.saturating_sub(cost);
-        let (avro, is_standard) = (self.avro, self.standard.is_some());
+        let avro = self.avro;
+        let is_standard = self.standard.is_some();
         self.print(|json| {
             let branch = &avro.types[branches[position]];
             let needs_name = match is_standard {
@@ -235,7 +236,8 @@ impl<'a> Decoder<'a> {
             Binary::Decimal { scale, .. } => Decimal::from_bytes(bytes, scale as i64),
             Binary::BigDecimal => {
                 let mut inner = Decoder { rest: bytes, json: None, values_left: 0, ..*self };
-                let (unscaled, scale) = (inner.bytes()?, inner.long()?);
+                let unscaled = inner.bytes()?;
+                let scale = inner.long()?;
                 i32::try_from(scale).ok().and_then(|s| Decimal::from_bytes(unscaled, s.into()))
             }
             _ => {

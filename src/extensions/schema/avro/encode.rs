@@ -184,7 +184,8 @@ impl<'a> Encoder<'a> {
             _ => None,
         };
         let (at, value) = named.ok_or_else(|| {
-            let (labels, found) = (self.avro.labels(branches), node.describe());
+            let labels = self.avro.labels(branches);
+            let found = node.describe();
             Mismatch::new(format!(
                 "expected {{\"TYPE\": value}} with one of {labels}, found {found}"
             ))
@@ -213,11 +214,14 @@ impl<'a> Encoder<'a> {
             candidates.extend(rank.map(|rank| (if natural { rank } else { 1 }, at, node)));
         }
         candidates.sort_by_key(|&(rank, at, _)| (rank, at));
-        let (start, filled, had_warning) = (self.out.len(), self.filled, self.warning.is_some());
+        let start = self.out.len();
+        let filled = self.filled;
+        let had_warning = self.warning.is_some();
         let mut closest: Option<Mismatch> = None;
         let is_record = |at: usize| matches!(self.avro.types[branches[at]], Type::Record { .. });
         let has_several_records =
-            candidates.iter().filter(|it| it.0 > 0 && is_record(it.1)).count() > 1;
+            candidates.iter().filter(|candidate| candidate.0 > 0 && is_record(candidate.1)).count()
+                > 1;
         let mut partial = Vec::new();
         for &(rank, at, value) in &candidates {
             if !partial.is_empty() && !is_record(at) {
@@ -245,8 +249,9 @@ impl<'a> Encoder<'a> {
             self.warning.take_if(|_| !had_warning);
         }
         if partial.len() > 1 {
-            let labels =
-                self.avro.labels(&partial.iter().map(|it| branches[it.0]).collect::<Vec<_>>());
+            let labels = self
+                .avro
+                .labels(&partial.iter().map(|candidate| branches[candidate.0]).collect::<Vec<_>>());
             return Err(Mismatch::limit(format!(
                 "the object is ambiguous: it fits each of {labels}; write {{\"TYPE\": value}}"
             )));
@@ -462,7 +467,8 @@ fn binary(
             Ok(parts.ok_or("an object with months, days and milliseconds")?.concat())
         }
         Binary::BigDecimal => {
-            let (decimal, mut bytes) = (decimal().ok_or(example)?, Vec::new());
+            let decimal = decimal().ok_or(example)?;
+            let mut bytes = Vec::new();
             write_bytes(&mut bytes, &decimal.unscaled.to_signed_bytes_be());
             write_zigzag(&mut bytes, decimal.scale);
             Ok(bytes)

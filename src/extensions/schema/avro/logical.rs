@@ -88,7 +88,9 @@ fn unit(digits: u32) -> &'static str {
 /// The member of `node` that is meant to name a logical type.
 fn declaration(node: &Node) -> Option<&(String, Node)> {
     let spellings = ["logicalType", "logical_type", "logical-type"];
-    node.members().iter().find(|(key, _)| spellings.iter().any(|it| key.eq_ignore_ascii_case(it)))
+    node.members()
+        .iter()
+        .find(|(key, _)| spellings.iter().any(|spelling| key.eq_ignore_ascii_case(spelling)))
 }
 
 fn is_logical(kind: &Type) -> bool {

@@ -253,7 +253,8 @@ impl Parser {
             for field in fields {
                 let Some(default) = &field.default else { continue };
                 encoder.value(field.kind, default, Notation::DefaultShape).map_err(|mismatch| {
-                    let (name, cause) = (quoted(&field.name), Error::from(mismatch));
+                    let name = quoted(&field.name);
+                    let cause = Error::from(mismatch);
                     (default.at, format!("invalid default for the field {name}: {cause}"))
                 })?;
             }

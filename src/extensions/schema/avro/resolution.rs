@@ -81,8 +81,10 @@ impl Resolution<'_> {
     }
 
     fn compare(&mut self, reader_id: TypeId, writer_id: TypeId) -> bool {
-        let (reader, writer) = (&self.reader.types[reader_id], &self.writer.types[writer_id]);
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reader = &self.reader.types[reader_id];
+        let writer = &self.writer.types[writer_id];
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         if corresponds(reader, writer)
             && let Some(effect) = alteration(reader, writer)
         {
@@ -153,7 +155,8 @@ impl Resolution<'_> {
                 }
             }
         }
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         !tried
             && self.findings.refuse(format_args!(
                 "the union {} in {reads} has no branch for {} in {wrote}",
@@ -168,7 +171,8 @@ impl Resolution<'_> {
         }
         let names = std::iter::once(&field.name).chain(&field.aliases);
         let mut matches = names.filter_map(|name| index.get(name));
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         self.findings.enter(&field.name);
         let result = match matches.next() {
             // Java also counts an alias that repeats the field's name.

@@ -11,7 +11,8 @@ impl Avro {
 
     fn shape_of(&self, id: TypeId, descent: &mut Descent) -> Shape {
         if let Type::Union(branches) = &self.types[id] {
-            let mut others = branches.iter().filter(|it| !matches!(self.types[**it], Type::Null));
+            let mut others =
+                branches.iter().filter(|branch| !matches!(self.types[**branch], Type::Null));
             if let (Some(&only), None) = (others.next(), others.next()) {
                 return match self.shape_of(only, descent) {
                     object @ (Shape::Record { .. } | Shape::Map(..)) => {
@@ -54,8 +55,9 @@ impl Avro {
                 Shape::Map(Box::new(Shape::String), Box::new(self.shape_of(*value, descent)))
             }
             Type::Record { fields, .. } => {
-                let fields =
-                    fields.iter().map(|it| (it.name.clone(), self.shape_of(it.kind, descent)));
+                let fields = fields
+                    .iter()
+                    .map(|field| (field.name.clone(), self.shape_of(field.kind, descent)));
                 Shape::record(fields.collect(), false)
             }
         }

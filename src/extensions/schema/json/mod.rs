@@ -104,7 +104,8 @@ fn read(text: &str) -> Result<(Node, Value, Draft), Error> {
 /// The other documents that a text refers to.
 pub(super) fn imports(text: &str) -> Vec<String> {
     let Ok((_, root, draft)) = read(text) else { return Vec::new() };
-    let (mut names, mut own) = (BTreeSet::new(), BTreeSet::from([""]));
+    let mut names = BTreeSet::new();
+    let mut own = BTreeSet::from([""]);
     let mut pending = vec![&root];
     while let Some(schema) = pending.pop() {
         let address = |key| schema.get(key)?.as_str()?.split('#').next();
@@ -319,7 +320,9 @@ pub(super) fn reserve_tree(payload: &[u8], work_budget: &WorkBudget<'_>) -> Resu
     if work_budget.covers(payload.len() * OBJECT_BYTES) {
         return Ok(());
     }
-    let (mut bytes, mut in_string, mut rest) = (payload.len(), false, payload.iter());
+    let mut bytes = payload.len();
+    let mut in_string = false;
+    let mut rest = payload.iter();
     while let Some(byte) = rest.next() {
         match byte {
             b'"' => in_string = !in_string,

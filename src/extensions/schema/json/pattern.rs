@@ -28,13 +28,18 @@ fn class_escape(text: &str) -> Option<usize> {
 fn is_count(text: &str) -> bool {
     text.trim_start().starts_with(|first: char| first.is_ascii_digit())
         && text
-            .trim_start_matches(|it: char| it.is_ascii_digit() || ", ".contains(it))
+            .trim_start_matches(|character: char| {
+                character.is_ascii_digit() || ", ".contains(character)
+            })
             .starts_with('}')
 }
 
 fn translate(pattern: &str) -> String {
-    let (mut out, mut letters) = (String::new(), pattern.chars());
-    let (mut in_brackets, mut in_braces, mut after_class) = (false, false, false);
+    let mut out = String::new();
+    let mut letters = pattern.chars();
+    let mut in_brackets = false;
+    let mut in_braces = false;
+    let mut after_class = false;
     loop {
         if let Some(length) = class_escape(letters.as_str()) {
             let (class, rest) = letters.as_str().split_at(length);

@@ -38,7 +38,7 @@ impl Graph {
             ids.extend(node.list("allOf"));
             for keyword in ["anyOf", "oneOf"] {
                 let mut branches =
-                    node.list(keyword).iter().filter(|it| self.types(**it) & types != 0);
+                    node.list(keyword).iter().filter(|branch| self.types(**branch) & types != 0);
                 match (branches.next(), branches.next()) {
                     (only, None) => ids.extend(only),
                     _ => has_choice = true,

@@ -67,7 +67,7 @@ fn drop_options(descriptor: &mut DynamicMessage) {
     let matters = |option: &Value| {
         let option = option
             .as_message()
-            .and_then(|it| it.transcode_to::<UninterpretedOption>().ok())
+            .and_then(|message| message.transcode_to::<UninterpretedOption>().ok())
             .unwrap_or_default();
         let names = ["packed", "map_entry", "allow_alias", "default", "json_name"];
         matches!(&option.name[..], [name] if !name.is_extension && names.contains(&name.name_part.as_str()))
@@ -286,7 +286,8 @@ fn check(scope: usize, name: &str, options: &[UninterpretedOption]) -> Result<us
 
 fn check_options(options: &[UninterpretedOption]) -> Result<(), String> {
     for option in options {
-        let (mut depth, mut deepest) = (option.name.len(), option.name.len());
+        let mut depth = option.name.len();
+        let mut deepest = option.name.len();
         let mut bytes = option.aggregate_value().bytes();
         let mut quote = None;
         while let Some(byte) = bytes.next() {

@@ -58,9 +58,9 @@ impl Field {
 
     fn named(message: &MessageDescriptor, name: &str) -> Option<Self> {
         let own = message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name));
-        own.as_ref()
-            .map(Self::of)
-            .or_else(|| message.get_extension_by_json_name(name).map(|it| field!(it, None)))
+        own.as_ref().map(Self::of).or_else(|| {
+            message.get_extension_by_json_name(name).map(|extension| field!(extension, None))
+        })
     }
 
     /// For other fields, null means absent.
@@ -149,7 +149,8 @@ impl Encoder<'_> {
     }
 
     fn message(self, message: &MessageDescriptor, node: &Node) -> Result<Vec<u8>, Mismatch> {
-        let (inner, mut out) = (self.deeper()?, Vec::new());
+        let inner = self.deeper()?;
+        let mut out = Vec::new();
         match special(message) {
             None => return inner.fields(message, &mut members(node)?.iter()),
             Some(Special::Any) => return inner.any(message, node),
@@ -177,7 +178,8 @@ impl Encoder<'_> {
         message: &MessageDescriptor,
         members: &mut dyn Iterator<Item = &(String, Node)>,
     ) -> Result<Vec<u8>, Mismatch> {
-        let (mut given, mut oneofs) = (BTreeMap::new(), BTreeMap::new());
+        let mut given = BTreeMap::new();
+        let mut oneofs = BTreeMap::new();
         for (name, node) in members {
             let field = Field::named(message, name)
                 .ok_or_else(|| Mismatch::new(format!("{UNKNOWN_FIELD} '{}'", cause(name))))?;
@@ -269,14 +271,14 @@ impl Encoder<'_> {
         node: &Node,
     ) -> Result<(), Mismatch> {
         let [keys, values] = [entry.map_entry_key_field(), entry.map_entry_value_field()]
-            .map(|it| Field { has_presence: true, ..Field::of(&it) });
+            .map(|field| Field { has_presence: true, ..Field::of(&field) });
         let mut entries = BTreeMap::new();
         for (name, value) in members(node)? {
             let key = name
                 .parse()
                 .ok()
                 .filter(|_| keys.kind == Kind::Bool)
-                .map_or_else(|| name.as_str().into(), |it| Value::Bool(it).into());
+                .map_or_else(|| name.as_str().into(), |flag| Value::Bool(flag).into());
             let mut bytes = Vec::new();
             self.single(&mut bytes, &keys, &key).map_err(|mismatch| mismatch.in_field(name))?;
             if let Some((other, _)) = entries.insert(bytes, (name, value)) {

@@ -61,7 +61,7 @@ impl Layout {
     pub(super) fn puts_maps_last(&self, outer: &MessageDescriptor, normalize: bool) -> bool {
         normalize
             && !self.is_descriptor
-            && outer.child_messages().any(|it| self.declared.contains(it.full_name()))
+            && outer.child_messages().any(|child| self.declared.contains(child.full_name()))
     }
 
     /// What Java means by a path, if that can differ from other clients.
@@ -73,8 +73,8 @@ impl Layout {
         if self.hidden.is_empty() || path.len() < 2 {
             return None;
         }
-        follow(file, path, |it| !self.hidden.contains(it.full_name()))
-            .filter(|it| !it.is_map_entry())
+        follow(file, path, |message| !self.hidden.contains(message.full_name()))
+            .filter(|message| !message.is_map_entry())
     }
 
     /// Whether Java too finds `message` at `path`.
@@ -84,7 +84,8 @@ impl Layout {
         path: &[u32],
         message: &MessageDescriptor,
     ) -> bool {
-        follow(file, path, |it| !self.hidden.contains(it.full_name())).as_ref() == Some(message)
+        follow(file, path, |message| !self.hidden.contains(message.full_name())).as_ref()
+            == Some(message)
     }
 
     pub(super) fn warning(&self) -> Option<String> {

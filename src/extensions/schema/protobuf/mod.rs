@@ -69,7 +69,8 @@ impl Protobuf {
                 });
                 Printed::new(&plain, &normalized)
             };
-            let (printed, fields) = (texts(&compiled.layout)?, Layout::default());
+            let printed = texts(&compiled.layout)?;
+            let fields = Layout::default();
             let with_map_fields =
                 compiled.layout.declares_entries().then(|| texts(&fields)).transpose()?;
             Ok((Protobuf::new(compiled, with_map_fields), printed))
@@ -159,7 +160,8 @@ impl Protobuf {
             (Some(message), _) | (None, &[message]) => message,
             _ => {
                 let names: Vec<&str> = all.iter().map(MessageDescriptor::full_name).collect();
-                let (name, names) = (quoted(name), cause(&names.join(", ")));
+                let name = quoted(name);
+                let names = cause(&names.join(", "));
                 let count = if similar.is_empty() { "no" } else { "more than one" };
                 return Err(Error::Payload(format!(
                     "the schema has {count} message {name}; its messages are {names}"

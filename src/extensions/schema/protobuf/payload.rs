@@ -28,7 +28,7 @@ impl Protobuf {
     ) -> Result<MessageDescriptor, Error> {
         let usual = self.message(&body.path)?;
         let fits = |message: &MessageDescriptor| {
-            self.walk(message, body, budget).is_ok_and(|it| !it.has_unknown_fields)
+            self.walk(message, body, budget).is_ok_and(|walked| !walked.has_unknown_fields)
         };
         let java = self.layout.message_for_java(&self.file, &body.path);
         Ok(java.filter(|java| *java != usual && !fits(&usual) && fits(java)).unwrap_or(usual))
@@ -211,7 +211,8 @@ fn write_any(
     depth: usize,
     dialect: Dialect,
 ) -> Result<(), Mismatch> {
-    let (url, bytes) = (any.get_field_by_number(1), any.get_field_by_number(2));
+    let url = any.get_field_by_number(1);
+    let bytes = any.get_field_by_number(2);
     let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
     let bytes = bytes.as_deref().and_then(Value::as_bytes).cloned().unwrap_or_default();
     json.push('{');

@@ -14,9 +14,11 @@ pub(super) fn reads(
     writer: &FileDescriptor,
     findings: &mut Findings,
 ) -> bool {
-    let (reads, wrote) = (findings.reader, findings.writer);
+    let reads = findings.reader;
+    let wrote = findings.writer;
     if reader.package_name() != writer.package_name() {
-        let (own, other) = (quoted(reader.package_name()), quoted(writer.package_name()));
+        let own = quoted(reader.package_name());
+        let other = quoted(writer.package_name());
         return findings
             .refuse(format_args!("the package is {own} in {reads}, but {other} in {wrote}"));
     }
@@ -114,7 +116,7 @@ fn alteration(
             other.values().take_while(|_| findings.spend(1)).find_map(|value| {
                 let moved = own
                     .get_value_by_name(value.name())
-                    .filter(|it| it.number() != value.number())?;
+                    .filter(|namesake| namesake.number() != value.number())?;
                 Some(format!(
                     "{} is written as {}, but expected as {}",
                     value.name(),
@@ -151,13 +153,15 @@ impl Rules<'_> {
     }
 
     fn fields(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         let mut compatible = true;
         for (own, other, here, there) in
             [(reader, writer, reads, wrote), (writer, reader, wrote, reads)]
         {
             for field in own.fields().filter(FieldDescriptor::is_required) {
-                let (name, number) = (field.name(), field.number());
+                let name = field.name();
+                let number = field.number();
                 if !other.get_field(number).is_some_and(|other| other.is_required()) {
                     compatible = self.findings.refuse(format_args!(
                         "field {number} ({name}) is required in {here}, but not in {there}"
@@ -166,10 +170,13 @@ impl Rules<'_> {
             }
         }
         for field in reader.fields() {
-            if let Some(moved) =
-                writer.get_field_by_name(field.name()).filter(|it| it.number() != field.number())
+            if let Some(moved) = writer
+                .get_field_by_name(field.name())
+                .filter(|namesake| namesake.number() != field.number())
             {
-                let (name, own, other) = (field.name(), field.number(), moved.number());
+                let name = field.name();
+                let own = field.number();
+                let other = moved.number();
                 self.findings.alters(format_args!("field {name} has number {other} in {wrote}, but {own} in {reads}, so it loses its value"));
             }
             if let Some(written) = writer.get_field(field.number()) {
@@ -180,17 +187,21 @@ impl Rules<'_> {
     }
 
     fn field(&mut self, field: &FieldDescriptor, written: &FieldDescriptor) -> bool {
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         if encoding(field) == encoding(written)
             && let Some(effect) = alteration(field, written, self.findings)
         {
-            let (name, own, other) = (field.name(), type_name(field), type_name(written));
+            let name = field.name();
+            let own = type_name(field);
+            let other = type_name(written);
             self.findings.alters(format_args!(
                 "field {name} is {other} in {wrote}, and is read as {own} in {reads}: {effect}"
             ));
         }
         let mut differs = |own: &str, other: &str| {
-            let (name, number) = (field.name(), field.number());
+            let name = field.name();
+            let number = field.number();
             self.findings.refuse(format_args!(
                 "field {number} ({name}) is {own} in {reads}, but {other} in {wrote}"
             ))
@@ -219,7 +230,8 @@ impl Rules<'_> {
     }
 
     fn oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) -> bool {
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         let mut compatible = true;
         for choice in reader.oneofs() {
             let mut written = choice.fields().filter_map(|field| writer.get_field(field.number()));

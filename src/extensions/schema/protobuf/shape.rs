@@ -49,7 +49,8 @@ fn of_message(message: &MessageDescriptor, descent: &mut Descent) -> Shape {
         }
         Some(_) => Shape::Json,
         None => {
-            let fields = message.fields().map(|it| (it.name().to_owned(), of_field(&it, descent)));
+            let fields =
+                message.fields().map(|field| (field.name().to_owned(), of_field(&field, descent)));
             Shape::record(fields.collect(), message.extensions().next().is_some())
         }
     }

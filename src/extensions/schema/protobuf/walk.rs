@@ -54,9 +54,14 @@ struct Field {
 
 impl Field {
     fn of(message: &MessageDescriptor, number: u32) -> Option<Self> {
-        let own = message.get_field(number).map(|it| (it.kind(), it.is_list(), it.is_group()));
-        let extension =
-            || message.get_extension(number).map(|it| (it.kind(), it.is_list(), it.is_group()));
+        let own = message
+            .get_field(number)
+            .map(|field| (field.kind(), field.is_list(), field.is_group()));
+        let extension = || {
+            message
+                .get_extension(number)
+                .map(|extension| (extension.kind(), extension.is_list(), extension.is_group()))
+        };
         own.or_else(extension).map(|(kind, is_list, is_group)| Self {
             number,
             kind,
@@ -115,8 +120,11 @@ impl Walk<'_> {
                     self.skip(number, wire, rest)
                 }
             };
-            let name =
-                || message.get_field(number).map_or(number.to_string(), |it| it.name().to_owned());
+            let name = || {
+                message
+                    .get_field(number)
+                    .map_or(number.to_string(), |field| field.name().to_owned())
+            };
             read.map_err(|mismatch| mismatch.in_field(&name()))?;
         }
         self.found.may_be_incomplete |= !missing.is_empty();

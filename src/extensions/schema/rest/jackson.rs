@@ -34,7 +34,8 @@ struct Writer {
 /// `json` must be one valid JSON value.
 pub(super) fn rewrite(json: &str, budget: &WorkBudget<'_>) -> Result<Vec<u8>, Error> {
     let mut writer = Writer { out: Vec::with_capacity(json.len()), ..Writer::default() };
-    let (mut rest, mut last_string) = (json.as_bytes(), 0);
+    let mut rest = json.as_bytes();
+    let mut last_string = 0;
     while let [byte, after @ ..] = rest {
         match byte {
             b'"' => {

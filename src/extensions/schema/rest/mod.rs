@@ -26,7 +26,8 @@ impl Dialect {
 }
 
 fn without_white_space(json: &str) -> Vec<u8> {
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     let mut bytes = json.as_bytes().to_vec();
     bytes.retain(|&byte| {
         in_string ^= byte == b'"' && !is_escaped;

@@ -40,7 +40,8 @@ fn scenario_05_reordered_properties_are_equal_only_when_normalised() {
     assert_ne!(stored(Avro, one, false), stored(Avro, other, false));
     assert_eq!(stored(Avro, one, true), stored(Avro, other, true));
     // The order of fields is the order of the data.
-    let (a, b) = (r#"{"name":"a","type":"int"}"#, r#"{"name":"b","type":"int"}"#);
+    let a = r#"{"name":"a","type":"int"}"#;
+    let b = r#"{"name":"b","type":"int"}"#;
     let normalised = |x, y| stored(Avro, &record(&format!("{x},{y}")), true);
     assert_ne!(normalised(a, b), normalised(b, a));
 }

@@ -66,7 +66,8 @@ fn scenario_14_a_reference_reaches_neither_a_server_nor_a_file() {
     let server = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
     server.set_nonblocking(true).expect("is a socket");
     let folder = tempfile::tempdir().expect("is created");
-    let (json, proto) = (folder.path().join("a.json"), folder.path().join("a.proto"));
+    let json = folder.path().join("a.json");
+    let proto = folder.path().join("a.proto");
     std::fs::write(&json, "{}").and(std::fs::write(&proto, "message A {}")).expect("is written");
     let url = format!("http://{}/a.json", server.local_addr().expect("is bound"));
     for address in [&url, &format!("file://{}", json.display()), &json.display().to_string()] {

@@ -46,7 +46,8 @@ fn mutations(sample: &[u8], count: usize) -> impl Iterator<Item = Vec<u8>> {
     (0..count).map(move |_| {
         let mut data = sample.to_vec();
         for _ in 0..=below(2) {
-            let (at, from) = (below(data.len()), below(data.len()));
+            let at = below(data.len());
+            let from = below(data.len());
             match below(5) {
                 0 => data[at] = below(256) as u8,
                 1 => data[at] = data[from],
@@ -110,11 +111,12 @@ fn a_mutated_payload_is_refused_or_survives_a_round_trip() {
             let Ok(body) = Framed::parse(None, &data).and_then(|f| f.body(schema.format())) else {
                 continue;
             };
-            let (valid, decoded) = (schema.validate(&body), schema.decode(&body));
+            let valid = schema.validate(&body);
+            let decoded = schema.decode(&body);
             if schema.format() == crate::Format::Protobuf {
                 // The walk and the library agree on what is well-formed.
                 let is_malformed = |error: Option<&crate::Error>| {
-                    error.is_some_and(|it| it.to_string().starts_with("it is not a"))
+                    error.is_some_and(|error| error.to_string().starts_with("it is not a"))
                 };
                 assert_eq!(
                     is_malformed(valid.as_ref().err()),

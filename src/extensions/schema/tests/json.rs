@@ -140,7 +140,8 @@ fn scenario_09_an_open_object_may_not_gain_a_property() {
     let object = |properties: &str, rest: &str| {
         format!("{{'type':'object','properties':{{{properties}}}{rest}}}")
     };
-    let (a, ab) = ("'a':{'type':'string'}", "'a':{'type':'string'},'b':{'type':'string'}");
+    let a = "'a':{'type':'string'}";
+    let ab = "'a':{'type':'string'},'b':{'type':'string'}";
     let closed = ",'additionalProperties':false";
     let required = ",'additionalProperties':false,'required':['b']";
     check(
@@ -162,7 +163,8 @@ fn scenario_09_an_open_object_may_not_gain_a_property() {
     );
 
     let lenient = |new: &str| {
-        let (old, new) = (parse(Json, &json(&object(a, ""))), parse(Json, &json(new)));
+        let old = parse(Json, &json(&object(a, "")));
+        let new = parse(Json, &json(new));
         reasons(&new, &old, Level::Full, Policy::Lenient).is_empty()
     };
     assert!(lenient(&object(ab, "")) && !lenient(&object(ab, ",'required':['b']")));
@@ -211,10 +213,8 @@ fn patterns_are_read_as_javascript_reads_them() {
 
 #[test]
 fn unevaluated_keywords_and_counts_of_contains_are_compared() {
-    let (id, note) = (
-        r#""properties":{"id":{"type":"string"}}"#,
-        r#""properties":{"id":{"type":"string"},"note":{"type":"string"}}"#,
-    );
+    let id = r#""properties":{"id":{"type":"string"}}"#;
+    let note = r#""properties":{"id":{"type":"string"},"note":{"type":"string"}}"#;
     let closed = r#""unevaluatedProperties":false"#;
     for (both, old, new, refusal) in [
         (closed, id, note, ""),

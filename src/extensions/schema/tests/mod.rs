@@ -50,7 +50,8 @@ fn fails<T: std::fmt::Debug>(result: Result<T, Error>, words: &str) {
 /// message, or empty if the change is allowed.
 #[track_caller]
 fn check_change(format: Format, old: &str, new: &str, refusal: &str) {
-    let (before, after) = (parse(format, old), parse(format, new));
+    let before = parse(format, old);
+    let after = parse(format, new);
     let messages = reasons(&after, &before, Level::Backward, Policy::Strict).join("\n");
     let expected = messages.is_empty() == refusal.is_empty() && messages.contains(refusal);
     assert!(expected, "{old}\n{new}\nexpected `{refusal}`, found `{messages}`");
@@ -81,7 +82,8 @@ fn round_trip(schema: &Schema, json: &str) -> String {
 
 #[test]
 fn each_level_checks_its_directions() {
-    let (int, long) = (parse(Format::Avro, "\"int\""), parse(Format::Avro, "\"long\""));
+    let int = parse(Format::Avro, "\"int\"");
+    let long = parse(Format::Avro, "\"long\"");
     let json = parse(Format::Json, "{}");
     let passes =
         |new, old| Level::ALL.map(|level| reasons(new, old, level, Policy::Strict).is_empty());

@@ -172,7 +172,8 @@ fn types_may_change_within_their_encoding() {
 
 #[test]
 fn fields_correspond_by_number() {
-    let (a, b) = ("int32 a = 1;", "int32 b = 2;");
+    let a = "int32 a = 1;";
+    let b = "int32 b = 2;";
     let both = format!("oneof o {{ {a} {b} }}");
     for (old, new, refusal) in [
         (a, &*format!("{a} {b}"), ""),

@@ -52,9 +52,12 @@ pub(crate) enum Outcome {
 }
 
 pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Result<Outcome, Error> {
-    let (mut races, mut failures, mut refusals) = (0, 0, 0);
+    let mut races = 0;
+    let mut failures = 0;
+    let mut refusals = 0;
     // After a denial, the few refusals beside it prove nothing.
-    let (mut refusal, mut error): (Option<String>, fn(String) -> Error) = (None, invalid);
+    let mut refusal: Option<String> = None;
+    let mut error: fn(String) -> Error = invalid;
     while let Step::Write(to) = proposal.step(ledger.stored()).map_err(stopped)? {
         // This follows a reload, since a gateway's own retry can be refused after its first try has committed.
         if let Some(cause) = refusal.take().filter(|_| refusals > REFUSALS_MAX) {

@@ -39,7 +39,8 @@ impl Names {
     /// A new name. `label` has only letters and digits.
     pub(crate) fn file(&self, label: &str, suffix: &str) -> String {
         assert!(self.epoch > 0, "invariant: a writer claims an epoch before it uploads");
-        let (id, suffix) = (self.instance.new_id(), suffix.trim_start_matches('.'));
+        let id = self.instance.new_id();
+        let suffix = suffix.trim_start_matches('.');
         format!("{}{}-{label}-{id:016x}.{suffix}", self.prefix, self.epoch)
     }
 

@@ -137,7 +137,8 @@ impl Versions {
 
     /// The lowest number among the versions that pass `test`, which all later ones must pass too.
     pub(crate) async fn first_with(&self, test: fn(&[u8]) -> bool) -> Result<u64, Error> {
-        let (mut low, mut high) = (0, self.listed.len());
+        let mut low = 0;
+        let mut high = self.listed.len();
         while low < high {
             let middle = low.midpoint(high);
             let found = self.store.find(&self.url(self.listed[middle])).await?;
@@ -170,9 +171,11 @@ impl Versions {
     /// Refuses a store that lets two writers create one file. Returns how far the instance's clock is
     /// ahead of the store's, if that could be measured.
     pub(crate) async fn probe(&self, instance: &Instance) -> Result<Option<i64>, Error> {
-        let (url, mut is_safe) = (format!("{}/{PROBE}", self.directory), false);
+        let url = format!("{}/{PROBE}", self.directory);
+        let mut is_safe = false;
         // From before the request, so that no delay looks like a clock that is ahead.
-        let (sent_ms, mut is_fresh) = (instance.clock_ms(), false);
+        let sent_ms = instance.clock_ms();
+        let mut is_fresh = false;
         for _ in 0..PROBES {
             is_safe = match self.store.create(&url, instance.new_uuid().into()).await {
                 Err(error) if error.to_string().replace(' ', "").contains("NotImplemented") => {

@@ -173,7 +173,8 @@ impl Column {
             self.values.extend_from_slice(&other.values);
             return;
         }
-        let (mut rows, mut is_kept) = (kept.iter(), false);
+        let mut rows = kept.iter();
+        let mut is_kept = false;
         for cell in other.cells() {
             if cell.repetition == 0 {
                 is_kept = rows.next() == Some(&true);
@@ -191,7 +192,8 @@ impl Column {
     pub(super) fn write(self, writer: &mut ColumnWriter<'_>) -> Result<(), Error> {
         let Self { storage, defined, definitions, repetitions, values } = self;
         let values = Bytes::from(values);
-        let (mut rest, mut start) = (&values[..], 0);
+        let mut rest = &values[..];
+        let mut start = 0;
         while start < definitions.len() {
             // A batch must end with a row.
             let mut end = definitions.len().min(start + BATCH);
@@ -209,22 +211,22 @@ impl Column {
                 };
             }
             match writer {
-                ColumnWriter::BoolColumnWriter(to) => write_as!(to, |it| it[0] != 0),
+                ColumnWriter::BoolColumnWriter(to) => write_as!(to, |bytes| bytes[0] != 0),
                 ColumnWriter::Int32ColumnWriter(to) => {
-                    write_as!(to, |it| i32::from_le_bytes(sized(it)))
+                    write_as!(to, |bytes| i32::from_le_bytes(sized(bytes)))
                 }
                 ColumnWriter::Int64ColumnWriter(to) => {
-                    write_as!(to, |it| i64::from_le_bytes(sized(it)))
+                    write_as!(to, |bytes| i64::from_le_bytes(sized(bytes)))
                 }
                 ColumnWriter::FloatColumnWriter(to) => {
-                    write_as!(to, |it| f32::from_le_bytes(sized(it)))
+                    write_as!(to, |bytes| f32::from_le_bytes(sized(bytes)))
                 }
                 ColumnWriter::DoubleColumnWriter(to) => {
-                    write_as!(to, |it| f64::from_le_bytes(sized(it)))
+                    write_as!(to, |bytes| f64::from_le_bytes(sized(bytes)))
                 }
                 ColumnWriter::ByteArrayColumnWriter(to) => write_as!(to, shared),
                 ColumnWriter::FixedLenByteArrayColumnWriter(to) => {
-                    write_as!(to, |it| FixedLenByteArray::from(shared(it)))
+                    write_as!(to, |bytes| FixedLenByteArray::from(shared(bytes)))
                 }
                 ColumnWriter::Int96ColumnWriter(_) => unreachable!("no type is stored as INT96"),
             };
@@ -283,9 +285,11 @@ impl Column {
 
     fn fill<T: DataType>(&mut self, mut reader: ColumnReaderImpl<T>) -> Result<(), Error> {
         const { assert!(cfg!(target_endian = "little"), "`as_bytes` has the machine's byte order") };
-        let (mut values, mut count) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut count = 0;
         loop {
-            let (definitions, repetitions) = (&mut self.definitions, &mut self.repetitions);
+            let definitions = &mut self.definitions;
+            let repetitions = &mut self.repetitions;
             let (_, _, cells) =
                 reader.read_records(BATCH, Some(definitions), Some(repetitions), &mut values)?;
             if cells == 0 {

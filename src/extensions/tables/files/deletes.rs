@@ -28,7 +28,8 @@ pub(crate) fn write_position_deletes(
     sort(&mut by_path);
     let layout = Layout::new(&Schema { fields: columns().into(), ..Schema::default() })
         .expect("invariant: the columns are primitive");
-    let (mut writer, mut row) = (FileWriter::new(&layout, codec), Cells::default());
+    let mut writer = FileWriter::new(&layout, codec);
+    let mut row = Cells::default();
     for (path, positions) in &by_path {
         for position in positions {
             row.clear();
@@ -42,7 +43,9 @@ pub(crate) fn write_position_deletes(
     }
     let (bytes, mut metrics) = writer.finish()?;
     // Readers match a delete file to its data files by these bounds, so they are not shortened.
-    if let Some(paths) = metrics.columns.iter_mut().find(|it| it.field_id == DELETED_PATH_ID) {
+    if let Some(paths) =
+        metrics.columns.iter_mut().find(|column| column.field_id == DELETED_PATH_ID)
+    {
         paths.lower = by_path.keys().next().map(|path| path.clone().into_bytes());
         paths.upper = by_path.keys().next_back().map(|path| path.clone().into_bytes());
     }
@@ -60,9 +63,10 @@ pub(crate) fn read_position_deletes(file: &Bytes) -> Result<BTreeMap<String, Vec
             footer.column_within(group, leaf, file, 0)
         });
         for (path, position) in paths?.cells().zip(positions?.cells()) {
-            let path = path.value.and_then(|it| str::from_utf8(it).ok()).ok_or_else(malformed)?;
+            let path =
+                path.value.and_then(|bytes| str::from_utf8(bytes).ok()).ok_or_else(malformed)?;
             let position =
-                position.value.and_then(|it| it.try_into().ok()).ok_or_else(malformed)?;
+                position.value.and_then(|bytes| bytes.try_into().ok()).ok_or_else(malformed)?;
             let position = u64::from_le_bytes(position);
             match by_path.get_mut(path) {
                 Some(positions) => positions.push(position),

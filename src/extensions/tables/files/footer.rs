@@ -45,7 +45,8 @@ impl Footer {
     /// The schema that one of Purlin's files was written with.
     pub(crate) fn schema(&self) -> Result<Schema, Error> {
         let mut entries = self.0.file_metadata().key_value_metadata().into_iter().flatten();
-        let text = entries.find(|entry| entry.key == SCHEMA_KEY).and_then(|it| it.value.as_ref());
+        let text =
+            entries.find(|entry| entry.key == SCHEMA_KEY).and_then(|entry| entry.value.as_ref());
         let json = text.and_then(|text| serde_json::from_str(text).ok());
         Schema::from_json(&json.ok_or_else(|| Error::corrupt("it names no schema"))?).map_err(Error)
     }

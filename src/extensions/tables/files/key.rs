@@ -87,16 +87,18 @@ impl Footer {
         chunks: &[Bytes],
         constants: &[(i32, &Scalar)],
     ) -> Result<Vec<u128>, Error> {
-        let (mut chunks, mut columns) = (chunks.iter(), Vec::new());
+        let mut chunks = chunks.iter();
+        let mut columns = Vec::new();
         for field in &key.0 {
             let leaf = self.leaves_of(field).last();
             columns.push(leaf.map(|leaf| self.column(group, leaf, chunks.next())).transpose()?);
         }
         let mut cursors: Vec<_> = columns
             .iter()
-            .map(|column| column.as_ref().map(|it| (it.storage(), it.cells())))
+            .map(|column| column.as_ref().map(|column| (column.storage(), column.cells())))
             .collect();
-        let (mut hasher, mut hashes) = (KeyHasher::default(), Vec::new());
+        let mut hasher = KeyHasher::default();
+        let mut hashes = Vec::new();
         for _ in 0..self.rows(group) {
             for (field, cursor) in key.0.iter().zip(&mut cursors) {
                 let Some((storage, cells)) = cursor else {

@@ -70,8 +70,8 @@ impl Layout {
             leaf.has_metrics = index < MEASURED_LEAVES_MAX || reserved.contains(&leaf.id);
         }
         let descriptor = SchemaDescriptor::new(Arc::new(root));
-        let (schema_json, properties) =
-            (schema.to_json().to_string(), properties(&leaves, &descriptor));
+        let schema_json = schema.to_json().to_string();
+        let properties = properties(&leaves, &descriptor);
         Ok(Arc::new(Self { schema: schema.clone(), leaves, schema_json, descriptor, properties }))
     }
 

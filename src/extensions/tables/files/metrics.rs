@@ -58,7 +58,8 @@ fn of_column(
     let mut extremes = Vec::new();
     for (number, chunk) in groups.iter().map(|group| group.column(index)).enumerate() {
         let statistics = withheld.get(&(number, index)).or(chunk.statistics())?;
-        let (values, nulls) = (chunk.num_values().unsigned_abs(), statistics.null_count_opt()?);
+        let values = chunk.num_values().unsigned_abs();
+        let nulls = statistics.null_count_opt()?;
         let nans = if is_float && values > nulls { statistics.nan_count_opt()? } else { 0 };
         metrics.bytes += chunk.compressed_size().unsigned_abs();
         metrics.values += values;
@@ -66,12 +67,15 @@ fn of_column(
         metrics.nans = metrics.nans.map(|sum| sum + nans);
         if values > nulls + nans {
             for bytes in [statistics.min_bytes_opt()?, statistics.max_bytes_opt()?] {
-                extremes.push(leaf.storage.scalar(&leaf.kind, bytes).filter(|it| !it.is_nan())?);
+                extremes.push(
+                    leaf.storage.scalar(&leaf.kind, bytes).filter(|scalar| !scalar.is_nan())?,
+                );
             }
         }
     }
-    let lower = extremes.iter().min().map(|it| it.clone().shortened(BOUND_LENGTH_MAX));
-    let upper = extremes.iter().max().and_then(|it| it.rounded_up(BOUND_LENGTH_MAX));
-    [metrics.lower, metrics.upper] = [lower, upper].map(|it| it.as_ref().map(Scalar::to_bytes));
+    let lower = extremes.iter().min().map(|least| least.clone().shortened(BOUND_LENGTH_MAX));
+    let upper = extremes.iter().max().and_then(|greatest| greatest.rounded_up(BOUND_LENGTH_MAX));
+    [metrics.lower, metrics.upper] =
+        [lower, upper].map(|bound| bound.as_ref().map(Scalar::to_bytes));
     Some(metrics)
 }

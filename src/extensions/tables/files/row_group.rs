@@ -30,7 +30,8 @@ pub(crate) struct EncodedGroup(pub(super) Vec<(Bytes, ColumnCloseResult)>);
 
 impl RowGroup {
     pub(super) fn new(layout: &Arc<Layout>, codec: Codec) -> Self {
-        let (layout, last_block) = (Arc::clone(layout), Cells::default());
+        let layout = Arc::clone(layout);
+        let last_block = Cells::default();
         Self {
             layout,
             codec,

@@ -49,7 +49,8 @@ fn a_merge_leaves_out_deleted_rows_and_keeps_the_order() {
     let long = format!("[{}]", vec!["{}"; 5000].join(","));
     let values =
         ["null", r#"[{"a":true,"":false},null]"#, "[]", &long, r#"[{"b":null}]"#, "[null]"];
-    let (mut input, mut file) = (Sample::new(&wanted, &[]), Vec::new());
+    let mut input = Sample::new(&wanted, &[]);
+    let mut file = Vec::new();
     for group in values.chunks(2) {
         for value in group {
             input.push(format!(r#"{{"l":{value}}}"#)).expect("a row");
@@ -59,8 +60,10 @@ fn a_merge_leaves_out_deleted_rows_and_keeps_the_order() {
         assert_eq!(input.writer.written_bytes(), file.len() as u64);
     }
     file.extend(input.finish());
-    let (footer, file) = (Footer::parse(&file).expect("a footer"), Bytes::from(file));
-    let (mut merged, mut expected) = (Sample::new(&wanted, &[]), Vec::new());
+    let footer = Footer::parse(&file).expect("a footer");
+    let file = Bytes::from(file);
+    let mut merged = Sample::new(&wanted, &[]);
+    let mut expected = Vec::new();
     for deleted in [&[][..], &[0, 3, 3, 5, 99], &[0, 1, 2, 3, 4, 5], &[1, 4]] {
         for group in 0..3 {
             let bytes = &fetch(&file, &[footer.range(group)])[0];

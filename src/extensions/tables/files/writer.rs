@@ -66,14 +66,16 @@ impl FileWriter {
         if !footer.has_layout(&self.layout) {
             return Err(Error("the files to merge have different columns".to_owned()));
         }
-        let (first, rows) = ((0..group).map(|it| footer.rows(it)).sum::<u64>(), footer.rows(group));
-        let deleted = &deleted[deleted.partition_point(|it| *it < first)..];
-        let deleted = &deleted[..deleted.partition_point(|it| *it < first + rows)];
+        let first = (0..group).map(|earlier| footer.rows(earlier)).sum::<u64>();
+        let rows = footer.rows(group);
+        let deleted = &deleted[deleted.partition_point(|position| *position < first)..];
+        let deleted = &deleted[..deleted.partition_point(|position| *position < first + rows)];
         let decoded = footer.decoded_bytes(group);
         if decoded > COPIED_BYTES_MAX {
             return Err(Error(format!("a row group would take {} MiB of memory", decoded >> 20)));
         }
-        let (start, mut kept) = (footer.range(group).start, Vec::new());
+        let start = footer.range(group).start;
+        let mut kept = Vec::new();
         for leaf in 0..self.layout.leaves().len() {
             let read = footer.column_within(group, leaf, bytes, start)?;
             // Reading has confirmed the footer's number of rows.

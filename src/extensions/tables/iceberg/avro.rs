@@ -97,7 +97,7 @@ impl Encoding {
         if let Some(members) = schema.as_array() {
             return members
                 .iter()
-                .map(|it| Self::of(it, sizes))
+                .map(|member| Self::of(member, sizes))
                 .collect::<Option<_>>()
                 .map(Self::Union);
         }
@@ -232,7 +232,9 @@ impl Input {
     }
 
     fn integer(&mut self) -> Option<i64> {
-        let (all, mut zigzag, mut shift) = (&*self.all, 0_u64, 0);
+        let all = &*self.all;
+        let mut zigzag = 0_u64;
+        let mut shift = 0;
         while shift < 64 && self.at < all.len() {
             let byte = all[self.at];
             self.at += 1;
@@ -264,7 +266,8 @@ impl Input {
 pub(super) fn read(file: Bytes, visit: &mut dyn FnMut(Datum) -> Option<()>) -> Option<()> {
     let mut input = Input { all: file, at: 0 };
     input.take(MAGIC.len()).filter(|magic| *magic == MAGIC)?;
-    let (mut encoding, mut codec) = (None, Bytes::from_static(b"null"));
+    let mut encoding = None;
+    let mut codec = Bytes::from_static(b"null");
     while let count @ 1.. = input.count()? {
         for _ in 0..count {
             match (&*input.bytes()?, input.bytes()?) {
@@ -274,7 +277,8 @@ pub(super) fn read(file: Bytes, visit: &mut dyn FnMut(Datum) -> Option<()>) -> O
             }
         }
     }
-    let (encoding, marker) = (encoding?, input.take(MARKER.len())?);
+    let encoding = encoding?;
+    let marker = input.take(MARKER.len())?;
     while !input.is_empty() {
         let count = input.integer()?;
         let mut block = Input { all: decompress(&codec, input.bytes()?)?, at: 0 };
@@ -378,7 +382,7 @@ mod tests {
         ]);
         let mut encoded = Vec::new();
         Encoding::parse(SCHEMA.as_bytes())
-            .and_then(|it| it.encode(&record, &mut encoded))
+            .and_then(|encoding| encoding.encode(&record, &mut encoded))
             .expect("it fits");
         (record, encoded)
     }
@@ -394,7 +398,8 @@ mod tests {
 
     #[test]
     fn a_file_of_several_blocks_reads_back() {
-        let ((record, encoded), mut container) = (sample(), Container::new(SCHEMA, &[]));
+        let (record, encoded) = sample();
+        let mut container = Container::new(SCHEMA, &[]);
         let count = BLOCK_BYTES / encoded.len() + 2;
         (0..count).for_each(|_| container.push(&encoded));
         assert!(records(container.finish()) == Some(vec![record; count]));
@@ -417,7 +422,8 @@ mod tests {
     #[test]
     fn corrupt_input_is_refused_without_a_panic() {
         let seed = purlin_base::testing::seed::get(1);
-        let (mut rng, (_, encoded)) = (Seeded::new(seed), sample());
+        let mut rng = Seeded::new(seed);
+        let (_, encoded) = sample();
         let mut corrupt = |mut bytes: Vec<u8>| {
             let at = rng.below(2 * bytes.len() as u64) as usize;
             if let Some(byte) = bytes.get_mut(at) {

@@ -51,9 +51,9 @@ impl Change {
         }
         let removed: Vec<_> = now.files().filter(|file| paths.remove(&*file.path)).collect();
         // A rollback can also take deletes away, or bring back a file that removed deletes apply to.
-        let is_affected = removed
-            .iter()
-            .any(|file| changed.iter().any(|it| it.may_apply_to(file) || file.may_apply_to(it)));
+        let is_affected = removed.iter().any(|file| {
+            changed.iter().any(|other| other.may_apply_to(file) || file.may_apply_to(other))
+        });
         paths.is_empty() && (!is_affected || Bug::RewriteDespiteDeletes.is_planted())
     }
 }

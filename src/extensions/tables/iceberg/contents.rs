@@ -37,9 +37,9 @@ impl Formats {
     pub(super) fn get(&mut self, metadata: &Metadata, spec_id: i32) -> Result<Arc<Format>, Error> {
         Ok(Arc::clone(match self.0.entry((metadata.number("current-schema-id"), spec_id)) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                new.insert(Arc::new(Format::of(metadata, spec_id).map_err(|it| unwritable(&it))?))
-            }
+            Entry::Vacant(new) => new.insert(Arc::new(
+                Format::of(metadata, spec_id).map_err(|error| unwritable(&error))?,
+            )),
         }))
     }
 }
@@ -63,13 +63,14 @@ pub(super) async fn fetch(store: &Store, urls: Vec<&str>) -> Result<Vec<Bytes>, 
 impl Contents {
     /// Those of the current snapshot. Only the manifests that `self` lacks are read.
     pub(super) async fn load(&self, store: &Store, metadata: &Metadata) -> Result<Self, Error> {
-        let Some(list) = metadata.current().map(|it| it.manifest_list.clone()) else {
+        let Some(list) = metadata.current().map(|snapshot| snapshot.manifest_list.clone()) else {
             return Ok(Self::default());
         };
         let known: BTreeMap<&str, _> =
-            self.manifests.iter().map(|it| (it.listed.url(), it)).collect_tree();
-        let (mut manifests, mut unknown, mut formats) =
-            (Vec::new(), Vec::new(), Formats::default());
+            self.manifests.iter().map(|manifest| (manifest.listed.url(), manifest)).collect_tree();
+        let mut manifests = Vec::new();
+        let mut unknown = Vec::new();
+        let mut formats = Formats::default();
         for listed in manifest::read_list(store.get(&list).await?).ok_or_else(|| corrupt(&list))? {
             match known.get(listed.url()) {
                 Some(manifest) if manifest.listed.sequence() == listed.sequence() => {
@@ -110,13 +111,14 @@ impl Contents {
     /// Sets of small manifests that should each become one.
     pub(super) fn merges(&self, metadata: &Metadata) -> Vec<Vec<Arc<Manifest>>> {
         let given = metadata.property("commit.manifest.min-count-to-merge");
-        let count_max = given.and_then(|it| it.parse().ok()).unwrap_or(MANIFESTS_MAX);
+        let count_max = given.and_then(|text| text.parse().ok()).unwrap_or(MANIFESTS_MAX);
         if self.manifests.len() <= count_max
             || metadata.flag("commit.manifest-merge.enabled") == Some(false)
         {
             return Vec::new();
         }
-        let small = self.manifests.iter().filter(|it| it.listed.bytes() < MANIFEST_BYTES / 2);
+        let small =
+            self.manifests.iter().filter(|manifest| manifest.listed.bytes() < MANIFEST_BYTES / 2);
         let mut bins = bins(small.cloned().collect());
         bins.retain(|bin| bin.len() > 1);
         if bins.iter().map(Vec::len).sum::<usize>() < MERGED_MIN.min(count_max) {
@@ -128,11 +130,11 @@ impl Contents {
 
 /// Divides manifests into sets that each fit into one.
 pub(super) fn bins(mut manifests: Vec<Arc<Manifest>>) -> Vec<Vec<Arc<Manifest>>> {
-    manifests.sort_dyn_by_key(|it| it.listed.group());
+    manifests.sort_dyn_by_key(|manifest| manifest.listed.group());
     let mut bins: Vec<(Group, i64, Vec<_>)> = Vec::new();
     for manifest in manifests {
-        let (group, bytes) =
-            (manifest.listed.group(), manifest.listed.bytes().clamp(0, MANIFEST_BYTES));
+        let group = manifest.listed.group();
+        let bytes = manifest.listed.bytes().clamp(0, MANIFEST_BYTES);
         match bins.last_mut() {
             Some((last, filled, bin)) if *last == group && *filled + bytes <= MANIFEST_BYTES => {
                 *filled += bytes;

@@ -32,7 +32,7 @@ pub(super) struct Directory {
 fn versions_kept(metadata: &Metadata) -> u64 {
     let previous = metadata
         .property("write.metadata.previous-versions-max")
-        .and_then(|it| it.parse::<u32>().ok());
+        .and_then(|text| text.parse::<u32>().ok());
     previous.map_or(VERSIONS_KEPT, |count| u64::from(count.max(1)) + 1)
 }
 
@@ -142,8 +142,8 @@ impl Catalog for Directory {
 
     fn publish(&mut self) -> Reply<'_, ()> {
         Box::pin(async {
-            let (url, mut number) =
-                (format!("{}/{HINT}", self.versions.directory()), self.versions.number());
+            let url = format!("{}/{HINT}", self.versions.directory());
+            let mut number = self.versions.number();
             if !std::mem::take(&mut self.has_committed) {
                 let hint = self.store.find(&url).await?;
                 number = self.versions.highest().await?;

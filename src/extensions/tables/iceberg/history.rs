@@ -84,12 +84,14 @@ impl Custody {
 
 /// What `check` says about the snapshots of other engines, if there are any.
 pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Option<String> {
-    let (custody, before) = (Custody::of(view, setting), view.metadata());
+    let custody = Custody::of(view, setting);
+    let before = view.metadata();
     let foreign = custody.foreign(before).count();
     if foreign == 0 || before.flag("gc.enabled") == Some(false) {
         return None;
     }
-    let (mut after, now_ms) = (before.clone(), view.access.instance.now_ms());
+    let mut after = before.clone();
+    let now_ms = view.access.instance.now_ms();
     loop {
         let updates: Vec<Update> = retention::expire(&after, now_ms, None);
         if updates.is_empty() {
@@ -117,7 +119,8 @@ pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Option<String
 
 /// The number of data files that go if the table keeps only the snapshots of `after`.
 async fn dead_files(view: &View, after: &Metadata) -> Result<usize, Error> {
-    let (mut references, location) = (References::default(), view.location());
+    let mut references = References::default();
+    let location = view.location();
     while !references.follow(&view.access.store, view.metadata()).await? {}
     let dead = references.release(after).into_iter().flat_map(|(_, files)| files);
     Ok(dead.filter(|url| is_below(url, &location) && !url.ends_with(".avro")).count())

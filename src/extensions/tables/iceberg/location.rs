@@ -150,7 +150,8 @@ impl Location {
                     (rest.store().clone(), Box::new(rest))
                 }
             };
-            let (instance, name) = (self.instance.clone(), format!("table {self}"));
+            let instance = self.instance.clone();
+            let name = format!("table {self}");
             Table::open(
                 Access { catalog, store, instance, name, pipeline: pipeline.to_owned() },
                 new,

@@ -107,18 +107,19 @@ impl<'a> Unchecked<'a> {
     /// Snapshots that come with the text and in the order of `known` are not parsed again.
     pub(super) fn read(cursor: &mut Cursor<'a>, known: Option<&Metadata>) -> Option<Self> {
         let mut expected = known.map_or(&[][..], Metadata::snapshots).iter().peekable();
-        let (mut members, mut snapshots) = (BTreeMap::new(), Vec::new());
+        let mut members = BTreeMap::new();
+        let mut snapshots = Vec::new();
         cursor.object(&mut |key, cursor| {
             if key != "snapshots" {
                 members.insert(key, cursor.text()?);
                 return Some(());
             }
             cursor.array(&mut |cursor| {
-                if let Some(same) = expected.next_if(|it| cursor.skip(&it.text)) {
+                if let Some(same) = expected.next_if(|snapshot| cursor.skip(&snapshot.text)) {
                     snapshots.push(Some(Arc::clone(same)));
                 } else if let Some(snapshot) = Snapshot::read(cursor) {
                     // Passes over the known snapshots that have expired.
-                    expected.find(|it| it.id == snapshot.id);
+                    expected.find(|known| known.id == snapshot.id);
                     snapshots.push(Some(snapshot));
                 } else {
                     cursor.text()?;
@@ -144,14 +145,15 @@ impl Metadata {
     pub(super) fn check(
         Unchecked { mut members, snapshots }: Unchecked<'_>,
     ) -> Result<Self, String> {
-        let version = members.get("format-version").and_then(|it| parsed(it).as_u64());
+        let version = members.get("format-version").and_then(|text| parsed(text).as_u64());
         if let Some(version) = Some(version.ok_or(CORRUPT)?).filter(|version| *version != 2) {
             return Err(format!(
                 "has format version {version}, but Purlin writes only version 2; use a table of that version"
             ));
         }
         let mut take = |key| members.remove(key).unwrap_or("null");
-        let (properties, refs) = (parsed(take("properties")), parsed(take("refs")));
+        let properties = parsed(take("properties"));
+        let refs = parsed(take("refs"));
         let snapshots = snapshots.into_iter().collect::<Option<_>>().ok_or(CORRUPT)?;
         let object = |value: Value| match value {
             Value::Null => Ok(json!({})),
@@ -208,7 +210,7 @@ impl Metadata {
     }
 
     pub(super) fn snapshot(&self, id: i64) -> Option<&Snapshot> {
-        self.snapshots.iter().rfind(|snapshot| snapshot.id == id).map(|it| &**it)
+        self.snapshots.iter().rfind(|snapshot| snapshot.id == id).map(|snapshot| &**snapshot)
     }
 
     pub(super) fn current(&self) -> Option<&Snapshot> {
@@ -218,10 +220,11 @@ impl Metadata {
     /// Whether `main` is known to have been moved to a history without the snapshot `id`.
     pub(super) fn is_rolled_back(&self, id: i64) -> bool {
         let Some(lost) = self.snapshot(id) else { return false };
-        let ancestors = std::iter::successors(self.current(), |it| self.snapshot(it.parent?));
+        let ancestors =
+            std::iter::successors(self.current(), |snapshot| self.snapshot(snapshot.parent?));
         let fork = ancestors
             .take(self.snapshots.len())
-            .find(|it| it.sequence <= lost.sequence || it.parent.is_none());
+            .find(|snapshot| snapshot.sequence <= lost.sequence || snapshot.parent.is_none());
         fork.map_or(self.current().is_none(), |fork| fork.id != id)
     }
 
@@ -264,14 +267,16 @@ impl Metadata {
 
     /// The time of the next commit. Readers refuse a history that goes back, and time travel needs distinct times.
     pub(super) fn next_time_ms(&self, now_ms: i64) -> i64 {
-        let last_ms = self.current().map_or(0, |it| it.timestamp_ms.saturating_add(1));
+        let last_ms = self.current().map_or(0, |snapshot| snapshot.timestamp_ms.saturating_add(1));
         now_ms.max(last_ms).max(self.updated_ms())
     }
 
     /// pyiceberg sets `last-updated-ms` by its own clock, even if the log is ahead of that.
     fn updated_ms(&self) -> i64 {
-        let logged =
-            self.list("metadata-log").pop().and_then(|it| parsed(it)["timestamp-ms"].as_i64());
+        let logged = self
+            .list("metadata-log")
+            .pop()
+            .and_then(|entry| parsed(entry)["timestamp-ms"].as_i64());
         self.number("last-updated-ms").max(logged.unwrap_or(0))
     }
 
@@ -346,7 +351,9 @@ impl Metadata {
             text.extend([",", &Value::from(key.as_str()).to_string(), ":", value]);
         }
         text.push_str(r#","snapshots":["#);
-        text.reserve(self.snapshots.iter().map(|it| it.text.len() + 1).sum::<usize>() + 2);
+        text.reserve(
+            self.snapshots.iter().map(|snapshot| snapshot.text.len() + 1).sum::<usize>() + 2,
+        );
         let mut separator = "";
         for snapshot in &self.snapshots {
             text.push_str(separator);
@@ -443,8 +450,11 @@ pub(super) mod tests {
         let text = next.to_text().replace(r#""sequence-number":7"#, r#""sequence-number":70"#);
         let read = Metadata::parse(&text, Some(&known)).expect("valid");
         assert_eq!(read.to_text(), text);
-        let is_new = |it: &&Arc<Snapshot>| !known.snapshots.iter().any(|old| Arc::ptr_eq(it, old));
-        let new: Vec<i64> = read.snapshots.iter().filter(is_new).map(|it| it.id).collect();
+        let is_new = |snapshot: &&Arc<Snapshot>| {
+            !known.snapshots.iter().any(|old| Arc::ptr_eq(snapshot, old))
+        };
+        let new: Vec<i64> =
+            read.snapshots.iter().filter(is_new).map(|snapshot| snapshot.id).collect();
         assert_eq!(new, [4, 7]);
     }
 
@@ -468,12 +478,13 @@ pub(super) mod tests {
 
     #[test]
     fn damaged_metadata_reads_as_with_serde_json_whatever_is_known() {
-        let (known, mut accepted) = (history(r#""refs":null"#), 0);
+        let known = history(r#""refs":null"#);
+        let mut accepted = 0;
         for bytes in crate::rows::tests::mutations(&known.to_text()).take(500) {
             // The cursor takes a form feed for white space.
             let text = String::from_utf8_lossy(&bytes).replace('\x0c', " ");
             let [read, fresh] = [Some(&known), None]
-                .map(|known| Metadata::parse(&text, known).map(|it| it.to_text()));
+                .map(|known| Metadata::parse(&text, known).map(|metadata| metadata.to_text()));
             assert_eq!(read, fresh, "{text}");
             let Ok(read) = read else { continue };
             assert!(raw_members(&text).is_some(), "{text}");

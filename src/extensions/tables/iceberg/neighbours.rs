@@ -30,7 +30,8 @@ impl Neighbour {
 }
 
 pub(super) fn of(view: &View) -> Vec<Neighbour> {
-    let (metadata, access) = (view.metadata(), &view.access);
+    let metadata = view.metadata();
+    let access = &view.access;
     let neighbour = |(key, value): (&str, &str)| {
         let pipeline = key.strip_prefix(POSITION_PREFIX).filter(|name| *name != access.pipeline)?;
         let json = serde_json::from_str(value).unwrap_or_default();

@@ -44,7 +44,7 @@ impl References {
         store: &Store,
         metadata: &Metadata,
     ) -> Result<bool, Error> {
-        let lists = metadata.snapshots().iter().map(|it| it.manifest_list.as_str());
+        let lists = metadata.snapshots().iter().map(|snapshot| snapshot.manifest_list.as_str());
         let unknown: Vec<&str> = lists.filter(|url| !self.nodes.contains_key(*url)).collect();
         for batch in unknown[..unknown.len().min(STEP_LISTS)].chunks(READS_MAX) {
             let mut lists = Vec::new();
@@ -53,7 +53,8 @@ impl References {
             }
             self.read_manifests(store, &lists).await?;
             for (url, list) in batch.iter().zip(lists) {
-                let children = list.iter().map(|it| Arc::clone(&self.nodes[it.url()])).collect();
+                let children =
+                    list.iter().map(|manifest| Arc::clone(&self.nodes[manifest.url()])).collect();
                 let root = self.node(url, children);
                 self.roots.insert((*url).to_owned(), root);
             }
@@ -66,10 +67,12 @@ impl References {
         let unknown: Vec<&Listed> = lists
             .iter()
             .flatten()
-            .filter(|it| !self.nodes.contains_key(it.url()) && seen.insert(it.url()))
+            .filter(|manifest| {
+                !self.nodes.contains_key(manifest.url()) && seen.insert(manifest.url())
+            })
             .collect();
         for batch in unknown.chunks(READS_MAX) {
-            let urls = batch.iter().map(|it| it.url()).collect();
+            let urls = batch.iter().map(|manifest| manifest.url()).collect();
             for (listed, file) in batch.iter().zip(fetch(store, urls).await?) {
                 let paths = listed.live_paths(file).ok_or_else(|| corrupt(listed.url()))?;
                 let children = paths.iter().map(|path| self.node(path, Vec::new())).collect();
@@ -86,7 +89,7 @@ impl References {
     /// Forgets the snapshots that `metadata` no longer has. Returns each one's list, with the files that died with it.
     pub(super) fn release(&mut self, metadata: &Metadata) -> Vec<(String, Vec<String>)> {
         let kept: AHashSet<&str> =
-            metadata.snapshots().iter().map(|it| it.manifest_list.as_str()).collect();
+            metadata.snapshots().iter().map(|snapshot| snapshot.manifest_list.as_str()).collect();
         let gone: Vec<String> =
             self.roots.keys().filter(|url| !kept.contains(url.as_str())).cloned().collect();
         assert_eq!(
@@ -95,7 +98,8 @@ impl References {
             "invariant: every snapshot was followed"
         );
         let release = |list: String| {
-            let (mut pending, mut dead) = (Vec::from_iter(self.roots.remove(&list)), Vec::new());
+            let mut pending = Vec::from_iter(self.roots.remove(&list));
+            let mut dead = Vec::new();
             while let Some(node) = pending.pop() {
                 // Held only here and in `nodes`.
                 if Arc::strong_count(&node) == 2 {

@@ -30,10 +30,12 @@ pub(super) const EXPIRED_MAX: usize = 500;
 /// snapshot is at least as old as its writer's own clock says, and as the snapshots after it.
 fn corrected_times(metadata: &Metadata, now_ms: i64) -> BTreeMap<i64, i64> {
     let is_ahead = |time_ms: i64| time_ms.saturating_sub(now_ms) > CLOCK_TOLERANCE_MS;
-    let mut ahead =
-        Vec::from_iter(metadata.snapshots().iter().filter(|it| is_ahead(it.timestamp_ms)));
+    let mut ahead = Vec::from_iter(
+        metadata.snapshots().iter().filter(|snapshot| is_ahead(snapshot.timestamp_ms)),
+    );
     ahead.sort_dyn_by_key(|snapshot| snapshot.sequence);
-    let (mut times, mut time_ms) = (BTreeMap::new(), i64::MAX);
+    let mut times = BTreeMap::new();
+    let mut time_ms = i64::MAX;
     for snapshot in ahead.into_iter().rev() {
         time_ms = time_ms.min(snapshot.clock_ms().unwrap_or(snapshot.timestamp_ms));
         times.insert(snapshot.id, time_ms);
@@ -43,7 +45,8 @@ fn corrected_times(metadata: &Metadata, now_ms: i64) -> BTreeMap<i64, i64> {
 
 /// A limit that cannot be read keeps everything.
 fn limit(metadata: &Metadata, key: &str, default: i64) -> i64 {
-    let parse = |text: &str| text.trim().parse().ok().filter(|it| *it >= 0).unwrap_or(i64::MAX);
+    let parse =
+        |text: &str| text.trim().parse().ok().filter(|number| *number >= 0).unwrap_or(i64::MAX);
     metadata.property(key).map_or(default, parse)
 }
 
@@ -61,10 +64,11 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
         now_ms.saturating_sub(corrected.get(&snapshot.id).copied().unwrap_or(snapshot.timestamp_ms))
     };
     let by_id: BTreeMap<i64, &Snapshot> =
-        metadata.snapshots().iter().map(|it| (it.id, &**it)).collect_tree();
+        metadata.snapshots().iter().map(|snapshot| (snapshot.id, &**snapshot)).collect_tree();
     let table_age_ms = self::age_ms(metadata);
     // For each snapshot that a reference leads to, whether any keeps it.
-    let (mut reached, mut updates) = (BTreeMap::new(), Vec::new());
+    let mut reached = BTreeMap::new();
+    let mut updates = Vec::new();
     for (name, reference) in metadata.refs() {
         let Some(&head) = reference["snapshot-id"].as_i64().and_then(|id| by_id.get(&id)) else {
             continue;
@@ -90,7 +94,8 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
             };
             // On a quiet table, an old snapshot was current a moment ago, and queries still read it.
             let mut was_current = false;
-            let ancestors = std::iter::successors(Some(head), |it| by_id.get(&it.parent?).copied());
+            let ancestors =
+                std::iter::successors(Some(head), |snapshot| by_id.get(&snapshot.parent?).copied());
             for (count, snapshot) in (1..).zip(ancestors.take(by_id.len())) {
                 let is_recent = was_current || age_ms(snapshot) <= age_ms_max;
                 let is_kept = count <= count_min || (count <= count_max && is_recent);
@@ -99,12 +104,18 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
             }
         }
     }
-    let is_kept = |it: &Snapshot| {
-        kept_from.is_some_and(|first| it.sequence >= first)
-            || reached.get(&it.id).copied().unwrap_or_else(|| age_ms(it) <= table_age_ms)
+    let is_kept = |snapshot: &Snapshot| {
+        kept_from.is_some_and(|first| snapshot.sequence >= first)
+            || reached
+                .get(&snapshot.id)
+                .copied()
+                .unwrap_or_else(|| age_ms(snapshot) <= table_age_ms)
     };
-    let mut expired: Vec<_> =
-        by_id.values().filter(|it| !is_kept(it)).map(|it| (it.sequence, it.id)).collect();
+    let mut expired: Vec<_> = by_id
+        .values()
+        .filter(|snapshot| !is_kept(snapshot))
+        .map(|snapshot| (snapshot.sequence, snapshot.id))
+        .collect();
     expired.sort_dyn();
     let expired: BTreeSet<i64> =
         expired.into_iter().take(EXPIRED_MAX).map(|(_, id)| id).collect_tree();
@@ -121,8 +132,8 @@ mod tests {
 
     #[test]
     fn properties_tags_and_branches_decide() {
-        let (age, count) =
-            (format!(r#""{AGE_PROPERTY}":"2""#), format!(r#""{COUNT_PROPERTY}":"2""#));
+        let age = format!(r#""{AGE_PROPERTY}":"2""#);
+        let count = format!(r#""{COUNT_PROPERTY}":"2""#);
         let all: Vec<i64> = (1..=10).collect();
         let cases: [(&str, &str, &[i64]); 8] = [
             ("", "", &all),
@@ -142,9 +153,13 @@ mod tests {
             let mut metadata =
                 history(&format!(r#""properties":{{{properties}}},"refs":{{{refs}}}"#));
             metadata.apply(&expire(&metadata, 10, None), 10);
-            let ids: Vec<i64> = metadata.snapshots().iter().map(|it| it.id).collect();
+            let ids: Vec<i64> = metadata.snapshots().iter().map(|snapshot| snapshot.id).collect();
             assert_eq!(ids, kept, "{properties} {refs}");
-            assert!(metadata.refs().all(|(_, it)| kept.iter().any(|id| it["snapshot-id"] == *id)));
+            assert!(
+                metadata
+                    .refs()
+                    .all(|(_, reference)| kept.iter().any(|id| reference["snapshot-id"] == *id))
+            );
             assert!(expire(&metadata, 10, None).is_empty());
         }
     }

@@ -13,7 +13,7 @@ const OWN_DROPS_PROPERTY: &str = "purlin.dropped-column-ids";
 fn history(metadata: &Metadata) -> Vec<Schema> {
     let schemas = metadata.get("schemas");
     let mut all =
-        Vec::from_iter(items(&schemas).iter().filter_map(|it| Schema::from_json(it).ok()));
+        Vec::from_iter(items(&schemas).iter().filter_map(|schema| Schema::from_json(schema).ok()));
     all.sort_dyn_by_key(|schema| schema.id);
     all
 }
@@ -31,7 +31,8 @@ pub(super) fn current(metadata: &Metadata) -> Result<Schema, String> {
 
 /// The updates that make `next` the current schema.
 pub(super) fn change_to(metadata: &Metadata, next: &Schema) -> Vec<Update> {
-    let (history, mut json) = (history(metadata), next.to_json());
+    let history = history(metadata);
+    let mut json = next.to_json();
     // Java's catalogs ignore a schema that they have, and then refuse to make "the added one" current.
     let same =
         history.iter().find(|old| Schema { id: next.id, ..(*old).clone() }.to_json() == json);
@@ -39,14 +40,16 @@ pub(super) fn change_to(metadata: &Metadata, next: &Schema) -> Vec<Update> {
         Some(old) => Update::CurrentSchema(old.id),
         None => {
             let schemas = metadata.get("schemas");
-            let highest = items(&schemas).iter().filter_map(|it| it["schema-id"].as_i64()).max();
+            let highest =
+                items(&schemas).iter().filter_map(|schema| schema["schema-id"].as_i64()).max();
             json["schema-id"] = (highest.unwrap_or(0) + 1).into();
             let last_column_id =
                 metadata.number("last-column-id").max(next.highest_field_id().into());
             Update::Schema { schema: json, last_column_id }
         }
     }];
-    let before = history.iter().find(|it| i64::from(it.id) == metadata.number("current-schema-id"));
+    let before =
+        history.iter().find(|schema| i64::from(schema.id) == metadata.number("current-schema-id"));
     let ids = before.iter().flat_map(|schema| &schema.fields).map(|field| field.id);
     let mut dropped = BTreeSet::of(ids.filter(|id| next.field(*id).is_none()));
     if !dropped.is_empty() {

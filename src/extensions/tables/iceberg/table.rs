@@ -47,8 +47,8 @@ impl Columns {
         ));
         Ok(Self {
             version,
-            schema: schemas::current(metadata).map_err(|it| unwritable(&it))?,
-            spec: spec.map_err(|it| unwritable(&it))?,
+            schema: schemas::current(metadata).map_err(|error| unwritable(&error))?,
+            spec: spec.map_err(|error| unwritable(&error))?,
         })
     }
 }

@@ -83,7 +83,9 @@ impl<'a> Transaction<'a> {
     pub(super) async fn end(mut self, outcome: Outcome) -> Option<Written> {
         let id = self.written.as_ref().map(|written| written.position.commit());
         let needed = match id.and_then(|id| self.view.metadata().snapshot(id)) {
-            Some(won) => self.attempts.into_iter().find(|it| it.contains(&won.manifest_list)),
+            Some(won) => {
+                self.attempts.into_iter().find(|attempt| attempt.contains(&won.manifest_list))
+            }
             None if outcome == Outcome::Conflict => {
                 self.stored.extend(self.change.derived().map(|file| file.path.clone()));
                 Some(Vec::new())
@@ -128,8 +130,10 @@ impl Ledger for Transaction<'_> {
             if !self.change.applies(&self.planned, self.view.contents()) {
                 return Ok(Attempt::Inapplicable);
             }
-            let (view, mut updates) = (&*self.view, Vec::new());
-            let (access, mut metadata) = (&view.access, Cow::Borrowed(view.metadata()));
+            let view = &*self.view;
+            let mut updates = Vec::new();
+            let access = &view.access;
+            let mut metadata = Cow::Borrowed(view.metadata());
             if let Some(schema) = &self.change.schema {
                 updates = self.evolve(schema)?;
                 metadata.to_mut().apply(&updates, 0);
@@ -148,10 +152,13 @@ impl Ledger for Transaction<'_> {
             self.added = if self.added.is_empty() {
                 draft.add(&self.change.added).await?
             } else {
-                self.added.iter().map(|it| Arc::new(it.at_sequence(draft.sequence))).collect()
+                self.added
+                    .iter()
+                    .map(|manifest| Arc::new(manifest.at_sequence(draft.sequence)))
+                    .collect()
             };
             let (snapshot, contents) = draft.finish(self.change, &self.added).await?;
-            let shared = self.added.iter().map(|it| it.listed.url().to_owned());
+            let shared = self.added.iter().map(|manifest| manifest.listed.url().to_owned());
             self.attempts.push(self.stored[first_file..].iter().cloned().chain(shared).collect());
             let sequence = snapshot.sequence;
             updates.extend([
@@ -210,7 +217,8 @@ impl Draft<'_> {
     }
 
     async fn add(&mut self, files: &[DataFile]) -> Result<Vec<Arc<Manifest>>, Error> {
-        let (mut groups, mut manifests) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        let mut manifests = Vec::new();
         for file in files {
             let group =
                 Group { spec_id: file.spec_id, holds_deletes: file.content != Content::Data };
@@ -238,7 +246,7 @@ impl Draft<'_> {
     ) -> Result<Arc<Manifest>, Error> {
         let mut writer = self.writer(bin[0].listed.group())?;
         for batch in bin.chunks(READS_MAX) {
-            let urls = batch.iter().map(|it| it.listed.url()).collect();
+            let urls = batch.iter().map(|manifest| manifest.listed.url()).collect();
             for (manifest, file) in batch.iter().zip(fetch(&self.view.access.store, urls).await?) {
                 writer
                     .carry(&manifest.listed, file, removed)
@@ -253,8 +261,11 @@ impl Draft<'_> {
         change: &Change,
         added: &[Arc<Manifest>],
     ) -> Result<(Arc<Snapshot>, Contents), Error> {
-        let (base, paths) = (self.view.contents(), change.removed());
-        let is_hit = |it: &&Arc<Manifest>| it.files.iter().any(|file| paths.contains(&*file.path));
+        let base = self.view.contents();
+        let paths = change.removed();
+        let is_hit = |manifest: &&Arc<Manifest>| {
+            manifest.files.iter().any(|file| paths.contains(&*file.path))
+        };
         let bins = match (paths.is_empty(), change.is_rewrite) {
             (true, true) => base.merges(self.metadata),
             (true, false) => Vec::new(),
@@ -265,15 +276,14 @@ impl Draft<'_> {
             manifests.push(self.rewrite(bin, &paths).await?);
         }
         let rewritten = bins.concat();
-        let stays = |it: &&Arc<Manifest>| {
-            !it.files.is_empty() && !rewritten.iter().any(|other| Arc::ptr_eq(it, other))
+        let stays = |manifest: &&Arc<Manifest>| {
+            !manifest.files.is_empty()
+                && !rewritten.iter().any(|other| Arc::ptr_eq(manifest, other))
         };
         manifests.extend(base.manifests.iter().filter(stays).cloned());
 
-        let (list, parent) = (
-            self.new_url(&self.names.manifest_list(self.id)),
-            self.metadata.current().map(|it| it.id),
-        );
+        let list = self.new_url(&self.names.manifest_list(self.id));
+        let parent = self.metadata.current().map(|snapshot| snapshot.id);
         self.view
             .access
             .store
@@ -281,10 +291,13 @@ impl Draft<'_> {
             .await?;
 
         let sum = |all: &[Arc<Manifest>]| {
-            all.iter().map(|it| it.totals).fold(Totals::default(), Totals::plus)
+            all.iter().map(|manifest| manifest.totals).fold(Totals::default(), Totals::plus)
         };
         let removed = Totals::of(
-            &mut rewritten.iter().flat_map(|it| &it.files).filter(|it| paths.contains(&*it.path)),
+            &mut rewritten
+                .iter()
+                .flat_map(|manifest| &manifest.files)
+                .filter(|file| paths.contains(&*file.path)),
         );
         let now_ms = self.view.access.instance.now_ms();
         let time_ms = self.metadata.next_time_ms(now_ms);

@@ -120,8 +120,8 @@ impl Upkeep {
     /// Adds no snapshot, and leaves the position alone. After a failure, the next round tries again.
     async fn expire(&mut self, view: &mut View) -> Result<(), Error> {
         let custody = Custody::of(view, self.expires_history);
-        let (kept_from, now_ms) =
-            (custody.kept_from(view.metadata()), view.access.instance.now_ms());
+        let kept_from = custody.kept_from(view.metadata());
+        let now_ms = view.access.instance.now_ms();
         let updates = retention::expire(
             view.metadata(),
             custody.time_of_expiry(view.metadata(), now_ms),
@@ -133,13 +133,14 @@ impl Upkeep {
             }
             return Ok(());
         };
-        let foreign = custody.foreign(view.metadata()).filter(|it| ids.contains(&it.id)).count();
+        let foreign =
+            custody.foreign(view.metadata()).filter(|snapshot| ids.contains(&snapshot.id)).count();
         let lists = view
             .metadata()
             .snapshots()
             .iter()
-            .filter(|it| ids.contains(&it.id))
-            .map(|it| &it.manifest_list);
+            .filter(|snapshot| ids.contains(&snapshot.id))
+            .map(|snapshot| &snapshot.manifest_list);
         self.expired.extend(lists.filter(|url| self.references.has(url)).cloned());
         if self.tolerate(view.amend(&updates).await) != Some(true) {
             view.reload().await?;
@@ -170,8 +171,9 @@ impl Upkeep {
         if !self.references.follow(store, view.metadata()).await? {
             return Ok(false);
         }
-        let (location, expired, mut dead) =
-            (view.location(), std::mem::take(&mut self.expired), Vec::new());
+        let location = view.location();
+        let expired = std::mem::take(&mut self.expired);
+        let mut dead = Vec::new();
         let custody = Custody::of(view, self.expires_history);
         for (list, mut files) in self.references.release(view.metadata()) {
             // An engine that expires a snapshot may mean to keep its files.

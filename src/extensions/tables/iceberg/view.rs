@@ -29,7 +29,7 @@ impl Access {
         let metadata = self.catalog.load(known).await?;
         self.instance.recognise(
             &self.name,
-            metadata.as_ref().map(|it| it.string("table-uuid")).as_deref(),
+            metadata.as_ref().map(|metadata| metadata.string("table-uuid")).as_deref(),
         )?;
         Ok(metadata)
     }
@@ -106,7 +106,7 @@ impl View {
         let chosen = self.metadata.property(&format!("write.{kind}.path"));
         chosen.map_or_else(
             || format!("{}/{kind}", self.location()),
-            |it| it.trim_end_matches('/').to_owned(),
+            |path| path.trim_end_matches('/').to_owned(),
         )
     }
 
@@ -174,7 +174,7 @@ impl View {
         {
             self.contents = contents;
         }
-        if metadata.current().map_or("", |it| &it.manifest_list) != self.contents.list {
+        if metadata.current().map_or("", |snapshot| &snapshot.manifest_list) != self.contents.list {
             self.contents = Box::pin(self.contents.load(&self.access.store, &metadata)).await?;
         }
         (self.metadata, self.position, self.is_stale) = (metadata, position, false);

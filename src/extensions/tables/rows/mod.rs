@@ -132,7 +132,8 @@ impl Converter {
 
     /// The error is the cause for a bad record.
     pub(crate) fn row(&mut self, json: &[u8], envelope: &Envelope<'_>) -> Result<&Row, String> {
-        let (value, leaves) = (self.tokens.parse(json)?, self.layout.leaves());
+        let value = self.tokens.parse(json)?;
+        let leaves = self.layout.leaves();
         Shredder::new(&self.plan, leaves, &mut self.row.cells, &mut self.scratch)
             .row(value, envelope)?;
         self.row.partition.clear();
@@ -153,7 +154,8 @@ impl Converter {
 
     /// The hash for an object with the key's columns, or for the bare value of a single one.
     pub(crate) fn key_hash(&mut self, json: &[u8]) -> Result<u128, String> {
-        let (value, leaves) = (self.tokens.parse(json)?, self.layout.leaves());
+        let value = self.tokens.parse(json)?;
+        let leaves = self.layout.leaves();
         let mut shredder =
             Shredder::new(&self.plan, leaves, &mut self.row.cells, &mut self.scratch);
         let members = &self.plan.members;

@@ -76,11 +76,17 @@ impl Members {
 
 impl Plan {
     pub(super) fn new(schema: &Schema, shape: Option<&Shape>) -> Result<Self, Incompatible> {
-        let wrapped = shape.filter(|it| !matches!(it.bare(), Shape::Record { .. })).map(|shape| {
-            Shape::Record { fields: vec![(VALUE_COLUMN.to_owned(), shape.clone())], is_open: false }
-        });
+        let wrapped =
+            shape.filter(|shape| !matches!(shape.bare(), Shape::Record { .. })).map(|shape| {
+                Shape::Record {
+                    fields: vec![(VALUE_COLUMN.to_owned(), shape.clone())],
+                    is_open: false,
+                }
+            });
         let record = wrapped.as_ref().or(shape);
-        let (mut members, mut reserved, mut leaf) = (Members::default(), Vec::new(), 0);
+        let mut members = Members::default();
+        let mut reserved = Vec::new();
+        let mut leaf = 0;
         members.dropped.clone_from(&schema.dropped);
         let drops_rest = schema.dropped.iter().any(|name| name == Reserved::Rest.name());
         for field in &schema.fields {
@@ -115,7 +121,8 @@ fn takes(stored: &Type, usual: &Type) -> bool {
         | (Type::Timestamp, Type::Timestamptz)
         | (Type::String, Type::Binary) => true,
         (Type::List(_), Type::List(_)) | (Type::Struct(_), Type::Struct(_)) => {
-            let (stored, usual) = (stored.children(), usual.children());
+            let stored = stored.children();
+            let usual = usual.children();
             stored.len() == usual.len()
                 && stored
                     .iter()
@@ -153,7 +160,9 @@ fn node(
     parent: &str,
     leaf: &mut usize,
 ) -> Result<Node, Incompatible> {
-    let (path, first, bare) = (path_of(parent, &field.name), *leaf, shape.map(Shape::bare));
+    let path = path_of(parent, &field.name);
+    let first = *leaf;
+    let bare = shape.map(Shape::bare);
     if bare.is_some_and(|shape| !may_convert(shape, &field.kind)) {
         return Err(Incompatible(format!(
             "column {path:?} is {}, which no value of that field in the record's schema converts to; \
@@ -187,7 +196,8 @@ fn node(
             Form::Primitive(Reading::new(kind, bare))
         }
     };
-    let (name, required) = (field.name.clone(), field.required);
+    let name = field.name.clone();
+    let required = field.required;
     Ok(Node { name, required, leaves: first..*leaf, label: label_of(shape), form })
 }
 

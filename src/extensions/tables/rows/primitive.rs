@@ -63,7 +63,8 @@ pub(super) fn convert<'a>(
     buffer: &'a mut Vec<u8>,
     is_truncated: &mut bool,
 ) -> Result<&'a [u8], String> {
-    let (text, is_string) = (value.text(), value.kind() == Kind::String);
+    let text = value.text();
+    let is_string = value.kind() == Kind::String;
     let text = if is_string && !is_verbatim(&leaf.kind) { text.trim() } else { text };
     buffer.clear();
     match &leaf.kind {
@@ -83,7 +84,8 @@ pub(super) fn convert<'a>(
         Type::Double => buffer.extend_from_slice(&parse_float::<f64>(text)?.to_le_bytes()),
         Type::Decimal { precision, scale } => {
             let limit = 10u128.pow((*precision).into());
-            let unscaled = parse_unscaled(text, *scale).filter(|it| it.unsigned_abs() < limit);
+            let unscaled =
+                parse_unscaled(text, *scale).filter(|unscaled| unscaled.unsigned_abs() < limit);
             store(unscaled, leaf.storage, buffer).ok_or_else(|| {
                 let whole = precision - scale;
                 format!("a decimal with at most {whole} digits before the point and {scale} after")
@@ -125,7 +127,8 @@ fn time(
     value: Value<'_>,
     is_truncated: &mut bool,
 ) -> Option<i128> {
-    let (text, unit) = (value.text().trim(), temporal.unit_nanos());
+    let text = value.text().trim();
+    let unit = temporal.unit_nanos();
     let nanos = match (value.kind(), reading) {
         (Kind::String, _) => with_unit(text).or_else(|| iso_8601(temporal, text))?,
         (_, Reading::Unit(nanos)) => integer(text)?.checked_mul(nanos.into())?,

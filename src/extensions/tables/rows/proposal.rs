@@ -26,9 +26,10 @@ enum Seen {
 ///
 /// `is_text` tells that the rows have only strings, as those from CSV do, so quotes say nothing.
 pub(crate) fn propose_columns(sample: &[&[u8]], is_text: bool) -> Option<String> {
-    let (mut tokens, mut seen) = (Tokens::default(), Seen::Nothing);
+    let mut tokens = Tokens::default();
+    let mut seen = Seen::Nothing;
     for json in sample {
-        if let Some(value) = tokens.parse(json).ok().filter(|it| it.kind() == Kind::Object) {
+        if let Some(value) = tokens.parse(json).ok().filter(|value| value.kind() == Kind::Object) {
             seen.add(value, 0, is_text);
         }
     }
@@ -68,7 +69,7 @@ impl Seen {
                 types.retain(|kind| fitting.contains(kind));
             }
             (Self::List(items), Kind::Array) => {
-                value.items().for_each(|it| items.add(it, depth + 1, is_text))
+                value.items().for_each(|element| items.add(element, depth + 1, is_text))
             }
             (Self::Object(members), Kind::Object) => {
                 for (key, value) in value.members() {
@@ -96,7 +97,8 @@ impl Seen {
             },
             Self::List(items) => items.kind(is_text).map(Type::list),
             Self::Object(members) => {
-                let (mut fields, mut taken) = (Vec::new(), vec![String::new()]);
+                let mut fields = Vec::new();
+                let mut taken = vec![String::new()];
                 for (name, seen) in members {
                     if let Some(kind) = seen.kind(is_text)
                         && !taken.contains(&name.to_lowercase())

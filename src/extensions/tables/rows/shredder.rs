@@ -209,7 +209,9 @@ impl<'a> Shredder<'a> {
         levels: Levels,
         path: &Path<'_>,
     ) -> Result<(), String> {
-        let (leaf, scratch, mut is_truncated) = (&self.leaves[index], &mut *self.scratch, false);
+        let leaf = &self.leaves[index];
+        let scratch = &mut *self.scratch;
+        let mut is_truncated = false;
         let stored = convert(leaf, reading, value, &mut scratch.value, &mut is_truncated)
             .map_err(|expected| path.mismatch(&expected, value))?;
         scratch.byte_ranges[index] = Some(self.cells.push(index, leaf, levels.repetition, stored));
@@ -231,7 +233,8 @@ impl<'a> Shredder<'a> {
         levels: Levels,
         path: &Path<'_>,
     ) -> Result<(), String> {
-        let (base, mut likely) = (self.scratch.pending.len(), 0);
+        let base = self.scratch.pending.len();
+        let mut likely = 0;
         self.scratch.pending.resize(base + members.nodes.len(), 0);
         for (key, value) in object.members() {
             match members.position(key.text(), likely) {
@@ -314,8 +317,8 @@ impl<'a> Shredder<'a> {
         self.depth += 1;
         for (index, entry) in entries.clone().enumerate() {
             let key = object.at(self.scratch.pending[entry]);
-            let (levels, path) =
-                (of_item(levels, index, self.depth), Path::Member(path, key.text()));
+            let levels = of_item(levels, index, self.depth);
+            let path = Path::Member(path, key.text());
             self.value(keys, Some(key), levels, &path)?;
             self.value(values, Some(object.at(key.index() + 1)), levels, &path)?;
             self.check_size(&path)?;
@@ -363,7 +366,8 @@ impl<'a> Shredder<'a> {
         node: &Node,
         envelope: &Envelope<'_>,
     ) -> Result<(), String> {
-        let (levels, path) = (Levels::default(), &Path::Member(&Path::Root, &node.name));
+        let levels = Levels::default();
+        let path = &Path::Member(&Path::Root, &node.name);
         let number = match column {
             Reserved::Topic => {
                 return self.bytes(node, Some(envelope.topic.as_bytes()), levels, path);
@@ -372,7 +376,8 @@ impl<'a> Shredder<'a> {
             Reserved::Headers => return self.headers(node, envelope, path),
             Reserved::Rest if self.scratch.rest.is_empty() => None,
             Reserved::Rest => {
-                let (index, scratch) = (node.leaves.start, &mut *self.scratch);
+                let index = node.leaves.start;
+                let scratch = &mut *self.scratch;
                 scratch.rest.push(b'}');
                 scratch.byte_ranges[index] =
                     Some(self.cells.push(index, &self.leaves[index], 0, &scratch.rest));
@@ -388,7 +393,8 @@ impl<'a> Shredder<'a> {
         if number.is_none() {
             return self.null(node, levels, path);
         }
-        let (index, scratch) = (node.leaves.start, &mut *self.scratch);
+        let index = node.leaves.start;
+        let scratch = &mut *self.scratch;
         scratch.value.clear();
         store(number, self.leaves[index].storage, &mut scratch.value)
             .ok_or_else(|| path.fault("the record's timestamp is too large to be milliseconds"))?;
@@ -427,7 +433,8 @@ impl<'a> Shredder<'a> {
         path: &Path<'_>,
     ) -> Result<(), String> {
         let Some(bytes) = bytes else { return self.null(node, levels, path) };
-        let (index, leaf) = (node.leaves.start, &self.leaves[node.leaves.start]);
+        let index = node.leaves.start;
+        let leaf = &self.leaves[node.leaves.start];
         if matches!(leaf.kind, Type::String) && !bytes.is_ascii() && str::from_utf8(bytes).is_err()
         {
             return Err(path.fault("expected a string, found bytes that are not UTF-8"));

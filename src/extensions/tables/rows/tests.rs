@@ -184,7 +184,8 @@ fn a_small_record_cannot_make_a_huge_row() {
 fn the_parser_agrees_with_serde_json() {
     let json = r#"{"s":"a long string é\n\ud83d\ude00\\ and more", "l":[{"a":-0.5},null,{"a":1E+2}],"m":{"k":[true,false]},"e":{}}"#;
     let columns = "s: string, l: list<struct<a: decimal(9,2)>>, m: map<string, list<boolean>>";
-    let (mut sample, mut strings) = (Sample::new(&declared(columns), &[]), Vec::new());
+    let mut sample = Sample::new(&declared(columns), &[]);
+    let mut strings = Vec::new();
     for json in mutations(json) {
         let reference = serde_json::from_slice::<serde_json::Value>(&json);
         if reference.as_ref().is_err_and(|error| error.to_string().contains("out of range")) {
@@ -232,14 +233,14 @@ fn a_schema_that_no_record_would_fit_is_refused() {
         Converter::new(&layout, &wanted, &PartitionSpec::default(), None).err().map(|error| error.0)
     };
     assert_eq!(refusal("a: string", |fields| fields[0].required = true), None);
-    assert!(refusal("a: long", |_| {}).is_some_and(|it| it.contains("\"a\"")));
+    assert!(refusal("a: long", |_| {}).is_some_and(|reason| reason.contains("\"a\"")));
     assert!(
         refusal("b: int", |fields| fields[1].required = true)
-            .is_some_and(|it| it.contains("\"b\""))
+            .is_some_and(|reason| reason.contains("\"b\""))
     );
     assert!(
         refusal("b: int", |fields| fields[2].kind = Type::Int)
-            .is_some_and(|it| it.contains("_topic"))
+            .is_some_and(|reason| reason.contains("_topic"))
     );
 }
 

@@ -109,7 +109,8 @@ impl<'a> Value<'a> {
 
     /// The items of an array, or the keys and values of an object in turn.
     pub(super) fn items(self) -> impl Iterator<Item = Self> {
-        let (mut index, end) = (self.index + 1, self.token().next as usize);
+        let mut index = self.index + 1;
+        let end = self.token().next as usize;
         std::iter::from_fn(move || {
             let item = (index < end).then_some(self.at(index))?;
             index = item.token().next as usize;
@@ -175,13 +176,16 @@ impl Parser<'_> {
     /// Adds the token that ends here, as one that contains no others.
     #[inline(always)]
     fn push(&mut self, kind: Kind, start: usize, unescaped: (u32, u32)) {
-        let (start, end, next) = (start as u32, self.at as u32, self.tokens.list.len() as u32 + 1);
+        let start = start as u32;
+        let end = self.at as u32;
+        let next = self.tokens.list.len() as u32 + 1;
         self.tokens.list.push(Token { kind, start, end, next, unescaped });
     }
 
     #[inline(always)]
     fn value(&mut self) -> Option<()> {
-        let (first, start) = (self.peek()?, self.at);
+        let first = self.peek()?;
+        let start = self.at;
         let kind = match first {
             b'"' => return self.string(),
             b'{' => return self.container(Kind::Object, b'}'),
@@ -260,7 +264,8 @@ impl Parser<'_> {
         loop {
             let start = self.at;
             self.at += plain_length(&self.bytes[start..]);
-            let (end, is_last) = (self.at, self.skip(b'"'));
+            let end = self.at;
+            let is_last = self.skip(b'"');
             self.tokens.unescaped.push_str(&self.text[start..end]);
             if is_last {
                 return Some((first as u32, self.tokens.unescaped.len() as u32));
@@ -291,7 +296,8 @@ impl Parser<'_> {
 
     fn code_unit(&mut self) -> Option<u16> {
         self.word("\\u")?;
-        let digits = self.text.get(self.at..self.at + 4).filter(|it| !it.starts_with('+'))?;
+        let digits =
+            self.text.get(self.at..self.at + 4).filter(|digits| !digits.starts_with('+'))?;
         self.at += 4;
         u16::from_str_radix(digits, 16).ok()
     }

@@ -90,7 +90,8 @@ pub(super) fn check(
         Some(column) => format!("{name} = {:?}", column.kind.iceberg),
         None => name.to_owned(),
     };
-    let (mut steps, mut needs_new_table) = (Vec::new(), false);
+    let mut steps = Vec::new();
+    let mut needs_new_table = false;
     for (old, new) in alteration.gone_from(&filled(&options.columns)) {
         match new {
             _ if row.is_some_and(|row| row.get(&old).is_some()) => {}

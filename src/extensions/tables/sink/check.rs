@@ -57,7 +57,7 @@ async fn rehearse(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
         if !context
             .sample
             .iter()
-            .any(|it| it.origin.partition().is_some_and(|(name, _)| **name == **topic))
+            .any(|record| record.origin.partition().is_some_and(|(name, _)| **name == **topic))
             && let Ok(source) = mapper.latest(&format!("{topic}-value")).await
         {
             mapper.accept();
@@ -81,9 +81,12 @@ fn spark_proposal(mapper: &Mapper) -> Option<String> {
 fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
     let options = mapper.options();
     let stored = mapper.format().map_or(&[][..], |format| &format.schema().fields);
-    let has_column = |name: &str| stored.iter().chain(&options.columns).any(|it| it.has_name(name));
-    let (mut rests, mut is_text) = (Vec::new(), true);
-    for record in sample.iter().filter(|it| it.value_schema.is_none() && options.subject.is_none())
+    let has_column =
+        |name: &str| stored.iter().chain(&options.columns).any(|column| column.has_name(name));
+    let mut rests = Vec::new();
+    let mut is_text = true;
+    for record in
+        sample.iter().filter(|record| record.value_schema.is_none() && options.subject.is_none())
     {
         let row = if options.is_upsert() {
             upsert::row_of(record, options.dialect)
@@ -101,7 +104,8 @@ fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
 
 fn partitions(format: &Format) -> String {
     let items = format.spec.fields.iter().map(|field| {
-        let column = format.schema().field(field.source_id).map_or(&field.name, |it| &it.name);
+        let column =
+            format.schema().field(field.source_id).map_or(&field.name, |source| &source.name);
         match field.transform {
             Transform::Identity => column.escape_debug().to_string(),
             transform => format!("{transform}({})", column.escape_debug()),

@@ -42,7 +42,8 @@ pub(super) fn convert(
     in_parallel("convert rows", *THREADS, shares.iter_mut().collect(), |share| {
         share.convert(converters, format, vet);
     });
-    let (mut batches, mut rejected) = (Vec::new(), Vec::new());
+    let mut batches = Vec::new();
+    let mut rejected = Vec::new();
     for share in shares {
         if !share.is_complete {
             return Err(fatal("converting a record panicked; this is a bug in Purlin").into());
@@ -57,7 +58,9 @@ pub(super) fn convert(
 }
 
 fn split(records: &[Record]) -> Vec<Share<'_>> {
-    let (mut shares, mut start, mut bytes) = (Vec::new(), 0, 0);
+    let mut shares = Vec::new();
+    let mut start = 0;
+    let mut bytes = 0;
     for (index, record) in records.iter().enumerate() {
         bytes += record.bytes();
         if bytes >= SHARE_BYTES || index + 1 == records.len() {

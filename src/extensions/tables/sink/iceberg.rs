@@ -223,7 +223,8 @@ impl Writer {
         }
         let upserts = self.upserts.as_ref();
         let is_obsolete = |record: &Record| upserts.is_some_and(|own| own.is_obsolete(record));
-        let is_shared = self.table.as_ref().is_some_and(|it| it.has_other_sources(&self.topics));
+        let is_shared =
+            self.table.as_ref().is_some_and(|table| table.has_other_sources(&self.topics));
         self.mapper
             .prepare_for(records, TruncationStatus { is_obsolete: &is_obsolete, is_shared })
             .await?;
@@ -294,11 +295,12 @@ impl Sink for Writer {
         Box::pin(async move {
             self.mapper.discard();
             if self.table.is_none() || !self.unstored.is_empty() {
-                self.unstored.extend(
-                    advances.iter().map(|it| {
-                        (it.partition.clone(), Bookmark { offset: it.to, basis: it.basis })
-                    }),
-                );
+                self.unstored.extend(advances.iter().map(|advance| {
+                    (
+                        advance.partition.clone(),
+                        Bookmark { offset: advance.to, basis: advance.basis },
+                    )
+                }));
             }
             let Some(table) = &mut self.table else {
                 self.mapper.committed();

@@ -23,7 +23,7 @@ impl Item {
     pub(super) fn is_readable(&self) -> bool {
         self.file.is_parquet
             && !self.has_equality_deletes
-            && self.position_deletes.iter().all(|it| it.is_parquet)
+            && self.position_deletes.iter().all(|file| file.is_parquet)
     }
 }
 
@@ -64,10 +64,13 @@ impl Inventory {
         let others = self.data.iter().filter(|item| !settled.contains(item.file.path.as_str()));
         let needed: BTreeSet<&str> = others
             .flat_map(|item| &item.position_deletes)
-            .map(|it| it.path.as_str())
+            .map(|file| file.path.as_str())
             .collect_tree();
-        let deletes = self.deletes.iter().filter(|it| it.content == Content::PositionDeletes);
-        deletes.filter(|it| !needed.contains(it.path.as_str())).map(|it| it.path.clone()).collect()
+        let deletes = self.deletes.iter().filter(|file| file.content == Content::PositionDeletes);
+        deletes
+            .filter(|file| !needed.contains(file.path.as_str()))
+            .map(|file| file.path.clone())
+            .collect()
     }
 }
 

@@ -212,7 +212,8 @@ impl Mapper {
     fn require_same_key(&self, wanted: &Wanted) -> Result<(), String> {
         let follows = self.options.follows_key() && wanted.is_described();
         let Some(format) = self.format().filter(|_| follows) else { return Ok(()) };
-        let (stored, key) = (format.key_columns(), wanted.key());
+        let stored = format.key_columns();
+        let key = wanted.key();
         if stored.len() == key.len()
             && key.iter().all(|name| stored.iter().any(|field| field.has_name(name)))
         {
@@ -465,7 +466,9 @@ fn refuse_misread_event(records: &[Record], schema: &Schema) -> Result<(), Write
 fn sources_of(records: &[Record]) -> Vec<(usize, &Source)> {
     let mut sources: Vec<(usize, &Source)> = Vec::new();
     for (index, record) in records.iter().enumerate() {
-        if record.value.is_some() && !sources.iter().any(|(_, it)| **it == record.value_schema) {
+        if record.value.is_some()
+            && !sources.iter().any(|(_, schema)| **schema == record.value_schema)
+        {
             sources.push((index, &record.value_schema));
         }
     }

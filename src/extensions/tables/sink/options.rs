@@ -63,12 +63,14 @@ impl Options {
 
     /// `schema` with names that Spark can read, or `None` if no column is to be renamed.
     pub(super) fn renamed(&self, schema: &Schema) -> Option<Schema> {
-        let find =
-            |name: &str| schema.fields.iter().position(|it| it.name.eq_ignore_ascii_case(name));
+        let find = |name: &str| {
+            schema.fields.iter().position(|field| field.name.eq_ignore_ascii_case(name))
+        };
         if self.is_for_spark != Some(true) || find(Reserved::SPARK_PARTITION).is_some() {
             return None;
         }
-        let (index, mut renamed) = (find(Reserved::Partition.name())?, schema.clone());
+        let index = find(Reserved::Partition.name())?;
+        let mut renamed = schema.clone();
         Reserved::SPARK_PARTITION.clone_into(&mut renamed.fields[index].name);
         Some(renamed)
     }

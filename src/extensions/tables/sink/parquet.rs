@@ -202,7 +202,9 @@ fn vet_path(format: &Format, row: &Row) -> Result<(), String> {
     };
     if row.partition().iter().flatten().any(may_be_long) {
         let path = format.spec.path(format.schema(), row.partition());
-        if path.len() > PATH_BYTES_MAX || path.split('/').any(|it| it.len() > SEGMENT_BYTES_MAX) {
+        if path.len() > PATH_BYTES_MAX
+            || path.split('/').any(|segment| segment.len() > SEGMENT_BYTES_MAX)
+        {
             return Err("its value for `partition_by` is too long for a directory's name".into());
         }
     }
@@ -247,8 +249,10 @@ impl Directory {
         if last == count || (last + 1 == count && is_untouched) {
             return None;
         }
-        let (url, offsets) = (&self.url, self.journal.directory());
-        let (stamp, wanted) = (stamps.url(last), stamps.url(count));
+        let url = &self.url;
+        let offsets = self.journal.directory();
+        let stamp = stamps.url(last);
+        let wanted = stamps.url(count);
         let (age, effect, waiver) = match last < count {
             true => ("older", "missing", format!("create {wanted} as an empty file")),
             false => ("newer", "repeated", format!("rename {stamp} to {wanted}")),
@@ -274,7 +278,8 @@ impl Directory {
         let is_old = |url: &str| names.is_of_earlier_epoch(url);
         let staged = self.store.list(&self.staging, &is_old).await?;
         if let Some(stamps) = self.journal.stamps() {
-            let (found, count) = (stamps.list().await?, Stamps::count(self.journal.position()));
+            let found = stamps.list().await?;
+            let count = Stamps::count(self.journal.position());
             if found != [count] && (count > 0 || !found.is_empty()) {
                 let mismatch = self.mismatch(&stamps, &found, &staged);
                 // The stamps may be those of a successor.

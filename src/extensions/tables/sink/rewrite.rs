@@ -31,7 +31,8 @@ pub(super) async fn table(
         purlin_base::warn!("table {location} does not exist");
         return Ok(Rewritten::default());
     };
-    let (mut done, mut outdated) = (Rewritten::default(), BTreeSet::new());
+    let mut done = Rewritten::default();
+    let mut outdated = BTreeSet::new();
     let mut files = table.files_of_pipelines().await?;
     files.retain(|file| file.content == Content::Data);
     for batch in files.chunks(REQUESTS_MAX) {
@@ -89,7 +90,9 @@ async fn replace_all(
     let mut conflicts = 0;
     while conflicts < CONFLICTS_MAX {
         let inventory = Inventory::of(table);
-        let (mut added, mut replaced, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        let mut added = Vec::new();
+        let mut replaced = BTreeSet::new();
+        let mut bytes = 0;
         for item in &inventory.data {
             let path = item.file.path.as_str();
             if bytes >= FILE_BYTES || replaced.len() >= FILES_MAX {

@@ -80,9 +80,11 @@ pub(crate) fn is_bucket(url: &str) -> bool {
 
 /// Whether `url` is below `directory`, however each spells its scheme.
 pub(crate) fn is_below(url: &str, directory: &str) -> bool {
-    let ((root, path), (other, prefix)) = (split(url), split(directory));
+    let (root, path) = split(url);
+    let (other, prefix) = split(directory);
     root == other
-        && (prefix.is_empty() || path.strip_prefix(prefix).is_some_and(|it| it.starts_with('/')))
+        && (prefix.is_empty()
+            || path.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('/')))
 }
 
 /// The URL of the bucket, and the name in it. Other engines also write `file:/a` and `/a`.
@@ -127,7 +129,7 @@ impl Store {
 
     async fn locate<'a>(&self, url: &'a str) -> Result<(Bucket, &'a str), Error> {
         // SeaweedFS puts one into the location of a table in a nested namespace.
-        if url.contains(|it: char| it.is_ascii_control()) {
+        if url.contains(|character: char| character.is_ascii_control()) {
             return Err(Error::Fatal(format!(
                 "cannot use {}, which has a control character; use a table in another location or namespace",
                 url.escape_debug()
@@ -167,7 +169,9 @@ impl Store {
     /// The whole file, or `None` if it does not exist.
     pub(crate) async fn find(&self, url: &str) -> Result<Option<(Bytes, Version)>, Error> {
         let (bucket, name) = self.locate(url).await?;
-        Box::pin(bucket.get(name, FILE_BYTES_MAX)).await.map_err(|it| failed("read", url, &it))
+        Box::pin(bucket.get(name, FILE_BYTES_MAX))
+            .await
+            .map_err(|error| failed("read", url, &error))
     }
 
     pub(crate) async fn get(&self, url: &str) -> Result<Bytes, Error> {
@@ -177,27 +181,29 @@ impl Store {
 
     pub(crate) async fn get_range(&self, url: &str, range: Range<u64>) -> Result<Bytes, Error> {
         let (bucket, name) = self.locate(url).await?;
-        Box::pin(bucket.get_range(name, range)).await.map_err(|it| failed("read", url, &it))
+        Box::pin(bucket.get_range(name, range)).await.map_err(|error| failed("read", url, &error))
     }
 
     /// `None` if the file does not exist.
     pub(crate) async fn version(&self, url: &str) -> Result<Option<Version>, Error> {
         let (bucket, name) = self.locate(url).await?;
-        let found = Box::pin(bucket.head(name)).await.map_err(|it| failed("read", url, &it))?;
+        let found =
+            Box::pin(bucket.head(name)).await.map_err(|error| failed("read", url, &error))?;
         Ok(found.map(|object| object.version))
     }
 
     /// `None` if the file does not exist.
     pub(crate) async fn size(&self, url: &str) -> Result<Option<u64>, Error> {
         let (bucket, name) = self.locate(url).await?;
-        let found = Box::pin(bucket.head(name)).await.map_err(|it| failed("read", url, &it))?;
+        let found =
+            Box::pin(bucket.head(name)).await.map_err(|error| failed("read", url, &error))?;
         Ok(found.map(|object| object.bytes))
     }
 
     /// By the store's clock. `None` if the file does not exist.
     pub(crate) async fn modified_ms(&self, url: &str) -> Result<Option<i64>, Error> {
         let (bucket, name) = self.locate(url).await?;
-        Box::pin(bucket.modified_ms(name)).await.map_err(|it| failed("read", url, &it))
+        Box::pin(bucket.modified_ms(name)).await.map_err(|error| failed("read", url, &error))
     }
 
     pub(crate) async fn exists(&self, url: &str) -> Result<bool, Error> {
@@ -206,13 +212,15 @@ impl Store {
 
     pub(crate) async fn put(&self, url: &str, bytes: Bytes) -> Result<(), Error> {
         let (bucket, name) = self.locate(url).await?;
-        Box::pin(bucket.put(name, bytes)).await.map_err(|it| failed("write", url, &it))
+        Box::pin(bucket.put(name, bytes)).await.map_err(|error| failed("write", url, &error))
     }
 
     /// Returns `None` if the file exists with other content.
     pub(crate) async fn create(&self, url: &str, bytes: Bytes) -> Result<Option<Version>, Error> {
         let (bucket, name) = self.locate(url).await?;
-        Box::pin(bucket.put_if(name, bytes, None)).await.map_err(|it| failed("write", url, &it))
+        Box::pin(bucket.put_if(name, bytes, None))
+            .await
+            .map_err(|error| failed("write", url, &error))
     }
 
     /// Begins a file that is written piece by piece.
@@ -222,7 +230,8 @@ impl Store {
 
     /// Copies a file within one bucket, atomically. Returns `false` if `from` does not exist.
     pub(crate) async fn copy(&self, from: &str, to: &str) -> Result<bool, Error> {
-        let ((bucket, source), (_, target)) = (self.locate(from).await?, split(to));
+        let (bucket, source) = self.locate(from).await?;
+        let (_, target) = split(to);
         match Box::pin(bucket.copy(source, target)).await {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -242,7 +251,8 @@ impl Store {
     ) -> Result<Vec<String>, Error> {
         let (bucket, prefix) = self.locate(directory).await?;
         let failed = |error| failed("list", directory, &error);
-        let (mut objects, mut urls) = (bucket.list(prefix).map_err(failed)?, Vec::new());
+        let mut objects = bucket.list(prefix).map_err(failed)?;
+        let mut urls = Vec::new();
         while let Some(object) = objects.try_next().await.map_err(failed)? {
             let Some(rest) = object.name.strip_prefix(prefix) else { continue };
             urls.extend(
@@ -256,7 +266,7 @@ impl Store {
     /// The names of the files in `directory` itself.
     pub(crate) async fn names(&self, directory: &str) -> Result<Vec<String>, Error> {
         let (bucket, prefix) = self.locate(directory).await?;
-        bucket.files(prefix).await.map_err(|it| failed("list", directory, &it))
+        bucket.files(prefix).await.map_err(|error| failed("list", directory, &error))
     }
 
     /// A file that is already gone is no error.
@@ -264,7 +274,7 @@ impl Store {
         for urls in urls.chunk_by(|a, b| split(a).0 == split(b).0) {
             let (bucket, _) = self.locate(&urls[0]).await?;
             let names: Vec<String> = urls.iter().map(|url| split(url).1.to_owned()).collect();
-            bucket.remove(&names).await.map_err(|it| failed("delete", &urls[0], &it))?;
+            bucket.remove(&names).await.map_err(|error| failed("delete", &urls[0], &error))?;
         }
         Ok(())
     }
@@ -279,7 +289,7 @@ impl Store {
         bucket
             .remove_unfinished(prefix, is_dead)
             .await
-            .map_err(|it| failed("clean", directory, &it))
+            .map_err(|error| failed("clean", directory, &error))
     }
 }
 
@@ -312,8 +322,10 @@ mod tests {
     #[tokio::test]
     async fn a_local_file_appears_whole_and_under_its_literal_name() -> Result<(), Error> {
         let directory = tempfile::tempdir().expect("a directory");
-        let (store, root) = (Store::new(false), format!("file://{}", directory.path().display()));
-        let (url, copy) = (format!("{root}/a=%2F b/large"), format!("{root}/c/copy"));
+        let store = Store::new(false);
+        let root = format!("file://{}", directory.path().display());
+        let url = format!("{root}/a=%2F b/large");
+        let copy = format!("{root}/c/copy");
         let mut upload = store.upload(&url);
         for byte in 0..4 {
             upload.write(vec![byte; 3 << 20].into()).await?;
@@ -324,7 +336,7 @@ mod tests {
         assert!(directory.path().join("a=%2F b/large").exists());
         assert!(store.copy(&url, &copy).await?);
         assert_eq!(*store.get_range(&copy, (9 << 20) - 1..(9 << 20) + 1).await?, [2, 3]);
-        assert_eq!(store.list(&root, &|it| it != copy).await?, [url]);
+        assert_eq!(store.list(&root, &|listed| listed != copy).await?, [url]);
 
         let paths = ["c/dead#1", "c/live#1"].map(|name| directory.path().join(name));
         for path in &paths {

@@ -70,7 +70,8 @@ impl Drop for Upload {
         else {
             return;
         };
-        let (store, url) = (self.store.clone(), std::mem::take(&mut self.url));
+        let store = self.store.clone();
+        let url = std::mem::take(&mut self.url);
         spawn("abort upload", async move {
             if let Ok((bucket, _)) = store.locate(&url).await
                 && let Err(error) = parts.abort(&bucket).await

@@ -120,9 +120,11 @@ fn add(
         |field: &Field, other: &Field| other.name != new.name && field.has_name(&other.name);
     match fields.iter_mut().find(|field| field.has_name(&new.name)) {
         Some(field)
-            if field.name != new.name && siblings.iter().any(|it| competes_for_name(field, it)) =>
+            if field.name != new.name
+                && siblings.iter().any(|sibling| competes_for_name(field, sibling)) =>
         {
-            let (path, name) = (path_of(parent, &new.name), field.name.clone());
+            let path = path_of(parent, &new.name);
+            let name = field.name.clone();
             return Err(Conflict::Renamed { path, name });
         }
         Some(field) => unite(field, new, parent)?,

@@ -44,8 +44,9 @@ impl FromStr for PartitionBy {
                 let function = function.trim().to_lowercase();
                 // Spark writes `days(…)`.
                 let transform = Transform::parse(function.strip_suffix('s').unwrap_or(&function));
-                let is_offered =
-                    |it: &_| *it == Transform::Identity || Transform::OF_TIME.contains(it);
+                let is_offered = |transform: &_| {
+                    *transform == Transform::Identity || Transform::OF_TIME.contains(transform)
+                };
                 (transform.filter(is_offered), rest.strip_suffix(')').unwrap_or_default())
             }
         };
@@ -63,7 +64,8 @@ impl PartitionSpec {
     pub(crate) fn new(items: &[PartitionBy], schema: &Schema) -> Result<Self, Incompatible> {
         let mut fields: Vec<PartitionField> = Vec::new();
         for (field_id, item) in (FIRST_FIELD_ID..).zip(items) {
-            let (column, transform) = (&item.column, item.transform);
+            let column = &item.column;
+            let transform = item.transform;
             let refuse = |cause: &str| {
                 Incompatible(format!("column {column:?} {cause}; correct `partition_by`"))
             };
@@ -131,7 +133,8 @@ impl PartitionSpec {
     /// A partition's directory, such as `day=2026-01-31/region_value=eu`, with names and values
     /// percent-encoded. Empty without fields.
     pub(crate) fn path(&self, schema: &Schema, partition: &[Option<Scalar>]) -> String {
-        let (mut names, mut parts) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut parts = Vec::new();
         for (field, value) in self.fields.iter().zip(partition) {
             let text = match (value, field.result_type(schema)) {
                 (Some(value), Some(kind)) => text_of(field.transform, &kind, value),

@@ -44,7 +44,8 @@ impl Scalar {
 
     /// Reads the single-value serialization, also from before the column was widened.
     pub(crate) fn from_bytes(kind: &Type, bytes: &[u8]) -> Option<Self> {
-        let (four, eight) = (bytes.try_into().ok(), bytes.try_into().ok());
+        let four = bytes.try_into().ok();
+        let eight = bytes.try_into().ok();
         Some(match kind {
             Type::Boolean => Self::Boolean(*bytes.first()? != 0),
             Type::Int | Type::Date => Self::Int(i32::from_le_bytes(four?)),
@@ -65,7 +66,9 @@ impl Scalar {
     /// The value as the typed view shows it, without quotes.
     pub(crate) fn text(&self, kind: &Type) -> String {
         let integer = |number: i64| {
-            kind.temporal().and_then(|it| it.format(number)).unwrap_or_else(|| number.to_string())
+            kind.temporal()
+                .and_then(|temporal| temporal.format(number))
+                .unwrap_or_else(|| number.to_string())
         };
         match (self, kind) {
             (Self::Boolean(value), _) => value.to_string(),
@@ -74,7 +77,8 @@ impl Scalar {
             (Self::Float(value), _) => format!("{value:?}").replace("inf", "Infinity"),
             (Self::Double(value), _) => format!("{value:?}").replace("inf", "Infinity"),
             (Self::Decimal(value), Type::Decimal { scale: scale @ 1.., .. }) => {
-                let (unit, width) = (10i128.pow((*scale).into()), usize::from(*scale));
+                let unit = 10i128.pow((*scale).into());
+                let width = usize::from(*scale);
                 let sign = if *value < 0 { "-" } else { "" };
                 format!("{sign}{}.{:0width$}", (value / unit).abs(), (value % unit).abs())
             }

@@ -69,7 +69,10 @@ fn the_table_is_the_union_of_its_versions() {
     let next = table(old).evolved(&declared(new), 50).expect("compatible").expect("changed");
     assert_eq!(next.fields[2].to_string(), "l: list<struct<d: decimal(25,2), e: date>>");
     assert_eq!([2, 51, 52].map(|id| &*next.field(id).expect("a field").name), ["gone", "z", "e"]);
-    assert_eq!([old, new].map(|it| next.evolved(&declared(it), 52)), [Ok(None), Ok(None)]);
+    assert_eq!(
+        [old, new].map(|columns| next.evolved(&declared(columns), 52)),
+        [Ok(None), Ok(None)]
+    );
 }
 
 #[test]
@@ -140,9 +143,11 @@ fn partitions_round_down_before_1970() {
         assert_eq!(spec.path(&schema, &[spec.fields[0].transform.apply(value)]), path);
         assert_eq!(PartitionSpec::from_json(&spec.to_json()), Ok(spec));
     }
-    assert!(["hour(s.on)", "day(region)", "s", "absent"].iter().all(|it| spec_of(it).is_err()));
+    assert!(["hour(s.on)", "day(region)", "s", "absent"].iter().all(|text| spec_of(text).is_err()));
     assert!(
-        ["", "week(at)", "day(at", "void(at)"].iter().all(|it| it.parse::<PartitionBy>().is_err())
+        ["", "week(at)", "day(at", "void(at)"]
+            .iter()
+            .all(|text| text.parse::<PartitionBy>().is_err())
     );
     let unknown = json!({"fields": [{"name": "z", "source-id": 1, "transform": "zorder"}]});
     assert!(PartitionSpec::from_json(&unknown).expect_err("unknown").contains("zorder"));

@@ -78,8 +78,9 @@ impl Wanted {
     pub(crate) fn new(declared: &[Field], shape: Option<&Shape>) -> Result<Self, Incompatible> {
         // Where a schema names no members, declared columns do.
         let declares_members = declared.iter().any(|field| field.name != VALUE_COLUMN);
-        let shape = shape
-            .filter(|it| !(declares_members && matches!(it.bare(), Shape::Json | Shape::Map(..))));
+        let shape = shape.filter(|shape| {
+            !(declares_members && matches!(shape.bare(), Shape::Json | Shape::Map(..)))
+        });
         let mut fields = match shape.map(type_of) {
             Some(Type::Struct(fields)) => fields,
             Some(kind) => vec![Field::new(VALUE_COLUMN, kind)],
@@ -94,7 +95,7 @@ impl Wanted {
             }
         }
         if let Some(field) =
-            fields.iter().find(|it| Reserved::named(&it.name.to_lowercase()).is_some())
+            fields.iter().find(|field| Reserved::named(&field.name.to_lowercase()).is_some())
         {
             return Err(Incompatible(format!(
                 "column {:?} has a name that the sink uses itself; rename it with a transform",

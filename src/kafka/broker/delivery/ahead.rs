@@ -23,7 +23,8 @@ impl Ahead {
 
     /// Charges a scan of `bytes`, and truncates it to the allowance.
     pub(super) fn admit(&mut self, scan: &mut Scan, bytes: usize, now: TimestampMs) {
-        let (count, mut delayed) = (scan.records.len(), 0);
+        let count = scan.records.len();
+        let mut delayed = 0;
         for (index, job) in scan.records.iter().enumerate() {
             if job.deliver_at > Some(now) {
                 delayed += 1;

@@ -95,14 +95,16 @@ impl Author {
                 .map(|_| Operation::AlterConfigs),
         };
         let mut needed = [Operation::Write].into_iter().chain(further);
-        if let Some(operation) = needed.find(|it| !allows(*it, Resource::topic(&letters.topic))) {
+        if let Some(operation) =
+            needed.find(|operation| !allows(*operation, Resource::topic(&letters.topic)))
+        {
             return Err(format!(
                 "{user:?} needs {operation} on the dead-letter topic {:?}",
                 letters.topic
             ));
         }
         if letters.copies_record
-            && !sources.iter().all(|it| allows(Operation::Read, Resource::topic(it)))
+            && !sources.iter().all(|source| allows(Operation::Read, Resource::topic(source)))
         {
             return Err(format!(
                 "{user:?} needs Read on every topic whose records the dead letters copy"

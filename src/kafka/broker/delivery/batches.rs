@@ -46,7 +46,8 @@ impl Read {
 
     /// Each batch, with whether it is deliverable.
     pub fn iter(&self) -> impl Iterator<Item = Result<(BatchHeader, &[u8], bool), BatchError>> {
-        let (mut upcoming, mut aborting) = (self.aborted.iter().peekable(), BTreeSet::new());
+        let mut upcoming = self.aborted.iter().peekable();
+        let mut aborting = BTreeSet::new();
         BatchIter::new(&self.bytes).map(move |batch| {
             let (header, bytes) = batch?;
             while let Some((producer, _)) = upcoming.next_if(|one| one.1 <= header.last_offset()) {
@@ -62,7 +63,9 @@ impl Read {
     }
 
     pub(super) fn parse(&self) -> Result<Parsed, BatchError> {
-        let (mut batches, mut byte_ranges, mut at) = (Vec::new(), Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut byte_ranges = Vec::new();
+        let mut at = 0;
         for batch in self.iter() {
             let (header, bytes, is_deliverable) = batch?;
             // A batch that compaction has emptied counts as a gap.
@@ -81,8 +84,8 @@ impl Read {
         from: Offset,
         seed: Option<KeySeed>,
     ) -> Result<(Scan, Remarks), BatchError> {
-        let (mut scan, mut remarks) =
-            (Scan { offsets: from..from, records: Vec::new() }, Remarks::default());
+        let mut scan = Scan { offsets: from..from, records: Vec::new() };
+        let mut remarks = Remarks::default();
         for batch in self.iter() {
             let (header, bytes, is_deliverable) = batch?;
             scan.offsets.end = header.next_offset();
@@ -142,7 +145,7 @@ impl Read {
     /// Whether compaction has removed records from within a batch.
     pub(super) fn has_holes(&self) -> bool {
         let mut headers = BatchIter::new(&self.bytes).flatten().map(|(header, _)| header);
-        headers.any(|it| (1..=it.last_offset_delta).contains(&it.record_count))
+        headers.any(|header| (1..=header.last_offset_delta).contains(&header.record_count))
     }
 
     pub(super) fn is_compressed(&self) -> bool {
@@ -156,7 +159,8 @@ fn find_delay_header(bytes: &[u8]) -> Option<usize> {
     const NAME: &[u8] = DELIVER_AT.as_bytes();
     const LAST: usize = NAME.len() - 1;
     static SHIFTS: [u8; 256] = {
-        let (mut shifts, mut at) = ([NAME.len() as u8; 256], 0);
+        let mut shifts = [NAME.len() as u8; 256];
+        let mut at = 0;
         while at < LAST {
             shifts[NAME[at] as usize] = (LAST - at) as u8;
             at += 1;

@@ -56,7 +56,8 @@ impl From<Error> for Failure {
 impl Queue {
     /// Never returns.
     pub(super) async fn write_dead_letters(&self, delivery: &Delivery) {
-        let (mut failing_since, mut pause_ms) = (None, RETRY_MS);
+        let mut failing_since = None;
+        let mut pause_ms = RETRY_MS;
         loop {
             match Box::pin(self.dead_letter_step(delivery)).await {
                 Ok(Progress::Made) => (failing_since, pause_ms) = (None, RETRY_MS),
@@ -83,7 +84,8 @@ impl Queue {
 
     fn report(&self, why: String) {
         if self.lock().problem.replace(why.clone()).is_none() {
-            let (group, partition) = (&*self.key.group, self.partition.topic_partition());
+            let group = &*self.key.group;
+            let partition = self.partition.topic_partition();
             purlin_base::warn!(?group, %partition, why, "dead letters cannot be written");
         }
     }
@@ -119,7 +121,8 @@ impl Queue {
             }
             Route::Choose => {
                 let count = i32::try_from(target.partitions).unwrap_or(i32::MAX).max(1);
-                let (topic, partition) = (target.id, PartitionIndex(self.key.partition.0 % count));
+                let topic = target.id;
+                let partition = PartitionIndex(self.key.partition.0 % count);
                 let probe = self.probe(topic, partition);
                 let offset = delivery.deposit(probe).await?.searched_to;
                 self.set_mark(Some(Mark { topic, partition, offset, is_sealed: false }));
@@ -129,7 +132,8 @@ impl Queue {
     }
 
     fn probe(&self, topic: TopicId, partition: PartitionIndex) -> Deposit {
-        let (source, owner) = (self.source(), (self.key.clone(), self.token));
+        let source = self.source();
+        let owner = (self.key.clone(), self.token);
         Deposit { source, owner, topic, partition, from: None, is_last: false, batch: Bytes::new() }
     }
 
@@ -187,7 +191,8 @@ impl Queue {
         mark: Mark,
         batch: Bytes,
     ) -> Result<Deposited, Failure> {
-        let (from, is_last) = (Some(mark.offset), mark.is_sealed);
+        let from = Some(mark.offset);
+        let is_last = mark.is_sealed;
         let deposit = Deposit { from, is_last, batch, ..self.probe(mark.topic, mark.partition) };
         let result = Box::pin(delivery.deposit(deposit)).await?;
         let mut inner = self.lock();

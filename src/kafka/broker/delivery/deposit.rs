@@ -109,7 +109,8 @@ impl Delivery {
             return Ok(result);
         }
 
-        let (of, all) = (source.clone(), batch.clone());
+        let of = source.clone();
+        let all = batch.clone();
         let mut letters = BTreeSet::of(decode(&self.decoders, move || of.offsets_in(&all)).await?);
         let (Some(&first), Some(&last)) = (letters.first(), letters.last()) else {
             return Ok(result);
@@ -126,7 +127,9 @@ impl Delivery {
         if letters.is_empty() {
             return Ok(result);
         }
-        let (now, of, wanted) = (self.host.clock.now(), source.clone(), letters.clone());
+        let now = self.host.clock.now();
+        let of = source.clone();
+        let wanted = letters.clone();
         let rebuild = move || {
             let mut missing = BatchBuilder::with_capacity(
                 BatchHeader::parse(&batch)?.compression()?,
@@ -162,7 +165,7 @@ impl Delivery {
     ) -> Result<(), Failure> {
         let image = self.current_image().await?;
         let decided = image.partition(partition.topic_partition());
-        let is_final = decided.is_some_and(|it| it.leader_epoch == epoch)
+        let is_final = decided.is_some_and(|state| state.leader_epoch == epoch)
             && partition.have_candidates_fetched(epoch);
         is_final
             .then_some(())
@@ -190,7 +193,8 @@ async fn search(
     offsets: &Offsets,
 ) -> Result<Deposited, Failure> {
     let mut at = from.max(offsets.log_start).min(offsets.log_end);
-    let (mut written, mut bytes_read) = (BTreeSet::new(), 0);
+    let mut written = BTreeSet::new();
+    let mut bytes_read = 0;
     let until = Instant::now() + Duration::from_millis(DEAD_LETTER_COMMIT_MS);
     while at < offsets.log_end && bytes_read < DEAD_LETTER_SCAN_BYTES_MAX {
         let request = ReadRequest {

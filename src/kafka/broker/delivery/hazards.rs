@@ -65,10 +65,13 @@ impl Hazards {
     pub(super) fn assess(&mut self, config: &TopicConfig, backlog: &Backlog) {
         let oldest = backlog.oldest;
         self.longest_delay.take_if(|(_, offset)| *offset < oldest);
-        let (ms, bytes) = (config.retention_ms, config.retention_bytes);
+        let ms = config.retention_ms;
+        let bytes = config.retention_bytes;
         self.risk = if !config.delete {
             None
-        } else if let Some((_, offset)) = self.longest_delay.filter(|it| (0..it.0).contains(&ms)) {
+        } else if let Some((_, offset)) =
+            self.longest_delay.filter(|delay| (0..delay.0).contains(&ms))
+        {
             Some(format!("offset {offset} is delayed beyond retention.ms={ms}"))
         } else if ms >= 0 && backlog.age_ms > ms / 4 * 3 {
             Some(format!("offset {oldest} is near retention.ms={ms}"))
@@ -95,7 +98,10 @@ impl Hazards {
             // An earlier leader's clock may have been ahead.
             has_expired_recently: self.expired.count > 0
                 && now.0.abs_diff(self.expired.at_ms) < INCIDENT_REPORT_MS.unsigned_abs(),
-            malformed_at: self.malformed.filter(|it| is_recent(it.1)).map(|it| it.0.0),
+            malformed_at: self
+                .malformed
+                .filter(|incident| is_recent(incident.1))
+                .map(|incident| incident.0.0),
             unreadable: self.unreadable.clone(),
             ..Waits::default()
         }

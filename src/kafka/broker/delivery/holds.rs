@@ -37,8 +37,10 @@ impl<'a> DeadLetterTopics<'a> {
     }
 
     fn contains(&self, partition: &Partition) -> bool {
-        let (state, topic) = (self.image.state(), &partition.topic_partition().topic);
-        let has_prefix = self.prefix.as_ref().is_some_and(|it| topic.as_str().starts_with(it));
+        let state = self.image.state();
+        let topic = &partition.topic_partition().topic;
+        let has_prefix =
+            self.prefix.as_ref().is_some_and(|prefix| topic.as_str().starts_with(prefix));
         !topic.as_str().starts_with("__")
             && (has_prefix || dead_letter_flag(state, topic).is_some())
     }

@@ -28,7 +28,8 @@ impl Delivery {
             let is_read = self.sessions.lock().has_group(&queue.key.group);
             if is_read { None } else { queue.importance_if_idle() }
         };
-        let mut idle = Vec::from_iter(queues.iter().filter_map(|it| Some((importance(it)?, it))));
+        let mut idle =
+            Vec::from_iter(queues.iter().filter_map(|queue| Some((importance(queue)?, queue))));
         idle.sort_dyn_by_key(|(importance, _)| *importance);
         // A consumer may have arrived meanwhile.
         let still_idle = idle.iter().filter(|(_, queue)| importance(queue).is_some());

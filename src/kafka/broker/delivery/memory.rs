@@ -74,7 +74,8 @@ mod tests {
     #[test]
     fn a_share_partition_leaves_memory_to_others_and_returns_its_own() {
         let memory = WaitingMemory::new(64 * 400_000);
-        let (mut first, second) = (memory.account(), memory.account());
+        let mut first = memory.account();
+        let second = memory.account();
         first.set(first.records_max());
         assert_eq!([first.records_max(), second.records_max()], [300_000, 75_000]);
         assert!(!memory.has_spare());

@@ -176,14 +176,17 @@ impl Delivery {
         let is_new = !queues.contains_key(key);
         let contested = self.contested_slots(queues.len()).filter(|_| is_new);
         let permit = contested
-            .map(|it| {
-                tokio::task::unconstrained(it.take(user)).now_or_never().ok_or(Error::TooManyQueues)
+            .map(|turns| {
+                tokio::task::unconstrained(turns.take(user))
+                    .now_or_never()
+                    .ok_or(Error::TooManyQueues)
             })
             .transpose()?;
         let (sender, slot) = watch::channel(None);
         queues.insert(key.clone(), slot.clone());
         drop(queues);
-        let (this, key) = (Arc::clone(self), key.clone());
+        let this = Arc::clone(self);
+        let key = key.clone();
         // In a task of its own, so that the load outlives the request that began it.
         drop(spawn::spawn("share-partition", async move {
             let _permit = permit;
@@ -246,7 +249,7 @@ impl Delivery {
     pub(crate) fn lock_duration_ms(&self, group: &Arc<str>) -> i64 {
         // A queue has the settings resolved already.
         let queue = self.of_group(group, 1).pop();
-        let known = queue.and_then(|it| Some(it.current().ok()?.settings.lock_duration_ms));
+        let known = queue.and_then(|queue| Some(queue.current().ok()?.settings.lock_duration_ms));
         known.unwrap_or_else(|| self.host.coordinators.shares().settings(group).lock_duration_ms)
     }
 }

@@ -49,8 +49,8 @@ impl Delivery {
                 pulse::sleep(Duration::from_millis(REFRESH_MS)).await;
                 self.queues.lock().retain(|_, slot| !is_over(slot));
                 self.forget_retired();
-                let (mut queues, mut inspection) =
-                    (self.all(), Inspection::new(&self.waiting_memory));
+                let mut queues = self.all();
+                let mut inspection = Inspection::new(&self.waiting_memory);
                 // Those that the last inspection had no bytes left for come first.
                 first = first.checked_rem(queues.len()).unwrap_or(0);
                 queues.rotate_left(first);
@@ -120,12 +120,13 @@ impl Delivery {
 
     /// Inspects a queue's log, and finds out what retention has taken from it, or is about to.
     async fn assess(&self, queue: &Queue, inspection: &mut Inspection<'_>) {
-        let (host, image) = (&self.host, self.host.metadata.image());
+        let host = &self.host;
+        let image = self.host.metadata.image();
         let Some(topic) = image.topic_by_id(queue.key.topic) else { return };
         let has_jobs = queue.lock().oldest.is_some();
         let config = has_jobs.then(|| image.topic_config(topic, host.node, &host.statics()));
         if !is_being_copied(&image, &queue.partition) {
-            inspection.inspect(queue, config.as_ref().is_some_and(|it| it.compact)).await;
+            inspection.inspect(queue, config.as_ref().is_some_and(|config| config.compact)).await;
         }
         let (oldest, offsets, records) = {
             let mut inner = queue.lock();
@@ -133,13 +134,15 @@ impl Delivery {
             (inner.oldest, inner.offsets, inner.hazards.take_unlogged())
         };
         if records > 0 {
-            let (group, partition) = (&*queue.key.group, queue.partition.topic_partition());
+            let group = &*queue.key.group;
+            let partition = queue.partition.topic_partition();
             purlin_base::warn!(?group, %partition, records, below = offsets.log_start.0, "unfinished records were deleted");
         }
         let (Some((oldest, time)), Some(config)) = (oldest, config) else {
             return queue.lock().hazards.clear_risk();
         };
-        let remote_bytes = topic.bounds(queue.key.partition).pointer().map_or(0, |it| it.bytes);
+        let remote_bytes =
+            topic.bounds(queue.key.partition).pointer().map_or(0, |pointer| pointer.bytes);
         // An estimate, by the share of the offsets.
         let part = offsets.log_end.since(oldest) as f64
             / offsets.log_end.since(offsets.log_start).max(1) as f64;
@@ -218,8 +221,8 @@ impl Queue {
             }
             offset
         };
-        let (is_remote, now_ms) =
-            (self.partition.tiered().is_remote(offset), self.clock.monotonic_ms());
+        let is_remote = self.partition.tiered().is_remote(offset);
+        let now_ms = self.clock.monotonic_ms();
         // An idle group follows retention, and would otherwise download every block on its way out.
         let is_recent =
             self.lock().oldest_downloaded_at_ms.is_some_and(|at| now_ms - at < AGE_DOWNLOAD_MS);
@@ -247,8 +250,8 @@ impl Queue {
 
     fn figures(&self, leader: NodeId, now: TimestampMs) -> QueueFigures {
         let inner = self.lock();
-        let (counts, totals) =
-            (inner.state.counts(inner.offsets.high_watermark), inner.state.totals());
+        let counts = inner.state.counts(inner.offsets.high_watermark);
+        let totals = inner.state.totals();
         let oldest = inner.oldest.filter(|(_, time)| counts.backlog > 0 && time.0 >= 0);
         QueueFigures {
             group: self.key.group.to_string(),

@@ -56,7 +56,8 @@ impl Packer {
         let has_copy = copy.is_some();
         let Record { key, value, headers, .. } =
             self.source.letter(self.source_id, due, copy.unwrap_or_default(), remark);
-        let (key, value) = (key.as_deref(), value.as_deref());
+        let key = key.as_deref();
+        let value = value.as_deref();
         let bytes = record_bytes(key, value, &headers);
         let fits =
             self.batch.estimated_bytes() + bytes <= self.bytes_max.min(DEAD_LETTER_CALL_BYTES);
@@ -71,7 +72,7 @@ impl Packer {
         let mut alone = BatchBuilder::new(Compression::Zstd);
         alone.append(NO_TIME, key, value, &headers);
         self.compressed = Some(alone.build())
-            .filter(|it| it.len() <= self.bytes_max && bytes <= DECOMPRESSED_BYTES_MAX);
+            .filter(|batch| batch.len() <= self.bytes_max && bytes <= DECOMPRESSED_BYTES_MAX);
         match self.compressed {
             Some(_) => self.due.clear(),
             None => self.add(None, Some(COPY_OMITTED)),

@@ -50,8 +50,10 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 fn take_header(bytes: &mut &[u8]) -> Option<(Contents, Stamp)> {
     let [head] = take::<1>(bytes).filter(|[head]| head >> FLAG_BITS == 0)?;
     let contents = Contents { has_keys: head & HAS_KEY != 0, has_times: head & HAS_TIME != 0 };
-    let (leader_epoch, seed) = (LeaderEpoch(i32::from_be_bytes(take(bytes)?)), take(bytes)?);
-    let (delay_ms, offset) = (i64::from_be_bytes(take(bytes)?), i64::from_be_bytes(take(bytes)?));
+    let leader_epoch = LeaderEpoch(i32::from_be_bytes(take(bytes)?));
+    let seed = take(bytes)?;
+    let delay_ms = i64::from_be_bytes(take(bytes)?);
+    let offset = i64::from_be_bytes(take(bytes)?);
     let longest_delay = (offset >= 0).then_some((delay_ms, Offset(offset)));
     Some((contents, Stamp { leader_epoch, seed, longest_delay }))
 }
@@ -66,7 +68,8 @@ pub(super) fn encode(page: &Page, stamp: &Stamp) -> IndexPage {
         out.extend(delay_ms.to_be_bytes());
         out.extend(offset.0.to_be_bytes());
     }
-    let (mut next, mut time_ms) = (page.first, 0);
+    let mut next = page.first;
+    let mut time_ms = 0;
     for Seen { offset, key, deliver_at } in &page.jobs {
         let head = u64::from(flags(key.is_some(), deliver_at.is_some()));
         put_varint(&mut out, (offset.since(next).unsigned_abs() << FLAG_BITS) | head);
@@ -100,7 +103,8 @@ fn parse(stored: &IndexPage) -> Option<(Page, Stamp)> {
     let bytes = &mut &*stored.bytes;
     let (contents, stamp) = take_header(bytes)?;
     let mut jobs = Vec::with_capacity(bytes.len().min(PAGE_JOBS_MAX));
-    let (mut next, mut time_ms) = (stored.first.0, 0_i64);
+    let mut next = stored.first.0;
+    let mut time_ms = 0_i64;
     while !bytes.is_empty() {
         let head = take_varint(bytes)?;
         let offset = next.checked_add_unsigned(head >> FLAG_BITS)?;

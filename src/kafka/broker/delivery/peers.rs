@@ -49,7 +49,7 @@ impl Delivery {
                 Call::Deposit(deposit, reply) => reply.with(&this.deposit_here(deposit).await),
                 Call::Figures(_) => return None,
                 Call::FiguresWithWaits(reply) => reply.with(&Vec::from_iter(
-                    this.figures().into_iter().map(|it| (it.waits.clone(), it)),
+                    this.figures().into_iter().map(|figures| (figures.waits.clone(), figures)),
                 )),
             })
         };
@@ -82,7 +82,7 @@ impl Delivery {
         let slot = timeout(DEPOSIT_LIMIT, self.peer_slots.acquire()).await;
         let _slot = slot.map_err(|_| failed("too many calls are in flight"))?;
         let response =
-            self.host.peers.call(node, Request::new(|it| Call::Deposit(deposit, it))).await;
+            self.host.peers.call(node, Request::new(|reply| Call::Deposit(deposit, reply))).await;
         response.map_err(|error| failed(&error.to_string()))?
     }
 

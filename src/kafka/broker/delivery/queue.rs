@@ -179,7 +179,8 @@ async fn first_offset(
     }
     let mut found = found?.offset;
     // The partition was down or has failed over, and its later jobs are newer than the group.
-    if let Some(initial) = initial.filter(|it| *it < epoch && spec == OffsetSpec::Latest) {
+    if let Some(initial) = initial.filter(|initial| *initial < epoch && spec == OffsetSpec::Latest)
+    {
         found = found.min(partition.epoch_end_offset(epoch, initial)?.1);
     }
     Ok(if found == Offset::NONE { end } else { found })
@@ -234,7 +235,8 @@ impl Queue {
         let delays = stamps().filter_map(|stamp| stamp.longest_delay);
         let longest_delay = delays.filter(|(_, offset)| settings.delays && *offset >= start).max();
         let is_copy = is_being_copied(&host.metadata.image(), &partition);
-        let (log, now_ms) = (Arc::clone(&partition), host.clock.monotonic_ms());
+        let log = Arc::clone(&partition);
+        let now_ms = host.clock.monotonic_ms();
         let load = move || {
             let end = |epoch| if is_copy { Offset::ZERO } else { epoch_end(&log, epoch) };
             let pages = index.into_iter().map(|page| pages::decode(&page, seed, end));

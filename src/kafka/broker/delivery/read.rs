@@ -254,7 +254,8 @@ impl Queue {
             let inner = self.lock();
             (wanted(&inner, take)?.start, inner.state.first_unknown())
         };
-        let (spec, isolation) = (OffsetSpec::EarliestLocal, Isolation::ReadUncommitted);
+        let spec = OffsetSpec::EarliestLocal;
+        let isolation = Isolation::ReadUncommitted;
         let start =
             self.partition.list_offset(spec, isolation, LeaderEpoch::NONE).await.ok()?.offset;
         (next < start && start <= fresh).then_some(start)
@@ -386,7 +387,8 @@ impl Queue {
         let chunked: Vec<_> =
             used.chunk_by(|a, b| a.0 + 1 == b.0 && a.1.is_none() && b.1.is_none()).collect();
         for adjacent in chunked {
-            let ((first, part), (last, _)) = (&adjacent[0], &adjacent[adjacent.len() - 1]);
+            let (first, part) = &adjacent[0];
+            let (last, _) = &adjacent[adjacent.len() - 1];
             let whole = bytes.slice(byte_ranges[*first].start..byte_ranges[*last].end);
             chunks.push(match part {
                 Some(part) => {
@@ -430,8 +432,8 @@ impl Queue {
             return Ok(());
         }
         // All of the first batch, since it may be kept for later fetches. Aborted records count as present.
-        let (from, read) =
-            (BatchHeader::parse(&read.bytes)?.base_offset, Read::new(read.bytes.clone(), None));
+        let from = BatchHeader::parse(&read.bytes)?.base_offset;
+        let read = Read::new(read.bytes.clone(), None);
         let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(from, None)).await?;
         self.current()?.state.drop_absent(&scan);
         Ok(())
@@ -444,8 +446,9 @@ impl Queue {
         recent: &mut Recent,
         isolation: Isolation,
     ) -> Result<Bytes, Error> {
-        if let Some(known) =
-            recent.get(part[0].start, isolation).filter(|it| it.stored().len() == batch.len())
+        if let Some(known) = recent
+            .get(part[0].start, isolation)
+            .filter(|unpacked| unpacked.stored().len() == batch.len())
         {
             return Ok(known.trimmed(part)?);
         }

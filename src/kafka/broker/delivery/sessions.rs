@@ -102,11 +102,14 @@ impl Connection {
         let Some((delivery, id)) = self.0.get() else { return false };
         let sessions = delivery.sessions.lock();
         let own = sessions.by_name.iter().filter(|(_, session)| session.connection == *id);
-        let members = Vec::from_iter(own.map(|((group, _), it)| (Arc::clone(group), it.owner)));
+        let members =
+            Vec::from_iter(own.map(|((group, _), session)| (Arc::clone(group), session.owner)));
         drop(sessions);
         members.iter().any(|(group, owner)| {
             let queues = delivery.of_group(group, usize::MAX);
-            queues.iter().any(|queue| queue.current().is_ok_and(|it| it.state.has_lock_of(*owner)))
+            queues
+                .iter()
+                .any(|queue| queue.current().is_ok_and(|current| current.state.has_lock_of(*owner)))
         })
     }
 }
@@ -218,7 +221,11 @@ impl Delivery {
             return true;
         }
         let name = (Arc::clone(&member.group), Arc::clone(&member.name));
-        self.sessions.lock().by_name.get(&name).is_some_and(|it| it.id == member.session_id)
+        self.sessions
+            .lock()
+            .by_name
+            .get(&name)
+            .is_some_and(|session| session.id == member.session_id)
     }
 
     /// Ends a request. If that closes the session, releases the records that the member still has.
@@ -228,7 +235,7 @@ impl Delivery {
         }
         let name = (Arc::clone(&member.group), Arc::clone(&member.name));
         let mut sessions = self.sessions.lock();
-        if sessions.by_name.get(&name).is_some_and(|it| it.id == member.session_id) {
+        if sessions.by_name.get(&name).is_some_and(|session| session.id == member.session_id) {
             sessions.by_name.remove(&name);
             drop(sessions);
             self.release_all(&member.group, member.owner);

@@ -51,7 +51,7 @@ impl Queue {
                     sequence += 1;
                     let write = stored::to_write(&changes.stored, key, self.token, sequence);
                     let pages = Vec::from_iter(
-                        changes.pages.iter().map(|it| pages::encode(it, &changes.stamp)),
+                        changes.pages.iter().map(|page| pages::encode(page, &changes.stamp)),
                     );
                     let had_space = self.shares.write(write, changes.expired, pages).await;
                     if had_space == Ok(false) {
@@ -79,8 +79,8 @@ impl Queue {
         // Expired records are counted in the write that finishes them, and so exactly once.
         let expired = inner.state.totals().expired;
         let changes = inner.state.begin_write().map(|stored| {
-            let (leader_epoch, longest_delay) =
-                (inner.offsets.leader_epoch, inner.hazards.longest_delay());
+            let leader_epoch = inner.offsets.leader_epoch;
+            let longest_delay = inner.hazards.longest_delay();
             Box::new(Changes {
                 stored,
                 expired: inner.hazards.note_expired(expired, self.clock.now()),

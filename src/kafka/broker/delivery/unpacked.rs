@@ -28,10 +28,11 @@ pub(super) fn part_of(
     bytes: usize,
     acquired: &[Acquired],
 ) -> Option<Vec<Range<Offset>>> {
-    let later = &acquired[acquired.partition_point(|it| it.offsets.end <= batch.start)..];
-    let within = later.iter().take_while(|it| it.offsets.start < batch.end);
-    let part = within.map(|it| it.offsets.start.max(batch.start)..it.offsets.end.min(batch.end));
-    let count: i64 = part.clone().map(|it| it.end.since(it.start)).sum();
+    let later = &acquired[acquired.partition_point(|range| range.offsets.end <= batch.start)..];
+    let within = later.iter().take_while(|range| range.offsets.start < batch.end);
+    let part =
+        within.map(|range| range.offsets.start.max(batch.start)..range.offsets.end.min(batch.end));
+    let count: i64 = part.clone().map(|offsets| offsets.end.since(offsets.start)).sum();
     (bytes >= TRIMMED_BYTES_MIN && 2 * count <= batch.end.since(batch.start))
         .then(|| part.collect())
 }
@@ -56,7 +57,8 @@ impl Unpacked {
             (Cow::Borrowed(records), count) => (0, stored.slice_ref(records), count),
             (Cow::Owned(records), count) => (records.capacity(), records.into(), count),
         };
-        let (mut index, mut at) = (Vec::new(), 0);
+        let mut index = Vec::new();
+        let mut at = 0;
         for record in RawRecords::new(&records, count) {
             let record = record?;
             index.push((record.offset_delta, at));
@@ -72,14 +74,19 @@ impl Unpacked {
     /// An uncompressed batch with these offsets, or the stored one if that is no larger.
     pub(super) fn trimmed(&self, part: &[Range<Offset>]) -> Result<Bytes, BatchError> {
         let index_of = |offset: Offset| {
-            self.index.partition_point(|it| i64::from(it.0) < offset.since(self.header.base_offset))
+            self.index
+                .partition_point(|entry| i64::from(entry.0) < offset.since(self.header.base_offset))
         };
         let position = |index_of| {
-            self.index.get(index_of).map_or(self.records.len(), |it: &(i32, u32)| it.1 as usize)
+            self.index
+                .get(index_of)
+                .map_or(self.records.len(), |entry: &(i32, u32)| entry.1 as usize)
         };
-        let (mut records, mut record_count) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut record_count = 0;
         for offsets in part {
-            let (first, end) = (index_of(offsets.start), index_of(offsets.end));
+            let first = index_of(offsets.start);
+            let end = index_of(offsets.end);
             let more = &self.records[position(first)..position(end)];
             if BatchHeader::SIZE + records.len() + more.len() >= self.stored.len() {
                 return Ok(self.stored());
@@ -119,11 +126,12 @@ impl Recent {
     }
 
     pub(super) fn get(&self, offset: Offset, isolation: Isolation) -> Option<&Unpacked> {
-        let has = |it: &&Kept| {
-            it.isolation == isolation
-                && (it.batch.header.base_offset..it.batch.header.next_offset()).contains(&offset)
+        let has = |kept: &&Kept| {
+            kept.isolation == isolation
+                && (kept.batch.header.base_offset..kept.batch.header.next_offset())
+                    .contains(&offset)
         };
-        self.kept.iter().find(has).map(|it| &it.batch)
+        self.kept.iter().find(has).map(|kept| &kept.batch)
     }
 
     /// Keeps a batch if there is memory for it.
@@ -139,6 +147,6 @@ impl Recent {
     }
 
     pub(super) fn expire(&mut self, now_ms: i64) {
-        self.kept.retain(|it| now_ms - it.since_ms < UNPACKED_MS_MAX);
+        self.kept.retain(|kept| now_ms - kept.since_ms < UNPACKED_MS_MAX);
     }
 }

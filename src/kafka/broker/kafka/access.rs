@@ -40,7 +40,8 @@ impl Restrictions {
         context: &Context,
     ) -> Option<Arc<Self>> {
         policy.restricts(&session.principal).then(|| {
-            let (policy, session) = (Arc::clone(policy), Arc::clone(session));
+            let policy = Arc::clone(policy);
+            let session = Arc::clone(session);
             Arc::new(Self {
                 policy,
                 session,
@@ -176,7 +177,8 @@ impl Access {
         let applies_groups = enforced.applies_groups;
         let of_token = if applies_groups { this.session.groups.revision() } else { 0 };
         let rules = Arc::clone(image.state().access());
-        let (policy, session) = (Arc::clone(&this.policy), Arc::clone(&this.session));
+        let policy = Arc::clone(&this.policy);
+        let session = Arc::clone(&this.session);
         Some(Viewer::new(enforced.revision().wrapping_add(of_token), move |topic| {
             let enforced = Enforced { rules: &rules, applies_groups };
             policy.allows(enforced, &session, Operation::Describe, Resource::topic(topic))

@@ -221,8 +221,8 @@ pub(super) fn route<'a>(
     }
     macro_rules! handle {
         ($module:ident, $request:ident $(, audited)?, carrier) => {
-            commands::serve(broker, call, $request, |it| {
-                handlers::$module::handle(broker, call, it)
+            commands::serve(broker, call, $request, |request| {
+                handlers::$module::handle(broker, call, request)
             })
         };
         ($module:ident, $request:ident $(, $flag:ident)*) => {

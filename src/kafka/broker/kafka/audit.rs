@@ -107,8 +107,10 @@ impl Audited for CreateTopicsRequest {
 
 impl Audited for CreatePartitionsRequest {
     fn subjects(&self) -> Vec<String> {
-        let items =
-            self.topics.iter().map(|it| format!("topic {}: {} partitions", it.name, it.count));
+        let items = self
+            .topics
+            .iter()
+            .map(|topic| format!("topic {}: {} partitions", topic.name, topic.count));
         list(!self.validate_only, items)
     }
 }
@@ -127,8 +129,9 @@ impl Audited for DeleteRecordsRequest {
     fn subjects(&self) -> Vec<String> {
         let items = self.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
-            partitions
-                .map(|it| format!("{}-{} before {}", topic.name, it.partition_index, it.offset))
+            partitions.map(|partition| {
+                format!("{}-{} before {}", topic.name, partition.partition_index, partition.offset)
+            })
         });
         list(true, items)
     }
@@ -136,8 +139,12 @@ impl Audited for DeleteRecordsRequest {
 
 impl Audited for AlterConfigsRequest {
     fn subjects(&self) -> Vec<String> {
-        let items = self.resources.iter().map(|it| {
-            configs(it.resource_type, &it.resource_name, it.configs.iter().map(|key| &key.name))
+        let items = self.resources.iter().map(|resource| {
+            configs(
+                resource.resource_type,
+                &resource.resource_name,
+                resource.configs.iter().map(|key| &key.name),
+            )
         });
         list(!self.validate_only, items)
     }
@@ -145,8 +152,12 @@ impl Audited for AlterConfigsRequest {
 
 impl Audited for IncrementalAlterConfigsRequest {
     fn subjects(&self) -> Vec<String> {
-        let items = self.resources.iter().map(|it| {
-            configs(it.resource_type, &it.resource_name, it.configs.iter().map(|key| &key.name))
+        let items = self.resources.iter().map(|resource| {
+            configs(
+                resource.resource_type,
+                &resource.resource_name,
+                resource.configs.iter().map(|key| &key.name),
+            )
         });
         list(!self.validate_only, items)
     }
@@ -162,7 +173,9 @@ impl Audited for OffsetDeleteRequest {
     fn subjects(&self) -> Vec<String> {
         list(
             true,
-            self.topics.iter().map(|it| format!("group {}: topic {}", self.group_id, it.name)),
+            self.topics
+                .iter()
+                .map(|topic| format!("group {}: topic {}", self.group_id, topic.name)),
         )
     }
 }
@@ -172,7 +185,10 @@ impl Audited for WriteTxnMarkersRequest {
         let items = self.markers.iter().flat_map(|marker| {
             let end = if marker.transaction_result { "commit" } else { "abort" };
             let producer = marker.producer_id;
-            marker.topics.iter().map(move |it| format!("{end} producer {producer} in {}", it.name))
+            marker
+                .topics
+                .iter()
+                .map(move |topic| format!("{end} producer {producer} in {}", topic.name))
         });
         list(true, items)
     }
@@ -183,8 +199,8 @@ impl Audited for AlterPartitionReassignmentsRequest {
         let order = self.unknown_tagged_fields.get(REBALANCE_TAG);
         let order = order.map(|json| format!("rebalance {}", String::from_utf8_lossy(json)));
         let topics = self.topics.iter();
-        let moves =
-            topics.map(|it| format!("topic {}: {} partitions", it.name, it.partitions.len()));
+        let moves = topics
+            .map(|topic| format!("topic {}: {} partitions", topic.name, topic.partitions.len()));
         list(true, order.into_iter().chain(moves))
     }
 }
@@ -195,7 +211,7 @@ impl Audited for ElectLeadersRequest {
         match &self.topic_partitions {
             None => vec![format!("{kind} election in all topics")],
             Some(all) => {
-                list(true, all.iter().map(|it| format!("{kind} election in {}", it.topic)))
+                list(true, all.iter().map(|topic| format!("{kind} election in {}", topic.topic)))
             }
         }
     }
@@ -204,8 +220,9 @@ impl Audited for ElectLeadersRequest {
 impl Audited for UpdateFeaturesRequest {
     fn subjects(&self) -> Vec<String> {
         let updates = self.feature_updates.iter();
-        let items =
-            updates.map(|it| format!("feature {}: level {}", it.feature, it.max_version_level));
+        let items = updates.map(|update| {
+            format!("feature {}: level {}", update.feature, update.max_version_level)
+        });
         let json = self.unknown_tagged_fields.get(RESOLUTION_TAG);
         let choice = json.and_then(|json| serde_json::from_slice::<Resolution>(json).ok());
         let choice = choice.map(|choice| format!("the bucket: {choice:?}"));

@@ -99,8 +99,9 @@ pub(super) async fn serve<R: Carrier<Response: Default>, F: Future<Output = R::R
 ) -> R::Response {
     const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
     let (fields, is_dry_run) = request.contents();
-    let mut rows = super::apis::COMMANDS.iter().filter(|it| it.carrier == R::KEY);
-    let Some((command, json)) = rows.find_map(|it| Some((it, fields.get(it.tag)?))) else {
+    let mut rows = super::apis::COMMANDS.iter().filter(|command| command.carrier == R::KEY);
+    let Some((command, json)) = rows.find_map(|command| Some((command, fields.get(command.tag)?)))
+    else {
         return handler(request).await;
     };
     let lacks = |operation| !call.access.may(operation, Resource::CLUSTER);

@@ -362,7 +362,8 @@ async fn write_responses(
     options: &ConnectionOptions,
     backlog: &Backlog,
 ) -> io::Result<()> {
-    let (mut next, mut outbox) = (queue.next().await, Outbox::default());
+    let mut next = queue.next().await;
+    let mut outbox = Outbox::default();
     while let Some(mut first) = next.take() {
         outbox.push(first.take_response().await, first);
         // Whatever is ready too goes out with the same write.
@@ -375,10 +376,10 @@ async fn write_responses(
             outbox.push(response, queued);
         }
         let left = AtomicUsize::new(outbox.output.bytes());
-        let watch = options.pools.responses.watch(outbox.in_flight.iter().flat_map(|it| &it.1));
+        let watch = options.pools.responses.watch(outbox.in_flight.iter().flat_map(|paid| &paid.1));
         // No request is read behind a large batch, so these are all that the connection holds.
         let holds_requests = !watch.has_large_batch()
-            || outbox.in_flight.iter().any(|(it, _)| it.request.1.bytes() > 0);
+            || outbox.in_flight.iter().any(|(queued, _)| queued.request.1.bytes() > 0);
         let eviction = async {
             Box::pin(eviction(&options.pools, &left, watch, holds_requests, backlog)).await
         };

@@ -48,7 +48,8 @@ impl DecoderPool {
 
 impl Decoders {
     pub(super) fn new(bytes: usize) -> Self {
-        let (small, large) = (bytes / 3, bytes / 3 * 2);
+        let small = bytes / 3;
+        let large = bytes / 3 * 2;
         Self {
             small: DecoderPool::new(small, (small / SMALL_BYTES_MIN).clamp(2, 2 * cores())),
             large: DecoderPool::new(large, (large / LARGE_BYTES_MAX).max(1)),

@@ -97,7 +97,8 @@ impl Delegated {
             let Serving { broker, options, shutdown, .. } = &*serving;
             let requests = Requests::new(Arc::clone(broker), caller.address, caller.listener);
             requests.authenticate(caller.principal, caller.groups);
-            let (stream, peer) = (Stream::Pipe(pipe), SocketAddr::new(caller.address, 0));
+            let stream = Stream::Pipe(pipe);
+            let peer = SocketAddr::new(caller.address, 0);
             repolled(pin!(connection::run(stream, peer, options, &requests, shutdown.clone())))
                 .await;
             drop(slot);

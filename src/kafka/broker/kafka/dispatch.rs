@@ -344,7 +344,8 @@ impl Requests {
         let (session, access, quotas) = match &*self.authenticated.lock() {
             Some(Authenticated { session, restrictions }) => {
                 let image = self.broker.context.metadata.image();
-                let (rules, client_id) = (image.state().access(), header.client_id.as_ref());
+                let rules = image.state().access();
+                let client_id = header.client_id.as_ref();
                 let quotas =
                     Quotas::new(rules, &self.broker.meters, &self.mute, session, client_id);
                 (Arc::clone(session), Access::new(restrictions.as_ref(), header.api_key), quotas)

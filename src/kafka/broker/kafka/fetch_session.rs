@@ -420,7 +420,8 @@ impl Inner {
             session.partitions.remove(key);
             session.watch.forget(key);
         }
-        let (after, watch) = (session.partitions.len(), Arc::clone(&session.watch));
+        let after = session.partitions.len();
+        let watch = Arc::clone(&session.watch);
         session.epoch = next_epoch(session.epoch);
         session.last_used = Instant::now();
         let kind = PlanKind::Incremental { id, epoch: session.epoch };

@@ -158,7 +158,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_marked_partitions_are_due_while_the_basis_holds() {
         let key = (TopicRef::Name(Arc::from("t")), PartitionIndex(3));
-        let (watch, nothing) = (Watch::default(), Due::Only(Vec::new()));
+        let watch = Watch::default();
+        let nothing = Due::Only(Vec::new());
         assert_eq!(watch.take_due(basis(1)), Due::All);
         watch.mark(&key);
         assert_eq!(watch.take_due(basis(1)), Due::Only(vec![key.clone()]));

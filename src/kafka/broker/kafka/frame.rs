@@ -238,9 +238,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         // Waiting for the budget does not count against the client.
         let mut time_left = self.options.stall_max
             + Duration::from_secs((length / FRAME_BYTES_PER_SECOND_MIN) as u64);
-        let (mut frame, mut arrival) = (BytesMut::new(), Arrival::default());
+        let mut frame = BytesMut::new();
+        let mut arrival = Arrival::default();
         // The bytes that have yet to come, and how many of the next ones belong to a dropped batch.
-        let (mut unread, mut unwanted) = (length, 0);
+        let mut unread = length;
+        let mut unwanted = 0;
         while unread > 0 {
             let step = FRAME_STEP_BYTES.min(if unwanted > 0 { unwanted } else { unread });
             if unwanted == 0 && intake.admit(&mut arrival, step * weight).await {

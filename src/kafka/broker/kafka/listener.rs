@@ -157,7 +157,8 @@ pub(super) async fn accept_all<F, S>(
                 continue;
             }
         };
-        let (caps, descriptors) = (caps(peer.ip()), descriptors());
+        let caps = caps(peer.ip());
+        let descriptors = descriptors();
         let Some(counted) = census.admit(peer, caps, descriptors) else {
             // Once per run of refusals: an attacker must not fill the log.
             if !refusal_reported.swap(true, Ordering::Relaxed) {

@@ -359,7 +359,8 @@ impl<'a> Gate<'a> {
 
     /// Takes one step when it is this address's turn, with the slow checks on a blocking thread.
     async fn step(&self, sasl: &Sasl, exchange: Exchange, message: &[u8]) -> Option<Step> {
-        let (port, peer) = (Arc::clone(self.port), self.peer);
+        let port = Arc::clone(self.port);
+        let peer = self.peer;
         let image = self.context.metadata.image();
         if matches!(exchange, Exchange::Begun(_)) {
             self.state.lock().consulted = Some(Arc::clone(image.state().access()));

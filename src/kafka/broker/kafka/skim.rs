@@ -36,7 +36,8 @@ pub(super) fn truncate_oversized(
     let Arriving { from_end, bytes, earlier_bytes, can_retry } = fields.arriving()?;
     let Fields { rest, is_flexible, .. } = fields;
     let is_surplus = can_retry && earlier_bytes > 0 && earlier_bytes + bytes > sizes.replicated;
-    let (header, unread) = (*rest.first_chunk::<{ BatchHeader::SIZE }>()?, bytes - rest.len());
+    let header = *rest.first_chunk::<{ BatchHeader::SIZE }>()?;
+    let unread = bytes - rest.len();
     let is_sound = original_bytes(&header) == Some(bytes) && unread <= missing;
     if !(is_sound && (is_surplus || bytes > sizes.single)) {
         return None;
@@ -86,7 +87,8 @@ impl Fields<'_> {
             self.skip(topic_bytes)?;
             for _ in 0..self.length(4)? {
                 self.skip(4)?; // partition
-                let (from_end, bytes) = (self.rest.len(), self.length(4)?);
+                let from_end = self.rest.len();
+                let bytes = self.length(4)?;
                 if bytes > self.rest.len() {
                     return Some(Arriving { from_end, bytes, earlier_bytes, can_retry });
                 }
@@ -129,7 +131,8 @@ impl Fields<'_> {
     fn tags(&mut self) -> Option<()> {
         let count = if self.is_flexible { self.varint()? } else { 0 };
         (0..count).try_for_each(|_| {
-            let (_tag, bytes) = (self.varint()?, self.varint()?);
+            let _tag = self.varint()?;
+            let bytes = self.varint()?;
             self.skip(bytes)
         })
     }

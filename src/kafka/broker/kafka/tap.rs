@@ -39,7 +39,7 @@ impl Interest {
             Outcome::ResponseFrame(response) => response,
             Outcome::Later(response) if may_lose => response.await,
             Outcome::Later(response) => {
-                return Outcome::Later(response.inspect(|it| _ = inspect(it)).boxed());
+                return Outcome::Later(response.inspect(|response| _ = inspect(response)).boxed());
             }
             Outcome::Nothing | Outcome::Close(_) => return outcome,
         };

@@ -19,7 +19,8 @@ impl Tiering {
         partition: &Arc<Partition>,
         attachment: &Attachment,
     ) -> Result<(), Error> {
-        let (image, offsets) = (self.metadata.image(), partition.led_offsets(LeaderEpoch::NONE)?);
+        let image = self.metadata.image();
+        let offsets = partition.led_offsets(LeaderEpoch::NONE)?;
         let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
         let bounds = topic.bounds(partition.topic_partition().partition);
         if image.tier_config(topic, self.host.node, &self.host.statics()).is_none() {
@@ -40,7 +41,7 @@ impl Tiering {
         let url = (!is_own).then(|| attachment.url.clone());
         let home = Home { url, cluster: attachment.cluster, topic: attachment.topic };
         let newest = heads::newest(&target.store, &home, target.index).await?;
-        let head = attachment.retired.or(newest.map(|it| (it.pointer, it.start)));
+        let head = attachment.retired.or(newest.map(|head| (head.pointer, head.start)));
         let Some((pointer, start)) = head.filter(|head| head.0.end >= attachment.end) else {
             let heads = home.heads(target.index);
             return Err(Error::Refused(format!("the broker does not find {heads} in the bucket")));
@@ -71,7 +72,7 @@ pub(super) async fn check_replacement(
     let own = topic.bounds(index);
     // Records beyond its own uploads need the operator's consent.
     let local = own.log_start.max(pointer.first.0)
-        ..own.pointer().map_or(Offset::ZERO, |it| it.end.min(pointer.end));
+        ..own.pointer().map_or(Offset::ZERO, |uploaded| uploaded.end.min(pointer.end));
     if local.is_empty() || pointer.manifest.generation <= own.generation() {
         return Ok(());
     }
@@ -81,7 +82,7 @@ pub(super) async fn check_replacement(
             .lost(&found.blocks, &Default::default())
             .await?
             .first()
-            .map_or(Ok(()), |it| Err(purlin_remote::Error::Missing(objects.name(it)))),
+            .map_or(Ok(()), |block| Err(purlin_remote::Error::Missing(objects.name(block)))),
         Err(error) if error.is_loss() => {
             rebuild(objects, &pointer, local, tiering.host.clock.now()).await.map(drop)
         }
@@ -140,8 +141,8 @@ impl Target<'_> {
         let local_start = local.start;
         let home = Home::new(known.cluster, self.home.topic);
         let head = heads::newest(&self.store, &home, self.index).await?;
-        let newer = head.map(|it| it.pointer);
-        let newer = newer.filter(|it| it.manifest.generation > known.manifest.generation);
+        let newer = head.map(|head| head.pointer);
+        let newer = newer.filter(|pointer| pointer.manifest.generation > known.manifest.generation);
         let pointer = newer.unwrap_or(known);
         let manifest = match self.whole_manifest(&home, &pointer).await {
             // The local log has all that is not deleted, so the tier can begin again.
@@ -153,7 +154,7 @@ impl Target<'_> {
                 // Health should name the object to bring back.
                 self.rebuilt(&home, &pointer, start..local_start.min(pointer.end))
                     .await
-                    .map_err(|it| if it.is_loss() { error } else { it })?
+                    .map_err(|failure| if failure.is_loss() { error } else { failure })?
             }
             manifest => manifest?,
         };

@@ -51,8 +51,8 @@ impl<'a> Target<'a> {
 
     /// The partition's snapshot of this id, in place of its tier.
     pub(super) fn in_snapshot(&self, id: ClusterId) -> Result<Self, Error> {
-        let (store, home) =
-            (self.tiering.store()?.snapshots(self.prefix)?, Home::new(id, self.home.topic));
+        let store = self.tiering.store()?.snapshots(self.prefix)?;
+        let home = Home::new(id, self.home.topic);
         Ok(Self { store, home, bounds: LogBounds::default(), ..*self })
     }
 
@@ -163,7 +163,8 @@ impl Change<'_> {
     /// Stores and commits the manifest, with `evict` also as the local start. Returns the objects
     /// that may be deleted once its head is written.
     pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
-        let (target, pointer) = (self.target, self.store().await?);
+        let target = self.target;
+        let pointer = self.store().await?;
         let source = target.partition.tiered().source(pointer);
         source.remember(self.manifest);
 

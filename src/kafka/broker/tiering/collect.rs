@@ -38,12 +38,11 @@ impl Tiering {
 
 impl Collector {
     async fn step(&mut self, tiering: &Tiering, store: &Store, image: &Image) -> Result<(), Error> {
-        let (settings, clock, bucket) =
-            (tiering.settings(image), &*tiering.host.clock, image.state().bucket());
-        let (interval, soon) = (
-            Duration::from_millis(settings.sweep_interval_ms),
-            Duration::from_millis(SWEEP_SOON_MS),
-        );
+        let settings = tiering.settings(image);
+        let clock = &*tiering.host.clock;
+        let bucket = image.state().bucket();
+        let interval = Duration::from_millis(settings.sweep_interval_ms);
+        let soon = Duration::from_millis(SWEEP_SOON_MS);
         let mut due = BTreeSet::<TopicId>::new();
         let mut new = Vec::new();
         let mut done = Vec::new();
@@ -87,9 +86,10 @@ impl Collector {
 }
 
 async fn clear(store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
-    let (prefix, bucket) = (image.bucket_prefix(), image.state().bucket());
+    let prefix = image.bucket_prefix();
+    let bucket = image.state().bucket();
     let deleted = bucket.deleted().get(&id);
-    if deleted.is_some_and(|it| it.deletes_attached) && !bucket.has_left() {
+    if deleted.is_some_and(|topic| topic.deletes_attached) && !bucket.has_left() {
         remove_attached(store, &Home::new(prefix, id)).await?;
     }
     let mut objects = 0;
@@ -97,7 +97,8 @@ async fn clear(store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
         objects += store.clear(&format!("{prefix}/{kind}/{id}")).await?;
     }
     if objects > 0 {
-        let (topic, reason) = (deleted.map(|it| it.name.as_str()), "the topic was deleted");
+        let topic = deleted.map(|topic| topic.name.as_str());
+        let reason = "the topic was deleted";
         purlin_base::info!(topic, %id, objects, reason, "deleted objects from the bucket");
     }
     Ok(())
@@ -113,9 +114,10 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
     let of_manifests = own.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());
     let of_retired = retired.iter().map(|head| head.partition_id.1);
     for index in BTreeSet::of(of_manifests.map(PartitionIndex).chain(of_retired)) {
-        let (objects, mut all) = (Objects { store, home, index }, Vec::new());
+        let objects = Objects { store, home, index };
+        let mut all = Vec::new();
         if let Some(oldest) = retired.iter().find(|head| head.partition_id.1 == index) {
-            all.extend(inventory_of(objects, oldest).await?.map(|it| it.1));
+            all.extend(inventory_of(objects, oldest).await?.map(|inventory| inventory.1));
         }
         let pointer = match heads::newest(store, home, index).await? {
             Some(head) => Some(head.pointer),
@@ -129,7 +131,7 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
             }
         }
         let attached = Vec::from_iter(
-            all.iter().flat_map(Inventory::entries).filter(|it| it.home.is_some()).cloned(),
+            all.iter().flat_map(Inventory::entries).filter(|entry| entry.home.is_some()).cloned(),
         );
         objects.remove(&attached).await?;
     }

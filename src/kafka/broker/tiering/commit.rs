@@ -31,7 +31,8 @@ impl Default for Commits {
 impl Commits {
     /// Keeps one Raft entry in flight. What arrives meanwhile forms the next.
     pub(super) async fn run(&self, metadata: &dyn Quorum) {
-        let (mut jobs, mut batch) = (self.jobs.lock().await, Vec::new());
+        let mut jobs = self.jobs.lock().await;
+        let mut batch = Vec::new();
         while jobs.recv_many(&mut batch, ROUNDS_MAX).await > 0 {
             let command: AdvanceBounds = batch.iter().flat_map(|job| &job.0).copied().collect();
             let result = metadata.commit(Proposal::Bounds(command)).await;
@@ -61,7 +62,8 @@ impl Tiering {
         epoch: LeaderEpoch,
         bounds: &[Bound],
     ) -> Result<LogBounds, Error> {
-        let (topic, index) = (partition.topic_id(), partition.topic_partition().partition);
+        let topic = partition.topic_id();
+        let index = partition.topic_partition().partition;
         let advances = bounds.iter().flat_map(|bound| {
             Advance::new(topic, index, epoch, *bound)
                 .with_commit(|start| partition.commit_deleted_by(start))

@@ -188,7 +188,8 @@ impl Tiering {
         if image.bucket_prefix() != prefix {
             return Ok(());
         }
-        let own = self.competitors.0.lock().own.filter(|it| image.state().bucket().made(*it));
+        let own =
+            self.competitors.0.lock().own.filter(|number| image.state().bucket().made(*number));
         let number = own.unwrap_or_else(|| self.random());
         if own.is_none() {
             self.decide(Change::Claim { found: None, new: number }).await?;
@@ -235,7 +236,7 @@ impl Tiering {
         let Some(own) = self.competitors.0.lock().own else { return };
         let removal = async {
             let found = store.get(&name(left)).await?.and_then(|bytes| format::unseal(&bytes));
-            if found.is_some_and(|it: Dispute| it.number == own && !it.is_lasting) {
+            if found.is_some_and(|dispute: Dispute| dispute.number == own && !dispute.is_lasting) {
                 store.remove(&[name(left)]).await?;
             }
             Ok::<_, Error>(())
@@ -247,7 +248,8 @@ impl Tiering {
 
     /// Reads the claim and the dispute now and then, also while the cluster is idle.
     pub(super) async fn watch(&self, store: &Store, prefix: ClusterId) {
-        let (mut last, mut has_failed) = (Instant::now(), false);
+        let mut last = Instant::now();
+        let mut has_failed = false;
         loop {
             sleep(Duration::from_millis(if has_failed { BACKOFF_MS_MAX } else { LOOK_MS })).await;
             let is_keeper = self.metadata.image().bucket_keeper() == Some(self.host.node);
@@ -269,7 +271,8 @@ impl Tiering {
                 }
                 self.state_notice(store, prefix, self.notice_ms()).await
             };
-            let failure = read.await.err().filter(Error::is_unavailable).map(|it| it.to_string());
+            let failure =
+                read.await.err().filter(Error::is_unavailable).map(|error| error.to_string());
             let is_repeated = std::mem::replace(&mut has_failed, failure.is_some());
             self.access.lock().unwatched = failure.filter(|_| is_repeated);
         }

@@ -78,7 +78,7 @@ impl Fence {
         let notice_ms = tiering.exchange_notice(store, prefix).await?;
         *proof = Some(claim(tiering, store, prefix, found).await?);
         let has_records = !image.state().bucket().deleted().is_empty()
-            || image.topics().any(|it| it.has_tier() || image.has_snapshots(it));
+            || image.topics().any(|topic| topic.has_tier() || image.has_snapshots(topic));
         if has_records {
             tiering.competitors.give_notice(notice_ms);
         }
@@ -97,9 +97,11 @@ impl Fence {
         let store = tiering.store()?;
         let proof = proof
             .as_mut()
-            .filter(|it| it.image.bucket_prefix() == prefix)
+            .filter(|proof| proof.image.bucket_prefix() == prefix)
             .ok_or(Error::Superseded)?;
-        if let Some((_, error)) = proof.failure.as_ref().filter(|it| !is_older(it.0, LOOK_MS)) {
+        if let Some((_, error)) =
+            proof.failure.as_ref().filter(|failure| !is_older(failure.0, LOOK_MS))
+        {
             return Err(error.clone().into());
         }
         let renews = match intent {
@@ -152,7 +154,8 @@ async fn own_claim(
         let cause = format!("the bucket has lost this cluster's marker {prefix}/owner");
         return Err(purlin_remote::Error::Unavailable(cause).into());
     }
-    let is_own = || found.is_none_or(|it| tiering.metadata.image().state().bucket().made(it));
+    let is_own =
+        || found.is_none_or(|number| tiering.metadata.image().state().bucket().made(number));
     if !is_own() {
         tiering.commits.submit(Vec::new()).await?;
     }
@@ -167,7 +170,8 @@ async fn claim(
     prefix: ClusterId,
     found: Option<u64>,
 ) -> Result<Proof, Error> {
-    let (image, now) = (tiering.metadata.image(), Instant::now());
+    let image = tiering.metadata.image();
+    let now = Instant::now();
     if image.bucket_prefix() != prefix {
         return Err(Error::Superseded);
     }
@@ -184,7 +188,8 @@ pub async fn resolve(
     is_dry_run: bool,
 ) -> Result<Effects, Error> {
     let image = tiering.metadata.image();
-    let (access, prefix) = (tiering.access.lock().clone(), image.bucket_prefix());
+    let access = tiering.access.lock().clone();
+    let prefix = image.bucket_prefix();
     let Some((url, store)) = access.url.zip(access.link) else {
         return Err(Error::Refused(
             "this node has no bucket; see `purlin cluster health`".to_owned(),
@@ -201,7 +206,7 @@ pub async fn resolve(
     let is_disputed = tiering.read_dispute(&store, prefix).await?;
     let is_own = adoptions.is_empty()
         && unfit.is_empty()
-        && found.is_none_or(|it| image.state().bucket().made(it));
+        && found.is_none_or(|number| image.state().bucket().made(number));
     if is_own && !is_disputed {
         return Err(Error::Refused("the bucket is not ahead of this cluster".to_owned()));
     }
@@ -243,7 +248,7 @@ pub async fn resolve(
     });
     checks.buffer_unordered(LOOKUPS_MAX).try_collect::<()>().await?;
     effects.sentences.extend(unknown.values().map(|name| Comparison::advice(&url, prefix, name)));
-    if image.topics().any(|it| image.has_snapshots(it)) {
+    if image.topics().any(|topic| image.has_snapshots(topic)) {
         effects.sentences.push(format!(
             "topics with snapshots keep this copy's records; within the grace period, \
              this loads the bucket's: purlin cluster restore {url}/{prefix} --at {} \

@@ -61,7 +61,7 @@ impl Handle {
     }
 
     pub(super) fn flush(&self) {
-        if self.shared.orders.lock().config.is_some_and(|it| !it.copy_disabled) {
+        if self.shared.orders.lock().config.is_some_and(|config| !config.copy_disabled) {
             *self.shared.flush.lock() = Some(Flush::Requested);
             self.shared.wake.notify_one();
         }

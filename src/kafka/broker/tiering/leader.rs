@@ -195,9 +195,12 @@ impl Leader {
         {
             return self.rebase(&target, pointer, &local).await.map(|()| true);
         }
-        let uploaded = bounds.pointer().map_or(local.start, |it| it.end.max(local.start));
+        let uploaded = bounds.pointer().map_or(local.start, |pointer| pointer.end.max(local.start));
         self.shared.report.lock().uploaded = uploaded;
-        self.shared.flush.lock().take_if(|it| matches!(*it, Flush::Upto(end) if end <= uploaded));
+        self.shared
+            .flush
+            .lock()
+            .take_if(|flush| matches!(*flush, Flush::Upto(end) if end <= uploaded));
         // A bucket that refuses to list or delete must not stop uploads.
         let swept = match self.tend(&target, &local).await {
             Ok(true) => return Ok(true),
@@ -225,11 +228,12 @@ impl Leader {
             return swept.map(|()| true);
         }
         // Records that will never be uploaded expire once those before them have.
-        let is_local = bounds.pointer().is_none_or(|it| it.end <= bounds.start());
+        let is_local = bounds.pointer().is_none_or(|pointer| pointer.end <= bounds.start());
         let expire_upto = local.expire_upto.min(expiry.held_from);
         if config.copy_disabled && is_local && expire_upto > local.start {
             tiering.commit(partition, epoch, &[Bound::LogStart(expire_upto)]).await?;
-            let (partition, upto) = (partition.topic_partition(), expire_upto.0);
+            let partition = partition.topic_partition();
+            let upto = expire_upto.0;
             purlin_base::warn!(%partition, upto, "retention removed records that remote.log.copy.disable kept from the bucket");
         }
         swept.map(|()| false)
@@ -243,9 +247,11 @@ impl Leader {
         pauses: PartitionPauses,
         bounds: LogBounds,
     ) -> Result<(LocalLog, Option<Upload>), Error> {
-        let uploaded = bounds.pointer().map_or(Offset::ZERO, |it| it.end.max(bounds.start()));
-        let (partition, epoch, mut position) =
-            (Arc::clone(partition), self.orders.epoch, self.position);
+        let uploaded =
+            bounds.pointer().map_or(Offset::ZERO, |pointer| pointer.end.max(bounds.start()));
+        let partition = Arc::clone(partition);
+        let epoch = self.orders.epoch;
+        let mut position = self.position;
         let follows_points =
             config.copy_lag.is_none() && tiering.metadata.image().state().bucket().point() != 0;
         config.copy_lag.take_if(|_| *self.shared.doomed_upto.lock() > uploaded);
@@ -255,7 +261,7 @@ impl Leader {
             partition
                 .uploads(epoch)
                 .local_log(&config, &pauses, uploaded, &mut position)
-                .map(|it| (it, position))
+                .map(|log| (log, position))
         };
         let (local, position) =
             spawn::blocking("tiering", scan).await.ok_or(Error::Superseded)??;
@@ -324,7 +330,7 @@ impl Leader {
     /// Writes the head of a new pointer, and then deletes what it replaces. Returns false if the
     /// manifest is lost or another cluster's.
     async fn publish(&mut self, target: &Target<'_>, pointer: Pointer) -> Result<bool, Error> {
-        if self.published.as_ref().is_some_and(|it| it.pointer == pointer) {
+        if self.published.as_ref().is_some_and(|published| published.pointer == pointer) {
             return Ok(true);
         }
         let Target { store, home, index, .. } = target;
@@ -337,7 +343,9 @@ impl Leader {
             format::seal(&head(target, pointer, self.orders.config).ok_or(Error::Superseded)?);
         target.permit().await?;
         store.put(&home.head(*index, pointer.manifest.generation), vec![head]).await?;
-        if pointer.manifest.generation == 1 && first.as_ref().is_some_and(|it| it.home.is_some()) {
+        if pointer.manifest.generation == 1
+            && first.as_ref().is_some_and(|entry| entry.home.is_some())
+        {
             // Health should tell at once whether the restored objects exist.
             self.sweep_within_ms = 0;
         }
@@ -348,9 +356,10 @@ impl Leader {
             self.is_sweep_held = true;
         }
         let (own, attached): (Vec<_>, Vec<_>) =
-            self.garbage.drain(..).partition(|it| it.home.is_none());
-        let old_head = before.map(|it| home.head(*index, it.pointer.manifest.generation));
-        let names = old_head.into_iter().chain(own.iter().map(|it| home.object(*index, it)));
+            self.garbage.drain(..).partition(|entry| entry.home.is_none());
+        let old_head =
+            before.map(|published| home.head(*index, published.pointer.manifest.generation));
+        let names = old_head.into_iter().chain(own.iter().map(|entry| home.object(*index, entry)));
         store.remove(&names.collect::<Vec<_>>()).await?;
         if self.deletes_attached {
             target.objects().remove(&attached).await?;
@@ -412,7 +421,7 @@ impl Leader {
         let local_start = decided.log_start.max(local.start);
         let last_evicted = |block: &Entry| block.end.min(local_start).plus(-1);
         if let Some(block) =
-            lost.iter().find(|it| last_evicted(it) >= it.start.max(decided.start()))
+            lost.iter().find(|block| last_evicted(block) >= block.start.max(decided.start()))
         {
             let error =
                 target.objects().batches(block).await.err().filter(purlin_remote::Error::is_loss);
@@ -420,14 +429,16 @@ impl Leader {
                 .unwrap_or_else(|| purlin_remote::Error::Missing(target.objects().name(block)));
             target.partition.tiered().note_fault(last_evicted(block), error);
         }
-        let Some(block) = lost.iter().find(|it| it.end > local_start) else { return Ok(false) };
+        let Some(block) = lost.iter().find(|block| block.end > local_start) else {
+            return Ok(false);
+        };
         let mut change = target.change(Manifest::clone(&*target.manifest().await?));
         change.truncate(block.start.max(local_start)).await?;
         change.refill(local).await?;
         self.retire(target).await?;
         change.commit(false).await?;
-        let (partition, object) =
-            (target.partition.topic_partition(), target.objects().name(block));
+        let partition = target.partition.topic_partition();
+        let object = target.objects().name(block);
         purlin_base::error!(%partition, object, "an object was lost; uploaded again from there");
         Ok(true)
     }
@@ -444,8 +455,10 @@ impl Leader {
     }
 
     fn note_drop(&self, partition: &Partition, offsets: Range<Offset>, reason: &str) {
-        let (partition, grace_ms) = (partition.topic_partition(), self.orders.grace_ms);
-        let (from, upto) = (offsets.start.0, offsets.end.0);
+        let partition = partition.topic_partition();
+        let grace_ms = self.orders.grace_ms;
+        let from = offsets.start.0;
+        let upto = offsets.end.0;
         purlin_base::info!(%partition, from, upto, reason, grace_ms, "dropped records from the tier");
     }
 
@@ -473,10 +486,11 @@ impl Leader {
         let unchanged = change.manifest.clone();
         change.manifest.raise_start(expiry.log_start);
         let mut outcome = change.expire(expiry).await;
-        let (mut is_whole, mut is_done) = (false, false);
+        let mut is_whole = false;
+        let mut is_done = false;
         if let Some(plan) = upload {
-            let (end, bytes) =
-                (plan.offsets.end, change.manifest.bytes() + plan.bytes - plan.rest_bytes);
+            let end = plan.offsets.end;
+            let bytes = change.manifest.bytes() + plan.bytes - plan.rest_bytes;
             outcome = change.upload(plan).await.and(outcome);
             is_whole = change.manifest.end() >= end;
             is_done = is_whole || change.manifest.bytes() > bytes;
@@ -525,14 +539,15 @@ impl Leader {
             self.shared.wake.notify_one();
         }
         let mut lost = [swept.lost, corrupt.unwrap_or_default()].concat();
-        lost.sort_dyn_by_key(|it| it.start);
+        lost.sort_dyn_by_key(|block| block.start);
         Ok(lost)
     }
 }
 
 /// The offset from which dead letters hold back deletion.
 fn held_from(tiering: &Tiering, partition: &Partition) -> Offset {
-    let (host, image) = (&tiering.host, tiering.metadata.image());
+    let host = &tiering.host;
+    let image = tiering.metadata.image();
     let topics = DeadLetterTopics::of(&image, host.node, &host.statics);
     topics.held_from(partition).unwrap_or(Offset(i64::MAX))
 }
@@ -546,7 +561,8 @@ async fn evict(
     let limit = if Mutant::EvictedBeforeUpload.is_active() { local.copy_upto } else { pointer.end };
     let upto = local.evict_upto.min(limit);
     if upto > target.bounds.log_start {
-        let (objects, offsets) = (target.objects(), local.start.max(target.bounds.log_start)..upto);
+        let objects = target.objects();
+        let offsets = local.start.max(target.bounds.log_start)..upto;
         let blocks = objects.within(target.manifest().await?.entries(), offsets).await?.blocks;
         let lost = objects.lost(&blocks, &BTreeMap::new()).await?;
         target.tiering.fence.permit(target.tiering, target.home.cluster, Intent::Evict).await?;
@@ -554,7 +570,8 @@ async fn evict(
             return Ok(lost);
         }
         let newest = spawn::in_place(|| target.partition.max_timestamp_below(upto));
-        let newest = newest.map_or(pointer.max_timestamp, |it| it.min(pointer.max_timestamp));
+        let newest =
+            newest.map_or(pointer.max_timestamp, |timestamp| timestamp.min(pointer.max_timestamp));
         let bound = Bound::LocalStart(upto, newest);
         target.tiering.commit(target.partition, target.epoch, &[bound]).await?;
     }
@@ -568,7 +585,7 @@ fn head(target: &Target<'_>, pointer: Pointer, config: Option<TierConfig>) -> Op
     let own = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
     let own = own.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
     // Another cluster's defaults could delete the restored records.
-    let total = config.map_or(Retention { ms: -1, bytes: -1 }, |it| it.total);
+    let total = config.map_or(Retention { ms: -1, bytes: -1 }, |config| config.total);
     let retention = [(RETENTION_MS.name, total.ms), (RETENTION_BYTES.name, total.bytes)];
     let retention = retention.into_iter().map(|(name, value)| (name.to_owned(), value.to_string()));
     let topic = TopicFacts {

@@ -225,7 +225,7 @@ impl Tiering {
         self.fence
             .permit(self, prefix, fence::Intent::Write(None))
             .await
-            .map_err(|it| it.to_string())
+            .map_err(|error| error.to_string())
     }
 
     /// Reads and writes the bucket once.
@@ -262,21 +262,24 @@ impl Tiering {
 
     /// Takes no partition's lock, so it responds while a disk hangs.
     pub fn status(&self) -> Status {
-        let (image, now_ms) = (self.metadata.image(), self.host.clock.monotonic_ms());
+        let image = self.metadata.image();
+        let now_ms = self.host.clock.monotonic_ms();
         let leaders = self.leaders.lock();
         let partitions = leaders.iter().filter_map(|(&(topic, index), leader)| {
             let pointer = image.topic_by_id(topic)?.bounds(index).pointer();
-            let (partition, report) = (self.host.table.by_id(topic, index)?, leader.report());
+            let partition = self.host.table.by_id(topic, index)?;
+            let report = leader.report();
             Some(PartitionStatus {
                 name: partition.topic_partition().clone(),
-                remote_bytes: pointer.map_or(0, |it| it.bytes),
+                remote_bytes: pointer.map_or(0, |pointer| pointer.bytes),
                 lag_bytes: report.pending_bytes,
                 lag_ms: report.due_since_ms.map_or(0, |since| now_ms.abs_diff(since)),
                 problem: report.problem,
                 unreadable: partition.tiers.unreadable(),
             })
         });
-        let (partitions, counts) = (partitions.collect(), self.host.table.remote().counts());
+        let partitions = partitions.collect();
+        let counts = self.host.table.remote().counts();
         let Access { url, problem, fenced, unwatched, uncollected, .. } =
             self.access.lock().clone();
         let is_disputed = self.competitors.is_disputed();

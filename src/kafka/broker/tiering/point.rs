@@ -115,7 +115,7 @@ fn find(tiering: &Tiering, led: Led) -> Result<(Arc<Partition>, Way), Error> {
 
 fn explain(tiering: &Tiering, led: Led, error: &Error) -> String {
     let image = tiering.metadata.image();
-    let name = image.topic_by_id(led.topic).map_or("a deleted topic", |it| it.name.as_str());
+    let name = image.topic_by_id(led.topic).map_or("a deleted topic", |topic| topic.name.as_str());
     format!("{name}-{}: {error}", led.index)
 }
 
@@ -130,7 +130,8 @@ impl Points {
     /// Has the cluster take a restore point. Returns whether that succeeded in time.
     pub async fn take_now(&self) -> bool {
         self.requested.send_modify(|count| *count += 1);
-        let (ticket, mut served) = (*self.requested.borrow(), self.served.subscribe());
+        let ticket = *self.requested.borrow();
+        let mut served = self.served.subscribe();
         let ended = served.wait_for(|(count, _)| *count >= ticket);
         matches!(timeout(Duration::from_millis(FLUSH_MS_MAX), ended).await, Ok(Ok(it)) if it.1)
     }
@@ -150,10 +151,10 @@ impl Points {
             current.requested_at.elapsed() > Duration::from_millis(POINT_ABANDONED_MS)
         });
         self.snapshots.lock().retain(|led, _| {
-            let topic = image.topic_by_id(led.topic).filter(|it| image.has_snapshots(it));
+            let topic = image.topic_by_id(led.topic).filter(|topic| image.has_snapshots(topic));
             topic
-                .and_then(|it| it.partition(led.index))
-                .is_some_and(|it| (it.leader, it.leader_epoch) == (Some(node), led.epoch))
+                .and_then(|topic| topic.partition(led.index))
+                .is_some_and(|state| (state.leader, state.leader_epoch) == (Some(node), led.epoch))
         });
     }
 
@@ -163,14 +164,14 @@ impl Points {
 
     /// Makes the next point take a new snapshot.
     pub(super) fn note_corruption(&self, led: Led) {
-        self.snapshots.lock().entry(led).and_modify(|it| it.is_corrupt = true);
+        self.snapshots.lock().entry(led).and_modify(|snapshot| snapshot.is_corrupt = true);
     }
 
     /// What is known of a snapshot, unless it is due for a check.
     fn checked(&self, led: Led, interval_ms: u64) -> Option<Known> {
         let known = self.snapshots.lock().get(&led).copied();
-        known.filter(|it| {
-            !it.is_corrupt && it.checked.elapsed() < Duration::from_millis(interval_ms)
+        known.filter(|snapshot| {
+            !snapshot.is_corrupt && snapshot.checked.elapsed() < Duration::from_millis(interval_ms)
         })
     }
 
@@ -183,19 +184,22 @@ impl Points {
         all: &[Led],
     ) -> Result<Vec<PolledOffsets>, String> {
         let image = tiering.metadata.image();
-        let (interval_ms, mut holds) =
-            (tiering.settings(&image).sweep_interval_ms, BTreeMap::new());
+        let interval_ms = tiering.settings(&image).sweep_interval_ms;
+        let mut holds = BTreeMap::new();
         let mut one = |led: Led| {
             let (partition, way) = find(tiering, led)?;
             let (cut, hold) = partition.cut(led.epoch, point.is_some() && way == Way::Snapshot)?;
-            holds.extend(hold.map(|it| (led, it)));
-            let (known, is_empty) = (self.checked(led, interval_ms), cut.start == cut.end);
+            holds.extend(hold.map(|hold| (led, hold)));
+            let known = self.checked(led, interval_ms);
+            let is_empty = cut.start == cut.end;
             let pointer =
-                image.topic_by_id(led.topic).and_then(|it| it.bounds(led.index).pointer());
+                image.topic_by_id(led.topic).and_then(|topic| topic.bounds(led.index).pointer());
             let is_saved = is_empty
                 || match way {
-                    Way::Snapshot => known.is_some_and(|it| it.saved.cut.end == cut.end),
-                    Way::Tier => pointer.is_some_and(|it| it.end >= cut.end),
+                    Way::Snapshot => {
+                        known.is_some_and(|snapshot| snapshot.saved.cut.end == cut.end)
+                    }
+                    Way::Tier => pointer.is_some_and(|pointer| pointer.end >= cut.end),
                     Way::Delayed => true,
                 };
             Ok(PolledOffsets {
@@ -206,7 +210,7 @@ impl Points {
         };
         let found = all
             .iter()
-            .map(|led| one(*led).map_err(|it| explain(tiering, *led, &it)))
+            .map(|led| one(*led).map_err(|error| explain(tiering, *led, &error)))
             .collect::<Result<_, _>>()?;
         if let Some(id) = point {
             let mut current = self.current.lock();
@@ -236,10 +240,13 @@ impl Points {
         let by_topic = || orders.chunk_by(|one, other| one.led.topic == other.led.topic);
         let topics = Vec::from_iter(by_topic().map(|orders| orders[0].led.topic));
         {
-            let (_, runtime) = tiering.host.table.remote().link().map_err(|it| it.to_string())?;
+            let (_, runtime) =
+                tiering.host.table.remote().link().map_err(|error| error.to_string())?;
             let mut current = self.current.lock();
-            let current =
-                current.as_mut().filter(|it| it.id == point).ok_or("a leader has given it up")?;
+            let current = current
+                .as_mut()
+                .filter(|current| current.id == point)
+                .ok_or("a leader has given it up")?;
             current.requested_at = Instant::now();
             if let Some(mut holds) = current.holds.take() {
                 let _inside = runtime.enter();
@@ -296,7 +303,8 @@ impl PointSaver {
         let tiering = &*self.tiering;
         let mut copies = Vec::new();
         for (order, hold) in orders {
-            let (this, begun) = (&self, &begun);
+            let this = &self;
+            let begun = &begun;
             copies.push(async move {
                 let _permit = this.turns.wait(order.led.topic, this.snapshots.acquire()).await;
                 begun.set();
@@ -310,8 +318,9 @@ impl PointSaver {
         let mut all = Vec::new();
         for (led, (Copied { mut saved, has_gaps }, upto)) in try_join_all(copies).await? {
             if let Some(end) = upto {
-                let start =
-                    uploaded(tiering, led, end).await.map_err(|it| explain(tiering, led, &it))?;
+                let start = uploaded(tiering, led, end)
+                    .await
+                    .map_err(|error| explain(tiering, led, &error))?;
                 saved.cut.start = saved.cut.start.max(start);
             }
             all.push(Copied { saved, has_gaps });
@@ -335,9 +344,11 @@ async fn copy(
         _ if hold.is_some() != (way == Way::Snapshot) => Err(Error::Superseded),
         Way::Delayed => Ok((Saved { cut, ..Saved::default() }.into(), None)),
         Way::Snapshot => {
-            let (points, target) = (&tiering.points, target()?);
-            let follows_loss = previous
-                .map_or(Ok(false), |it| snapshot::has_lost(&target, &it, cut.start..cut.end))?;
+            let points = &tiering.points;
+            let target = target()?;
+            let follows_loss = previous.map_or(Ok(false), |previous| {
+                snapshot::has_lost(&target, &previous, cut.start..cut.end)
+            })?;
             if follows_loss {
                 purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot");
             }
@@ -347,8 +358,10 @@ async fn copy(
                 target.home.cluster,
                 previous.filter(|_| !follows_loss),
             );
-            let is_corrupt = points.snapshots.lock().get(&led).is_some_and(|it| it.is_corrupt);
-            let known = points.checked(led, sweep_ms).filter(|it| it.saved.snapshot == previous);
+            let is_corrupt =
+                points.snapshots.lock().get(&led).is_some_and(|snapshot| snapshot.is_corrupt);
+            let known =
+                points.checked(led, sweep_ms).filter(|known| known.saved.snapshot == previous);
             let taken = snapshot::take(
                 &target,
                 cut.start..cut.end,
@@ -356,28 +369,29 @@ async fn copy(
                 known.is_none(),
             )
             .await?;
-            let snapshot = taken.map(|it| it.snapshot);
+            let snapshot = taken.map(|taken| taken.snapshot);
             partition.point.set_snapshot(led.epoch, target.home.cluster, snapshot);
-            cut.start = snapshot.map_or(cut.end, |it| it.pointer.first.0.max(cut.start));
-            let (saved, checked) = (
-                Saved { cut, snapshot, follows_loss },
-                known.map_or_else(Instant::now, |it| it.checked),
-            );
+            cut.start =
+                snapshot.map_or(cut.end, |snapshot| snapshot.pointer.first.0.max(cut.start));
+            let saved = Saved { cut, snapshot, follows_loss };
+            let checked = known.map_or_else(Instant::now, |known| known.checked);
             points.snapshots.lock().insert(led, Known { saved, checked, is_corrupt: false });
-            Ok((Copied { saved, has_gaps: taken.is_some_and(|it| it.has_gaps) }, None))
+            Ok((Copied { saved, has_gaps: taken.is_some_and(|taken| taken.has_gaps) }, None))
         }
         Way::Tier => {
-            let is_open = || partition.led_offsets(led.epoch).map(|it| it.last_stable < cut.end);
+            let is_open =
+                || partition.led_offsets(led.epoch).map(|offsets| offsets.last_stable < cut.end);
             while is_open()? && Instant::now() < settled {
                 sleep(Duration::from_millis(LOOK_MS / 10)).await;
             }
             let snapshot = match is_open()? {
                 true => snapshot::take(&target()?, cut.stable..cut.end, previous, true)
                     .await?
-                    .map(|it| it.snapshot),
+                    .map(|taken| taken.snapshot),
                 false => None,
             };
-            let upto = snapshot.map_or(cut.end, |it| it.pointer.first.0.max(cut.stable));
+            let upto =
+                snapshot.map_or(cut.end, |snapshot| snapshot.pointer.first.0.max(cut.stable));
             flush(tiering, led, upto)?;
             Ok((Saved { cut, snapshot, follows_loss: false }.into(), Some(upto)))
         }
@@ -385,7 +399,8 @@ async fn copy(
 }
 
 fn flush(tiering: &Tiering, led: Led, end: Offset) -> Result<bool, Error> {
-    let flushed = tiering.leaders.lock().get(&(led.topic, led.index)).map(|it| it.flush_upto(end));
+    let flushed =
+        tiering.leaders.lock().get(&(led.topic, led.index)).map(|leader| leader.flush_upto(end));
     Ok(flushed.unwrap_or(Ok(false)).map_err(purlin_remote::Error::Unavailable)?)
 }
 

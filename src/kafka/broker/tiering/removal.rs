@@ -75,17 +75,22 @@ impl Tiering {
     }
 
     fn prepare_as_leader(&self, removal: Removal, closed_ms: u32) -> Option<Saving> {
-        let (Removal { topic: id, index, upto }, image) = (removal, self.metadata.image());
-        let (topic, partition) = (image.topic_by_id(id)?, self.host.table.by_id(id, index)?);
+        let Removal { topic: id, index, upto } = removal;
+        let image = self.metadata.image();
+        let topic = image.topic_by_id(id)?;
+        let partition = self.host.table.by_id(id, index)?;
         let epoch = topic.partition(index)?.leader_epoch;
         let config = image.tier_config(topic, self.host.node, &self.host.statics());
         let is_fenced = matches!(self.store(), Err(Error::Fenced(_)));
         // Nothing can be uploaded then, and the user may yet keep the topic.
-        let closed_ms =
-            if is_fenced || config.is_some_and(|it| it.copy_disabled) { 0 } else { closed_ms };
+        let closed_ms = if is_fenced || config.is_some_and(|config| config.copy_disabled) {
+            0
+        } else {
+            closed_ms
+        };
         let end = upto.or_else(|| partition.close_for_deletion(epoch, closed_ms).ok())?;
         let offsets = partition.led_offsets(epoch).ok()?;
-        let is_committed = topic.bounds(index).pointer().is_some_and(|it| it.end >= end);
+        let is_committed = topic.bounds(index).pointer().is_some_and(|pointer| pointer.end >= end);
         let is_gone = end <= offsets.log_start;
         // A partition that lives on can write its head later.
         if end == Offset::ZERO || (upto.is_some() && (is_gone || is_committed)) {

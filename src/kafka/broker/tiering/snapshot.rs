@@ -56,8 +56,9 @@ pub(super) async fn take(
             Err(error) => return Err(error),
         }
     }
-    let expiries = || partition.horizon().map(|it| it.expiries);
-    let (before, mut manifest) = (expiries(), Manifest::default());
+    let expiries = || partition.horizon().map(|horizon| horizon.expiries);
+    let before = expiries();
+    let mut manifest = Manifest::default();
     manifest.raise_start(start);
     let fresh = target.in_snapshot(ClusterId(tiering.metadata.random_id()))?;
     let snapshot = add(&fresh, manifest, 1, offsets.end).await?;
@@ -85,15 +86,15 @@ fn continues(
 
     Ok((pointer.first.0..pointer.end).contains(&offsets.start)
         && !has_lost(target, previous, offsets)?
-        && target.partition.horizon().is_some_and(|it| it.offset <= pointer.end))
+        && target.partition.horizon().is_some_and(|horizon| horizon.offset <= pointer.end))
 }
 
 fn is_wasteful(target: &Target<'_>, previous: &Snapshot, log_bytes: u64) -> bool {
-    let (pointer, age_ms) =
-        (&previous.pointer, target.tiering.host.clock.now().since(previous.begun).0);
+    let pointer = &previous.pointer;
+    let age_ms = target.tiering.host.clock.now().since(previous.begun).0;
     // What the log still has of the snapshot's offsets. Later records must not hide a deletion.
     let later = spawn::in_place(|| target.partition.uploads(target.epoch).local_rest(pointer.end));
-    let kept_bytes = log_bytes.saturating_sub(later.map_or(0, |it| it.1));
+    let kept_bytes = log_bytes.saturating_sub(later.map_or(0, |rest| rest.1));
     pointer.manifest.generation >= SNAPSHOT_GENERATIONS_MAX
         || pointer.bytes > 2 * log_bytes + SNAPSHOT_SLACK_BYTES
         || (age_ms > SNAPSHOT_AGE_MS_MAX && pointer.bytes != kept_bytes)
@@ -105,7 +106,8 @@ async fn extend(
     end: Offset,
     checks: bool,
 ) -> Result<Taken, Error> {
-    let (objects, pointer) = (target.objects(), &previous.pointer);
+    let objects = target.objects();
+    let pointer = &previous.pointer;
     if checks {
         let blocks = objects.inventory(pointer).await?.blocks;
         if let Some(lost) = objects.lost(&blocks, &BTreeMap::new()).await?.first() {
@@ -127,7 +129,8 @@ async fn add(
     generation: u64,
     end: Offset,
 ) -> Result<Taken, Error> {
-    let (begun, mut change) = (target.tiering.host.clock.now(), target.change(manifest));
+    let begun = target.tiering.host.clock.now();
+    let mut change = target.change(manifest);
     change.generation = generation;
     while change.manifest.end() < end {
         let from = change.manifest.end();

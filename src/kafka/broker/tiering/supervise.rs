@@ -104,9 +104,11 @@ impl Tiering {
     }
 
     async fn supervise(self: &Arc<Self>) {
-        let (mut threads, mut connection) = (Threads::default(), None);
+        let mut threads = Threads::default();
+        let mut connection = None;
         loop {
-            let (image, begun) = (self.metadata.image(), Instant::now());
+            let image = self.metadata.image();
+            let begun = Instant::now();
             if let Err(error) = self.follow(&image, &mut threads, &mut connection) {
                 self.set_problem(Some(format!("cannot start threads: {error}")));
             }
@@ -160,7 +162,8 @@ impl Tiering {
         settings: &TierSettings,
     ) -> BTreeMap<(TopicId, PartitionIndex), Orders> {
         let TierSettings { upload_interval_ms, sweep_interval_ms, grace_ms, .. } = *settings;
-        let (mut wanted, statics) = (BTreeMap::new(), self.host.statics());
+        let mut wanted = BTreeMap::new();
+        let statics = self.host.statics();
         for topic in image.topics() {
             let config = image.tier_config(topic, self.host.node, &statics);
             let marker = || image.running_restore(&topic.name).unwrap_or_default();
@@ -216,7 +219,8 @@ impl Tiering {
     /// Waits until this node may write to the bucket, and returns the prefix for which that holds.
     /// `held` is the prefix that it last wrote under.
     async fn prove(&self, store: &Store, held: Option<ClusterId>) -> ClusterId {
-        let (mut pause_ms, mut tried) = (LOOK_MS / 5, held);
+        let mut pause_ms = LOOK_MS / 5;
+        let mut tried = held;
         loop {
             let before = self.metadata.image();
             let prefix = before.bucket_prefix();
@@ -287,7 +291,8 @@ impl Tiering {
         let may_write = || {
             let image = self.metadata.image();
             let mut pointers = image.topics().flat_map(|topic| topic.pointers());
-            image.controller() == Some(self.host.node) && pointers.all(|it| it.cluster != cluster)
+            image.controller() == Some(self.host.node)
+                && pointers.all(|pointer| pointer.cluster != cluster)
         };
         if may_write() && self.commits.submit(Vec::new()).await.is_ok() && may_write() {
             return Ok(store.put(&name, vec![format!("{cluster}\n").into()]).await?);

@@ -33,7 +33,8 @@ pub(super) async fn sweep(
     deletes_attached: bool,
 ) -> Result<Swept, Error> {
     let Target { tiering, store, home, index, bounds, .. } = target;
-    let (objects, generation) = (target.objects(), bounds.generation());
+    let objects = target.objects();
+    let generation = bounds.generation();
     tiering.fence.permit(tiering, home.cluster, Intent::Read).await?;
     let current = match bounds.pointer() {
         Some(pointer) => objects.inventory(&pointer).await?,
@@ -44,12 +45,12 @@ pub(super) async fn sweep(
     remove_old_heads(target, heads.into_keys().collect()).await?;
     let retired = Retired::list(store, &home.retired(*index)).await?;
     let (expired, kept) =
-        retired.split_at(retired.iter().take_while(|it| grace.is_over(it.since)).count());
+        retired.split_at(retired.iter().take_while(|head| grace.is_over(head.since)).count());
     let listed = store.list(&home.objects(*index)).await?;
     let horizon = match kept.first() {
-        Some(oldest) => {
-            inventory_of(objects, oldest).await?.map(|(generation, it)| (generation, ids(&it)))
-        }
+        Some(oldest) => inventory_of(objects, oldest)
+            .await?
+            .map(|(generation, inventory)| (generation, ids(&inventory))),
         None => Some((generation, ids(&current))),
     };
     let mut is_held = false;
@@ -67,12 +68,12 @@ pub(super) async fn sweep(
                 && let Some((_, all)) = inventory_of(objects, oldest).await?
             {
                 let mut dropped = Vec::from_iter(all.entries().cloned());
-                dropped.retain(|it| it.home.is_some() && !live.contains(&it.object));
+                dropped.retain(|entry| entry.home.is_some() && !live.contains(&entry.object));
                 target.permit().await?;
                 objects.remove(&dropped).await?;
             }
             target.permit().await?;
-            let expired = Vec::from_iter(expired.iter().map(|it| it.name.clone()));
+            let expired = Vec::from_iter(expired.iter().map(|head| head.name.clone()));
             store.remove(&expired).await?;
             store.remove(&garbage).await?;
             let reason = if expired.is_empty() {
@@ -80,12 +81,13 @@ pub(super) async fn sweep(
             } else {
                 "the grace period is over"
             };
-            let (partition, objects) = (target.partition.topic_partition(), garbage.len());
+            let partition = target.partition.topic_partition();
+            let objects = garbage.len();
             purlin_base::info!(%partition, objects, reason, "deleted objects from the bucket");
         }
     }
     let owes_commit =
-        listed.keys().any(|it| object_id(it).is_some_and(|id| id.generation == generation + 1));
+        listed.keys().any(|name| object_id(name).is_some_and(|id| id.generation == generation + 1));
     Ok(Swept {
         owes_commit,
         has_head,
@@ -96,9 +98,10 @@ pub(super) async fn sweep(
 }
 
 fn ids(inventory: &Inventory) -> BTreeSet<ObjectId> {
-    let live =
-        inventory.entries().filter(|it| !(it.is_block() && Mutant::LiveObjectsSwept.is_active()));
-    live.map(|it| it.object).collect_tree()
+    let live = inventory
+        .entries()
+        .filter(|entry| !(entry.is_block() && Mutant::LiveObjectsSwept.is_active()));
+    live.map(|entry| entry.object).collect_tree()
 }
 
 /// With the head's generation. `None` if its index is lost.

@@ -15,12 +15,14 @@ impl Tiering {
         (id, index): (TopicId, PartitionIndex),
         end: Offset,
     ) -> Result<Pointer, Error> {
-        let (image, store) = (self.metadata.image(), self.store()?);
+        let image = self.metadata.image();
+        let store = self.store()?;
         let home = Home::new(image.bucket_prefix(), id);
         let topic = image.topic_by_id(id).ok_or(Error::Superseded)?;
-        let (bounds, decided) = (topic.bounds(index), topic.partition(index));
+        let bounds = topic.bounds(index);
+        let decided = topic.partition(index);
         // The leader first takes over a manifest that an earlier cluster wrote.
-        let current = bounds.pointer().filter(|it| it.cluster == home.cluster);
+        let current = bounds.pointer().filter(|pointer| pointer.cluster == home.cluster);
         let (current, decided) = current.zip(decided).ok_or(Error::Superseded)?;
 
         let mut manifest = store.page(&home, index, &Entry::root(&current)).await?;

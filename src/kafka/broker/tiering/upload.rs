@@ -120,7 +120,8 @@ impl<'a> Target<'a> {
         };
         let memory = self.tiering.object_turns.wait(self.home.topic, admitted).await;
         let memory = memory.map_err(|_| Error::Superseded)?;
-        let (partition, now) = (Arc::clone(self.partition), self.tiering.host.clock.now());
+        let partition = Arc::clone(self.partition);
+        let now = self.tiering.host.clock.now();
         let mut packer = Packer {
             partition,
             epoch: self.epoch,
@@ -155,7 +156,8 @@ impl Change<'_> {
                 plan.offsets.start
             )));
         }
-        let (target, generation) = (self.target, self.generation);
+        let target = self.target;
+        let generation = self.generation;
         let start = plan.offsets.start;
         let packed = stream::try_unfold(plan, move |plan| async move {
             // A round ends early if other partitions may be waiting for its place.
@@ -183,7 +185,8 @@ impl Change<'_> {
     /// without them would take the tier back behind its restore point.
     pub(super) async fn refill(&mut self, local: &LocalLog) -> Result<(), Error> {
         let Target { partition, epoch, bounds, home, .. } = self.target;
-        let Some(Pointer { end, .. }) = bounds.pointer().filter(|it| it.cluster == home.cluster)
+        let Some(Pointer { end, .. }) =
+            bounds.pointer().filter(|pointer| pointer.cluster == home.cluster)
         else {
             return Ok(());
         };

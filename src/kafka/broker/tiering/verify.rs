@@ -28,7 +28,8 @@ pub async fn verify(
     let bounds = || Some(tiering.metadata.image().topic_by_id(topic)?.bounds(index));
     let current = || bounds()?.pointer().or_else(|| Some(tiering.points.snapshot(led)?.pointer));
     let is_tiered = bounds()?.pointer().is_some();
-    let (first, mut lost) = (current()?, Vec::new());
+    let first = current()?;
+    let mut lost = Vec::new();
     let checked = async {
         let target = Target::new(tiering, &partition, led.epoch, Default::default())?;
         let target = if is_tiered { target } else { target.in_snapshot(first.cluster)? };
@@ -38,7 +39,7 @@ pub async fn verify(
             .leaders
             .lock()
             .get(&(topic, index))
-            .is_some_and(|it| it.report().uploaded >= first.end);
+            .is_some_and(|leader| leader.report().uploaded >= first.end);
         if is_tiered
             && is_published
             && purlin_remote::heads::newest(objects.store, objects.home, index).await?.is_none()
@@ -49,8 +50,12 @@ pub async fn verify(
         if !lost.is_empty() {
             // Expiry may have deleted them meanwhile.
             let needed = blocks(objects, &current).await?;
-            lost.retain(|it| {
-                needed.binary_search_by_key(&(it.end, it.object), |it| (it.end, it.object)).is_ok()
+            lost.retain(|block| {
+                needed
+                    .binary_search_by_key(&(block.end, block.object), |entry| {
+                        (entry.end, entry.object)
+                    })
+                    .is_ok()
             });
         }
         Ok::<_, Error>(lost.first().zip(lost.last()).map(|(first, last)| {
@@ -69,7 +74,12 @@ pub async fn verify(
         Err(error) => return Some((TierStatus::Incomplete, Some(error.to_string()))),
     };
     tiering.points.note_corruption(led);
-    tiering.leaders.lock().get(&(topic, index)).filter(|_| is_tiered).inspect(|it| it.repair(lost));
+    tiering
+        .leaders
+        .lock()
+        .get(&(topic, index))
+        .filter(|_| is_tiered)
+        .inspect(|leader| leader.repair(lost));
     Some((TierStatus::Damaged, Some(cause)))
 }
 
@@ -80,7 +90,8 @@ async fn blocks(
 ) -> Result<Vec<Entry>, Error> {
     const ATTEMPTS: usize = 8;
     for _ in 0..ATTEMPTS {
-        let Some(pointer) = current().filter(|it| it.cluster == objects.home.cluster) else {
+        let Some(pointer) = current().filter(|pointer| pointer.cluster == objects.home.cluster)
+        else {
             break;
         };
         match objects.inventory(&pointer).await {
@@ -98,19 +109,21 @@ async fn find_corruption(
     pacer: Pacer<'_>,
 ) -> Result<Vec<Entry>, Error> {
     let mut lost = objects.lost(blocks, &BTreeMap::new()).await?;
-    let exists = |block: &&Entry| lost.binary_search_by_key(&block.end, |it| it.end).is_err();
+    let exists =
+        |block: &&Entry| lost.binary_search_by_key(&block.end, |missing| missing.end).is_err();
     let present = Vec::from_iter(
         blocks.iter().filter(exists).filter(|_| check == TierCheck::Checksums).cloned(),
     );
     for some in present.chunks(VERIFIED_BLOCKS_MAX) {
-        let read = futures::future::join_all(some.iter().map(|it| is_intact(objects, it))).await;
+        let read =
+            futures::future::join_all(some.iter().map(|block| is_intact(objects, block))).await;
         for (block, is_intact) in some.iter().zip(read) {
             lost.extend((!is_intact?).then(|| block.clone()));
         }
-        let pause = pacer(some.iter().map(|it| it.bytes).sum()).ok_or(Error::Superseded)?;
+        let pause = pacer(some.iter().map(|block| block.bytes).sum()).ok_or(Error::Superseded)?;
         tokio::time::sleep(pause).await;
     }
-    lost.sort_dyn_by_key(|it| it.start);
+    lost.sort_dyn_by_key(|block| block.start);
     Ok(lost)
 }
 

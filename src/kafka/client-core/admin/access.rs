@@ -56,7 +56,7 @@ fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
     const ANY: i8 = 1;
     const MATCH: i8 = 2;
     DeleteAclsFilter {
-        resource_type_filter: filter.resource_type.map_or(ANY, |it| it as i8),
+        resource_type_filter: filter.resource_type.map_or(ANY, |resource_type| resource_type as i8),
         resource_name_filter: filter.name.as_ref().map(Str::from),
         pattern_type_filter: match filter.name_match {
             NameMatch::Any => ANY,
@@ -65,8 +65,8 @@ fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
         },
         principal_filter: filter.principal.as_ref().map(Str::from),
         host_filter: filter.host.as_ref().map(Str::from),
-        operation: filter.operation.map_or(ANY, |it| it as i8),
-        permission_type: filter.permission.map_or(ANY, |it| it as i8),
+        operation: filter.operation.map_or(ANY, |operation| operation as i8),
+        permission_type: filter.permission.map_or(ANY, |permission| permission as i8),
         ..Default::default()
     }
 }
@@ -117,8 +117,9 @@ impl Admin {
         for acls in acls.chunks(BATCH) {
             let creations = acls.iter().map(creation).collect();
             let request = CreateAclsRequest { creations, ..Default::default() };
-            let retry =
-                |it: &CreateAclsResponse| it.results.iter().any(|row| moved(row.error_code));
+            let retry = |response: &CreateAclsResponse| {
+                response.results.iter().any(|row| moved(row.error_code))
+            };
             let rows = self.to_controller(&request, retry).await?.results;
             check_len("adding ACLs", rows.len(), acls.len())?;
             for (acl, row) in acls.iter().zip(rows) {
@@ -134,8 +135,9 @@ impl Admin {
         for acls in acls.chunks(BATCH) {
             let filters = acls.iter().map(|acl| wire_filter(&acl.clone().into())).collect();
             let request = DeleteAclsRequest { filters, ..Default::default() };
-            let retry =
-                |it: &DeleteAclsResponse| it.filter_results.iter().any(|row| moved(row.error_code));
+            let retry = |response: &DeleteAclsResponse| {
+                response.filter_results.iter().any(|row| moved(row.error_code))
+            };
             let rows = self.to_controller(&request, retry).await?.filter_results;
             check_len("removing ACLs", rows.len(), acls.len())?;
             for (acl, row) in acls.iter().zip(rows) {
@@ -292,7 +294,10 @@ impl Admin {
         check(WHAT.to_owned(), response.error_code, response.error_message.as_deref())?;
         let mut quotas = Vec::new();
         for entry in response.entries.iter().flatten() {
-            let parts = entry.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref()));
+            let parts = entry
+                .entity
+                .iter()
+                .map(|entity| (&*entity.entity_type, entity.entity_name.as_deref()));
             let entity = Entity::from_parts(parts).map_err(unreadable(WHAT))?;
             for value in &entry.values {
                 let kind = QuotaKind::from_key(&value.key).map_err(unreadable(WHAT))?;
@@ -326,8 +331,9 @@ impl Admin {
             });
             let request =
                 AlterClientQuotasRequest { entries: entries.collect(), ..Default::default() };
-            let retry =
-                |it: &AlterClientQuotasResponse| it.entries.iter().any(|row| moved(row.error_code));
+            let retry = |response: &AlterClientQuotasResponse| {
+                response.entries.iter().any(|row| moved(row.error_code))
+            };
             let rows = self.to_controller(&request, retry).await?.entries;
             check_len("changing quotas", rows.len(), changes.len())?;
             for row in rows {

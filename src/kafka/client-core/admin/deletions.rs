@@ -36,7 +36,7 @@ impl Admin {
                 check(what, row.error_code, row.error_message.as_deref()),
                 row.unknown_tagged_fields
                     .get(UNSAVED_TAG)
-                    .map(|it| String::from_utf8_lossy(it).into_owned()),
+                    .map(|bytes| String::from_utf8_lossy(bytes).into_owned()),
             ),
             Ok(None) => (Err(left_out(what)), None),
             Err(error) => (Err(error), None),

@@ -302,7 +302,8 @@ fn consumer_group(group: &DescribedConsumerGroup, coordinator: NodeId) -> GroupI
         all
     };
     let members = group.members.iter().map(|member| {
-        let (has, target) = (partitions(&member.assignment), partitions(&member.target_assignment));
+        let has = partitions(&member.assignment);
+        let target = partitions(&member.target_assignment);
         GroupMember {
             id: member.member_id.to_string(),
             instance_id: member.instance_id.as_ref().map(ToString::to_string),

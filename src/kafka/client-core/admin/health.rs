@@ -127,7 +127,7 @@ pub struct NodeFinding {
 
 /// A finding as a sentence about the cluster.
 pub fn sentence(node: NodeId, finding: &Finding) -> String {
-    if Code::named(&finding.code).is_some_and(|it| it.is_of_cluster) {
+    if Code::named(&finding.code).is_some_and(|code| code.is_of_cluster) {
         return finding.message.clone();
     }
     format!("node {node}: {}", finding.message)
@@ -290,7 +290,8 @@ pub fn evaluate(facts: &Facts) -> Health {
             .map(|one| one.node)
             .collect_tree()
     };
-    let (unwritable, lossy) = (with_impact(Impact::Unwritable), with_impact(Impact::Impaired));
+    let unwritable = with_impact(Impact::Unwritable);
+    let lossy = with_impact(Impact::Impaired);
     let fenced: Vec<NodeId> =
         cluster.brokers.iter().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
     let gone: BTreeSet<NodeId> = fenced.iter().chain(unreachable).copied().collect_tree();
@@ -431,7 +432,8 @@ fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<R
         add(Cause::NoController, text);
     }
     for broker in &facts.cluster.brokers {
-        let (id, address) = (broker.id, &broker.address);
+        let id = broker.id;
+        let address = &broker.address;
         let outlook = match down_state(health, id) {
             _ if diverged.contains(&id) => "; it holds another history, and cannot rejoin",
             Some(DownState::Replaced) if broker.fenced => continue,
@@ -461,7 +463,7 @@ fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<R
     for NodeFinding { node, finding } in &health.findings {
         let text = sentence(*node, finding);
         let fenced = finding.code == FENCED.name && health.fenced.contains(&node.0);
-        let counted = Code::named(&finding.code).is_some_and(|it| it.is_counted)
+        let counted = Code::named(&finding.code).is_some_and(|code| code.is_counted)
             && !health.under_replicated.is_empty();
         if !fenced && !counted && finding.impact != Impact::Notice && stated.insert(text.clone()) {
             add(Cause::Finding(*node, finding.clone()), text);
@@ -601,11 +603,13 @@ pub fn written(health: &Health) -> usize {
 /// What can be relied on now.
 fn works(health: &Health) -> Vec<String> {
     let all = health.partitions;
-    let (read, written) = (read(health) - health.unreadable.len(), written(health));
+    let read = read(health) - health.unreadable.len();
+    let written = written(health);
     let mut works = Vec::new();
     if all > 0 {
         works.push(format!("reads: {read} of {all} partitions"));
-        let is_fenced = health.findings.iter().any(|it| it.finding.code == MIRROR_FENCED.name);
+        let is_fenced =
+            health.findings.iter().any(|reported| reported.finding.code == MIRROR_FENCED.name);
         let except = if is_fenced { ", except in the topics that a mirror has fenced" } else { "" };
         works.push(format!("writes with acks=all: {written} of {all} partitions{except}"));
     }

@@ -65,7 +65,8 @@ impl Admin {
         keeps_unsaved: bool,
     ) -> (BTreeMap<i32, Result<Offset, Error>>, Option<String>) {
         let mut retry = self.cluster.retry();
-        let (mut outcomes, mut unsaved) = (BTreeMap::new(), None);
+        let mut outcomes = BTreeMap::new();
+        let mut unsaved = None;
         let mut pending = before.clone();
         loop {
             let mut by_leader: BTreeMap<NodeId, Vec<(i32, Offset)>> = BTreeMap::new();

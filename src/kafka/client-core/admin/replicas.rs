@@ -189,7 +189,11 @@ impl Admin {
         let topics = response.results.iter().flat_map(|directory| &directory.topics);
         let usage = topics.flat_map(|topic| &topic.partitions).map(|one| {
             let tiers = one.unknown_tagged_fields.get(TIER_USAGE_TAG);
-            (one.partition_index.0, one.partition_size, tiers.and_then(|it| TierUsage::decode(it)))
+            (
+                one.partition_index.0,
+                one.partition_size,
+                tiers.and_then(|bytes| TierUsage::decode(bytes)),
+            )
         });
         Ok(usage.collect())
     }
@@ -344,7 +348,7 @@ impl Admin {
             while !self
                 .describe_cluster()
                 .await
-                .is_ok_and(|it| it.brokers.iter().all(|it| it.id != node))
+                .is_ok_and(|cluster| cluster.brokers.iter().all(|broker| broker.id != node))
             {
                 backoff.wait().await;
             }

@@ -24,7 +24,7 @@ impl Admin {
     pub async fn is_purlin(&self) -> Result<bool, Error> {
         let response = self.cluster.call_any(&requests::api_versions()).await?;
         super::check("the cluster's features".to_owned(), response.error_code, None)?;
-        Ok(response.supported_features.iter().any(|it| it.name.as_str() == FEATURE_NAME))
+        Ok(response.supported_features.iter().any(|feature| feature.name.as_str() == FEATURE_NAME))
     }
 
     /// The finalised metadata version, as one broker knows it.
@@ -32,8 +32,12 @@ impl Admin {
     pub async fn metadata_version(&self) -> Result<MetadataVersion, Error> {
         let response = self.cluster.call_any(&requests::api_versions()).await?;
         super::check("the cluster's features".to_owned(), response.error_code, None)?;
-        let found = response.finalized_features.iter().find(|it| it.name.as_str() == FEATURE_NAME);
-        Ok(found.map_or(MetadataVersion::INITIAL, |it| MetadataVersion(it.max_version_level)))
+        let found = response
+            .finalized_features
+            .iter()
+            .find(|feature| feature.name.as_str() == FEATURE_NAME);
+        Ok(found
+            .map_or(MetadataVersion::INITIAL, |feature| MetadataVersion(feature.max_version_level)))
     }
 
     /// An entry for each broker that responds. Kafka and the first release respond without a report.

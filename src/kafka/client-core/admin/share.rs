@@ -133,10 +133,8 @@ impl Admin {
                     check(what.clone(), one.error_code, one.error_message.as_deref())?;
                 }
                 // Further rows of a partition continue its ranges.
-                let (topic_partition, finished) = (
-                    (topic.topic_name.to_string(), one.partition_index.0),
-                    std::mem::take(&mut one.finished),
-                );
+                let topic_partition = (topic.topic_name.to_string(), one.partition_index.0);
+                let finished = std::mem::take(&mut one.finished);
                 offsets.entry(topic_partition).or_insert(one).finished.extend(finished);
             }
         }
@@ -214,7 +212,8 @@ impl Admin {
         check(format!("seeking share group '{group}'"), response.error_code, message)?;
         for topic in &response.responses {
             for one in &topic.partitions {
-                let (name, index) = (&topic.topic_name, one.partition_index);
+                let name = &topic.topic_name;
+                let index = one.partition_index;
                 let what = format!("seeking share group '{group}' in {name}-{index}");
                 check(what, one.error_code, one.error_message.as_deref())?;
             }
@@ -259,7 +258,9 @@ fn seek_code(response: &AlterShareGroupOffsetsResponse) -> ErrorCode {
 fn member(member: &DescribedShareMember) -> GroupMember {
     let mut partitions: Vec<TopicPartition> = Vec::new();
     for topic in &member.assignment.topic_partitions {
-        partitions.extend(topic.partitions.iter().map(|it| (topic.topic_name.to_string(), it.0)));
+        partitions.extend(
+            topic.partitions.iter().map(|partition| (topic.topic_name.to_string(), partition.0)),
+        );
     }
     partitions.sort_dyn();
     GroupMember {

@@ -29,8 +29,8 @@ async fn describe(coordinator: &Coordinator) -> Result<DescribedStreamsGroup, Er
         ..Default::default()
     };
     let mut response = coordinator
-        .call("the description", &request, 0..=i16::MAX, |it| {
-            it.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+        .call("the description", &request, 0..=i16::MAX, |response| {
+            response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
         })
         .await?;
     let what = format!("group '{}'", coordinator.group);
@@ -49,19 +49,21 @@ pub async fn tasks(
     }
     let names = |rows: &[TaskIds]| {
         rows.iter()
-            .flat_map(|row| row.partitions.iter().map(|it| format!("{}_{it}", row.subtopology_id)))
+            .flat_map(|row| {
+                row.partitions.iter().map(|partition| format!("{}_{partition}", row.subtopology_id))
+            })
             .collect()
     };
     let members = describe(&Coordinator::new(admin.cluster.clone(), &group.group)).await?.members;
     Ok(members
         .iter()
-        .map(|it| {
+        .map(|member| {
             (
-                it.member_id.to_string(),
+                member.member_id.to_string(),
                 MemberTasks {
-                    process: it.process_id.to_string(),
-                    active_tasks: names(&it.assignment.active_tasks),
-                    standby_tasks: names(&it.assignment.standby_tasks),
+                    process: member.process_id.to_string(),
+                    active_tasks: names(&member.assignment.active_tasks),
+                    standby_tasks: names(&member.assignment.standby_tasks),
                 },
             )
         })
@@ -73,7 +75,7 @@ pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<Gro
     let group = describe(coordinator).await?;
     let mut inputs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for part in group.subtopologies() {
-        inputs.insert(&part.subtopology_id, part.inputs().map(|it| it.as_str()).collect());
+        inputs.insert(&part.subtopology_id, part.inputs().map(|topic| topic.as_str()).collect());
     }
     let topics: Vec<&str> = inputs.values().flatten().copied().collect();
     admin.cluster.refresh(Some(&topics)).await?;
@@ -84,13 +86,13 @@ pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<Gro
                 .get(row.subtopology_id.as_str())
                 .into_iter()
                 .flatten()
-                .filter_map(|it| admin.cluster.topic(it))
+                .filter_map(|name| admin.cluster.topic(name))
             {
                 all.extend(
                     row.partitions
                         .iter()
-                        .filter(|it| topic.partition(it.0).is_some())
-                        .map(|it| (topic.name.clone(), it.0)),
+                        .filter(|partition| topic.partition(partition.0).is_some())
+                        .map(|partition| (topic.name.clone(), partition.0)),
                 );
             }
         }
@@ -101,8 +103,8 @@ pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<Gro
         .members
         .iter()
         .map(|member| {
-            let (has, target) =
-                (partitions(&member.assignment), partitions(&member.target_assignment));
+            let has = partitions(&member.assignment);
+            let target = partitions(&member.target_assignment);
             GroupMember {
                 id: member.member_id.to_string(),
                 instance_id: member.instance_id.as_ref().map(ToString::to_string),

@@ -44,7 +44,8 @@ impl Admin {
         let request =
             request_for(&Request::Verify { topic, partition, token, bytes_per_second, tier });
         let incomplete = |why: String| Ok(Outcome::bare(Status::Incomplete, Some(why)));
-        let (mut backoff, mut heard) = (self.cluster.backoff(), Instant::now());
+        let mut backoff = self.cluster.backoff();
+        let mut heard = Instant::now();
         loop {
             let Some(node) = leader else { return incomplete("it has no leader".to_owned()) };
             let why = match self.query_node(SUBJECT, node, &request).await {

@@ -53,11 +53,11 @@ fn reading(name: &str) -> String {
 /// Before Kafka 3.0, a response has only the topics of the group `first`.
 fn parse(first: &str, response: &OffsetFetchResponse) -> Outcomes<Group> {
     if response.groups.is_empty() {
-        let topics = response.topics.iter().map(|it| (&it.name, &it.partitions));
+        let topics = response.topics.iter().map(|topic| (&topic.name, &topic.partitions));
         return Tree::of([(first.to_owned(), parse_group(first, response.error_code, topics))]);
     }
     let groups = response.groups.iter().map(|group| {
-        let topics = group.topics.iter().map(|it| (&it.name, &it.partitions));
+        let topics = group.topics.iter().map(|topic| (&topic.name, &topic.partitions));
         (group.group_id.to_string(), parse_group(&group.group_id, group.error_code, topics))
     });
     groups.collect_tree()
@@ -124,14 +124,14 @@ impl Bulk {
         alone: impl AsyncFn(&str) -> Result<T, Error>,
     ) -> Result<Outcomes<T>, Error> {
         let mut by_node = BTreeMap::<_, Vec<&str>>::new();
-        listed.for_each(|it| by_node.entry(it.coordinator).or_default().push(&it.group));
+        listed.for_each(|group| by_node.entry(group.coordinator).or_default().push(&group.group));
         let (size, in_flight) = if batches {
             (GROUPS_PER_REQUEST, super::CONCURRENCY)
         } else {
             (1, CLIENT_IN_FLIGHT_MAX)
         };
         let parts =
-            by_node.iter().flat_map(|(node, names)| names.chunks(size).map(|it| (*node, it)));
+            by_node.iter().flat_map(|(node, names)| names.chunks(size).map(|chunk| (*node, chunk)));
         let requests = stream::iter(parts).map(|(node, names)| batch(node, names));
         let responses: Vec<_> = requests.buffer_unordered(in_flight).collect().await;
         let mut all: Outcomes<T> = responses.into_iter().flatten().flatten().collect_tree();
@@ -177,10 +177,11 @@ impl Bulk {
     pub async fn commit(&self, group: &str, offsets: &[&GroupOffset]) -> Result<(), Error> {
         let coordinator = Coordinator::new(Arc::clone(&self.cluster), group);
         for offsets in offsets.chunks(PARTITIONS_PER_REQUEST) {
-            let (id, epoch) = (TopicId::ZERO, LeaderEpoch::NONE);
-            let rows = offsets
-                .iter()
-                .map(|it| (&*it.topic, id, it.partition, it.offset, epoch, &*it.metadata));
+            let id = TopicId::ZERO;
+            let epoch = LeaderEpoch::NONE;
+            let rows = offsets.iter().map(|commit| {
+                (&*commit.topic, id, commit.partition, commit.offset, epoch, &*commit.metadata)
+            });
             let request = commit_request(&coordinator, rows);
             let commit = async || {
                 let call = coordinator.call("committing offsets", &request, 2..=9, first_error);

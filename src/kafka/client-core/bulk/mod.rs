@@ -136,7 +136,8 @@ impl Bulk {
         let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
         let transactional_ids = vec![name.as_str().into()];
         let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
-        let states = self.cluster.call_any(&request).await.map(|it| it.transaction_states);
+        let states =
+            self.cluster.call_any(&request).await.map(|response| response.transaction_states);
         let topic = self.admin.describe_configs(&admin::Resource::Topic(name), false).await;
         let mut codes = states.iter().flatten().map(|state| state.error_code);
         codes.any(|code| code == ErrorCode::TransactionalIdAuthorizationFailed)
@@ -166,7 +167,8 @@ impl Bulk {
         self.cluster.refresh(Some(&[topic])).await?;
         let count = self.cluster.topic(topic).map_or(0, |topic| topic.partitions.len());
         let partitions = || (0..).take(count).map(|index| (topic, index));
-        let leaders = partitions().map(|(_, index)| self.leader(topic, index).map(|it| it.0));
+        let leaders =
+            partitions().map(|(_, index)| self.leader(topic, index).map(|leader| leader.0));
         let leaders: BTreeSet<NodeId> = leaders.collect::<Result<_, _>>()?;
         self.offsets(partitions(), Bound::Start).await?;
         let result = query(leaders.into_iter().collect()).await?;

@@ -56,13 +56,17 @@ fn assemble(
 ) -> ShareGroup {
     let mut all = BTreeMap::new();
     for (topic, row) in rows {
-        let (partition, start) = (row.partition_index.0, row.start_offset);
+        let partition = row.partition_index.0;
+        let start = row.start_offset;
         let entry = all.entry((topic.clone(), partition));
         let known =
             entry.or_insert(SharePartition { topic, partition, start, finished: Vec::new() });
-        known.finished.extend(row.finished.iter().map(|it| [it.first_offset, it.last_offset]));
+        known
+            .finished
+            .extend(row.finished.iter().map(|range| [range.first_offset, range.last_offset]));
     }
-    let partitions = all.into_values().filter(|it| it.start >= Offset::ZERO).collect();
+    let partitions =
+        all.into_values().filter(|partition| partition.start >= Offset::ZERO).collect();
     ShareGroup { name: name.to_owned(), partitions }
 }
 
@@ -103,7 +107,12 @@ impl Bulk {
             let request =
                 DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() };
             let groups = self.try_call(node, &request, i16::MAX).await?.groups;
-            Some(groups.into_iter().map(|it| (it.group_id.to_string(), parse(it))).collect_tree())
+            Some(
+                groups
+                    .into_iter()
+                    .map(|group| (group.group_id.to_string(), parse(group)))
+                    .collect_tree(),
+            )
         };
         let shared = listed.iter().filter(|listing| is_share_group(listing));
         self.read_each(shared, true, batch, async |name| self.try_read_share_group(name).await)

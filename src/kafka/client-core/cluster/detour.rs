@@ -24,15 +24,18 @@ impl State {
         let detour = self
             .detour
             .as_ref()
-            .filter(|it| it.advertised == *address && self.snapshot.brokers.len() == 1);
-        detour.map_or(address, |it| &it.actual).clone()
+            .filter(|detour| detour.advertised == *address && self.snapshot.brokers.len() == 1);
+        detour.map_or(address, |detour| &detour.actual).clone()
     }
 
     /// A bootstrap address that may be the node at `address`, and the request that would prove it.
     fn alternative(&self, address: &Address) -> Option<(Address, ApiVersionsRequest)> {
         let node_id =
             self.snapshot.node_at(address).filter(|_| self.snapshot.brokers.len() == 1)?;
-        let other = self.any.as_ref().filter(|it| it.address() != address && can_prove(it))?;
+        let other = self
+            .any
+            .as_ref()
+            .filter(|connection| connection.address() != address && can_prove(connection))?;
         let proof = ApiVersionsRequest {
             client_software_name: "purlin".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
@@ -49,12 +52,14 @@ fn can_prove(connection: &Connection) -> bool {
 }
 
 pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connection, Error> {
-    let (address, options) = (cluster.lock().route(address), cluster.connection_options());
+    let address = cluster.lock().route(address);
+    let options = cluster.connection_options();
     let alternative = cluster.lock().alternative(&address);
     let Some((other, proof)) = alternative else {
         return Connection::open(&address, &options, &cluster.security).await;
     };
-    let (options, proof) = (&options, &proof);
+    let options = &options;
+    let proof = &proof;
     let verified = |address: Address| async move {
         let connection = Connection::open(&address, options, &cluster.security).await?;
         if can_prove(&connection) && connection.call(proof).await?.error_code == ErrorCode::None {
@@ -96,10 +101,8 @@ pub(super) async fn open_own(
         state.snapshot.cluster_id.clone().filter(|_| is_uncertain)
     };
     let Some(expected) = expected else { return Ok(connection) };
-    let (request, waited_ms) = (
-        MetadataRequest { topics: Some(Vec::new()), ..Default::default() },
-        options.connect_timeout_ms,
-    );
+    let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+    let waited_ms = options.connect_timeout_ms;
     let response = tokio::time::timeout(
         Duration::from_millis(waited_ms),
         connection.call(&request),

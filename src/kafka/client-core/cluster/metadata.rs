@@ -131,7 +131,9 @@ impl Snapshot {
             // A topic without a leader everywhere is still a topic; one that is in trouble for a
             // moment keeps its old entry.
             let info = match topic.error_code {
-                _ if is_outdated && known.as_ref().is_some_and(|it| it.id != topic.topic_id) => {
+                _ if is_outdated
+                    && known.as_ref().is_some_and(|known| known.id != topic.topic_id) =>
+                {
                     known
                 }
                 ErrorCode::None => Some(Arc::new(topic_info(topic, known.as_deref()))),

@@ -256,7 +256,7 @@ impl Cluster {
             backoff.wait().await;
         }
         self.refresh(None).await?;
-        if let Some(topic) = self.topic(name).filter(|it| !it.partitions.is_empty()) {
+        if let Some(topic) = self.topic(name).filter(|topic| !topic.partitions.is_empty()) {
             return Ok(topic);
         }
         let known = self.lock().snapshot.topics.keys().cloned().collect();

@@ -106,7 +106,7 @@ fn request(
         let epoch = cluster.leader(&one.topic, one.partition).map(|(_, epoch)| epoch);
         // Such a jump is a cut-over or a forced recovery, which may have replaced records (KIP-320).
         let has_jumped =
-            epoch.is_some_and(|it| it.0.saturating_sub(one.last_epoch.0) > EPOCH_GAP / 2);
+            epoch.is_some_and(|epoch| epoch.0.saturating_sub(one.last_epoch.0) > EPOCH_GAP / 2);
         let epoch = epoch.unwrap_or(LeaderEpoch::NONE);
         let mut row =
             requests::fetch_row(one.partition, epoch, one.offset, options.partition_bytes_max);
@@ -174,7 +174,8 @@ pub(super) fn fetched(
     };
     let records = data.records.unwrap_or_default();
     // Where to go on is in the headers; the records are unpacked when they are wanted.
-    let (mut next_offset, mut last_epoch) = (None, LeaderEpoch::NONE);
+    let mut next_offset = None;
+    let mut last_epoch = LeaderEpoch::NONE;
     let mut iter = BatchIter::new(&records);
     let mut is_truncated = false;
     for batch in &mut iter {
@@ -200,7 +201,7 @@ pub(super) fn fetched(
         partition: one.partition,
         next_offset,
         last_epoch,
-        fork: Some(data.diverging_epoch.end_offset).filter(|it| *it >= Offset::ZERO),
+        fork: Some(data.diverging_epoch.end_offset).filter(|offset| *offset >= Offset::ZERO),
         end,
         bytes: rest.len(),
         decompressed_bytes_max: purlin_base::limits::DECOMPRESSED_BYTES_MAX,

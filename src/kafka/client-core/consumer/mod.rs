@@ -299,7 +299,8 @@ impl Consumer {
             [] => (0..count as i32).collect(),
             some => some.to_vec(),
         };
-        let (cluster, isolation) = (&*self.cluster, self.options.isolation);
+        let cluster = &*self.cluster;
+        let isolation = self.options.isolation;
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
         let starts = lookup.resolve(&chosen, start).await?;
         let name: Arc<str> = Arc::from(topic);
@@ -511,7 +512,8 @@ impl Consumer {
                 }
             }
             self.fetching.insert(node);
-            let (cluster, options) = (self.cluster.clone(), self.options.clone());
+            let cluster = self.cluster.clone();
+            let options = self.options.clone();
             self.events.push(Box::pin(async move {
                 let response = fetch::fetch(&cluster, node, &requested, &options).await;
                 Event::Fetched { node, requested, response }
@@ -656,7 +658,8 @@ impl Consumer {
     async fn finish_reset(&mut self) -> Result<(), Error> {
         let Some(reset) = self.resets.front_mut() else { return Ok(()) };
         let outcome = reset.lookup.as_mut().await;
-        let (topic_partition, refused) = (reset.place.clone(), reset.refused);
+        let topic_partition = reset.place.clone();
+        let refused = reset.refused;
         self.resets.pop_front();
         if self
             .positions

@@ -18,7 +18,8 @@ pub struct Slice {
 impl Slice {
     /// `data` is the response to a `read_committed` fetch at `offset`. Fails with its error code.
     pub fn new(topic: Arc<str>, offset: Offset, data: PartitionData) -> Result<Self, Error> {
-        let (topic_id, last_epoch) = (TopicId::ZERO, LeaderEpoch::NONE);
+        let topic_id = TopicId::ZERO;
+        let last_epoch = LeaderEpoch::NONE;
         let requested = PartitionRequest {
             topic,
             topic_id,

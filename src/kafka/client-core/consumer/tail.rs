@@ -103,7 +103,8 @@ pub(super) fn find<'a>(
         .collect_tree();
     // Boxed, because a consumer that resets its position comes back here.
     Box::pin(async move {
-        let (mut found, mut counts) = (BTreeMap::new(), BTreeMap::new());
+        let mut found = BTreeMap::new();
+        let mut counts = BTreeMap::new();
         loop {
             searches.retain(|partition, search| {
                 let start = match counts.remove(partition) {
@@ -119,7 +120,9 @@ pub(super) fn find<'a>(
             match count(lookup, &searches).await {
                 Ok(read) => counts = read,
                 Err(Error::OffsetOutOfRange { partition, earliest, .. })
-                    if searches.get_mut(&partition).is_some_and(|it| it.skip_to(earliest)) => {}
+                    if searches
+                        .get_mut(&partition)
+                        .is_some_and(|search| search.skip_to(earliest)) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -174,13 +177,14 @@ mod tests {
     /// The result for a log of these records, and how many windows it took.
     fn search(records: &[i64], held: Range<i64>, wanted: i64) -> (i64, usize) {
         let mut search = Search::new(Offset(held.start)..Offset(held.end), wanted);
-        let (mut found, mut windows) = (search.known(), 0);
+        let mut found = search.known();
+        let mut windows = 0;
         loop {
             if let Some(start) = found {
                 return (start.0, windows);
             }
-            let within = records.iter().map(|it| Offset(*it));
-            let within = Vec::from_iter(within.filter(|it| search.window.contains(it)));
+            let within = records.iter().map(|offset| Offset(*offset));
+            let within = Vec::from_iter(within.filter(|offset| search.window.contains(offset)));
             let first = within.get(search.surplus as usize).copied();
             found = search.advance(Count { records: within.len() as i64, first });
             windows += 1;
@@ -197,7 +201,7 @@ mod tests {
             let records = Vec::from_iter(held.clone().filter(|_| random.below(one_in) == 0));
             let wanted = random.below(60) as usize;
             let (found, _) = search(&records, held.clone(), wanted as i64);
-            let following = records.iter().filter(|it| **it >= found).count();
+            let following = records.iter().filter(|offset| **offset >= found).count();
             assert_eq!(following, wanted.min(records.len()), "seed {seed}");
             assert!((held.start..=held.end).contains(&found), "seed {seed}");
         }

@@ -23,7 +23,9 @@ impl Assignee {
 
     /// The member's id and epoch, while it is in the group and knows its partitions.
     pub fn identity(&self) -> Option<(Str, i32)> {
-        self.0.membership().map(|it| (Str::from(it.member.as_str()), it.epoch))
+        self.0
+            .membership()
+            .map(|membership| (Str::from(membership.member.as_str()), membership.epoch))
     }
 
     /// Each partition, with the offset at which this member took it on.

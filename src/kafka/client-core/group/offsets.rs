@@ -113,7 +113,8 @@ pub(crate) async fn fetch_as(
 pub(crate) async fn fetch_details(
     coordinator: &Coordinator,
 ) -> Result<Vec<((String, i32), Offset, Option<Detail>)>, Error> {
-    let (request, what) = (requests::positions(&[&coordinator.group]), "reading the offsets");
+    let request = requests::positions(&[&coordinator.group]);
+    let what = "reading the offsets";
     let response = coordinator.call(what, &request, FETCH_BY_NAME, code_of_fetch).await?;
     coordinator.check(what, code_of_fetch(&response))?;
     let topics = response.groups.iter().flat_map(|group| &group.topics);
@@ -185,7 +186,8 @@ pub fn commit_request<'a>(
         match topics.last_mut() {
             Some(last) if *last.name == *topic => last.partitions.push(partition),
             _ => {
-                let (name, partitions) = (Str::from(topic), vec![partition]);
+                let name = Str::from(topic);
+                let partitions = vec![partition];
                 topics.push(OffsetCommitTopic { name, topic_id, partitions, ..Default::default() });
             }
         }

@@ -77,7 +77,8 @@ pub(super) async fn find(
     let mut by_topic: BTreeMap<(Arc<str>, StartAt), Vec<TopicIdPartition>> = BTreeMap::new();
     for place in fresh {
         let Some(reset) = manner.reset else {
-            let (group, topic) = (&coordinator.group, &place.topic);
+            let group = &coordinator.group;
+            let topic = &place.topic;
             return Err(Error::Settings(format!(
                 "group '{group}' has committed no offset of topic '{topic}', and no reset policy is set"
             )));
@@ -139,7 +140,8 @@ mod tests {
 
     #[test]
     fn what_was_made_after_the_member_joined_is_read_from_its_beginning() {
-        let (old, young) = (TopicId([1; 16]), TopicId([2; 16]));
+        let old = TopicId([1; 16]);
+        let young = TopicId([2; 16]);
         let extent = Extent::new(BTreeMap::from([(old, 2)]));
         let begin = |topic_id, partition, reset| {
             let place = TopicIdPartition { topic: Arc::from("t"), topic_id, partition };

@@ -95,7 +95,8 @@ impl Batch {
         let Records::Open(builder) = &mut self.records else {
             panic!("only an open batch takes records");
         };
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         builder.append(TimestampMs(timestamp_ms), key, value, &record.headers);
         self.memory += memory;
         self.count += 1;

@@ -74,7 +74,8 @@ pub(super) async fn write(
     intent: &Intent,
     records: &[Stored],
 ) -> Result<Option<Refusal>, Error> {
-    let compression = records.iter().map(|it| it.1).find(|it| *it != Compression::None);
+    let compression =
+        records.iter().map(|record| record.1).find(|compression| *compression != Compression::None);
     let mut batch = BatchBuilder::new(compression.unwrap_or(Compression::None));
     batch.set_producer(intent.producer.0, intent.producer.1, Sequence(0));
     // With their old timestamps, retention might delete them at once.
@@ -87,7 +88,8 @@ pub(super) async fn write(
         });
         batch.append(now, record.key.as_deref(), record.value.as_deref(), &headers);
     }
-    let (batch, mut retry) = (batch.build(), cluster.retry());
+    let batch = batch.build();
+    let mut retry = cluster.retry();
     loop {
         match produce(cluster, intent, batch.clone()).await {
             Err(error) => retry.after(error).await?,
@@ -110,9 +112,10 @@ async fn produce(
     let timeout_ms = i32::try_from(cluster.options().request_timeout_ms / 2).unwrap_or(i32::MAX);
     let request = requests::produce(name, topic.id, *index, batch, timeout_ms);
     let response = cluster.broker(node).await?.call(&request).await?;
-    let row = response.responses.first().and_then(|it| it.partition_responses.first());
+    let row = response.responses.first().and_then(|topic| topic.partition_responses.first());
     let row = row.ok_or_else(|| error(ErrorCode::UnknownServerError, None))?;
-    let message = row.record_errors.first().and_then(|it| it.batch_index_error_message.as_deref());
+    let message =
+        row.record_errors.first().and_then(|error| error.batch_index_error_message.as_deref());
     let cause = error(row.error_code, message.or(row.error_message.as_deref()));
     match row.error_code {
         ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Ok(None),
@@ -123,7 +126,7 @@ async fn produce(
         | ErrorCode::InvalidRecord
         | ErrorCode::InvalidTimestamp => Ok(Some(Refusal {
             cause,
-            culprits: row.record_errors.iter().map(|it| it.batch_index).collect(),
+            culprits: row.record_errors.iter().map(|error| error.batch_index).collect(),
         })),
         _ => Err(cause),
     }

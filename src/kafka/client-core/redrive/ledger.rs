@@ -77,10 +77,9 @@ impl Ledger {
             or_no_group(fetch_as(&self.running, None, None, is_stable).await)?
         {
             let found = found.map_err(|code| Error::refused("the last redrive", code, None))?;
-            all.extend(
-                found
-                    .map(|it| ((topic_partition.topic.to_string(), topic_partition.partition), it)),
-            );
+            all.extend(found.map(|committed| {
+                ((topic_partition.topic.to_string(), topic_partition.partition), committed)
+            }));
         }
         Ok(all)
     }
@@ -90,7 +89,7 @@ impl Ledger {
         let running = self.committed(self.producer.is_some()).await?;
         let kept = or_no_group(self.admin.share_partitions(&self.name, true).await)?;
         let mut all = BTreeMap::<i32, Entry>::new();
-        for ((_, partition), at) in running.into_iter().filter(|it| it.0.0 == self.topic) {
+        for ((_, partition), at) in running.into_iter().filter(|entry| entry.0.0 == self.topic) {
             let entry = all.entry(partition).or_default();
             entry.intent = at.metadata.as_deref().and_then(Intent::parse);
             // Release 0.1.1 kept its position here.
@@ -98,10 +97,12 @@ impl Ledger {
                 entry.done.add(Offset::ZERO..at.offset);
             }
         }
-        for ((_, partition), row) in kept.into_iter().filter(|it| it.0.0 == self.topic) {
+        for ((_, partition), row) in kept.into_iter().filter(|entry| entry.0.0 == self.topic) {
             let done = &mut all.entry(partition).or_default().done;
             done.add(Offset::ZERO..row.start_offset);
-            row.finished.iter().for_each(|it| done.add(it.first_offset..it.last_offset.next()));
+            row.finished
+                .iter()
+                .for_each(|range| done.add(range.first_offset..range.last_offset.next()));
         }
         Ok(all)
     }
@@ -157,8 +158,8 @@ impl Ledger {
         if self.producer.is_none() {
             return Ok(());
         }
-        let (topic_partition, start) =
-            ((self.topic.as_str(), partition), done.next_open(Offset::ZERO));
+        let topic_partition = (self.topic.as_str(), partition);
+        let start = done.next_open(Offset::ZERO);
         self.admin.set_share_progress(&self.name, topic_partition, start, &done.later(), true).await
     }
 

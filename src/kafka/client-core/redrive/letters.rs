@@ -31,12 +31,13 @@ pub struct Letter {
 impl Letter {
     /// None if the record is no dead letter of this group.
     pub(super) fn of(group: &str, (mut record, compression): Stored) -> Option<Self> {
-        let own: Vec<_> = record.headers.extract_if(.., |it| it.key.starts_with(PREFIX)).collect();
+        let own: Vec<_> =
+            record.headers.extract_if(.., |header| header.key.starts_with(PREFIX)).collect();
         let header = |name: &str| {
-            let found = own.iter().rfind(|it| it.key[PREFIX.len()..] == *name.as_bytes());
+            let found = own.iter().rfind(|header| header.key[PREFIX.len()..] == *name.as_bytes());
             std::str::from_utf8(found?.value.as_deref()?).ok()
         };
-        header("group").filter(|it| *it == group)?;
+        header("group").filter(|value| *value == group)?;
         Some(Self {
             record,
             source: (header("topic")?.to_owned(), header("partition")?.parse().ok()?),
@@ -77,7 +78,8 @@ impl Pending {
         while self.read.is_empty()
             && let Some(batch) = self.consumer.next().await?
         {
-            let ((topic, partition), reached) = (batch.place(), batch.header.next_offset());
+            let (topic, partition) = batch.place();
+            let reached = batch.header.next_offset();
             let compression = batch.header.compression().unwrap_or(Compression::None);
             for record in batch {
                 let record = record?;
@@ -91,7 +93,7 @@ impl Pending {
             }
         }
         let letter = self.read.pop_front();
-        let reached = letter.as_ref().map_or(self.offsets.end, |it| it.record.offset);
+        let reached = letter.as_ref().map_or(self.offsets.end, |letter| letter.record.offset);
         done.add(self.offsets.start..reached);
         self.offsets.start = reached.next();
         Ok(letter)

@@ -71,7 +71,8 @@ impl Log {
         let Some(&first) = wanted.first() else { return Ok(found) };
         let mut consumer = self.consumer(first).await?;
         while let Some(batch) = consumer.next().await? {
-            let (name, reached) = (batch.place().0, batch.header.next_offset());
+            let name = batch.place().0;
+            let reached = batch.header.next_offset();
             let compression = batch.header.compression().unwrap_or(Compression::None);
             let is_wanted = with_transactions || !batch.header.is_transactional();
             for record in batch.take_while(|_| is_wanted) {

@@ -123,9 +123,9 @@ impl DeadLetters {
                 .describe_group_configs(group)
                 .await?
                 .into_iter()
-                .find(|it| it.name == TOPIC_CONFIG);
+                .find(|config| config.name == TOPIC_CONFIG);
             topic = entry
-                .and_then(|it| Some(it.value?.trim().to_owned()))
+                .and_then(|config| Some(config.value?.trim().to_owned()))
                 .filter(|name| !name.is_empty());
         }
         let Some(topic) = topic else { return Ok(None) };

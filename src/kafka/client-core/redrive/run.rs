@@ -61,7 +61,8 @@ pub(super) async fn run(
     progress: &(dyn Fn(&Report) + Sync),
 ) -> Result<Report, Stopped> {
     let ledger = Ledger::open(&of.cluster, &of.group, &of.topic, !options.is_dry_run).await?;
-    let (mut entries, mut logs) = (ledger.read().await?, Vec::new());
+    let mut entries = ledger.read().await?;
+    let mut logs = Vec::new();
     for partition in (0..).take(of.partitions) {
         logs.push((partition, of.log(partition).await?));
     }
@@ -139,7 +140,8 @@ impl Pass<'_> {
             true => Vec::new(),
             false => self.sources.resolve(&attempt.intent().target, &letters).await?,
         };
-        let valid = letters.iter().zip(resolved).filter_map(|(it, found)| Some((it, found.ok()?)));
+        let valid =
+            letters.iter().zip(resolved).filter_map(|(letter, found)| Some((letter, found.ok()?)));
         let valid = Vec::from_iter(valid);
         attempt.validated(|at| valid.iter().any(|(letter, _)| letter.record.offset == at));
         self.advance(&mut attempt, &valid).await.map(drop)
@@ -167,7 +169,8 @@ impl Pass<'_> {
         attempt: &mut Attempt,
         letters: &[(&Letter, Stored)],
     ) -> Result<Option<Refusal>, Stopped> {
-        let (cluster, mut refusal) = (&self.of.cluster, None);
+        let cluster = &self.of.cluster;
+        let mut refusal = None;
         loop {
             match attempt.step() {
                 Step::Search => {
@@ -179,7 +182,7 @@ impl Pass<'_> {
                     attempt.announced();
                 }
                 Step::Write => {
-                    let records = Vec::from_iter(letters.iter().map(|it| it.1.clone()));
+                    let records = Vec::from_iter(letters.iter().map(|letter| letter.1.clone()));
                     refusal = batch::write(cluster, attempt.intent(), &records).await?;
                     attempt.wrote(refusal.is_none(), &mut self.done);
                 }
@@ -215,7 +218,7 @@ impl Pass<'_> {
         // The topic was created again with fewer partitions.
         let by_key =
             Partitioner::Murmur2.by_key(letter.record.key.as_deref(), topic.partitions.len());
-        Ok(Some((name.clone(), by_key.map_or(0, |it| it.0))))
+        Ok(Some((name.clone(), by_key.map_or(0, |partition| partition.0))))
     }
 
     /// The letters by target, in the order of each target's first.
@@ -223,14 +226,16 @@ impl Pass<'_> {
         &mut self,
         pending: &mut Pending,
     ) -> Result<Vec<(TopicPartition, Vec<Letter>)>, Error> {
-        let (mut chunk, mut count, mut size) = (Vec::<(_, Vec<_>)>::new(), 0, 0);
+        let mut chunk = Vec::<(_, Vec<_>)>::new();
+        let mut count = 0;
+        let mut size = 0;
         while count < CHUNK_LETTERS_MAX
             && size < 16 * BATCH_BYTES_MAX
             && let Some(letter) = pending.next(&self.of.group, &mut self.done).await?
         {
             if let Some(target) = self.target(&letter).await? {
                 (count, size) = (count + 1, size + bytes(&letter.record));
-                match chunk.iter_mut().find(|it| it.0 == target) {
+                match chunk.iter_mut().find(|entry| entry.0 == target) {
                     Some((_, letters)) => letters.push(letter),
                     None => chunk.push((target, vec![letter])),
                 }
@@ -252,12 +257,13 @@ impl Pass<'_> {
     }
 
     async fn send(&mut self, target: &TopicPartition, letters: Vec<Letter>) -> Result<(), Stopped> {
-        let (resolved, mut valid) = (self.sources.resolve(target, &letters).await?, Vec::new());
+        let resolved = self.sources.resolve(target, &letters).await?;
+        let mut valid = Vec::new();
         let limit = self
             .sources
             .config(&target.0, "max.message.bytes")
             .await?
-            .and_then(|it| it.parse().ok());
+            .and_then(|value| value.parse().ok());
         for (letter, record) in letters.iter().zip(resolved) {
             match record {
                 // A refusal by the broker costs a transaction, and a dry run would not see it.
@@ -284,12 +290,13 @@ impl Pass<'_> {
                 continue;
             }
             if batch.len() == 1
-                || batch.iter().map(|it| bytes(&it.1.0)).sum::<usize>() <= BATCH_BYTES_MAX
+                || batch.iter().map(|letter| bytes(&letter.1.0)).sum::<usize>() <= BATCH_BYTES_MAX
             {
                 let Some(Refusal { cause, culprits }) = self.write(target, &batch).await? else {
                     continue;
                 };
-                let (count, mut indexes) = (batch.len(), 0..);
+                let count = batch.len();
+                let mut indexes = 0..;
                 for (letter, _) in batch.extract_if(.., |_| {
                     count == 1 || indexes.next().is_some_and(|at| culprits.contains(&at))
                 }) {

@@ -31,7 +31,10 @@ fn inherits(ancestors: &[Ancestor], letter: &Letter) -> bool {
         let end = usize::try_from(partition).ok().and_then(|at| ancestor.ends.get(at));
         ancestor.ends.is_empty() || end.is_some_and(|end| letter.source_offset < *end)
     };
-    ancestors.iter().take_while(has_offset).any(|it| letter.source_id == Some(it.id.to_string()))
+    ancestors
+        .iter()
+        .take_while(has_offset)
+        .any(|ancestor| letter.source_id == Some(ancestor.id.to_string()))
 }
 
 /// The last record of each key in a part of a log: its offset, and whether it is a tombstone.
@@ -59,7 +62,10 @@ impl Sources {
         let admin = Admin::new(Arc::clone(&self.cluster));
         match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
             Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(None),
-            configs => Ok(configs?.into_iter().find(|it| it.name == name).and_then(|it| it.value)),
+            configs => Ok(configs?
+                .into_iter()
+                .find(|config| config.name == name)
+                .and_then(|config| config.value)),
         }
     }
 
@@ -67,8 +73,8 @@ impl Sources {
     async fn ancestors(&self, topic: &str) -> Result<Vec<Ancestor>, Error> {
         let request = bulk::Resource::Topic.request(&[topic], Some(&[LINEAGE_CONFIG]));
         let all = bulk::described(bulk::Resource::Topic, self.cluster.call_any(&request).await?)?;
-        let lineage = all.get(topic).and_then(|it| it.effective.get(LINEAGE_CONFIG));
-        Ok(lineage.map_or_else(Vec::new, |it| Ancestor::parse_all(it)))
+        let lineage = all.get(topic).and_then(|configs| configs.effective.get(LINEAGE_CONFIG));
+        Ok(lineage.map_or_else(Vec::new, |lineage| Ancestor::parse_all(lineage)))
     }
 
     /// The record to send to `target` for each letter.
@@ -78,16 +84,20 @@ impl Sources {
         letters: &[Letter],
     ) -> Result<Vec<Result<Stored, Skip>>, Error> {
         let id = self.cluster.require_topic(&target.0).await?.id.to_string();
-        let has_id = |letter: &Letter| letter.source_id.as_ref().is_none_or(|it| *it == id);
+        let has_id =
+            |letter: &Letter| letter.source_id.as_ref().is_none_or(|source_id| *source_id == id);
         // Without the right to read the lineage the run fails, since intact jobs would pass for missing.
-        let ancestors = if letters.iter().all(|it| has_id(it) || it.has_copy()) {
+        let ancestors = if letters.iter().all(|letter| has_id(letter) || letter.has_copy()) {
             Vec::new()
         } else {
             self.ancestors(&target.0).await?
         };
-        let is_compacted =
-            self.config(&target.0, "cleanup.policy").await?.map(|it| it.contains("compact"));
-        let mut wanted: BTreeSet<_> = letters.iter().map(|it| it.source_offset).collect_tree();
+        let is_compacted = self
+            .config(&target.0, "cleanup.policy")
+            .await?
+            .map(|policy| policy.contains("compact"));
+        let mut wanted: BTreeSet<_> =
+            letters.iter().map(|letter| letter.source_offset).collect_tree();
         let log = Log::open(&self.cluster, target, Isolation::ReadCommitted).await?;
         let whole = Log::open(&self.cluster, target, Isolation::ReadUncommitted).await?;
         let mut committed = log.records(wanted.clone(), true).await?;
@@ -123,7 +133,7 @@ impl Sources {
             }
             Ok(found.map_or_else(
                 || ((letter.record.clone(), letter.compression), Offset::ZERO),
-                |it| (it.clone(), at.next()),
+                |original| (original.clone(), at.next()),
             ))
         };
         let mut all: Vec<_> = letters.iter().map(resolve).collect();
@@ -135,7 +145,7 @@ impl Sources {
         if let Some(&(from, _)) =
             keys.iter().min().filter(|_| !self.forces && is_compacted != Some(false))
         {
-            let wanted = keys.iter().map(|it| it.1).collect_tree();
+            let wanted = keys.iter().map(|key| key.1).collect_tree();
             let latest = self.read_keys(target, [&log, &whole], from, &wanted).await?;
             for one in &mut all {
                 if let Ok(((record, _), from)) = one
@@ -160,11 +170,12 @@ impl Sources {
         from: Offset,
         wanted: &BTreeSet<u64>,
     ) -> Result<&Latest, Error> {
-        if self.latest.values().map(|it| it.by_key.len()).sum::<usize>() >= KEYS_MAX {
+        if self.latest.values().map(|latest| latest.by_key.len()).sum::<usize>() >= KEYS_MAX {
             self.latest.clear();
         }
         let latest = self.latest.entry(target.clone()).or_default();
-        let known = latest.offsets.take().filter(|it| it.start <= from).unwrap_or(from..from);
+        let known =
+            latest.offsets.take().filter(|offsets| offsets.start <= from).unwrap_or(from..from);
         for (part, start) in [(log, known.end), (whole, log.offsets().end)] {
             let mut consumer = part.consumer(start).await?;
             while let Some(batch) = consumer.next().await? {

@@ -165,7 +165,8 @@ type Pem = (Zeroizing<Vec<u8>>, String);
 
 /// The value of `ssl.<kind>.pem`, or the file of `ssl.<kind>.location`.
 fn pem(settings: &Settings, kind: &str) -> Result<Option<Pem>, String> {
-    let (inline, location) = (format!("ssl.{kind}.pem"), format!("ssl.{kind}.location"));
+    let inline = format!("ssl.{kind}.pem");
+    let location = format!("ssl.{kind}.location");
     if let Some(text) = settings.get(&inline) {
         return Ok(Some((Zeroizing::new(settings::unfold_pem(text).into_bytes()), inline)));
     }

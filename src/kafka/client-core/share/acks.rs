@@ -162,7 +162,9 @@ impl Outcomes {
             let error = outcome(&partition).err();
             let Partition { topic, index, .. } = partition;
             self.kept.extend(ranges.into_iter().filter_map(|(offset, range)| {
-                let (topic, offset, kind) = (topic.clone(), Offset(offset), range.kind?);
+                let topic = topic.clone();
+                let offset = Offset(offset);
+                let kind = range.kind?;
                 Some((Acknowledgement { topic, partition: index, offset, kind }, error.clone()))
             }));
         }
@@ -218,7 +220,10 @@ mod tests {
         pending.add(partition(1), Offset(7), AckKind::Release);
         pending.add_missing(&partition(1), (8, 9), true);
         let mut outcomes = Outcomes::default();
-        outcomes.settle(pending, |it| if it.index == 0 { Ok(()) } else { Err(Error::Closed) });
+        outcomes.settle(
+            pending,
+            |partition| if partition.index == 0 { Ok(()) } else { Err(Error::Closed) },
+        );
         let commit = outcomes.take();
         assert_eq!((commit.confirmed.len(), commit.omitted), (OUTCOMES_MAX - 1, 1));
         assert_eq!((commit.failed.len(), commit.failed[0].0.offset), (1, Offset(7)));

@@ -94,7 +94,8 @@ impl Membership {
             member_epoch: EPOCH_LEAVE,
             ..ShareGroupHeartbeatRequest::default()
         };
-        let left = coordinator.call("leaving", &request, 1..=i16::MAX, |it| it.error_code);
+        let left =
+            coordinator.call("leaving", &request, 1..=i16::MAX, |response| response.error_code);
         left.await.map(drop)
     }
 }
@@ -162,7 +163,7 @@ impl Heartbeats {
             ..ShareGroupHeartbeatRequest::default()
         };
         let response = coordinator
-            .send_request(&request, 1..=i16::MAX, HEARTBEAT_TIMEOUT, |it| it.error_code)
+            .send_request(&request, 1..=i16::MAX, HEARTBEAT_TIMEOUT, |response| response.error_code)
             .await?;
         let what = || format!("joining share {}", coordinator.subject());
         bulk::check(response.error_code, response.error_message.as_deref(), what)?;

@@ -178,7 +178,8 @@ impl ShareConsumer {
             cluster.require_topic(topic).await?;
         }
         let membership = Membership::join(cluster.clone(), &options).await?;
-        let (group, member) = (options.group.as_str().into(), membership.id.clone());
+        let group = options.group.as_str().into();
+        let member = membership.id.clone();
         Ok(Self {
             caller: Arc::new(Caller { cluster, group, member }),
             options,
@@ -389,7 +390,10 @@ impl ShareConsumer {
                 }
             }
         }
-        let due = self.sessions.iter().filter(|(_, it)| it.is_open_and_idle() && it.has_acks());
+        let due = self
+            .sessions
+            .iter()
+            .filter(|(_, session)| session.is_open_and_idle() && session.has_acks());
         for node in due.map(|(node, _)| *node).collect::<Vec<_>>() {
             self.send(node, Purpose::Acknowledge);
         }
@@ -408,7 +412,8 @@ impl ShareConsumer {
 
     fn refresh(&mut self) {
         (self.wants_metadata, self.is_refreshing) = (false, true);
-        let (cluster, topics) = (self.caller.cluster.clone(), self.options.topics.clone());
+        let cluster = self.caller.cluster.clone();
+        let topics = self.options.topics.clone();
         let refresh = async move {
             // Bounds the rate while a partition has no leader.
             cluster.backoff().wait().await;
@@ -467,13 +472,16 @@ impl ShareConsumer {
         self.outcomes.settle(sent.acks, outcome);
         let mut errors = Vec::new();
         for partition in sent.fetched {
-            let (topic_id, id) = (partition.topic_id, (partition.topic_id, partition.index));
+            let topic_id = partition.topic_id;
+            let id = (partition.topic_id, partition.index);
             match partitions.remove(&partition).map(|response| response.fetched) {
                 Some(Ok(acquired)) => {
-                    let (session_id, requested) = (session.id, sent.at);
+                    let session_id = session.id;
+                    let requested = sent.at;
                     let lock =
                         Lock { topic_id, node, session: session_id, requested, received, expires };
-                    let (ready, pending) = (&mut self.ready, &mut session.pending);
+                    let ready = &mut self.ready;
+                    let pending = &mut session.pending;
                     errors.extend(
                         acquired
                             .unpack(&partition, lock, ready, pending)
@@ -521,7 +529,8 @@ impl ShareConsumer {
         let waited = self.failing.entry(partition).or_insert_with(Instant::now).elapsed();
         if waited >= Duration::from_millis(self.options.patience_ms) {
             self.failing.remove(&partition);
-            let (waited_ms, last) = (waited.as_millis() as u64, cause.to_string());
+            let waited_ms = waited.as_millis() as u64;
+            let last = cause.to_string();
             self.error.get_or_insert(Error::Stalled { waited_ms, last });
         }
     }

@@ -92,7 +92,8 @@ impl Request {
         let connection = match &self.connection {
             Some(open) => open.clone(),
             None => {
-                let address = cluster.snapshot().brokers.remove(&self.node).map(|it| it.address);
+                let address =
+                    cluster.snapshot().brokers.remove(&self.node).map(|broker| broker.address);
                 let what = format!("broker {}", self.node);
                 let unknown = Error::refused(what, ErrorCode::BrokerNotAvailable, None);
                 cluster.open(&address.ok_or(unknown)?).await?
@@ -118,7 +119,9 @@ impl Request {
     }
 
     fn by_id(&self) -> BTreeMap<(TopicId, i32), &Partition> {
-        self.partitions().map(|it| ((it.topic_id, it.index), it)).collect_tree()
+        self.partitions()
+            .map(|partition| ((partition.topic_id, partition.index), partition))
+            .collect_tree()
     }
 
     /// The named partitions by topic, each as `entry` makes it.
@@ -155,7 +158,10 @@ impl Request {
             |(topic_id, partitions)| ShareFetchTopic { topic_id, partitions, ..Default::default() };
         let forget = |partitions: &[Partition]| ShareForgottenTopic {
             topic_id: partitions.first().map_or(TopicId::ZERO, |first| first.topic_id),
-            partitions: partitions.iter().map(|it| PartitionIndex(it.index)).collect(),
+            partitions: partitions
+                .iter()
+                .map(|partition| PartitionIndex(partition.index))
+                .collect(),
             ..Default::default()
         };
         let forgotten = self.forgotten.chunk_by(|a, b| a.topic_id == b.topic_id);
@@ -178,19 +184,21 @@ impl Request {
         let response = connection.call_within(&request, timeout, i16::MAX).await?;
         let received = Instant::now();
         self.check(caller, response.error_code, response.error_message.as_deref())?;
-        let (known, mut partitions) = (self.by_id(), BTreeMap::new());
+        let known = self.by_id();
+        let mut partitions = BTreeMap::new();
         for topic in response.responses {
             for one in topic.partitions {
                 let Some(&partition) = known.get(&(topic.topic_id, one.partition_index.0)) else {
                     continue;
                 };
                 caller.follow(partition, &one.current_leader);
-                let (code, message) = (one.acknowledge_error_code, &one.acknowledge_error_message);
+                let code = one.acknowledge_error_code;
+                let message = &one.acknowledge_error_message;
                 let acknowledged = check("acknowledging in", partition, code, message.as_deref());
-                let span = |it: &AcquiredRecords| Span {
-                    first: it.first_offset.0,
-                    last: it.last_offset.0,
-                    delivery_count: it.delivery_count,
+                let span = |acquired: &AcquiredRecords| Span {
+                    first: acquired.first_offset.0,
+                    last: acquired.last_offset.0,
+                    delivery_count: acquired.delivery_count,
                 };
                 let spans = one.acquired_records.iter().map(span).collect();
                 let fetched =
@@ -240,7 +248,8 @@ impl Request {
         let response = connection.call(&request).await?;
         let received = Instant::now();
         self.check(caller, response.error_code, response.error_message.as_deref())?;
-        let (known, mut partitions) = (self.by_id(), BTreeMap::new());
+        let known = self.by_id();
+        let mut partitions = BTreeMap::new();
         for topic in &response.responses {
             for one in &topic.partitions {
                 let Some(&partition) = known.get(&(topic.topic_id, one.partition_index.0)) else {

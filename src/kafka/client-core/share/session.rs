@@ -64,7 +64,8 @@ impl Session {
 
     /// Whether acknowledgements are pending or in flight.
     pub(super) fn has_acks(&self) -> bool {
-        !self.pending.is_empty() || self.in_flight.as_ref().is_some_and(|it| !it.acks.is_empty())
+        !self.pending.is_empty()
+            || self.in_flight.as_ref().is_some_and(|request| !request.acks.is_empty())
     }
 
     /// A fetch carries the pending acknowledgements. It cannot carry renewals, and it would fetch
@@ -83,7 +84,8 @@ impl Session {
     /// The next request. [`Self::finish`] or [`Self::end`] must follow.
     pub(super) fn begin(&mut self, node: NodeId, purpose: Purpose) -> Request {
         let acks = std::mem::take(&mut self.pending);
-        let (mut named, mut forgotten) = (acks.batches(), Vec::new());
+        let mut named = acks.batches();
+        let mut forgotten = Vec::new();
         let mut fetched = BTreeSet::new();
         match &purpose {
             Purpose::Fetch { wanted, .. } => {
@@ -97,8 +99,9 @@ impl Session {
             Purpose::Acknowledge => {}
             Purpose::Close => self.epoch = EPOCH_CLOSE,
         }
-        let (connection, epoch, renews) =
-            (self.connection.clone(), self.epoch, acks.has_renewals());
+        let connection = self.connection.clone();
+        let epoch = self.epoch;
+        let renews = acks.has_renewals();
         self.in_flight = Some(Sent { at: Instant::now(), acks, fetched });
         Request { node, connection, epoch, purpose, named, forgotten, renews }
     }

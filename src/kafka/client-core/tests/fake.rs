@@ -90,7 +90,8 @@ impl Fake {
             while let Ok((stream, _)) = listener.accept() {
                 // As a broker does. Otherwise a response can wait for the client's next request.
                 let _ = stream.set_nodelay(true);
-                let (script, next_id) = (script.clone(), next_id.clone());
+                let script = script.clone();
+                let next_id = next_id.clone();
                 spawn::thread("fake-connection", move || {
                     // An error is the client's way to say good-bye.
                     let _ = serve(stream, port, usual, &script, &next_id);

@@ -97,7 +97,8 @@ impl Group {
         let error_code = self.error(ApiKey::OffsetCommit);
         let mut results = Vec::new();
         for one in request.topics.iter().flat_map(|topic| &topic.partitions) {
-            let (partition, offset) = (one.partition_index.0, one.committed_offset.0);
+            let partition = one.partition_index.0;
+            let offset = one.committed_offset.0;
             if error_code.is_ok() {
                 self.said.push(format!("commits {partition}={offset}"));
                 self.committed.insert(partition, offset);
@@ -311,7 +312,8 @@ async fn partitions_go_after_what_is_done_was_committed() {
     })
     .await;
     let said = said_since(&group, "holds [0, 1]").join(", ");
-    let (commit, release) = (said.find("commits 0=6"), said.find("holds [1"));
+    let commit = said.find("commits 0=6");
+    let release = said.find("holds [1");
     assert!(commit.is_some() && commit < release, "{said}");
 }
 

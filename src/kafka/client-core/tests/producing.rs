@@ -161,7 +161,8 @@ async fn a_first_batch_that_is_refused_is_not_overtaken() {
 async fn what_a_former_leader_refuses_goes_to_the_one_that_it_names() {
     let (successor, stored) = refusing(USUAL, &[]);
     let questions = Arc::new(Mutex::new(0));
-    let (requested, address) = (questions.clone(), successor.address.clone());
+    let requested = questions.clone();
+    let address = successor.address.clone();
     let mut refused = false;
     let former = Fake::start(USUAL, move |received| {
         if received.api == ApiKey::Metadata && refused {
@@ -229,8 +230,11 @@ async fn what_a_leader_that_stands_still_was_sent_goes_to_its_successor() {
 
 #[tokio::test]
 async fn a_producer_keeps_asking_until_a_partition_has_a_leader() {
-    let (stored, port) = (Store::default(), Arc::new(std::sync::OnceLock::new()));
-    let (theirs, own_port, mut leaderless) = (stored.clone(), port.clone(), 0..8);
+    let stored = Store::default();
+    let port = Arc::new(std::sync::OnceLock::new());
+    let theirs = stored.clone();
+    let own_port = port.clone();
+    let mut leaderless = 0..8;
     let fake = Fake::start(USUAL, move |received| match received.api {
         ApiKey::Metadata if leaderless.next().is_some() => {
             let mut response = metadata(*own_port.wait(), USUAL);

@@ -56,7 +56,9 @@ struct Handover {
 
 impl Handover {
     fn is_open(&self, now_ms: i64) -> bool {
-        let awaits = || !self.unclaimed.is_empty() || self.has_revoked.values().any(|it| !it);
+        let awaits = || {
+            !self.unclaimed.is_empty() || self.has_revoked.values().any(|has_revoked| !has_revoked)
+        };
         now_ms < self.quiet_at_ms || (now_ms < self.expires_at_ms && awaits())
     }
 
@@ -72,7 +74,7 @@ impl Handover {
     fn note_arrival(&mut self, now_ms: i64, topics: &dyn Topics, request: &Request) {
         let latest_ms = (self.started_ms + PROLONGED_MS_MAX).max(self.expires_at_ms + QUIET_MS);
         self.quiet_at_ms = (now_ms + QUIET_MS).min(latest_ms);
-        let id_of = |name: &str| topics.by_name(name).map(|it| it.id);
+        let id_of = |name: &str| topics.by_name(name).map(|topic| topic.id);
         let mut claim = |id, index| {
             self.unclaimed.remove(&(id, index));
         };
@@ -104,29 +106,31 @@ pub(super) struct Handovers(BTreeMap<Str, Handover>);
 
 /// A cooperative member rejoins with its partitions, and revokes them only for an empty assignment.
 fn kept(request: &JoinGroupRequest) -> Vec<Partitions> {
-    let protocol = request.protocols.iter().find(|it| it.name.as_str() == COOPERATIVE);
+    let protocol = request.protocols.iter().find(|protocol| protocol.name.as_str() == COOPERATIVE);
     protocol
-        .and_then(|it| Subscription::parse(&it.metadata))
-        .map_or_else(Vec::new, |(_, it)| it.owned)
+        .and_then(|protocol| Subscription::parse(&protocol.metadata))
+        .map_or_else(Vec::new, |(_, subscription)| subscription.owned)
 }
 
 /// Whether a member of a consumer group says that it has no partitions.
 fn owns_nothing(request: &ConsumerGroupHeartbeatRequest) -> bool {
     let owned = request.topic_partitions.as_ref();
-    owned.is_some_and(|owned| owned.iter().all(|it| it.partitions.is_empty()))
+    owned.is_some_and(|owned| owned.iter().all(|topic| topic.partitions.is_empty()))
 }
 
 impl Groups {
     /// Whether the members of a mirror's source may commit.
     pub(super) fn is_handed_over(&self, step: &Step<'_>, group: &Str) -> bool {
-        self.handovers.0.get(group).is_some_and(|it| it.is_open(step.now.monotonic_ms))
+        self.handovers.0.get(group).is_some_and(|handover| handover.is_open(step.now.monotonic_ms))
             && self.groups.get(group).is_some_and(Group::is_vacant)
     }
 
     /// Whether a member of a group that has none here may come from a mirror's source. It rejoins after
     /// UNKNOWN_MEMBER_ID, but takes GROUP_ID_NOT_FOUND as fatal.
     pub(super) fn may_be_arriving(&self, topics: &dyn Topics, group: &Str) -> bool {
-        self.groups.get(group).is_none_or(|it| matches!(it, Group::Classic(it) if it.is_empty()))
+        self.groups
+            .get(group)
+            .is_none_or(|group| matches!(group, Group::Classic(group) if group.is_empty()))
             && topics.has_mirrored()
     }
 }
@@ -173,7 +177,7 @@ impl Handovers {
                 return None;
             }
             Request::LeaveGroup(it) => {
-                let listed = it.members.iter().map(|it| &it.member_id);
+                let listed = it.members.iter().map(|member| &member.member_id);
                 self.note_revoked(&it.group_id, listed.chain([&it.member_id]));
                 return None;
             }
@@ -182,12 +186,12 @@ impl Handovers {
         if !is_empty(group) {
             return None;
         }
-        if self.0.get(group).is_none_or(|it| now_ms >= it.started_ms + KEPT_MS) {
+        if self.0.get(group).is_none_or(|handover| now_ms >= handover.started_ms + KEPT_MS) {
             match (offsets.origin(step, group), is_arrival) {
                 (Origin::Handover, _) | (Origin::CutOver, true) => {}
                 _ => return None,
             }
-            self.0.retain(|_, it| now_ms < it.started_ms + KEPT_MS);
+            self.0.retain(|_, handover| now_ms < handover.started_ms + KEPT_MS);
             let session_ms = i64::from(config.consumer_session_ms(step.topics, group));
             let handover = Handover {
                 started_ms: now_ms,
@@ -362,7 +366,8 @@ mod tests {
     #[test]
     fn a_member_with_rare_heartbeats_is_awaited_until_it_has_revoked() {
         let mut script = mirrored(true);
-        let (group_id, member_id) = (Str::from("g"), Str::from("slow"));
+        let group_id = Str::from("g");
+        let member_id = Str::from("slow");
         let heartbeat = HeartbeatRequest {
             group_id: group_id.clone(),
             member_id: member_id.clone(),

@@ -146,7 +146,7 @@ impl Groups {
         /// Members come and go, so they count only beyond this in a shard.
         const MEMBERS_BYTES_FREE: usize = 256 * 1024;
         const UPDATE_BYTES_FREE: usize = 16 * 1024;
-        let has_members = self.groups.get(group).is_some_and(|it| !it.is_vacant());
+        let has_members = self.groups.get(group).is_some_and(|group| !group.is_vacant());
         let bytes = match addition {
             Addition::Member(bytes) if self.members_bytes + bytes > MEMBERS_BYTES_FREE => bytes,
             Addition::Member(_) => 0,

@@ -61,13 +61,16 @@ pub struct Basis {
 
 impl Basis {
     pub fn new(store: &Store, subject: &str, references: Vec<VersionEntry>) -> Self {
-        let (config, mode) = (store.config(subject), store.mode(subject));
+        let config = store.config(subject);
+        let mode = store.mode(subject);
         Self { revision: store.revision(subject), config, mode, references }
     }
 
     fn holds(&self, store: &Store, subject: &str) -> bool {
-        let current =
-            self.references.iter().filter_map(|it| store.version(&it.subject, it.version));
+        let current = self
+            .references
+            .iter()
+            .filter_map(|reference| store.version(&reference.subject, reference.version));
         *self == Self::new(store, subject, current.cloned().collect())
     }
 }
@@ -169,7 +172,7 @@ fn register(store: &Store, registration: Registration) -> Result<Plan, Error> {
         Some(id) => id,
         None => store.free_id(context).ok_or_else(|| exhausted("id"))?,
     };
-    let highest = store.versions(&subject, true).next_back().map_or(0, |it| it.version);
+    let highest = store.versions(&subject, true).next_back().map_or(0, |entry| entry.version);
     let next = highest.checked_add(1);
     if version.is_some() && version != next && basis.mode != Mode::Import {
         let message = format!("The version must be one more than the previous one, {highest}.");
@@ -221,8 +224,8 @@ fn check_unreferenced(
     permanent: bool,
 ) -> Result<(), Error> {
     let mut referrers = store.referrers(subject, version);
-    let goes_too = |it: &VersionEntry| version.is_none() && it.subject == *subject;
-    match referrers.find(|it| (permanent || !it.deleted) && !goes_too(it)) {
+    let goes_too = |referrer: &VersionEntry| version.is_none() && referrer.subject == *subject;
+    match referrers.find(|referrer| (permanent || !referrer.deleted) && !goes_too(referrer)) {
         None => Ok(()),
         Some(referrer) => Err(Error::new(
             code::REFERENCED,
@@ -282,7 +285,7 @@ fn delete_subject(store: &Store, subject: &Name, permanent: bool) -> Result<Plan
 
 /// Deletes versions of one subject, and the text of each id that loses its last one.
 fn delete(store: &Store, versions: &[&VersionEntry], permanent: bool, has_more: bool) -> Plan {
-    let numbers: BTreeSet<i32> = versions.iter().map(|it| it.version).collect_tree();
+    let numbers: BTreeSet<i32> = versions.iter().map(|entry| entry.version).collect_tree();
     let mut plan =
         Plan::of(Outcome::Deleted { versions: numbers.iter().copied().collect(), has_more });
     for version in versions.iter().copied() {
@@ -291,8 +294,9 @@ fn delete(store: &Store, versions: &[&VersionEntry], permanent: bool, has_more: 
             continue;
         }
         plan.writes.push((Key::Version(Arc::clone(&version.subject), version.version), None));
-        let goes =
-            |it: &VersionEntry| it.subject == version.subject && numbers.contains(&it.version);
+        let goes = |referrer: &VersionEntry| {
+            referrer.subject == version.subject && numbers.contains(&referrer.version)
+        };
         if let Some(schema) = store.schema_of(version)
             && store.uses(&schema.context, schema.id).all(goes)
         {

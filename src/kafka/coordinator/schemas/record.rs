@@ -28,7 +28,8 @@ pub struct Content {
 
 impl Content {
     pub fn source(&self) -> Source {
-        let (text, references) = (Arc::clone(&self.schema), self.references.clone());
+        let text = Arc::clone(&self.schema);
+        let references = self.references.clone();
         Source { format: self.schema_type, text, references }
     }
 
@@ -46,7 +47,10 @@ impl Content {
     }
 
     pub fn bytes(&self) -> usize {
-        let names = self.references.iter().map(|it| it.name.len() + it.subject.len() + 64);
+        let names = self
+            .references
+            .iter()
+            .map(|reference| reference.name.len() + reference.subject.len() + 64);
         let annotations = [&self.metadata, &self.rule_set].into_iter().flatten().map(String::len);
         self.schema.len() + names.chain(annotations).sum::<usize>()
     }

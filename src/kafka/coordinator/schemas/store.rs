@@ -173,8 +173,10 @@ impl Store {
 
     /// The ids of exactly this content. Only an import makes more than one.
     pub fn ids_of(&self, context: &str, guid: Guid, content: &Content) -> Vec<i32> {
-        let same = self.with_guid(guid).filter(|it| &*it.context == context);
-        same.filter(|it| it.content.as_deref() == Some(content)).map(|it| it.id).collect()
+        let same = self.with_guid(guid).filter(|schema| &*schema.context == context);
+        same.filter(|schema| schema.content.as_deref() == Some(content))
+            .map(|schema| schema.id)
+            .collect()
     }
 
     /// The highest id that a context ever had; 0 if none.
@@ -227,7 +229,8 @@ impl Store {
         subject: &str,
         deleted: bool,
     ) -> impl DoubleEndedIterator<Item = &'a VersionEntry> + use<'a> {
-        let all = self.subjects.get(subject).into_iter().flat_map(|it| it.versions.values());
+        let all =
+            self.subjects.get(subject).into_iter().flat_map(|subject| subject.versions.values());
         all.map(|(_, version)| version).filter(move |version| deleted || !version.deleted)
     }
 
@@ -252,7 +255,8 @@ impl Store {
                 .next_back()
                 .ok_or_else(|| Error::no_subject(subject)),
             Selector::Number(number) => {
-                let found = self.version(subject, number).filter(|it| deleted || !it.deleted);
+                let found =
+                    self.version(subject, number).filter(|version| deleted || !version.deleted);
                 let missing = || format!("Version {number} not found.");
                 found.ok_or_else(|| Error::new(code::NO_VERSION, missing()))
             }
@@ -293,12 +297,18 @@ impl Store {
 
     /// All that `references` lead to. A missing one is left out, for the parser to report.
     pub fn referenced(&self, context: &str, references: &[Reference]) -> Result<Referenced, Error> {
-        let target = |context: &str, it: &Reference| (qualify(context, &it.subject), it.version);
-        let mut pending: Vec<_> = references.iter().map(|it| target(context, it)).collect();
-        let (mut found, mut bytes) = (Referenced::new(), 0);
+        let target = |context: &str, reference: &Reference| {
+            (qualify(context, &reference.subject), reference.version)
+        };
+        let mut pending: Vec<_> =
+            references.iter().map(|reference| target(context, reference)).collect();
+        let mut found = Referenced::new();
+        let mut bytes = 0;
         while let Some(key) = pending.pop() {
             let version = self.version(&key.0, key.1).filter(|_| !found.contains_key(&key));
-            let Some(content) = version.and_then(|it| self.schema_of(it)?.content.as_ref()) else {
+            let Some(content) =
+                version.and_then(|version| self.schema_of(version)?.content.as_ref())
+            else {
                 continue;
             };
             bytes += content.bytes();
@@ -308,7 +318,9 @@ impl Store {
                 );
                 return Err(Error::new(code::TOO_LARGE, message));
             }
-            pending.extend(content.references.iter().map(|it| target(context_of(&key.0), it)));
+            pending.extend(
+                content.references.iter().map(|reference| target(context_of(&key.0), reference)),
+            );
             found.insert(key, Arc::clone(content));
         }
         Ok(found)
@@ -321,7 +333,7 @@ impl Store {
 
     /// The settings in force. The level is always present.
     pub fn config(&self, scope: &str) -> Config {
-        let layers = subject::scopes(scope).into_iter().filter_map(|it| self.own_config(&it));
+        let layers = subject::scopes(scope).into_iter().filter_map(|scope| self.own_config(&scope));
         let config = layers.fold(Config::default(), Config::or);
         Config { level: Some(config.level.unwrap_or_default()), ..config }
     }
@@ -332,7 +344,7 @@ impl Store {
 
     /// The mode in force.
     pub fn mode(&self, scope: &str) -> Mode {
-        let layers = subject::scopes(scope).map(|it| self.own_mode(&it));
+        let layers = subject::scopes(scope).map(|scope| self.own_mode(&scope));
         if layers.contains(&Some(Mode::ReadOnlyOverride)) {
             return Mode::ReadOnlyOverride;
         }
@@ -343,7 +355,12 @@ impl Store {
 /// A schema's rows of [`Store::referrers`].
 fn links(schema: &SchemaEntry) -> impl Iterator<Item = (Name, i32, Name, i32)> {
     let references = schema.content.iter().flat_map(|content| &content.references);
-    references.map(|it| {
-        (qualify(&schema.context, &it.subject), it.version, Arc::clone(&schema.context), schema.id)
+    references.map(|reference| {
+        (
+            qualify(&schema.context, &reference.subject),
+            reference.version,
+            Arc::clone(&schema.context),
+            schema.id,
+        )
     })
 }

@@ -16,7 +16,8 @@ struct Logged {
 }
 
 fn content(text: &str, references: Vec<Reference>) -> Arc<Content> {
-    let (schema_type, schema) = (Format::Avro, text.into());
+    let schema_type = Format::Avro;
+    let schema = text.into();
     Arc::new(Content { schema_type, schema, references, metadata: None, rule_set: None })
 }
 
@@ -29,7 +30,8 @@ impl Logged {
 
     fn registration(&self, subject: &str, content: Arc<Content>) -> Change {
         let basis = Basis::new(&self.shard.store, subject, Vec::new());
-        let (subject, guid) = (subject.into(), content.guid());
+        let subject = subject.into();
+        let guid = content.guid();
         let registration = Registration { subject, content, guid, id: None, version: None, basis };
         Change::Register(Box::new(registration))
     }
@@ -100,7 +102,8 @@ fn a_large_subject_is_deleted_in_steps() {
 #[test]
 fn unknown_records_are_skipped_and_malformed_ones_fail() {
     let replay = |key: &'static str, value: &'static str| {
-        let (key, value) = (key.into(), Some(value.into()));
+        let key = key.into();
+        let value = Some(value.into());
         SchemaShard::default().replay(LogEntry::Record { transaction: None, key, value })
     };
     let mode = r#"{"serial":1,"entry":{"mode":{"scope":"s","mode":"IMPORT"}}}"#;
@@ -131,7 +134,8 @@ proptest! {
                 }
                 3 => _ = logged.delete(subject, number % 2 == 0),
                 4 | 5 => {
-                    let (subject, permanent) = (subject.into(), kind == 5);
+                    let subject = subject.into();
+let permanent = kind == 5;
                     _ = logged.change(Change::DeleteVersion { subject, version, permanent });
                 }
                 6 => {

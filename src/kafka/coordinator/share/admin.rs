@@ -79,8 +79,8 @@ impl Reset {
         }
         let range =
             |(first, last)| Range { first, last, state: RecordState::Archived, deliveries: 0 };
-        let (key, finished) =
-            (Key { group, topic, partition }, finished.into_iter().map(range).collect());
+        let key = Key { group, topic, partition };
+        let finished = finished.into_iter().map(range).collect();
         Ok(match (start.0 >= 0).then_some(start) {
             Some(start) if keeps_finished => Operation::Finish { key, start, finished },
             start => Operation::Reset { key, start, finished },
@@ -207,7 +207,8 @@ impl Shares {
         let image = self.runtime.local.metadata.image();
         let mut by_leader: BTreeMap<NodeId, Vec<(TopicId, PartitionIndex)>> = BTreeMap::new();
         for row in rows.iter().filter(|row| row.start.is_some()) {
-            let state = image.topic_by_id(row.topic).and_then(|it| it.partition(row.partition));
+            let state =
+                image.topic_by_id(row.topic).and_then(|topic| topic.partition(row.partition));
             if let Some(leader) = state.and_then(|state| state.leader) {
                 by_leader.entry(leader).or_default().push((row.topic, row.partition));
             }
@@ -216,7 +217,7 @@ impl Shares {
         let responses = join_all(calls).await;
         let bounds = by_leader.into_values().zip(responses);
         let bounds: BTreeMap<_, _> =
-            bounds.flat_map(|(led, it)| led.into_iter().zip(it)).collect_tree();
+            bounds.flat_map(|(led, response)| led.into_iter().zip(response)).collect_tree();
         let complete = |mut row: Progress| {
             let bounds = bounds.get(&(row.topic, row.partition)).copied().flatten();
             let lag = bounds.and_then(|(log_start, end)| row.lag(log_start, end));

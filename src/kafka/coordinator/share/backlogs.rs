@@ -18,7 +18,8 @@ pub(super) struct Backlogs(Mutex<BTreeMap<Key, Instant>>);
 
 impl Backlogs {
     pub(super) fn note(&self, keys: Vec<Key>) {
-        let (mut all, now) = (self.0.lock(), Instant::now());
+        let mut all = self.0.lock();
+        let now = Instant::now();
         all.retain(|_, until| now < *until);
         all.extend(
             keys.into_iter().map(|key| (key, now + Duration::from_millis(BACKLOG_REPORT_MS))),
@@ -26,7 +27,8 @@ impl Backlogs {
     }
 
     pub(super) fn of(&self, group: &str) -> BTreeSet<(TopicId, PartitionIndex)> {
-        let (all, now) = (self.0.lock(), Instant::now());
+        let all = self.0.lock();
+        let now = Instant::now();
         let first = Key { group: group.into(), topic: TopicId::ZERO, partition: PartitionIndex(0) };
         let own = all.range(first..).take_while(|(key, _)| *key.group == *group);
         own.filter(|(_, until)| now < **until)

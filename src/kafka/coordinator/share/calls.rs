@@ -65,7 +65,9 @@ impl Queues {
     fn take(&self, shard: PartitionIndex) -> Option<(Vec<Operation>, Vec<Reply>)> {
         let mut queues = self.0.lock();
         let queue = queues.get_mut(&shard)?;
-        let (mut operations, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut operations = Vec::new();
+        let mut replies = Vec::new();
+        let mut bytes = 0;
         while bytes < STEP_BYTES
             && let Some((operation, reply)) = queue.pop_front()
         {
@@ -256,8 +258,8 @@ impl Shares {
 
     /// Asks the groups' coordinators to send more members to these share-partitions.
     pub async fn report_backlogs(&self, keys: Vec<Key>) {
-        let (image, mut by_node) =
-            (self.runtime.local.metadata.image(), BTreeMap::<_, Vec<_>>::new());
+        let image = self.runtime.local.metadata.image();
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
         let coordinator = |key: &Key| {
             image
                 .topic_by_name(OFFSETS_TOPIC)?

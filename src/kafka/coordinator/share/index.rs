@@ -56,7 +56,8 @@ impl Indexes {
     }
 
     pub(super) fn read(&self, key: &Key, from: Offset) -> Outcome {
-        let (mut pages, mut bytes) = (Vec::new(), 0);
+        let mut pages = Vec::new();
+        let mut bytes = 0;
         for (_, page) in self.pages.range((key.clone(), from)..=(key.clone(), Offset(i64::MAX))) {
             if bytes >= READ_BYTES {
                 return Outcome::Index { pages, next: Some(page.first) };

@@ -39,8 +39,10 @@ impl Machine for Store {
         operations: Vec<Operation>,
     ) -> Output<Self> {
         let mut batch = Batch::default();
-        let outcomes =
-            operations.into_iter().map(|it| self.apply(topics, it, &mut batch)).collect();
+        let outcomes = operations
+            .into_iter()
+            .map(|operation| self.apply(topics, operation, &mut batch))
+            .collect();
         Output { records: batch.records, responses: vec![(ticket, outcomes)], effects: Vec::new() }
     }
 

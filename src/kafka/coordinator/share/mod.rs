@@ -131,7 +131,8 @@ impl Shares {
         key: &Key,
         token: Token,
     ) -> Result<Vec<IndexPage>, StateError> {
-        let (mut all, mut rest) = (Vec::new(), Some(Offset::ZERO));
+        let mut all = Vec::new();
+        let mut rest = Some(Offset::ZERO);
         while let Some(from) = rest {
             let outcome = self.run(Operation::ReadIndex { key: key.clone(), token, from }).await?;
             let Outcome::Index { pages, next } = outcome else {
@@ -198,7 +199,7 @@ impl Shares {
         let image = self.runtime.local.metadata.image();
         let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Vec::new() };
         let nodes: BTreeSet<NodeId> =
-            topic.partitions().filter_map(|(_, it)| it.leader).collect_tree();
+            topic.partitions().filter_map(|(_, partition)| partition.leader).collect_tree();
         let lists = join_all(nodes.into_iter().map(|node| self.list_from(node))).await;
         lists.into_iter().flatten().collect()
     }

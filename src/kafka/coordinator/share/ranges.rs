@@ -74,7 +74,8 @@ fn take_range(bytes: &mut &[u8], next: &mut i64) -> Option<Range> {
 
 impl Block {
     fn new(ranges: &[Range]) -> Self {
-        let (mut bytes, mut next) = (Vec::with_capacity(4 * ranges.len()), Offset::ZERO);
+        let mut bytes = Vec::with_capacity(4 * ranges.len());
+        let mut next = Offset::ZERO;
         for range in ranges {
             let fields = [(HAS_GAP, range.first.since(next)), (HAS_LENGTH, range.len() - 1)];
             let at = bytes.len();
@@ -100,16 +101,17 @@ impl Block {
     /// `bytes` are the packed `ranges`.
     fn of_packed(ranges: &[Range], bytes: &[u8]) -> Self {
         Self {
-            last: ranges.last().map_or(Offset::NONE, |it| it.last),
+            last: ranges.last().map_or(Offset::NONE, |range| range.last),
             len: ranges.len(),
-            finished: ranges.iter().filter(|it| it.state.is_finished()).map(Range::len).sum(),
-            has_archiving: ranges.iter().any(|it| it.state.needs_letter()),
+            finished: ranges.iter().filter(|range| range.state.is_finished()).map(Range::len).sum(),
+            has_archiving: ranges.iter().any(|range| range.state.needs_letter()),
             bytes: bytes.into(),
         }
     }
 
     fn iter(&self) -> impl Iterator<Item = Range> {
-        let (mut bytes, mut next) = (&*self.bytes, 0);
+        let mut bytes = &*self.bytes;
+        let mut next = 0;
         std::iter::from_fn(move || take_range(&mut bytes, &mut next))
     }
 }
@@ -135,7 +137,9 @@ impl Ranges {
     pub(super) fn archiving(&self, from: Offset) -> impl Iterator<Item = Range> {
         let blocks =
             self.blocks[self.block_index(from)..].iter().filter(|block| block.has_archiving);
-        blocks.flat_map(Block::iter).filter(move |it| it.state.needs_letter() && it.last >= from)
+        blocks
+            .flat_map(Block::iter)
+            .filter(move |range| range.state.needs_letter() && range.last >= from)
     }
 
     fn block_index(&self, offset: Offset) -> usize {
@@ -152,7 +156,7 @@ impl Ranges {
                     .block_index(change.first.plus(-1))
                     .min(self.blocks.len().saturating_sub(1));
                 let reach = self.blocks.get(first + 1).map_or(Offset(i64::MAX), |block| block.last);
-                let count = sorted.partition_point(|it| it.first <= reach).max(1);
+                let count = sorted.partition_point(|range| range.first <= reach).max(1);
                 let (these, rest) = sorted.split_at(count);
                 let last = self.block_index(these[count - 1].last.next());
                 self.rewrite(first..last + 1, these, start);
@@ -182,8 +186,10 @@ impl Ranges {
         start: Offset,
     ) {
         // A block that has shrunk joins the next.
-        let is_small =
-            self.blocks.get(block_indexes.start).is_some_and(|it| it.len < BLOCK_RANGES_MAX / 4);
+        let is_small = self
+            .blocks
+            .get(block_indexes.start)
+            .is_some_and(|block| block.len < BLOCK_RANGES_MAX / 4);
         block_indexes.end = (block_indexes.end + usize::from(is_small)).min(self.blocks.len());
         let below = self.blocks[block_indexes.clone()].iter().flat_map(Block::iter);
         self.replace(block_indexes, &merge(below, changes, start));
@@ -223,16 +229,18 @@ impl Ranges {
 
     /// `None` if the bytes are malformed.
     pub(super) fn unpack(mut bytes: &[u8]) -> Option<Self> {
-        let (mut all, mut ranges) = (Self::default(), Vec::new());
+        let mut all = Self::default();
+        let mut ranges = Vec::new();
         while !bytes.is_empty() {
             let length = usize::try_from(take_varint(&mut bytes)?).ok()?;
             let packed = bytes.split_off(..length)?;
-            let (mut block, mut next) = (packed, 0);
+            let mut block = packed;
+            let mut next = 0;
             ranges.clear();
             while !block.is_empty() {
                 ranges.push(take_range(&mut block, &mut next)?);
             }
-            if all.blocks.last().map(|it| it.last) >= Some(ranges.first()?.first) {
+            if all.blocks.last().map(|block| block.last) >= Some(ranges.first()?.first) {
                 return None;
             }
             all.len += ranges.len();

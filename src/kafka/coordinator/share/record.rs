@@ -111,7 +111,9 @@ pub enum Malformed {
 
 impl KeyLayout {
     pub(super) fn of(key: &Key, slot: i16) -> Self {
-        let (group, topic, partition) = (Str::from(&*key.group), key.topic, key.partition);
+        let group = Str::from(&*key.group);
+        let topic = key.topic;
+        let partition = key.partition;
         Self { group, topic, partition, slot, ..Default::default() }
     }
 

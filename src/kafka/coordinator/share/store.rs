@@ -124,7 +124,8 @@ impl Stored {
     /// The record for `changes`, which are applied already. A snapshot comes when the updates have
     /// cost about as much.
     fn record(&mut self, key: &Key, changes: &[Range]) -> Encoded {
-        let ([least, most], len) = (UPDATES_PER_SNAPSHOT, self.ranges.len());
+        let [least, most] = UPDATES_PER_SNAPSHOT;
+        let len = self.ranges.len();
         self.updated_ranges += changes.len();
         if len <= SNAPSHOT_RANGES_SMALL.max(2 * changes.len()).max(self.updated_ranges / 2)
             || changes.len() > PLAIN_RANGES_MAX
@@ -155,7 +156,8 @@ impl Stored {
     /// Beyond `count` ranges, one more stands for the number of the remaining offsets.
     fn finished(&self, count: usize) -> Vec<(Offset, Offset)> {
         let mut all = self.ranges.iter().filter(|range| range.state.is_finished());
-        let mut listed: Vec<_> = all.by_ref().take(count).map(|it| (it.first, it.last)).collect();
+        let mut listed: Vec<_> =
+            all.by_ref().take(count).map(|range| (range.first, range.last)).collect();
         if let Some(next) = all.next() {
             let known: i64 = listed.iter().map(|(first, last)| last.since(*first) + 1).sum();
             listed.push((next.first, next.first.plus(self.ranges.finished_offsets() - known - 1)));
@@ -232,7 +234,7 @@ impl Store {
                 return Err(StateError::Unavailable);
             }
             Operation::Load { key, leader_epoch } => {
-                let expired = self.stored(&key).map(|it| it.expired).unwrap_or_default();
+                let expired = self.stored(&key).map(|stored| stored.expired).unwrap_or_default();
                 Outcome::Loaded(self.claim(&key, leader_epoch, batch)?, expired)
             }
             Operation::Write(write) => self.write(&write, None, Vec::new(), batch)?,
@@ -343,12 +345,12 @@ impl Store {
         batch: &mut Batch,
     ) -> Result<Outcome, StateError> {
         let stored = self.owned(key, token)?;
-        if stored.mark.is_none_or(|it| it.topic != topic || it.is_sealed) {
+        if stored.mark.is_none_or(|mark| mark.topic != topic || mark.is_sealed) {
             return Err(StateError::Fenced);
         }
         self.write_last_token(batch);
         let due = stored.ranges.archiving(*offsets.start());
-        Ok(Outcome::DueLetters(due.take_while(|it| it.first <= *offsets.end()).collect()))
+        Ok(Outcome::DueLetters(due.take_while(|range| range.first <= *offsets.end()).collect()))
     }
 
     /// Also makes a read linearizable without a lease: a deposed shard cannot commit the record.
@@ -543,7 +545,8 @@ impl Store {
         after: Option<(TopicId, PartitionIndex)>,
         ranges_max: usize,
     ) -> Outcome {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for (topic, state) in self.of_group(group, after.map_or(TopicId::ZERO, |(id, _)| id)) {
             let count = topics.by_id(topic).map_or(0, |known| known.partition_count);
             let partitions = (0..count).map(PartitionIndex);
@@ -552,8 +555,9 @@ impl Store {
                     return Outcome::Described { rows, is_last: false };
                 }
                 let stored = state.get(partition);
-                let (start, leader_epoch, finished) =
-                    (stored.start, stored.leader_epoch, stored.finished(ranges_max));
+                let start = stored.start;
+                let leader_epoch = stored.leader_epoch;
+                let finished = stored.finished(ranges_max);
                 let row = Progress { topic, partition, start, leader_epoch, finished };
                 bytes += row.bytes();
                 rows.push(row);
@@ -621,8 +625,8 @@ impl Store {
                 // Without a snapshot before it, the update is older than the one that follows.
                 if let Some(Stored { mut ranges, updated_ranges, .. }) = self.remove(&key) {
                     let start = Some(ranges.overlay(&changes, update.start.unwrap_or(Offset(0))));
-                    let (updates, updated_ranges) =
-                        (layout.slot.saturating_add(1), updated_ranges + changes.len());
+                    let updates = layout.slot.saturating_add(1);
+                    let updated_ranges = updated_ranges + changes.len();
                     self.put(&key, Stored { start, ranges, updates, updated_ranges, ..update });
                 }
             }

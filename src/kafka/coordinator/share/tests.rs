@@ -80,7 +80,7 @@ impl Shard {
     /// The log after a cleaner has passed its first `end` records.
     fn compacted(&self, end: usize) -> Vec<Encoded> {
         let last: BTreeMap<&Bytes, usize> =
-            self.log[..end].iter().map(|it| &it.key).zip(0..).collect();
+            self.log[..end].iter().map(|record| &record.key).zip(0..).collect();
         let stays = |(at, record): &(usize, &Encoded)| {
             *at >= end || (last[&record.key] == *at && record.value.is_some())
         };
@@ -163,7 +163,7 @@ fn a_large_state_is_packed_and_a_change_to_it_stays_small() {
         let offset = 600 * i64::from(sequence) + 2;
         shard.write(token, sequence.into(), vec![accepted(offset, offset)]).unwrap();
     }
-    let bytes: usize = shard.log.iter().flat_map(|it| &it.value).map(Bytes::len).sum();
+    let bytes: usize = shard.log.iter().flat_map(|record| &record.value).map(Bytes::len).sum();
     assert!(bytes < 4 * 50_000, "{bytes}");
     shard.assert_replays();
     let summary = shard.apply(Operation::Summarize { group: key(0).group, after: None });
@@ -256,7 +256,7 @@ fn a_claim_does_not_write_the_ranges_again() {
     shard.write(token, 1, (1..1_000).map(|at| accepted(2 * at, 2 * at)).collect()).unwrap();
     let before = shard.log.len();
     assert_eq!(shard.claim(0, 1).unwrap().ranges.len(), 999);
-    assert!(shard.log[before..].iter().all(|it| it.value.as_ref().unwrap().len() < 100));
+    assert!(shard.log[before..].iter().all(|record| record.value.as_ref().unwrap().len() < 100));
     assert_eq!(shard.write(token, 2, Vec::new()), Err(StateError::Fenced));
     shard.assert_replays();
 }
@@ -307,7 +307,7 @@ fn a_late_finish_undoes_nothing() {
     }
     let claimed = shard.claim(0, 0).unwrap();
     assert_eq!(
-        (claimed.start, Vec::from_iter(claimed.ranges.iter().map(|it| it.first.0))),
+        (claimed.start, Vec::from_iter(claimed.ranges.iter().map(|range| range.first.0))),
         (Some(Offset(5)), vec![7, 9])
     );
 }
@@ -345,7 +345,8 @@ proptest! {
         let mut shard = Shard::default();
         shard.initialize();
         let token = shard.claim(0, 0).unwrap().token;
-        let (mut model, mut start) = (BTreeMap::new(), 0);
+        let mut model = BTreeMap::new();
+let mut start = 0;
         for (mut write, sequence) in writes.into_iter().zip(1..) {
             if sequence % 2 == 0 {
                 write.sort_unstable();
@@ -366,9 +367,9 @@ proptest! {
         shard.assert_replays();
         model.retain(|_, kept| *kept != (RecordState::Available, 0));
         let claimed = shard.claim(0, 0).unwrap();
-        let each = |it: Range| {
-            let kept = (it.state, it.deliveries);
-            (it.first.0..=it.last.0).map(move |offset| (offset, kept))
+        let each = |range: Range| {
+            let kept = (range.state, range.deliveries);
+            (range.first.0..=range.last.0).map(move |offset| (offset, kept))
         };
         let stored: Vec<_> = claimed.ranges.iter().flat_map(each).collect();
         prop_assert_eq!((claimed.start, stored), (Some(Offset(start)), Vec::from_iter(model)));

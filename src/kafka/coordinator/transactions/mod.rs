@@ -219,8 +219,10 @@ impl Transactions {
         let image = local.metadata.image();
         // Without the topic no id was ever initialised, unless this node's metadata lags.
         let index = self.partition_of(id).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let state = image.topic_by_name(TRANSACTIONS_TOPIC).and_then(|it| it.partition(index));
-        let leader = state.and_then(|it| it.leader).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let state =
+            image.topic_by_name(TRANSACTIONS_TOPIC).and_then(|topic| topic.partition(index));
+        let leader =
+            state.and_then(|state| state.leader).ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let enlistment = Enlistment {
             transactional_id: id.to_string(),
             producer: writer.producer,
@@ -231,7 +233,7 @@ impl Transactions {
             return self.enlist_here(enlistment).await;
         }
         let network = self.markers.network.as_ref().ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let response = network.call(leader, |it| PeerRequest::Enlist(enlistment, it)).await;
+        let response = network.call(leader, |reply| PeerRequest::Enlist(enlistment, reply)).await;
         response.ok_or(ErrorCode::CoordinatorNotAvailable)?.map_err(ErrorCode::from_i16)
     }
 
@@ -406,7 +408,8 @@ fn repeats(request: &OffsetCommitRequest, stored: &Bytes) -> bool {
     // Coordinators do not compress.
     decode_records(stored, 0).is_ok_and(|mut records| {
         records.all(|record| {
-            match record.map(|it| Record::decode(it.key.unwrap_or_default(), it.value)) {
+            match record.map(|record| Record::decode(record.key.unwrap_or_default(), record.value))
+            {
                 Ok(Ok(Some(Record::Offset { key, .. }))) => {
                     key.group == request.group_id && rows.contains(&(&key.topic, key.partition))
                 }

@@ -113,7 +113,7 @@ impl Network {
                 response.await.inspect_err(log).ok()
             }
             Self::Simulated(surroundings) => {
-                request.serve_by(|it| surroundings.call(node, it)).await
+                request.serve_by(|request| surroundings.call(node, request)).await
             }
         }
     }

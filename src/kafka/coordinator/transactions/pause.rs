@@ -43,8 +43,8 @@ impl CommitGate {
         shards: &[(PartitionIndex, LeaderEpoch)],
         lagging: &BTreeSet<String>,
     ) -> bool {
-        let (stuck, end) =
-            (self.awaited.lock().take(), Instant::now() + Duration::from_millis(PAUSE_MS_MAX));
+        let stuck = self.awaited.lock().take();
+        let end = Instant::now() + Duration::from_millis(PAUSE_MS_MAX);
         let may_await = |commit: Commit| {
             *self.awaited.lock() = Some(commit);
             Some(commit) != stuck
@@ -70,7 +70,7 @@ impl CommitGate {
 
     /// Returns whether the gate was still closed for this id.
     pub(super) fn resume(&self, id: u64) -> bool {
-        self.closed.lock().take_if(|it| it.0 == id).is_some()
+        self.closed.lock().take_if(|closed| closed.0 == id).is_some()
     }
 }
 
@@ -81,7 +81,7 @@ async fn drain(
     lagging: &BTreeSet<String>,
     may_await: &(dyn Fn(Commit) -> bool + Sync),
 ) -> Option<()> {
-    let shard = runtime.loaded_shard(index).await.ok().filter(|it| it.epoch() == epoch)?;
+    let shard = runtime.loaded_shard(index).await.ok().filter(|shard| shard.epoch() == epoch)?;
     let filter = Arc::new(Filter {
         states: Some(vec![State::PrepareCommit]),
         producer_ids: Default::default(),
@@ -95,7 +95,10 @@ async fn drain(
             let describe =
                 Request::Id { id, operation: Operation::Describe, fresh: None, sender: None };
             let Response::Described(commit) = shard.call(describe).await.ok()? else { return None };
-            let lags = commit.partitions.iter().any(|it| lagging.contains(it.topic.as_str()));
+            let lags = commit
+                .partitions
+                .iter()
+                .any(|partition| lagging.contains(partition.topic.as_str()));
             if commit.state == State::PrepareCommit && !lags {
                 may_await((commit.producer_id, commit.updated)).then_some(())?;
                 completed.await;

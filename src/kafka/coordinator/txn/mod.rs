@@ -274,7 +274,8 @@ impl Machine for TxnShard {
     }
 
     fn loaded(&mut self, now: Now, _: &dyn Topics) -> Output<Self> {
-        let (mut step, earliest) = (Step::new(now), self.earliest);
+        let mut step = Step::new(now);
+        let earliest = self.earliest;
         let left_ms = |stored: &Transaction, limit_ms: i64| {
             let since =
                 if stored.state == State::Ongoing { stored.started } else { stored.updated };

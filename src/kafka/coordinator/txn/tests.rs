@@ -173,8 +173,10 @@ impl Script {
 
 #[test]
 fn scenario_05_version_2_ends_by_state_and_epoch() {
-    let (fenced, invalid) = (Err(E::ProducerFenced), Err(E::InvalidTxnState));
-    let (same, next) = (Ok(producer(1, 5)), Ok(producer(1, 6)));
+    let fenced = Err(E::ProducerFenced);
+    let invalid = Err(E::InvalidTxnState);
+    let same = Ok(producer(1, 5));
+    let next = Ok(producer(1, 6));
     let completed = |commit| {
         let mut script = Script::open_at(4);
         script.end(producer(1, 4), commit).expect("ended");
@@ -225,7 +227,8 @@ fn scenario_11_a_lost_fencing_record_uses_no_epoch() {
 
 #[test]
 fn scenario_12_a_commit_at_the_last_epoch_rotates_the_id() {
-    let (last, next) = (producer(1, LAST_EPOCH), producer(2, 0));
+    let last = producer(1, LAST_EPOCH);
+    let next = producer(2, 0);
     let mut script = Script::open_at(LAST_EPOCH);
     assert_eq!(script.end(last, true), Ok(next));
     script.fail_over();
@@ -242,7 +245,8 @@ fn scenario_12_a_commit_at_the_last_epoch_rotates_the_id() {
 
 #[test]
 fn scenario_12_a_time_out_or_fencing_at_the_last_epoch_rotates_the_id() {
-    let (last, next) = (producer(1, LAST_EPOCH), producer(2, 0));
+    let last = producer(1, LAST_EPOCH);
+    let next = producer(2, 0);
     let recoveries: [fn(&mut Script, Producer) -> _; 2] =
         [|script, last| script.end(last, false), |script, last| script.init(Some(last))];
     for recover in recoveries {
@@ -267,7 +271,8 @@ fn scenario_14_an_old_completion_leaves_the_new_state_alone() {
     script.fail_over();
     assert_eq!([script.mark()], old[..]);
     script.add(next, &[1]).expect("the next transaction");
-    let (before, records) = (script.stored(), script.log.len());
+    let before = script.stored();
+    let records = script.log.len();
     script.send(Request::MarkersWritten(old[0].id.clone()));
     assert_eq!((script.stored(), script.log.len()), (before, records));
 }
@@ -359,8 +364,9 @@ fn records_have_kafkas_layout() {
 impl Script {
     /// Why the operation is refused on this connection, if it is.
     fn late(&mut self, connection: &Connection, operation: &Operation) -> Option<Late> {
-        let (id, operation, sender) =
-            (self.id.clone(), operation.clone(), Some(connection.sender()));
+        let id = self.id.clone();
+        let operation = operation.clone();
+        let sender = Some(connection.sender());
         match self.send(Request::Id { id, operation, fresh: None, sender }) {
             Some(Response::Late(why)) => Some(why),
             _ => None,
@@ -372,7 +378,8 @@ impl Script {
 fn after_a_failover_an_old_connection_ends_a_transaction_only_by_asking_twice() {
     let add = Operation::Add { producer: producer(1, 0), partitions: vec![partition(1)] };
     let end = Operation::End { producer: producer(1, 0), commit: false, bumps_epoch: false };
-    let (old, mut script) = (Connection::default(), Script::open_at(0));
+    let old = Connection::default();
+    let mut script = Script::open_at(0);
     script.fail_over();
     assert_eq!(script.late(&old, &add), Some(Late::Unproven));
     assert_eq!(script.late(&old, &end), Some(Late::Unproven), "pipelined, and no retry");

@@ -87,14 +87,16 @@ impl Mesh {
 
     fn assert_routed(&self) {
         for (from, to) in self.pairs() {
-            let (exists, cut) = (self.has_path(from, to), self.cut);
+            let exists = self.has_path(from, to);
+            let cut = self.cut;
             assert_eq!(self.connects(from, to), exists, "{from} to {to} with {cut:#b}");
         }
     }
 
     /// One pattern for each set of patterns that differ only in the numbering of the nodes.
     fn patterns(&self) -> Vec<u32> {
-        let (count, pairs) = (self.nodes.len(), self.pairs());
+        let count = self.nodes.len();
+        let pairs = self.pairs();
         let mut orders = vec![Vec::new()];
         for node in 0..count {
             let insert = |order: &Vec<usize>, at| [&order[..at], &[node], &order[at..]].concat();
@@ -105,7 +107,8 @@ impl Mesh {
             pairs.iter().map(|(from, to)| 1 << index_of((order[*from], order[*to]))).collect()
         };
         let moves: Vec<Vec<usize>> = orders.iter().map(moved).collect();
-        let (mut seen, mut patterns) = (vec![false; 1 << pairs.len()], Vec::new());
+        let mut seen = vec![false; 1 << pairs.len()];
+        let mut patterns = Vec::new();
         for pattern in 0..seen.len() {
             if seen[pattern] {
                 continue;
@@ -139,7 +142,8 @@ fn every_pattern_of_broken_links_is_routed_around_and_stays_so() {
 
 #[test]
 fn routes_follow_one_pattern_after_another_and_return_at_last() {
-    let (mut mesh, mut chance) = (Mesh::new(5), purlin_base::env::rng::Seeded::new(1));
+    let mut mesh = Mesh::new(5);
+    let mut chance = purlin_base::env::rng::Seeded::new(1);
     for _ in 0..300 {
         mesh.cut = chance.below(1 << 25) as u32;
         mesh.run(RELAY_TRIAL_PINGS + BROKEN_PINGS);

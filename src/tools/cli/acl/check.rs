@@ -52,9 +52,10 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
     let mut questions = Vec::new();
     for (kind, name) in args.resources.all() {
         let operations = args.operations.on(kind, false).map_err(Failure::Usage)?;
-        questions.extend(operations.into_iter().map(|it| (it, Resource { kind, name })));
+        questions
+            .extend(operations.into_iter().map(|operation| (operation, Resource { kind, name })));
     }
-    if questions.is_empty() || questions.iter().any(|(it, _)| *it == Operation::All) {
+    if questions.is_empty() || questions.iter().any(|(operation, _)| *operation == Operation::All) {
         let usage = "name a --topic, --group, --transactional-id, --subject or --cluster, and specific operations";
         return Err(Failure::Usage(usage.to_owned()));
     }
@@ -152,7 +153,7 @@ async fn policy(admin: &Admin) -> Result<Policy, Failure> {
             value(ACL_GROUPS_ENABLE.name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
         Ok::<_, Failure>((Policy::from_settings(value), applies_groups))
     };
-    let nodes = || cluster.brokers.iter().filter(|it| !it.fenced).map(|it| it.id);
+    let nodes = || cluster.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id);
     let no_node = || Failure::new("the cluster lists no node", "purlin cluster health");
     let controller = cluster.controller.or(nodes().next()).ok_or_else(no_node)?;
     let settings = of(controller).await?;

@@ -102,7 +102,7 @@ impl ResourceFlags {
             (ResourceType::Subject, &self.subject),
         ];
         let named =
-            named.into_iter().flat_map(|(kind, all)| all.iter().map(move |it| (kind, &**it)));
+            named.into_iter().flat_map(|(kind, all)| all.iter().map(move |name| (kind, &**name)));
         named.chain(self.cluster.then_some((ResourceType::Cluster, CLUSTER_NAME))).collect()
     }
 }

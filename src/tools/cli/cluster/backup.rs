@@ -119,7 +119,8 @@ pub(crate) async fn with_progress<T: Serialize>(
     as_text: impl FnOnce(&T) -> Result<String, Failure>,
 ) -> Result<(), Failure> {
     let line = StatusLine::new();
-    let (phase, drawn) = (Cell::new(("", Instant::now())), Cell::new(Instant::now()));
+    let phase = Cell::new(("", Instant::now()));
+    let drawn = Cell::new(Instant::now());
     let observer = |progress: Progress| {
         let is_new = phase.get().0 != progress.phase;
         if is_new {

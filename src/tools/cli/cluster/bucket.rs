@@ -56,7 +56,8 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
     }
     let done = if yes { resolve(&admin, choice, false).await? } else { planned };
     let effects = [done.sentences, replaced].concat();
-    let mut text: String = effects.iter().map(|it| format!("- {}\n", printable(it))).collect();
+    let mut text: String =
+        effects.iter().map(|effect| format!("- {}\n", printable(effect))).collect();
     text += if yes {
         "done\n"
     } else {

@@ -213,7 +213,8 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
         });
     }
     let rows = changes.iter().map(|one| {
-        let is_secret = definition(one.name()).is_some_and(|it| it.kind == ConfigKind::Password);
+        let is_secret = definition(one.name())
+            .is_some_and(|definition| definition.kind == ConfigKind::Password);
         let value = match one {
             ConfigChange::Set(..) if is_secret => Some("(hidden)"),
             ConfigChange::Set(_, value) => Some(value.as_str()),

@@ -99,17 +99,17 @@ async fn describe(args: ClusterArgs) -> Result<(), Failure> {
         topics: snapshot.topics.len(),
         partitions: snapshot.topics.values().map(|topic| topic.partitions.len()).sum(),
     };
-    args.output.one(&description, |it| {
-        let controller = it.controller.map_or("none".to_owned(), |node| node.to_string());
-        let term = it.term.map_or(String::new(), |term| format!(" (term {term})"));
+    args.output.one(&description, |cluster| {
+        let controller = cluster.controller.map_or("none".to_owned(), |node| node.to_string());
+        let term = cluster.term.map_or(String::new(), |term| format!(" (term {term})"));
         let columns =
             ["node", "address", "rack", "state", "controller", "role", "leaders", "replicas"];
         Ok(format!(
             "cluster {}\ncontroller {controller}{term}, {}, {}\n\n{}",
-            it.cluster,
-            counted(it.topics, "topic"),
-            counted(it.partitions, "partition"),
-            table(&columns, &it.brokers)?
+            cluster.cluster,
+            counted(cluster.topics, "topic"),
+            counted(cluster.partitions, "partition"),
+            table(&columns, &cluster.brokers)?
         ))
     })
 }

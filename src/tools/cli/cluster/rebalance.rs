@@ -143,7 +143,8 @@ fn amount(work: Work) -> String {
 }
 
 fn progress(status: &Status) -> String {
-    let (done, total) = (status.done, status.done + status.remaining);
+    let done = status.done;
+    let total = status.done + status.remaining;
     let waiting =
         status.waiting_for.as_deref().map(|what| format!("; waiting for {}", printable(what)));
     let copied = Copied { bytes: done.bytes, total: total.bytes };
@@ -231,7 +232,8 @@ fn healing_text(healing: &HealingStatus) -> String {
 }
 
 fn preview_text(preview: &Preview) -> Result<String, Failure> {
-    let (nodes, exceptions) = (node_table(&preview.nodes, true)?, exceptions(preview));
+    let nodes = node_table(&preview.nodes, true)?;
+    let exceptions = exceptions(preview);
     if preview.moves.is_empty() {
         return Ok(format!("{nodes}{exceptions}\nnothing to move\n"));
     }

@@ -160,15 +160,15 @@ async fn list(dir: &Location, transfer: &TransferArgs) -> Result<(), Failure> {
 /// As `--at` reads it.
 fn date(time: TimestampMs) -> String {
     jiff::Timestamp::from_millisecond(time.0)
-        .map_or_else(|_| time.0.to_string(), |it| format!("{it:.3}"))
+        .map_or_else(|_| time.0.to_string(), |timestamp| format!("{timestamp:.3}"))
 }
 
 fn listing_text(listing: &Listing) -> Result<String, Failure> {
     let points = Vec::from_iter(listing.points.iter().map(
-        |it| json!({"restore_point": date(it.at_ms), "topics": it.topics, "offsets": it.offsets}),
+        |point| json!({"restore_point": date(point.at_ms), "topics": point.topics, "offsets": point.offsets}),
     ));
-    let deleted = Vec::from_iter(listing.deleted_topics.iter().map(|it| {
-        json!({"deleted_topic": it.name, "at": date(it.at_ms), "partitions": it.partitions, "offsets": it.offsets})
+    let deleted = Vec::from_iter(listing.deleted_topics.iter().map(|topic| {
+        json!({"deleted_topic": topic.name, "at": date(topic.at_ms), "partitions": topic.partitions, "offsets": topic.offsets})
     }));
     let mut text = format!(
         "cluster {} has {} and {}\n",
@@ -196,8 +196,8 @@ fn statement(report: &RestoreReport) -> Result<String, Failure> {
         (None, None) => "from the last uploads, without a restore point".to_owned(),
     };
     let rows = report.offsets.chunk_by(|one, next| one.topic == next.topic).map(|topic| {
-        let ranges = topic.iter().map(|it| match it.start < it.end {
-            true => format!("{}-{}", it.start, it.end.plus(-1)),
+        let ranges = topic.iter().map(|offsets| match offsets.start < offsets.end {
+            true => format!("{}-{}", offsets.start, offsets.end.plus(-1)),
             false => "none".to_owned(),
         });
         json!({"topic": topic[0].topic, "offsets_by_partition": Vec::from_iter(ranges).join(" ")})
@@ -206,7 +206,8 @@ fn statement(report: &RestoreReport) -> Result<String, Failure> {
 }
 
 fn as_text(report: &RestoreReport) -> Result<String, Failure> {
-    let (summary, target) = (&report.summary, printable(&report.target_cluster));
+    let summary = &report.summary;
+    let target = printable(&report.target_cluster);
     let (source, contents) = match &report.tier {
         None => (format!("snapshot {}", summary.snapshot), contents(summary)),
         Some(tier) if tier.at_ms.is_some() => {

@@ -95,7 +95,8 @@ async fn status(admin: &Admin) -> Result<Status, Failure> {
 async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let mut status = status(&admin).await?;
-    let (current, target) = (status.finalized, args.to.map_or(status.latest, MetadataVersion));
+    let current = status.finalized;
+    let target = args.to.map_or(status.latest, MetadataVersion);
     if target < current {
         return Err(Failure::plain(format!(
             "metadata version {current} is final and cannot be lowered"

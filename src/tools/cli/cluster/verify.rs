@@ -60,7 +60,7 @@ pub(super) async fn run(args: VerifyArgs) -> Result<(), Failure> {
     line.finish();
     let rows = rows?;
     let mut columns = vec!["topic", "partition", "status", "compared", "diverged", "end_offset"];
-    columns.extend(rows.iter().any(|it| it.outcome.tier.is_some()).then_some("tier"));
+    columns.extend(rows.iter().any(|row| row.outcome.tier.is_some()).then_some("tier"));
     columns.push("detail");
     let text = || Ok(format!("{}\n{}\n", table(&columns, &rows)?, summary(&rows)));
     // A closed pipe must not hide a difference from a script.
@@ -80,12 +80,14 @@ async fn verify_all(
     for target in targets {
         by_leader.entry(target.leader).or_default().push(target.clone());
     }
-    let (done, total_bytes) = (Cell::new(0), Cell::new(0u64));
+    let done = Cell::new(0);
+    let total_bytes = Cell::new(0u64);
     let verify_one = async |target: Target| {
         let counted_bytes = Cell::new(0);
         let progress = |bytes: u64| {
             total_bytes.set(total_bytes.get() - counted_bytes.replace(bytes) + bytes);
-            let (all, read) = (counted(targets.len(), "partition"), total_bytes.get());
+            let all = counted(targets.len(), "partition");
+            let read = total_bytes.get();
             line.show(&format!("verified {} of {all}, {}", done.get(), bytes_for_people(read)));
         };
         let outcome = admin.verify(&target, max_rate, tier, &progress).await?;

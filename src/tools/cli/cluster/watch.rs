@@ -25,7 +25,8 @@ pub(super) async fn run(args: &HealthArgs) -> Result<(), Failure> {
 
 async fn print_changes(args: &HealthArgs) -> Result<(), Failure> {
     let output = &args.cluster.output;
-    let (mut cluster, mut shown) = (None, String::new());
+    let mut cluster = None;
+    let mut shown = String::new();
     loop {
         let (mut report, text, healthy) = match check(args, &mut cluster).await {
             Ok(health) => (json!(health), as_text(&health), health.healthy),

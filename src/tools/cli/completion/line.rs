@@ -32,7 +32,9 @@ struct Word {
 
 /// The last word is the one at the cursor, and may be empty.
 fn split(line: &str) -> (Vec<String>, Word) {
-    let (mut words, mut word, mut has_begun) = (Vec::new(), Word::default(), false);
+    let mut words = Vec::new();
+    let mut word = Word::default();
+    let mut has_begun = false;
     let mut kept_unquoted = 0;
     let mut characters = line.chars();
     while let Some(character) = characters.next() {
@@ -98,8 +100,12 @@ impl Wanted {
         root.build();
         let (words, word) = split(line);
         let connects = |one: &Arg| connect.get_arguments().any(|own| own.get_id() == one.get_id());
-        let (mut command, mut path, mut connection) = (&root, Vec::new(), Vec::new());
-        let (mut operands, mut has_options, mut pending) = (0, true, None);
+        let mut command = &root;
+        let mut path = Vec::new();
+        let mut connection = Vec::new();
+        let mut operands = 0;
+        let mut has_options = true;
+        let mut pending = None;
         // Variables may be set before the program's name. Ours may choose another cluster.
         if words
             .iter()

@@ -89,8 +89,8 @@ fn topic(text: &str) -> Result<NewTopic, String> {
         .to_string();
     let partitions = parts
         .next()
-        .map(|it| {
-            it.parse()
+        .map(|text| {
+            text.parse()
                 .ok()
                 .filter(|count| *count > 0)
                 .ok_or("PARTITIONS is a number from 1, as in orders:3")
@@ -124,7 +124,8 @@ struct Summary {
 impl Summary {
     /// Also writes the files that the variables of a secure cluster name.
     fn of(nodes: &Nodes, seed: Option<u64>) -> Result<Self, Failure> {
-        let (first, bootstrap) = (nodes.started()[0].addresses.reachable(), nodes.bootstrap());
+        let first = nodes.started()[0].addresses.reachable();
+        let bootstrap = nodes.bootstrap();
         let login = nodes.login();
         let scheme = if login.is_some() { "https" } else { "http" };
         let schema_registry = first.registry.map(|at| format!("{scheme}://{at}"));
@@ -162,7 +163,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
         return serve::run(args);
     }
     let mut names = std::collections::BTreeSet::new();
-    if let Some(topic) = args.topics.iter().find(|it| !names.insert(&it.name)) {
+    if let Some(topic) = args.topics.iter().find(|topic| !names.insert(&topic.name)) {
         return Err(Failure::plain(format!("--topic names '{}' twice", topic.name)));
     }
     let mut settings = Settings::sort(&args.set)?;
@@ -172,7 +173,8 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     let seed =
         args.chaos.then(|| args.seed.unwrap_or_else(|| rng::positive_i32().unsigned_abs().into()));
     super::connect::block_on(async {
-        let (mut signals, met) = (Signals::listen()?, Met::new());
+        let mut signals = Signals::listen()?;
+        let met = Met::new();
         let mut nodes = Nodes::new(args, &settings, seed, met.clone())?;
         tokio::select! {
             started = start(args, &settings, &mut nodes) => started?,
@@ -276,7 +278,8 @@ fn say(args: &DevArgs, nodes: &Nodes, summary: &Summary) -> Result<(), Failure> 
     });
     let export = variable("PURLIN_COMMAND_CONFIG")
         .map(|file| format!(" PURLIN_COMMAND_CONFIG={}", shell_word(file)));
-    let (login, export) = (login.unwrap_or_default(), export.unwrap_or_default());
+    let login = login.unwrap_or_default();
+    let export = export.unwrap_or_default();
     writeln!(
         out,
         "\n{} in {directory}; Ctrl-C stops them and removes it\n\n\

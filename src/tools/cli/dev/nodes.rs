@@ -93,7 +93,7 @@ impl Nodes {
     pub(super) fn bootstrap(&self) -> String {
         self.started
             .iter()
-            .map(|it| it.addresses.reachable().kafka.to_string())
+            .map(|node| node.addresses.reachable().kafka.to_string())
             .collect::<Vec<_>>()
             .join(",")
     }
@@ -115,12 +115,13 @@ impl Nodes {
             reach_timeout_ms: 30_000,
             ..ClusterOptions::default()
         };
-        let security = self.login().map(|it| it.security()).transpose()?;
+        let security = self.login().map(|login| login.security()).transpose()?;
         Ok(Cluster::connect_with(options, security.unwrap_or_default()).await?)
     }
 
     pub(super) async fn add(&mut self) -> Result<(), Failure> {
-        let start = self.started.first().map_or(Start::Init, |it| Start::Join(it.addresses.rpc));
+        let start =
+            self.started.first().map_or(Start::Init, |node| Start::Join(node.addresses.rpc));
         self.children.push(self.spawn()?);
         let started = self.start(self.started.len(), start).await?;
         if serve::has_reserved_ports(self.seed) {
@@ -137,11 +138,11 @@ impl Nodes {
     fn spawn(&self) -> io::Result<Child> {
         let mut arguments: Vec<_> = std::env::args_os().skip(1).collect();
         arguments.insert(
-            arguments.iter().position(|it| it == "--").unwrap_or(arguments.len()),
+            arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len()),
             "--as-node".into(),
         );
         let mut command = Command::new(std::env::current_exe()?);
-        for name in std::env::vars_os().filter_map(|it| it.0.into_string().ok()) {
+        for name in std::env::vars_os().filter_map(|variable| variable.0.into_string().ok()) {
             if self.is_for_tests
                 && (name.starts_with("PURLIN_") || name.starts_with("KAFKA_"))
                 && !["PURLIN_LOG", "PURLIN_LOG_FORMAT", IMAGE_VARIABLE].contains(&&*name)
@@ -235,7 +236,9 @@ async fn read_reports(
     ready: oneshot::Sender<Reply>,
     met: Met,
 ) -> usize {
-    let (mut lines, mut ready, mut open) = (BufReader::new(stdout).lines(), Some(ready), 0_usize);
+    let mut lines = BufReader::new(stdout).lines();
+    let mut ready = Some(ready);
+    let mut open = 0_usize;
     while let Ok(Some(line)) = lines.next_line().await {
         match serde_json::from_str(&line) {
             Ok(Report::Ready(reply)) => {
@@ -275,7 +278,7 @@ fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
 
 impl Drop for Nodes {
     fn drop(&mut self) {
-        self.children.retain_mut(|it| matches!(it.try_wait(), Ok(None)));
+        self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         // First, so that none reports the end of another as a fault.
         for child in &self.children {
             let _ = kill_process(Pid::from_child(child), Signal::STOP);

@@ -55,8 +55,8 @@ impl Login {
         let own: String = self.0.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         let java = self.security()?.to_java(&[]).map_err(Failure::plain)?;
         let write = |name: &str, lines: &str| {
-            let (path, text) =
-                (directory.join(name), format!("bootstrap.servers={bootstrap}\n{lines}"));
+            let path = directory.join(name);
+            let text = format!("bootstrap.servers={bootstrap}\n{lines}");
             replace(&path, text.as_bytes(), PRIVATE).map_err(|error| Failure::plain(error.0))?;
             Ok::<_, Failure>(path.display().to_string())
         };
@@ -65,7 +65,7 @@ impl Login {
             .map(|name| (name.to_owned(), own_file.clone()))
             .into_iter()
             .chain([("KAFKA_JAVA_CLIENT_CONFIG".to_owned(), write("java.properties", &java)?)]);
-        let jaas = java.lines().filter_map(|it| it.split_once('='));
+        let jaas = java.lines().filter_map(|line| line.split_once('='));
         let jaas = jaas.filter(|(key, _)| *key == "sasl.jaas.config");
         let settings = self.0.iter().map(|(key, value)| (*key, value.as_str())).chain(jaas);
         let variable = |(key, value): (&str, &str)| {

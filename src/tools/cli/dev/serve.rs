@@ -222,20 +222,22 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
             (HTTP_LISTENER.name, &args.http, at.http),
         ] {
             let given = flag.as_deref().or(config.broker.get(setting));
-            let given =
-                given.filter(|it| it.is_empty() || (is_new && order.index == 0)).map(str::to_owned);
-            config
-                .broker
-                .set(setting, &given.or(otherwise.map(|it| it.to_string())).unwrap_or_default());
+            let given = given
+                .filter(|address| address.is_empty() || (is_new && order.index == 0))
+                .map(str::to_owned);
+            config.broker.set(
+                setting,
+                &given.or(otherwise.map(|address| address.to_string())).unwrap_or_default(),
+            );
         }
         let result = throwaway::start(config, options(order, is_new)?);
         let mut movable = [&mut at.kafka, &mut at.admin]
             .into_iter()
             .chain(&mut at.registry)
             .chain(&mut at.http)
-            .filter(|it| is_new && it.port() > 0);
+            .filter(|address| is_new && address.port() > 0);
         if let Err(purlin_node::Error::PortTaken { address, .. }) = &result
-            && let Some(taken) = movable.find(|it| it.to_string() == *address)
+            && let Some(taken) = movable.find(|listener| listener.to_string() == *address)
         {
             taken.set_port(0);
         } else {

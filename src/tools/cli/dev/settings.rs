@@ -41,12 +41,13 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn sort(pairs: &[String]) -> Result<Self, Failure> {
-        let (mut settings, mut ignored) = (Self::default(), Vec::new());
+        let mut settings = Self::default();
+        let mut ignored = Vec::new();
         for pair in pairs {
             match pair.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
                 Some((key, value)) if belongs_to_cluster(key) => {
                     let value = checked(key, value).map_err(Failure::Usage)?;
-                    settings.of_cluster.retain(|it| it.name() != key);
+                    settings.of_cluster.retain(|setting| setting.name() != key);
                     settings.of_cluster.push(ConfigChange::Set(key.to_owned(), value));
                 }
                 Some((REBALANCE_PROTOCOLS, value)) => {
@@ -64,7 +65,8 @@ impl Settings {
 
     /// A member of a KIP-848 group hears of a rebalance by its heartbeat, and a short one would miss it.
     pub(super) fn hasten_heartbeats(&mut self) {
-        if !self.of_nodes.iter().any(|it| it.trim_start().starts_with("group.consumer.")) {
+        if !self.of_nodes.iter().any(|setting| setting.trim_start().starts_with("group.consumer."))
+        {
             self.of_nodes.push("group.consumer.heartbeat.interval.ms=1000".to_owned());
         }
     }
@@ -72,7 +74,9 @@ impl Settings {
 
 fn checked(key: &str, value: &str) -> Result<String, String> {
     let value = config_value(key, value)?;
-    definitions().filter(|row| row.name() == key).try_for_each(|it| it.check(&value))?;
+    definitions()
+        .filter(|row| row.name() == key)
+        .try_for_each(|definition| definition.check(&value))?;
     Ok(value)
 }
 
@@ -80,7 +84,7 @@ fn checked(key: &str, value: &str) -> Result<String, String> {
 fn protocols(value: &str) -> Result<String, String> {
     let value = value.to_ascii_lowercase();
     let mut named = listed(BROKER).filter(|row| row.name() == REBALANCE_PROTOCOLS);
-    named.try_for_each(|it| it.check_setting(&value))?;
+    named.try_for_each(|definition| definition.check_setting(&value))?;
     Ok(value)
 }
 

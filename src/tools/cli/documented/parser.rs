@@ -68,7 +68,8 @@ fn check(words: &[&str], is_partial: bool) -> Result<(), String> {
         let Err(error) = parser.clone().try_get_matches_from(line) else { return Ok(()) };
         let context =
             |kind: ContextKind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-        let (arg, value) = (context(ContextKind::InvalidArg), context(ContextKind::InvalidValue));
+        let arg = context(ContextKind::InvalidArg);
+        let value = context(ContextKind::InvalidValue);
         let ends_with_flag = words.last().is_some_and(|word| word.starts_with('-'));
         let is_allowed = match error.kind() {
             ErrorKind::InvalidValue | ErrorKind::ValueValidation if is_placeholder(&value) => {

@@ -102,7 +102,7 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
         };
         descriptions.push(describe(&admin, &positions, info).await?);
     }
-    args.cluster.output.each(&descriptions, |it| as_text(it, args.members))
+    args.cluster.output.each(&descriptions, |description| as_text(description, args.members))
 }
 
 async fn committed_rows(
@@ -146,8 +146,11 @@ async fn share_rows(
     let mut partitions = Vec::new();
     for (topic_partition, at) in admin.share_offsets(&info.group).await? {
         let range = positions.range(&topic_partition).await;
-        let members =
-            info.members.iter().filter(|it| it.partitions.contains(&topic_partition)).count();
+        let members = info
+            .members
+            .iter()
+            .filter(|member| member.partitions.contains(&topic_partition))
+            .count();
         partitions.push(PartitionRow {
             topic: topic_partition.0,
             partition: topic_partition.1,

@@ -155,7 +155,8 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     {
         args.confirm.ask_despite(risks::DELETE_GROUP, "Continue?")?;
     }
-    let (mut rows, mut failed) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut failed = None;
     for group in &args.groups {
         let deleted = delete_one(&admin, group, &topics, &args).await;
         rows.push(DeletedRow { group, deleted: matches!(deleted, Ok(true)) });
@@ -176,7 +177,8 @@ async fn delete_one(
     topics: &[Selection],
     args: &DeleteArgs,
 ) -> Result<bool, Failure> {
-    let (shown, if_exists) = (printable(group), args.if_exists);
+    let shown = printable(group);
+    let if_exists = args.if_exists;
     let mut existed = true;
     let deleted = if topics.is_empty() {
         admin.delete_group(group).await
@@ -188,7 +190,8 @@ async fn delete_one(
             ));
         }
         let known = admin.share_offsets(group).await?.into_keys();
-        let is_chosen = |(topic, _): &TopicPartition| topics.iter().any(|it| it.topic == *topic);
+        let is_chosen =
+            |(topic, _): &TopicPartition| topics.iter().any(|chosen| chosen.topic == *topic);
         let mut chosen: Vec<String> = known.filter(is_chosen).map(|(topic, _)| topic).collect();
         chosen.dedup();
         existed = !chosen.is_empty();

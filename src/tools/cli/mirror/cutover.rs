@@ -38,9 +38,9 @@ pub(super) async fn promote(PromoteArgs { waive, args }: PromoteArgs) -> Result<
 async fn chosen(mirror: &Mirror<'_>, patterns: &[glob::Pattern]) -> Result<Description, Failure> {
     let mut found = mirror.describe().await?;
     if !patterns.is_empty() {
-        found.topics.retain(|topic| patterns.iter().any(|it| it.matches(&topic.topic)));
-        found.state = found.topics.iter().map(|it| it.state).max().unwrap_or(found.state);
-        found.lag = found.topics.iter().fold(Default::default(), |all, it| it.lag.and(all));
+        found.topics.retain(|topic| patterns.iter().any(|pattern| pattern.matches(&topic.topic)));
+        found.state = found.topics.iter().map(|topic| topic.state).max().unwrap_or(found.state);
+        found.lag = found.topics.iter().fold(Default::default(), |all, topic| topic.lag.and(all));
     }
     Ok(found)
 }
@@ -55,7 +55,8 @@ pub(super) async fn finish(
         None => mirror.query::<()>(|| Command::Promote(texts(patterns))).await?,
         Some(fencing) => fencing.fail_over(mirror, &texts(patterns)).await?,
     }
-    let (line, mut advanced) = (StatusLine::new(), Instant::now());
+    let line = StatusLine::new();
+    let mut advanced = Instant::now();
     let outcome = loop {
         let found = chosen(mirror, patterns).await?;
         match (found.state, &found.refusal) {
@@ -94,25 +95,26 @@ pub(super) async fn run(
     waive: Vec<String>,
 ) -> Result<(), Failure> {
     let is_planned = failover.is_none();
-    let (mirror, name) = (args.mirror.open_to_change().await?, &args.mirror.name);
+    let mirror = args.mirror.open_to_change().await?;
+    let name = &args.mirror.name;
     let before = chosen(&mirror, &args.topics).await?;
     let topics = counted(before.topics.len(), "topic");
     // A promotion judges the gaps afresh, and names them itself.
     let problems = if is_planned { show::other_problems(&before) } else { before.problems.clone() };
-    problems.iter().for_each(|it| warn(&printable(it)));
+    problems.iter().for_each(|problem| warn(&printable(problem)));
     let mut list = before.readiness.clone();
     if is_planned && list.is_some() {
         // Unlike a description, this list has the values and the commands that set them.
         let scope = Scope { topics: texts(&args.topics), waivers: Vec::new() };
         list = mirror.query::<Readiness>(|| Command::Readiness(scope.clone())).await.ok().or(list);
     }
-    let noted = list.iter().flat_map(|it| it.with(ItemState::Noted));
+    let noted = list.iter().flat_map(|readiness| readiness.with(ItemState::Noted));
     noted
-        .filter(|it| matches!(it.kind(), "group" | "setting" | "quota" | "user"))
-        .for_each(|it| warn(&printable(&it.to_string())));
+        .filter(|check| matches!(check.kind(), "group" | "setting" | "quota" | "user"))
+        .for_each(|check| warn(&printable(&check.to_string())));
     if is_planned
         && before.state == State::FailedOver
-        && before.topics.iter().all(|it| it.state == State::FailedOver)
+        && before.topics.iter().all(|topic| topic.state == State::FailedOver)
     {
         let cause =
             "nothing was promoted: these topics were failed over, and have not been copied since";
@@ -131,8 +133,9 @@ pub(super) async fn run(
     let mut after = finish(&mirror, &args.topics, failover).await?;
     let topics = counted(after.topics.len(), "topic");
     // A failover can overtake a promotion. An earlier one of other topics has not.
-    let [earlier, now] = [&before, &after]
-        .map(|it| it.topics.iter().filter(|topic| topic.state == State::FailedOver).count());
+    let [earlier, now] = [&before, &after].map(|mirror| {
+        mirror.topics.iter().filter(|topic| topic.state == State::FailedOver).count()
+    });
     let promoted = counted(after.topics.len() - now, "topic");
     let mut text = format!("promoted {promoted} of mirror {name}; point the clients here\n");
     if !is_planned || now > earlier {
@@ -155,8 +158,8 @@ pub(super) async fn run(
     let unfenced: String = after
         .topics
         .iter()
-        .filter(|it| it.state == State::Promoted && !it.is_source_fenced)
-        .map(|it| format!(" --topic {}", it.topic))
+        .filter(|topic| topic.state == State::Promoted && !topic.is_source_fenced)
+        .map(|topic| format!(" --topic {}", topic.topic))
         .collect();
     if !unfenced.is_empty() {
         text += &format!(

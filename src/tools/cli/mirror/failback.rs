@@ -66,7 +66,8 @@ struct Outcome {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let (new, name) = (args.mirror.open_to_change().await?, &args.mirror.name);
+    let new = args.mirror.open_to_change().await?;
+    let name = &args.mirror.name;
     let mirror = new.describe().await?;
     if !mirror.state.is_open() {
         return Err(Failure::new(
@@ -76,14 +77,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
     let from = args.from.as_ref().unwrap_or(&mirror.from);
     let options = ClusterOptions {
-        bootstrap: Address::parse_list(from).map_err(|it| Failure::plain(it.to_string()))?,
+        bootstrap: Address::parse_list(from).map_err(|error| Failure::plain(error.to_string()))?,
         ..args.mirror.common.connect.options()?
     };
     let security = Security::from_literals(
         login::read(args.from_config.as_deref())?
             .0
             .into_iter()
-            .filter(|it| Security::is_key(&it.0)),
+            .filter(|property| Security::is_key(&property.0)),
     )?;
     let cluster = Cluster::connect_with(options, security).await.map_err(|error| {
         Failure::new(
@@ -98,11 +99,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         ));
     }
     let old = Mirror { cluster, name };
-    let is_ours = |topic: &str| mirror.topics.iter().any(|it| it.topic == topic);
-    let is_done = old.find().await?.is_some_and(|it| {
-        !it.state.is_open()
-            && Some(it.source_cluster) == new.cluster.snapshot().cluster_id
-            && it.topics.iter().any(|it| is_ours(&it.topic))
+    let is_ours = |topic: &str| mirror.topics.iter().any(|mirrored| mirrored.topic == topic);
+    let is_done = old.find().await?.is_some_and(|reverse| {
+        !reverse.state.is_open()
+            && Some(reverse.source_cluster) == new.cluster.snapshot().cluster_id
+            && reverse.topics.iter().any(|topic| is_ours(&topic.topic))
     });
     let turn = Turn::new(&args, &mirror, [&old, &new])?;
     let mut outcome = Outcome {
@@ -136,20 +137,23 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         Ok(outcome)
     };
-    with_progress(&args.mirror.common.output, work, |it| {
+    with_progress(&args.mirror.common.output, work, |outcome| {
         let mut text = format!(
             "{} now mirrors this cluster; to return, run purlin mirror promote {name} against it\n",
             printable(from)
         );
-        text.extend(it.saved_to.iter().map(|to| {
+        text.extend(outcome.saved_to.iter().map(|to| {
             format!(
                 "saved {} that only it had in {}\n",
-                counted(it.saved_records as usize, "record"),
+                counted(outcome.saved_records as usize, "record"),
                 printable(to)
             )
         }));
         text.extend(
-            it.copied_afresh.iter().map(|it| format!("{} is copied afresh\n", printable(it))),
+            outcome
+                .copied_afresh
+                .iter()
+                .map(|topic| format!("{} is copied afresh\n", printable(topic))),
         );
         Ok(text)
     })
@@ -170,17 +174,19 @@ async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(),
 
 /// A client that ignores leader epochs would skip the records that replace those it has read.
 async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
-    let (admin, ours) =
-        (Admin::new(old.cluster.clone()), BTreeSet::of(mirror.topics.iter().map(|it| &it.topic)));
+    let admin = Admin::new(old.cluster.clone());
+    let ours = BTreeSet::of(mirror.topics.iter().map(|topic| &topic.topic));
     for listed in
-        admin.list_groups().await?.iter().filter(|it| it.state.as_deref() != Some("Empty"))
+        admin.list_groups().await?.iter().filter(|group| group.state.as_deref() != Some("Empty"))
     {
         let group = match listed.kind.as_deref() {
             Some(SHARE) => admin.describe_share_group(&listed.group).await?,
             _ => admin.describe_group(&listed.group).await?,
         };
         for member in &group.members {
-            if let Some((topic, _)) = member.partitions.iter().find(|(it, _)| ours.contains(it)) {
+            if let Some((topic, _)) =
+                member.partitions.iter().find(|(topic, _)| ours.contains(topic))
+            {
                 return Err(Failure::new(
                     printable(&format!(
                         "group '{}' still reads '{topic}' at the old source, with client '{}' on {}",
@@ -196,13 +202,9 @@ async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Fail
         }
     }
     let selection = Settings { patterns: mirror.patterns.clone(), ..Settings::default() };
-    for topic in admin
-        .all_topics()
-        .await?
-        .topics
-        .values()
-        .filter(|it| !it.internal && selection.selects(&it.name) && !ours.contains(&it.name))
-    {
+    for topic in admin.all_topics().await?.topics.values().filter(|topic| {
+        !topic.internal && selection.selects(&topic.name) && !ours.contains(&topic.name)
+    }) {
         warn(&printable(&format!(
             "topic '{}' of the old source has no copy here, and stays as it is",
             topic.name
@@ -282,7 +284,8 @@ impl<'a> Turn<'a> {
         let own = new.cluster.snapshot();
         let mut settings = Settings {
             from: args.to.clone().unwrap_or_else(|| {
-                Vec::from_iter(own.brokers.values().map(|it| it.address.to_string())).join(",")
+                Vec::from_iter(own.brokers.values().map(|broker| broker.address.to_string()))
+                    .join(",")
             }),
             login: login::read(args.to_config.as_deref())?,
             patterns: mirror.patterns.clone(),
@@ -299,7 +302,8 @@ impl<'a> Turn<'a> {
     }
 
     fn command(&self, Split { forks, starts }: Split, dry_run: bool) -> Command {
-        let (settings, cluster) = (self.settings.clone(), self.cluster.clone());
+        let settings = self.settings.clone();
+        let cluster = self.cluster.clone();
         Command::Failback { settings, cluster, forks, starts, dry_run }
     }
 
@@ -307,8 +311,9 @@ impl<'a> Turn<'a> {
     async fn split(&self, ends: &TopicOffsets) -> Result<Split, Failure> {
         let mut split = Split::default();
         for topic in &self.mirror.topics {
-            let mut forks =
-                Vec::from_iter(topic.partitions.iter().map(|it| it.fork.unwrap_or_default()));
+            let mut forks = Vec::from_iter(
+                topic.partitions.iter().map(|partition| partition.fork.unwrap_or_default()),
+            );
             if let Some(ends) = ends.get(&topic.topic) {
                 let starts = starts_of(topic, &mut forks, ends, [self.old, self.new]).await?;
                 split.starts.insert(topic.topic.clone(), starts);
@@ -323,8 +328,8 @@ impl<'a> Turn<'a> {
         let bulk = Bulk::new(self.old.cluster.clone(), super::WAIT_MAX);
         let listed = bulk.admin.all_topics().await?.topics;
         let partitions: Vec<_> = (self.mirror.topics.iter())
-            .filter_map(|row| listed.get(&row.topic).filter(|it| it.id == source_id(row)))
-            .flat_map(|it| (0..).take(it.partitions.len()).map(|index| (&*it.name, index)))
+            .filter_map(|row| listed.get(&row.topic).filter(|topic| topic.id == source_id(row)))
+            .flat_map(|topic| (0..).take(topic.partitions.len()).map(|index| (&*topic.name, index)))
             .collect();
         let mut ends = TopicOffsets::new();
         for ((topic, _), end) in bulk.retry_offsets(&partitions, Bound::HighWatermark).await? {
@@ -363,7 +368,7 @@ impl<'a> Turn<'a> {
                 warn(&format!("the size of this failback is unknown: {cause}"));
                 afresh
                     .iter()
-                    .for_each(|it| warn(&printable(&format!("all of {it} has to be copied"))));
+                    .for_each(|name| warn(&printable(&format!("all of {name} has to be copied"))));
                 Ok(None)
             }
             plan => {
@@ -394,7 +399,7 @@ impl<'a> Turn<'a> {
         let Description { name, source_cluster, .. } = self.mirror;
         let default = || {
             Location::parse(format!("failback-{name}-{}", source_cluster.replace('/', "_")).into())
-                .map_err(|it| Failure::plain(it.to_string()))
+                .map_err(|error| Failure::plain(error.to_string()))
         };
         self.args.save.clone().map_or_else(default, Ok)
     }
@@ -416,7 +421,7 @@ impl<'a> Turn<'a> {
             full: true,
             keep: None,
             topics: TopicFilter(
-                starts.keys().filter_map(|it| glob::Pattern::new(it).ok()).collect(),
+                starts.keys().filter_map(|topic| glob::Pattern::new(topic).ok()).collect(),
             ),
             without_access: true,
             allow_missing: false,

@@ -31,7 +31,7 @@ pub(super) async fn read(
 ) -> Result<Vec<Row>, Failure> {
     let truncations: Vec<Truncation> =
         old.query(|| Command::Site(Request::Truncations(split.clone()))).await?;
-    for it in truncations.iter().filter(|it| it.is_replaced) {
+    for it in truncations.iter().filter(|truncation| truncation.is_replaced) {
         warn(&printable(&format!(
             "topic '{}' is replaced and copied afresh, without its tiering and durability configs; \
              to keep it, first run purlin cluster upgrade finalize at the old source",
@@ -40,19 +40,26 @@ pub(super) async fn read(
     }
     let existing = Admin::new(old.cluster.clone()).all_topics().await?.topics;
     let added = (Admin::new(new.cluster.clone()).all_topics().await?.topics.into_iter())
-        .filter(|(name, it)| !it.internal && settings.selects(name) && !existing.contains_key(name))
+        .filter(|(name, topic)| {
+            !topic.internal && settings.selects(name) && !existing.contains_key(name)
+        })
         .map(|(name, _)| (name, Vec::new()));
-    let copied = truncations.iter().map(|it| (it.topic.clone(), it.ends.clone())).chain(added);
-    let (saved, copied) =
-        (sizes(old, &split.starts).await?, sizes(new, &copied.collect_tree()).await?);
-    let afresh = BTreeMap::of(truncations.iter().map(|it| (&it.topic, it.afresh.len())));
+    let copied = truncations
+        .iter()
+        .map(|truncation| (truncation.topic.clone(), truncation.ends.clone()))
+        .chain(added);
+    let saved = sizes(old, &split.starts).await?;
+    let copied = sizes(new, &copied.collect_tree()).await?;
+    let afresh = BTreeMap::of(
+        truncations.iter().map(|truncation| (&truncation.topic, truncation.afresh.len())),
+    );
     let rows = copied.into_iter().map(|(topic, to_copy)| Row {
         to_save: saved.get(&topic).copied().unwrap_or_default(),
         partitions_afresh: afresh.get(&topic).copied().unwrap_or(0),
         to_copy,
         topic,
     });
-    Ok(rows.filter(|it| it.to_save.and(it.to_copy).records > 0).collect())
+    Ok(rows.filter(|row| row.to_save.and(row.to_copy).records > 0).collect())
 }
 
 async fn sizes(
@@ -70,16 +77,18 @@ pub(super) fn as_text(rows: &[Row]) -> Result<String, Failure> {
     if rows.is_empty() {
         return Ok("the old source has nothing to save, and nothing to copy".to_owned());
     }
-    let cells = rows.iter().map(|it| {
-        let (to_save, to_copy, afresh) = (amount(it.to_save), amount(it.to_copy), it.partitions_afresh);
-        json!({ "topic": it.topic, "to_save": to_save, "to_copy": to_copy, "partitions_afresh": afresh })
+    let cells = rows.iter().map(|row| {
+        let to_save = amount(row.to_save);
+let to_copy = amount(row.to_copy);
+let afresh = row.partitions_afresh;
+        json!({ "topic": row.topic, "to_save": to_save, "to_copy": to_copy, "partitions_afresh": afresh })
     });
     let total =
         |part: fn(&Row) -> Size| amount(rows.iter().map(part).fold(Size::default(), Size::and));
     Ok(format!(
         "{}the old source has {} to save, and {} to copy",
         table(&["topic", "to_save", "to_copy", "partitions_afresh"], &Vec::from_iter(cells))?,
-        total(|it| it.to_save),
-        total(|it| it.to_copy)
+        total(|row| row.to_save),
+        total(|row| row.to_copy)
     ))
 }

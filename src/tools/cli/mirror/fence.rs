@@ -42,12 +42,13 @@ impl Fencing {
 pub(super) fn outcome(mirror: &Description) -> String {
     if mirror.fences.is_empty() {
         // An older cluster decides nothing at a failover.
-        let is_open = mirror.topics.iter().any(|it| it.state == State::FailedOver);
+        let is_open = mirror.topics.iter().any(|topic| topic.state == State::FailedOver);
         let text = "the source is not fenced; --fence-source does that\n";
         return if is_open { text.to_owned() } else { String::new() };
     }
-    let mut text: String = mirror.fences.iter().map(|it| format!("{}\n", printable(it))).collect();
-    text += match mirror.topics.iter().any(|it| it.is_source_fenced) {
+    let mut text: String =
+        mirror.fences.iter().map(|fence| format!("{}\n", printable(fence))).collect();
+    text += match mirror.topics.iter().any(|topic| topic.is_source_fenced) {
         true => "to lift a fence, run purlin mirror delete against the source\n",
         false => "to change that, run this again with --keep-source or --fence-source\n",
     };

@@ -15,12 +15,14 @@ pub(super) fn read(path: Option<&Path>) -> Result<Login, Failure> {
 }
 
 fn resolve(path: &Path) -> Result<Login, String> {
-    let (entries, mut login) = (read_client_file(path)?, Vec::new());
-    let security =
-        Security::from_properties(entries.iter().filter(|it| Security::is_key(&it.0)).cloned())
-            .map_err(|error| error.to_string())?;
+    let entries = read_client_file(path)?;
+    let mut login = Vec::new();
+    let security = Security::from_properties(
+        entries.iter().filter(|property| Security::is_key(&property.0)).cloned(),
+    )
+    .map_err(|error| error.to_string())?;
     for (key, value) in security.properties() {
-        match key.strip_suffix(".location").filter(|it| it.starts_with("ssl.")) {
+        match key.strip_suffix(".location").filter(|stem| stem.starts_with("ssl.")) {
             Some(_) if value == "probe" => {}
             Some(stem) => {
                 let pem =
@@ -30,7 +32,7 @@ fn resolve(path: &Path) -> Result<Login, String> {
             None => login.push((key.to_owned(), value.to_owned())),
         }
     }
-    for (key, value) in entries.iter().filter(|it| Outside::is_key(&it.0)) {
+    for (key, value) in entries.iter().filter(|property| Outside::is_key(&property.0)) {
         login.push((key.clone(), expanded(value)?.expose().to_owned()));
     }
     Ok(Login(login))

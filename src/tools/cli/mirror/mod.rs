@@ -188,17 +188,15 @@ impl Mirror<'_> {
             .query::<Vec<Description>>(|| Command::List)
             .await?
             .into_iter()
-            .find(|it| it.name == self.name))
+            .find(|mirror| mirror.name == self.name))
     }
 }
 
 /// Says so if a mirror keeps the topic read-only.
 pub(super) async fn refusal(cluster: &Cluster, topic: &str) -> Option<Failure> {
-    let (id, all) = (
-        cluster.topic(topic)?.id,
-        api::ask::<Vec<api::Lineage>>(cluster, "", Command::Lineages).await.ok()?,
-    );
-    Some(Failure::plain(printable(&all.into_iter().find(|it| it.topic == id)?.refusal?)))
+    let id = cluster.topic(topic)?.id;
+    let all = api::ask::<Vec<api::Lineage>>(cluster, "", Command::Lineages).await.ok()?;
+    Some(Failure::plain(printable(&all.into_iter().find(|lineage| lineage.topic == id)?.refusal?)))
 }
 
 fn explain(error: Error) -> Failure {
@@ -277,11 +275,12 @@ async fn create(
         from,
         login: login::read(choices.from_config.as_deref())?,
         patterns: texts(&choices.topics),
-        max_rate: choices.max_rate.filter(|it| *it > 0),
+        max_rate: choices.max_rate.filter(|rate| *rate > 0),
         without_access: choices.without_access == Some(true),
         without_schemas: choices.without_schemas == Some(true),
     };
-    let (mirror, line) = (args.open_to_change().await?, StatusLine::new());
+    let mirror = args.open_to_change().await?;
+    let line = StatusLine::new();
     line.show("reading the source");
     let report = mirror.change::<Report>(Command::Create { settings, dry_run }).await;
     line.show("creating topics");
@@ -300,8 +299,8 @@ async fn update(
     UpdateArgs { from, waive, unwaive, choices, mirror: args }: UpdateArgs,
 ) -> Result<(), Failure> {
     let Choices { from_config, topics, max_rate, without_access, without_schemas } = choices;
-    let login = from_config.map(|it| login::read(Some(&it))).transpose()?;
-    let patterns = Some(texts(&topics)).filter(|it| !it.is_empty());
+    let login = from_config.map(|path| login::read(Some(&path))).transpose()?;
+    let patterns = Some(texts(&topics)).filter(|patterns| !patterns.is_empty());
     let update = Update { from, login, patterns, max_rate, without_access, without_schemas };
     let mirror = args.open_to_change().await?;
     mirror.change::<()>(Command::Update(update)).await?;
@@ -310,13 +309,14 @@ async fn update(
 }
 
 async fn delete(DeleteArgs { confirm, mirror: args }: DeleteArgs) -> Result<(), Failure> {
-    let (mirror, name) = (args.open_to_change().await?, &args.name);
+    let mirror = args.open_to_change().await?;
+    let name = &args.name;
     let found = mirror.find().await?;
     confirm.ask(&match found {
         Some(_) => format!("Delete mirror {name}? {}", purlin_admin_api::risks::DELETE_MIRROR.text),
         None => format!("Let the topics that mirror {name} moved away accept writes here again?"),
     })?;
-    if found.as_ref().is_some_and(|it| !it.state.is_open()) {
+    if found.as_ref().is_some_and(|mirror| !mirror.state.is_open()) {
         cutover::finish(&mirror, &[], Some(fence::Fencing::KEEP)).await?;
     }
     mirror.change::<()>(Command::Delete).await?;

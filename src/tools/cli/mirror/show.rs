@@ -25,7 +25,7 @@ pub(crate) struct DescribeArgs {
 
 pub(super) fn listed(title: &str, items: impl IntoIterator<Item = impl ToString>) -> String {
     let lines: String =
-        items.into_iter().map(|it| format!("  {}\n", printable(&it.to_string()))).collect();
+        items.into_iter().map(|line| format!("  {}\n", printable(&line.to_string()))).collect();
     if lines.is_empty() { lines } else { format!("\n{title}:\n{lines}") }
 }
 
@@ -36,9 +36,10 @@ pub(super) fn refusal(cause: &str) -> String {
 
 /// The problems that are not on the list of items.
 pub(super) fn other_problems(mirror: &Description) -> Vec<String> {
-    let gaps =
-        Vec::from_iter(mirror.readiness.iter().flat_map(|it| &it.items).map(ToString::to_string));
-    mirror.problems.iter().filter(|it| !gaps.contains(it)).cloned().collect()
+    let gaps = Vec::from_iter(
+        mirror.readiness.iter().flat_map(|readiness| &readiness.items).map(ToString::to_string),
+    );
+    mirror.problems.iter().filter(|problem| !gaps.contains(problem)).cloned().collect()
 }
 
 pub(super) fn accepted_gaps(mirror: &Description) -> String {
@@ -58,7 +59,7 @@ fn readiness(args: &Named, list: &Readiness) -> String {
         format!("; equal: {}\n", printable(&equal.join(", ")))
     };
     let advice = api::how_to_waive(&args.name, list.with(ItemState::LeftOut))
-        .map(|it| args.common.connect.suggest(&it));
+        .map(|command| args.common.connect.suggest(&command));
     text +=
         &listed("left out", list.with(ItemState::LeftOut).map(ToString::to_string).chain(advice));
     for (title, state) in
@@ -77,15 +78,16 @@ pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
         .query::<Vec<Lineage>>(|| Command::Lineages)
         .await?
         .into_iter()
-        .filter_map(|it| it.moved);
+        .filter_map(|lineage| lineage.moved);
     for (name, cluster) in std::collections::BTreeSet::of(moved) {
         warn(&printable(&format!(
             "topics here are read-only, because mirror {name} has moved them to cluster {cluster}"
         )));
     }
-    let row = |it: &Description| {
-        let mut row = json!(it);
-        (row["topics"], row["problems"]) = (json!(it.topics.len()), json!(it.problems.len()));
+    let row = |mirror: &Description| {
+        let mut row = json!(mirror);
+        (row["topics"], row["problems"]) =
+            (json!(mirror.topics.len()), json!(mirror.problems.len()));
         row
     };
     args.output.list(&all, || {
@@ -98,19 +100,24 @@ pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
 
 pub(super) fn progress(mirror: &Description) -> String {
     let left = format!("{} left", counted(mirror.lag.lag_records as usize, "record"));
-    mirror.problems.first().map_or(left.clone(), |it| format!("{left}; {}", printable(it)))
+    mirror
+        .problems
+        .first()
+        .map_or(left.clone(), |problem| format!("{left}; {}", printable(problem)))
 }
 
 pub(super) async fn describe(args: DescribeArgs) -> Result<(), Failure> {
-    let (mirror, line) = (args.mirror.open().await?, StatusLine::new());
-    let (mut found, mut worked) = (mirror.describe().await?, std::time::Instant::now());
-    let is_behind = |it: &Description| {
-        it.lag.lag_seconds >= 2.0
-            || it
+    let mirror = args.mirror.open().await?;
+    let line = StatusLine::new();
+    let mut found = mirror.describe().await?;
+    let mut worked = std::time::Instant::now();
+    let is_behind = |mirror: &Description| {
+        mirror.lag.lag_seconds >= 2.0
+            || mirror
                 .topics
                 .iter()
-                .flat_map(|it| &it.partitions)
-                .any(|it| !it.has_caught_up && !it.state.is_open())
+                .flat_map(|topic| &topic.partitions)
+                .any(|partition| !partition.has_caught_up && !partition.state.is_open())
     };
     while args.wait
         && is_behind(&found)
@@ -125,7 +132,7 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), Failure> {
         }
     }
     line.finish();
-    args.mirror.common.output.one(&found, |it| as_text(it, &args))?;
+    args.mirror.common.output.one(&found, |mirror| as_text(mirror, &args))?;
     if args.wait && is_behind(&found) {
         Err(Failure::plain("the mirror does not catch up"))
     } else {
@@ -136,8 +143,8 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), Failure> {
 fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure> {
     let rows = if args.partitions {
         let rows = mirror.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|it| {
-                let mut row = json!(it);
+            topic.partitions.iter().map(|partition| {
+                let mut row = json!(partition);
                 row["topic"] = json!(topic.topic);
                 row
             })
@@ -170,7 +177,7 @@ fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure>
             "rate",
             mirror
                 .max_rate
-                .map_or("unlimited".to_owned(), |it| format!("{}/s", bytes_for_people(it))),
+                .map_or("unlimited".to_owned(), |rate| format!("{}/s", bytes_for_people(rate))),
         ),
         (
             "lag",
@@ -181,13 +188,13 @@ fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure>
             ),
         ),
     ];
-    let facts = facts.into_iter().chain(mirror.fences.iter().map(|it| ("fence", it.clone())));
+    let facts = facts.into_iter().chain(mirror.fences.iter().map(|fence| ("fence", fence.clone())));
     let head: String =
         facts.map(|(title, value)| format!("{title:8}{}\n", printable(&value))).collect();
     let list = mirror.readiness.as_ref().map(|list| match mirror.state.is_open() {
         true => {
-            let is_news = |name: &str| mirror.failover_gaps.iter().all(|it| it.name != name);
-            listed("left out", list.with(ItemState::LeftOut).filter(|it| is_news(&it.name)))
+            let is_news = |name: &str| mirror.failover_gaps.iter().all(|gap| gap.name != name);
+            listed("left out", list.with(ItemState::LeftOut).filter(|check| is_news(&check.name)))
                 + &listed("noted", list.with(ItemState::Noted))
         }
         false => readiness(&args.mirror, list),
@@ -199,7 +206,7 @@ fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure>
         accepted_gaps(mirror),
         listed(
             "the last promotion changed nothing",
-            mirror.refusal.iter().flat_map(|it| it.split(api::GAP_SEPARATOR))
+            mirror.refusal.iter().flat_map(|refusal| refusal.split(api::GAP_SEPARATOR))
         )
     ))
 }
@@ -219,7 +226,7 @@ fn report_as_text(args: &Named, report: &Report, dry_run: bool) -> Result<String
         (report.schemas, "schema"),
     ];
     let counts = counts.map(|(count, noun)| counted(count, noun)).join(", ");
-    let size = report.topics.iter().map(|it| it.bytes).sum::<Option<u64>>();
+    let size = report.topics.iter().map(|topic| topic.bytes).sum::<Option<u64>>();
     let in_words = |bytes, is_estimate| {
         format!("{}{}", if is_estimate { "about " } else { "" }, bytes_for_people(bytes))
     };
@@ -227,7 +234,7 @@ fn report_as_text(args: &Named, report: &Report, dry_run: bool) -> Result<String
     let size = size
         .map_or(String::new(), |bytes| format!("; {} per replica", in_words(bytes, is_estimate)));
     let gaps = Vec::from_iter(report.gaps.iter().map(ToString::to_string));
-    let others = report.not_copied.iter().filter(|it| !gaps.contains(it));
+    let others = report.not_copied.iter().filter(|omission| !gaps.contains(omission));
     let left =
         listed("to fix or waive before a cut-over", &gaps) + &listed("not carried over", others);
     if !dry_run {
@@ -236,9 +243,9 @@ fn report_as_text(args: &Named, report: &Report, dry_run: bool) -> Result<String
             "created mirror {name}: {counts}{size}\n{left}\nfollow it with: {next}\n"
         ));
     }
-    let rows = report.topics.iter().map(|it| {
-        let mut row = json!(it);
-        row["size"] = json!(it.bytes.map(|bytes| in_words(bytes, it.is_estimate)));
+    let rows = report.topics.iter().map(|topic| {
+        let mut row = json!(topic);
+        row["size"] = json!(topic.bytes.map(|bytes| in_words(bytes, topic.is_estimate)));
         row
     });
     let rows = table(&["topic", "partitions", "records", "size"], &Vec::from_iter(rows))?;

@@ -28,9 +28,9 @@ pub(crate) struct Args {
 
 /// The gaps, without the records that have arrived at the source since the comparison began.
 fn gaps(list: &Readiness) -> impl Iterator<Item = &Item> {
-    list.items
-        .iter()
-        .filter(|it| it.state == ItemState::LeftOut || (it.is_gap() && it.kind() != "topic"))
+    list.items.iter().filter(|check| {
+        check.state == ItemState::LeftOut || (check.is_gap() && check.kind() != "topic")
+    })
 }
 
 /// Waits for the items that are behind, unless another one decides the outcome.
@@ -43,11 +43,11 @@ async fn settled(
     let began = Instant::now();
     loop {
         let list: Readiness = mirror.query(|| Command::Readiness(scope.clone())).await?;
-        let limit = |it: &Item| if it.name == "subjects" { REGISTRY_WAIT_MAX } else { WAIT_MAX };
+        let limit = |gap: &Item| if gap.name == "subjects" { REGISTRY_WAIT_MAX } else { WAIT_MAX };
         // While the registry is being read, the states of its subjects are those of an earlier round.
-        let first = gaps(&list).find(|it| it.kind() != "subject").cloned();
+        let first = gaps(&list).find(|gap| gap.kind() != "subject").cloned();
         match first
-            .filter(|it| waits && it.state == ItemState::Behind && began.elapsed() < limit(it))
+            .filter(|gap| waits && gap.state == ItemState::Behind && began.elapsed() < limit(gap))
         {
             Some(item) => line.show(&printable(&item.to_string())),
             None => return Ok(list),
@@ -64,13 +64,14 @@ async fn compare(
     let scope = Scope { topics: texts(&args.topics), waivers: args.waive.clone() };
     let mut expected: BTreeMap<String, usize> = mirror.query(|| Command::Expected).await?;
     let left_out: Vec<String> = mirror.query(|| Command::Sync).await?;
-    let (mut found, id) = (mirror.describe().await?, purlin_base::env::rng::positive_i32());
+    let mut found = mirror.describe().await?;
+    let id = purlin_base::env::rng::positive_i32();
     // An older cluster has no list, and refuses the request that the flags need.
     let has_list = found.readiness.is_some() || !args.topics.is_empty() || !args.waive.is_empty();
     found.topics.retain(|row| {
-        args.topics.is_empty() || args.topics.iter().any(|it| it.matches(&row.topic))
+        args.topics.is_empty() || args.topics.iter().any(|pattern| pattern.matches(&row.topic))
     });
-    let total: usize = found.topics.iter().map(|it| it.partition_count).sum();
+    let total: usize = found.topics.iter().map(|topic| topic.partition_count).sum();
     let poll = || {
         if has_list {
             Command::VerifyRecords(id, scope.topics.clone())
@@ -91,7 +92,7 @@ async fn compare(
         return Err(Failure::new("leaders changed during the comparison", "run it again"));
     }
     expected.retain(|name, count| {
-        let at = found.topics.binary_search_by(|it| it.topic.cmp(name));
+        let at = found.topics.binary_search_by(|topic| topic.topic.cmp(name));
         at.map_or(!has_list, |at| found.topics[at].partition_count < *count)
     });
     records.differences.extend(expected.iter().map(|(name, count)| {
@@ -104,10 +105,14 @@ async fn compare(
     // Offsets never pass the copied records, so they can be whole only now.
     mirror.query::<Vec<String>>(|| Command::Sync).await?;
     let list = settled(mirror, &scope, records.differences.is_empty(), line).await?;
-    let known =
-        found.topics.iter().map(|it| &it.topic).chain(gaps(&list).flat_map(|it| &it.topics));
+    let known = found
+        .topics
+        .iter()
+        .map(|topic| &topic.topic)
+        .chain(gaps(&list).flat_map(|gap| &gap.topics));
     let known = Vec::from_iter(known.cloned());
-    if let Some(pattern) = args.topics.iter().find(|it| !known.iter().any(|name| it.matches(name)))
+    if let Some(pattern) =
+        args.topics.iter().find(|pattern| !known.iter().any(|name| pattern.matches(name)))
     {
         let cause = format!("mirror '{}' has no topic that matches '{pattern}'", mirror.name);
         return Err(Failure::plain(printable(&cause)));
@@ -116,7 +121,9 @@ async fn compare(
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let (mirror, line, name) = (args.mirror.open().await?, StatusLine::new(), &args.mirror.name);
+    let mirror = args.mirror.open().await?;
+    let line = StatusLine::new();
+    let name = &args.mirror.name;
     let outcome = compare(&args, &mirror, &line).await;
     line.finish();
     let (Verification { partitions, records, mut differences, .. }, list) = outcome?;
@@ -148,5 +155,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         None => format!("purlin mirror describe {name}"),
     };
     let next = args.mirror.common.connect.suggest(&next);
-    differences.first().map_or(Ok(()), |it| Err(Failure::new(printable(it), printable(&next))))
+    differences
+        .first()
+        .map_or(Ok(()), |difference| Err(Failure::new(printable(difference), printable(&next))))
 }

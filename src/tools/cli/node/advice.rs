@@ -34,7 +34,8 @@ impl<'a> Adviser<'a> {
     /// The cause and the next step, for the first kind of obstacle.
     pub(super) fn on_removal(&self, obstacles: &BTreeSet<Obstacle>) -> (String, String) {
         use Obstacle::{Alone, NoSource, TooFewNodes, Unavailable, Unknown};
-        let (node, first) = (self.node, obstacles.first().unwrap_or(&Unknown));
+        let node = self.node;
+        let first = obstacles.first().unwrap_or(&Unknown);
         let topics = obstacles.iter().filter_map(|obstacle| match (first, obstacle) {
             (NoSource(_), NoSource(topic)) | (TooFewNodes(_), TooFewNodes(topic)) => Some(topic),
             (Unavailable(one, _), Unavailable(other, topic)) if one == other => Some(topic),

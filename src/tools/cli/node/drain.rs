@@ -64,7 +64,8 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
         );
     }
     args.cluster.output.one(&result, |_| Ok(String::new()))?;
-    let (layout, healing) = (layout(&admin).await?, admin.healing().await);
+    let layout = layout(&admin).await?;
+    let healing = admin.healing().await;
     Err(Failure::new(
         format!(
             "node {node} goes on leading {}, which no other replica can take over: {}",
@@ -95,8 +96,8 @@ pub(super) async fn mark(admin: &Admin, node: NodeId, flag: &str) -> Result<(), 
 
 /// Clears such a flag, and returns whether the node may lead now.
 pub(super) async fn unmark(admin: &Admin, node: NodeId, flag: &str) -> Result<bool, Failure> {
-    let (resource, change) =
-        (Resource::Broker(Some(node)), [ConfigChange::Delete(flag.to_owned())]);
+    let resource = Resource::Broker(Some(node));
+    let change = [ConfigChange::Delete(flag.to_owned())];
     admin.alter_configs(&resource, &change, false).await.map_err(|error| undecided(error, node))?;
     // What is preferred here comes back at once, and not at the controller's next look.
     admin.elect_preferred(None).await.map_err(|error| undecided(error, node))?;

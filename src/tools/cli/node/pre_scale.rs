@@ -133,7 +133,8 @@ fn go_on(despite: &Failure) {
 async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failure> {
     let secret = Secret::read(secret_file).map_err(|error| Failure::plain(error.to_string()))?;
     let secret = ClusterSecret::new(secret.expose()).map_err(|error| Failure::plain(error.0))?;
-    let (pass, mut causes) = (Pass::Secret(secret), Vec::new());
+    let pass = Pass::Secret(secret);
+    let mut causes = Vec::new();
     for seed in seeds {
         match purlin_rpc::enrol(seed, &pass).await {
             Ok(keyring) => return Ok(keyring.certificates()),
@@ -147,7 +148,11 @@ async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failur
 /// Returns whether all pods that stay run their nodes. If not, the removal says whether the others are enough.
 async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) -> bool {
     let restarts = async {
-        while !admin.describe_cluster().await.is_ok_and(|it| all_run(&it.brokers, surplus)) {
+        while !admin
+            .describe_cluster()
+            .await
+            .is_ok_and(|cluster| all_run(&cluster.brokers, surplus))
+        {
             sleep(RESTART_PAUSE).await;
         }
     };
@@ -156,7 +161,8 @@ async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) -> bool {
 
 /// Whether each pod that stays runs a node. One that lost its volume also has a fenced predecessor.
 fn all_run(brokers: &[ClusterBroker], surplus: &Surplus<'_>) -> bool {
-    let runs = |host: &str| brokers.iter().any(|it| it.address.host == host && !it.fenced);
+    let runs =
+        |host: &str| brokers.iter().any(|broker| broker.address.host == host && !broker.fenced);
     brokers
         .iter()
         .map(|broker| &broker.address.host)

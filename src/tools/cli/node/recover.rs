@@ -66,7 +66,8 @@ pub(super) async fn run(args: RecoverArgs) -> Result<(), Failure> {
     let new_cluster = args.yes.then(|| node.recover(&found, &plan)).transpose()?;
     let new_cluster = new_cluster.map(|id| id.to_string());
     let outcome = Outcome { plan, applied: args.yes, new_cluster };
-    args.output.one(&outcome, |it| Ok(describe(&it.plan)? + "\n" + &next_steps(&args, it)))
+    args.output
+        .one(&outcome, |outcome| Ok(describe(&outcome.plan)? + "\n" + &next_steps(&args, outcome)))
 }
 
 async fn rejoin(args: &RecoverArgs, node: &Stopped, seed: &HostPort) -> Result<(), Failure> {
@@ -118,7 +119,8 @@ pub(super) fn or_none(ids: &[NodeId]) -> String {
 /// The table of what becomes of each partition.
 pub(super) fn fates(plan: &Plan) -> Result<String, Failure> {
     let row = |topic: &TopicPlan| {
-        let [kept, stale, lost] = [&topic.kept, &topic.stale, &topic.lost].map(|it| ranges(it));
+        let [kept, stale, lost] =
+            [&topic.kept, &topic.stale, &topic.lost].map(|partitions| ranges(partitions));
         json!({ "topic": topic.topic, "kept": kept, "stale": stale, "lost": lost })
     };
     let rows: Vec<_> = plan.topics.iter().map(row).collect();

@@ -349,7 +349,8 @@ async fn plan(
     node: NodeId,
     so_far: &str,
 ) -> Result<Plan, Failure> {
-    let (layout, healing) = (layout(admin).await?, admin.healing().await);
+    let layout = layout(admin).await?;
+    let healing = admin.healing().await;
     let topics = admin.all_topics().await?.topics;
     let may_lower = |name: &str| args.lower_replication_factor || is_internal(&topics, name);
     let moves =

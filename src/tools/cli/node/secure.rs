@@ -102,7 +102,8 @@ fn secret(flag: Option<PathBuf>, name: &str) -> Result<Option<Secret>, Failure> 
 pub(super) fn seconds(text: &str, allowed: RangeInclusive<i64>) -> Result<i64, String> {
     let span_ms = crate::text::span_ms(text.trim())
         .ok_or("write a number and a unit, such as 30s, 15m, 24h or 7d")?;
-    let (min, max_days) = (allowed.start(), allowed.end() / 86_400);
+    let min = allowed.start();
+    let max_days = allowed.end() / 86_400;
     let outside = || format!("it must be from {min}s to {max_days}d");
     Some(span_ms / 1000).filter(|span_s| allowed.contains(span_s)).ok_or_else(outside)
 }
@@ -141,13 +142,14 @@ impl SecureFlags {
         };
         let token = token.map(|token| Token::parse(token.expose())).transpose();
         let cluster_secret = secret(self.cluster_secret_file, "PURLIN_CLUSTER_SECRET")?;
-        let cluster_secret = cluster_secret.map(|it| ClusterSecret::new(it.expose())).transpose();
+        let cluster_secret =
+            cluster_secret.map(|secret| ClusterSecret::new(secret.expose())).transpose();
         let admin_password_file =
             path(self.admin_password_file.clone(), "PURLIN_ADMIN_PASSWORD_FILE")?;
         let password = secret(self.admin_password_file, "PURLIN_ADMIN_PASSWORD")?;
         let lifetime = self.cert_lifetime.or(variable("PURLIN_CERT_LIFETIME")?);
         let lifetime_s =
-            lifetime.map(|it| seconds(&it, CERTIFICATE_LIFETIME_S_MIN..=CA_LIFETIME_S));
+            lifetime.map(|lifetime| seconds(&lifetime, CERTIFICATE_LIFETIME_S_MIN..=CA_LIFETIME_S));
         let files = match (
             path(self.peer_cert, "PURLIN_PEER_CERT")?,
             path(self.peer_key, "PURLIN_PEER_KEY")?,

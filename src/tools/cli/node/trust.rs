@@ -80,7 +80,9 @@ pub(super) async fn ca(command: CaCommand) -> Result<(), Failure> {
     };
     let response = cluster.admin().await?.trust(what, request).await?;
     let Some(Response::Authorities(found)) = response else { return Err(unsupported()) };
-    cluster.output.one(&found, |it| if only_pem { Ok(it.pem.clone()) } else { describe(it) })
+    cluster.output.one(&found, |authorities| {
+        if only_pem { Ok(authorities.pem.clone()) } else { describe(authorities) }
+    })
 }
 
 fn describe(found: &Authorities) -> Result<String, Failure> {

@@ -55,7 +55,8 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
     if let Some(Err(cause)) = args.instance.as_deref().map(purlin_pipelines::check_name) {
         return Err(Failure::Usage(format!("--instance {cause}")));
     }
-    let (cluster, security) = (args.connect.options()?, args.connect.security()?);
+    let cluster = args.connect.options()?;
+    let security = args.connect.security()?;
     let mut interrupts = Interrupts::listen()?;
     let (trigger, shutdown) = shutdown::channel();
     interrupts.at_first(move || trigger.begin());
@@ -78,8 +79,11 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
         let serve = purlin_pipelines::serve_metrics(listener, name.clone(), report.clone());
         drop(spawn::spawn("connect-metrics", serve));
     }
-    let (line, started, mut ready) = (StatusLine::new(), Instant::now(), Some(ready));
-    let (mut running, mut ticks) = (pin!(runner.run()), tokio::time::interval(DRAW_EVERY));
+    let line = StatusLine::new();
+    let started = Instant::now();
+    let mut ready = Some(ready);
+    let mut running = pin!(runner.run());
+    let mut ticks = tokio::time::interval(DRAW_EVERY);
     let result = loop {
         tokio::select! {
             result = &mut running => break result.map_err(Failure::from),

@@ -99,8 +99,9 @@ impl FileFlags {
         if text.trim().is_empty() {
             return Err(Failure::plain(format!("{name} is empty")));
         }
-        let has_extension =
-            |wanted| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(wanted));
+        let has_extension = |wanted| {
+            path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted))
+        };
         let is_guessed =
             self.kind.is_none() && !["avsc", "avro", "proto"].into_iter().any(has_extension);
         if self.kind.is_none()
@@ -163,10 +164,10 @@ impl SchemaFile {
             let reference = match earlier.iter().find(|earlier| earlier.name == name) {
                 Some(earlier) => Some(earlier.clone()),
                 None if other == subject => None,
-                None => (latest(&other).await?).map(|it| Reference {
+                None => (latest(&other).await?).map(|latest| Reference {
                     name,
-                    subject: it.subject,
-                    version: it.version,
+                    subject: latest.subject,
+                    version: latest.version,
                 }),
             };
             references.extend(reference);
@@ -189,7 +190,8 @@ impl SchemaFile {
                  subject with --reference {name}=SUBJECT"
             )
         });
-        let is_implied = |one: &&Reference| self.references.iter().all(|it| it.name != one.name);
+        let is_implied =
+            |one: &&Reference| self.references.iter().all(|reference| reference.name != one.name);
         let reference = reference.or_else(|| {
             let implied = source.references.iter().find(is_implied)?;
             Some(format!(

@@ -198,7 +198,7 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), Failure> {
             let old = find(&registry, subject, args.old.unwrap_or(Selector::Latest)).await?;
             let source = file.source(&registry, subject).await?;
             let new = registry.parse_new(subject, &source).await;
-            let new = new.map_err(|it| file.failure(&source, it))?;
+            let new = new.map_err(|error| file.failure(&source, error))?;
             (old, new.stored(false), file.name)
         }
         None => {

@@ -70,17 +70,16 @@ async fn warnings(
             .and_then(|name| Level::from_name(name.as_str()?))
             .filter(|level| *level != Level::None);
         let alterations = purlin_schema::alterations(&new, &old, level.unwrap_or_default());
-        all.extend(
-            alterations.iter().map(|it| {
-                format!("the change from version {} alters values: {it}", version.version)
-            }),
-        );
+        all.extend(alterations.iter().map(|alteration| {
+            format!("the change from version {} alters values: {alteration}", version.version)
+        }));
     }
     all
 }
 
 pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
-    let (subject, output) = (args.subject.as_str(), &args.common.output);
+    let subject = args.subject.as_str();
+    let output = &args.common.output;
     let file = args.flags.read(&args.file)?;
     let registry = args.common.open().await?;
     let source = file.source(&registry, subject).await?;

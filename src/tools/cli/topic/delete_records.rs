@@ -78,7 +78,8 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
     } else {
         args.confirm.review(&assessments)?;
     }
-    let (mut rows, mut failure) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut failure = None;
     for ((ranges, offsets, topic), assessment) in plan.into_iter().zip(&assessments) {
         let outcomes = if args.dry_run {
             offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect_tree()

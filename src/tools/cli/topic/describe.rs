@@ -89,7 +89,7 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
             configs,
         });
     }
-    args.cluster.output.each(&descriptions, |it| describe_as_text(it, args.all))
+    args.cluster.output.each(&descriptions, |description| describe_as_text(description, args.all))
 }
 
 fn config_row(entry: ConfigEntry) -> ConfigRow {

@@ -239,13 +239,15 @@ async fn known_keys(admin: &Admin) -> Vec<String> {
 async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let mut entries = admin.describe_configs(&Resource::Topic(topic.to_owned()), true).await?;
     if admin.is_purlin().await? {
-        let own = purlin_settings::TOPIC.iter().filter(|it| it.listed == Listed::WhereSet);
-        entries.extend(own.map(|it| ConfigEntry {
-            name: it.name().to_owned(),
-            value: it.default.map(str::to_owned),
+        let own = purlin_settings::TOPIC
+            .iter()
+            .filter(|definition| definition.listed == Listed::WhereSet);
+        entries.extend(own.map(|definition| ConfigEntry {
+            name: definition.name().to_owned(),
+            value: definition.default.map(str::to_owned),
             source: "default",
             read_only: false,
-            documentation: Some(it.doc.to_owned()),
+            documentation: Some(definition.doc.to_owned()),
         }));
         // The sort is stable, so the cluster's entry stays.
         entries.sort_dyn_by(|one, other| one.name.cmp(&other.name));
@@ -332,7 +334,8 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
         });
     }
     args.confirm.review(&assessments)?;
-    let (mut rows, mut failure) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut failure = None;
     for (topic, assessment) in args.topics.iter().zip(&assessments) {
         let outcome = delete_one(&admin, topic, assessment, &args).await;
         let deleted = matches!(outcome, Ok(true));

@@ -144,7 +144,8 @@ async fn remove(args: MemberArgs) -> Result<(), Failure> {
     {
         let members = before.iter().filter(|one| one.group == *group).map(|one| &*one.user);
         let hint = did_you_mean(user, members);
-        let (user, group) = (printable(user), printable(group));
+        let user = printable(user);
+        let group = printable(group);
         let cause = format!(
             "user '{user}' is not a stored member of '{group}', so nothing was removed{hint}"
         );

@@ -31,7 +31,8 @@ impl Decoding {
         &mut self,
         record: &mut ConsumerRecord,
     ) -> Result<(Schemas, Numbers), Failure> {
-        let (mut schemas, mut has_failed) = (Schemas::default(), false);
+        let mut schemas = Schemas::default();
+        let mut has_failed = false;
         let mut numbers = Numbers::default();
         for &part in &self.parts {
             match self.decoder.decode(record, part).await {

@@ -193,7 +193,8 @@ impl Queue {
             let wanted = usize::try_from(sink.wanted()).unwrap_or(usize::MAX);
             self.consumer.set_records_max(wanted.min(self.records_max));
             let records = self.consumer.poll(POLL).await?;
-            let (mut committed, mut locked) = (Instant::now(), Instant::now());
+            let mut committed = Instant::now();
+            let mut locked = Instant::now();
             for (index, one) in records.iter().enumerate() {
                 match sink.print_now(one.record.clone()).await? {
                     true => self.consumer.accept(one),

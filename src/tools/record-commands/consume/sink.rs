@@ -126,7 +126,8 @@ impl Sink {
     pub(super) async fn print_now(&mut self, record: ConsumerRecord) -> Result<bool, Failure> {
         let failures =
             |sink: &Self| sink.filter.as_ref().and_then(Filter::failures).map(|(count, _)| count);
-        let (before, left) = (failures(self), self.left);
+        let before = failures(self);
+        let left = self.left;
         self.add(record).await?;
         self.print_matches().await?;
         self.flush()?;

@@ -119,7 +119,8 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
         let cause = format!("{} holds no partition {unknown}", args.data_dir.display());
         return Err(Failure::new(cause, "leave out --partition to list all logs"));
     }
-    let (mut rows, status) = (Vec::new(), StatusLine::new());
+    let mut rows = Vec::new();
+    let status = StatusLine::new();
     if args.partition.is_empty() {
         status.show("checking the metadata log");
         rows.push(check_metadata(&disk, &args.data_dir, apply));

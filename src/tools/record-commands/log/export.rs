@@ -90,7 +90,8 @@ pub(super) fn records(
     header: &BatchHeader,
     batch: &[u8],
 ) -> io::Result<impl Iterator<Item = io::Result<ConsumerRecord>> + use<>> {
-    let (topic, partition) = (Arc::<str>::from(name.topic.as_str()), name.partition.0);
+    let topic = Arc::<str>::from(name.topic.as_str());
+    let partition = name.partition.0;
     let decode = || decode_records(&Bytes::copy_from_slice(batch), DECOMPRESSED_BYTES_MAX);
     let decoded = (!header.is_control()).then(decode).transpose().map_err(io::Error::other)?;
     let header = header.clone();
@@ -117,7 +118,8 @@ pub(super) fn export(
     from: Offset,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let (mut count, mut end) = (0, file.from);
+    let mut count = 0;
+    let mut end = file.from;
     let corrupt = file.read_batches(&RealDisk, &mut |header, batch| {
         end = header.next_offset();
         if header.base_offset < from {

@@ -92,7 +92,8 @@ impl<'a> Remote<'a> {
         cluster: &'a Arc<Cluster>,
         name: &'a TopicPartition,
     ) -> Result<Option<Self>, Error> {
-        let (topic, index) = (name.topic.as_str(), name.partition.0);
+        let topic = name.topic.as_str();
+        let index = name.partition.0;
         match cluster.require_topic(topic).await {
             Ok(info) if info.partition(index).is_some() => {}
             Ok(_) | Err(Error::UnknownTopic { .. }) => return Ok(None),
@@ -112,7 +113,8 @@ impl<'a> Remote<'a> {
     async fn first_missing(&self, segments: &[Quarantined]) -> Result<(usize, Offset), Failure> {
         for (index, segment) in segments.iter().enumerate().rev() {
             let samples = self.samples(segment)?;
-            let (mut shared, mut missing) = (0, samples.len());
+            let mut shared = 0;
+            let mut missing = samples.len();
             while shared < missing {
                 let middle = shared.midpoint(missing);
                 match self.has(samples[middle]).await? {
@@ -140,7 +142,8 @@ impl<'a> Remote<'a> {
     }
 
     async fn has(&self, sample: Sample) -> Result<bool, Error> {
-        let (topic, index) = (self.name.topic.as_str(), self.name.partition.0);
+        let topic = self.name.topic.as_str();
+        let index = self.name.partition.0;
         let options =
             ConsumerOptions { isolation: Isolation::ReadUncommitted, ..Default::default() };
         let mut consumer = Consumer::new(Arc::clone(self.cluster), options);

@@ -78,11 +78,11 @@ impl Acceptance {
             Err(error) if !error.is_retriable() => Vec::new(),
             result => result?,
         };
-        let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
+        let value = |name| configs.iter().find(|config| config.name == name)?.value.as_deref();
         Ok(Self {
             message_bytes_max: value("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
             partitions,
-            needs_key: value("cleanup.policy").is_some_and(|it| it.contains("compact")),
+            needs_key: value("cleanup.policy").is_some_and(|policy| policy.contains("compact")),
             ..Self::of_new_topic(options)
         })
     }
@@ -109,7 +109,8 @@ impl Acceptance {
     }
 
     pub(super) fn check(&self, record: &ProducerRecord) -> Result<(), Failure> {
-        let (topic, bytes) = (&record.topic, record.bytes_max());
+        let topic = &record.topic;
+        let bytes = record.bytes_max();
         if bytes > self.buffer_bytes {
             return Err(Error::RecordTooLarge { bytes, bytes_max: self.buffer_bytes }.into());
         }
@@ -155,7 +156,8 @@ pub(super) fn files(
     acceptance: &Acceptance,
 ) -> Result<(), Failure> {
     let (sender, receiver) = sync_channel::<(usize, Chunk)>(CLI_HANDOVERS_MAX);
-    let (receiver, first) = (Mutex::new(receiver), Mutex::new(None::<(usize, Failure)>));
+    let receiver = Mutex::new(receiver);
+    let first = Mutex::new(None::<(usize, Failure)>);
     let first_failure = || first.lock();
     let work = || {
         let next = || receiver.lock().recv();
@@ -173,7 +175,7 @@ pub(super) fn files(
         for _ in 0..cores.min(CLI_CHECK_THREADS_MAX) {
             scope.spawn(work);
         }
-        let (sender, mut count) = (sender, 0);
+        let mut count = 0;
         input::check_all(inputs, shape, acceptance, &mut |chunk| {
             count += 1;
             first_failure().is_none() && sender.send((count, chunk)).is_ok()

@@ -57,8 +57,8 @@ impl SchemaArgs {
         topic: &str,
     ) {
         let Ok(outside) = self.registry.outside(connect) else { return };
-        let (registry, subject) =
-            (outside.unwrap_or_else(|| Registry::through(cluster)), format!("{topic}-value"));
+        let registry = outside.unwrap_or_else(|| Registry::through(cluster));
+        let subject = format!("{topic}-value");
         let limit = Duration::from_millis(CLI_SUBJECT_LOOKUP_MS);
         if let Ok(Ok(_)) = tokio::time::timeout(limit, registry.versions(&subject, false)).await {
             warn(&format!(

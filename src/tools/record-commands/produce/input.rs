@@ -223,7 +223,8 @@ impl<'a> Pass<'a> {
     }
 
     fn read_frames(&mut self, input: &mut Input, mut lines: Lines<'_>) -> Result<(), Stop> {
-        let (shape, name) = (self.shape, input.name.clone());
+        let shape = self.shape;
+        let name = input.name.clone();
         let mut frames = Frames::new(input.reader(), shape.framing.clone());
         // With a schema, blank lines are no records.
         let counts_lines = shape.encoders.has_value() && lines::is_lines(&shape.framing);
@@ -323,7 +324,8 @@ impl<'a> Pass<'a> {
     }
 
     fn finish(&self) -> Result<(), Stop> {
-        let (skipped, found) = (self.shape.skipped, self.records);
+        let skipped = self.shape.skipped;
+        let found = self.records;
         if found >= skipped {
             return Ok(());
         }
@@ -344,7 +346,8 @@ impl Shape {
         if self.json {
             return self.record_of_json(frame);
         }
-        let (mut key, mut value) = (frame.key, frame.value);
+        let mut key = frame.key;
+        let mut value = frame.value;
         let is_blank = |value: &Bytes| value.trim_ascii().is_empty();
         if self.encoders.has_value() && key.is_none() && value.as_ref().is_some_and(is_blank) {
             if !self.null_empty {

@@ -288,7 +288,8 @@ async fn produce(
 ) -> Result<(), Failure> {
     let cluster = args.cluster.connect.cluster().await?;
     let admin = Admin::new(cluster.clone());
-    let (mut partitions, has_files) = (None, inputs.iter().any(Input::is_regular));
+    let mut partitions = None;
+    let has_files = inputs.iter().any(Input::is_regular);
     if !args.create {
         let topic = cluster.require_topic(&args.topic).await?;
         let count = *partitions.insert(topic.partitions.len());
@@ -311,7 +312,7 @@ async fn produce(
     // The checks need the topic's configs, but a bad file must not leave a new topic behind.
     if args.create && (has_files || args.schedule.is_given()) {
         cluster.refresh(Some(&[&args.topic])).await?;
-        if has_files && cluster.topic(&args.topic).is_none_or(|it| it.partitions.is_empty()) {
+        if has_files && cluster.topic(&args.topic).is_none_or(|topic| topic.partitions.is_empty()) {
             let mut acceptance = Acceptance::of_new_topic(&args.options());
             (inputs, shape, acceptance) = check_files(inputs, shape, acceptance).await?;
             passed = Some(acceptance);
@@ -322,13 +323,13 @@ async fn produce(
     if has_files {
         let mut acceptance =
             Acceptance::of(&admin, &args.topic, partitions, &args.options()).await?;
-        if !passed.is_some_and(|it| it.implies(&acceptance)) {
+        if !passed.is_some_and(|passed| passed.implies(&acceptance)) {
             (inputs, shape, acceptance) = check_files(inputs, shape, acceptance).await?;
             acceptance.warn_of_unchecked(&args.topic);
         }
     }
-    let ((plain_json, has_plain_json), (ended, has_ended)) =
-        (oneshot::channel(), oneshot::channel::<()>());
+    let (plain_json, has_plain_json) = oneshot::channel();
+    let (ended, has_ended) = oneshot::channel::<()>();
     let sending = async {
         let _ended = ended;
         send(&args, &cluster, shape, inputs, plain_json).await

@@ -54,7 +54,8 @@ async fn feed(
     progress: &mut Progress,
     mut interrupts: Interrupts,
 ) -> Result<bool, Failure> {
-    let (mut interrupted, mut acceptance) = (false, None);
+    let mut interrupted = false;
+    let mut acceptance = None;
     loop {
         let chunk = tokio::select! {
             chunk = chunks.recv() => chunk,
@@ -76,8 +77,8 @@ async fn feed(
             }
             acceptance
                 .iter()
-                .try_for_each(|it| it.check(&record))
-                .map_err(|it| origin.locate(it))?;
+                .try_for_each(|acceptance| acceptance.check(&record))
+                .map_err(|error| origin.locate(error))?;
             producer.send(record).await.map_err(|error| origin.locate(explain(error)))?;
         }
         progress.add(count, bytes);
@@ -98,7 +99,8 @@ fn conclude(
     if let Some(error) = totals.first_error {
         let failure = explain(error);
         let Failure::Failed { cause, next } = failure else { return Err(failure) };
-        let (done, not) = (totals.acknowledged, totals.failed);
+        let done = totals.acknowledged;
+        let not = totals.failed;
         let cause = format!("{cause} ({done} records acknowledged, {not} not)");
         let unordered = (done > 0).then_some(
             "the stored records need not be the first ones, so empty the topic before you load them \

@@ -102,7 +102,8 @@ pub(super) async fn produce(
     };
     let Failure::Failed { cause, next } = failure else { return Err(failure) };
     let fate = if writer.is_in_doubt && !aborted { "in doubt" } else { "aborted" };
-    let (committed, pending) = (writer.committed, writer.pending);
+    let committed = writer.committed;
+    let pending = writer.pending;
     let cause = format!("{cause} ({committed} records committed, {pending} {fate})");
     let is_certain = aborted || !writer.is_in_doubt;
     let next =

@@ -102,7 +102,9 @@ fn add(store: &Store, args: AddArgs) -> Result<(), Failure> {
         return Err(Failure::new(format!("context '{name}' already exists"), "add --replace"));
     }
     let given = args.config.read()?;
-    if let Some(address) = args.bootstrap.clone().or(given.bootstrap().map(|it| it.value)) {
+    if let Some(address) =
+        args.bootstrap.clone().or(given.bootstrap().map(|bootstrap| bootstrap.value))
+    {
         check_variables(name, &address, &given)?;
     }
     let mut entries = given.merged();
@@ -154,7 +156,8 @@ fn select(store: &Store, args: &UseArgs) -> Result<(), Failure> {
     let name = args.name.as_deref();
     name.map_or(Ok(()), |name| store.check(name))?;
     store.set_current(name)?;
-    let text = name.map_or("no context is current".to_owned(), |it| format!("using context {it}"));
+    let text =
+        name.map_or("no context is current".to_owned(), |name| format!("using context {name}"));
     args.output.done(&json!({ "context": name }), &text)
 }
 

@@ -115,7 +115,7 @@ fn requested(
     let in_file =
         given.exported().and_then(|(variable, file)| Some((variable, bootstrap_of(file)?)));
     for (variable, list) in named
-        .and_then(|it| Some((it.variable.as_deref()?, it.value.as_str())))
+        .and_then(|named| Some((named.variable.as_deref()?, named.value.as_str())))
         .into_iter()
         .chain(in_file)
     {
@@ -135,7 +135,8 @@ fn requested(
     {
         return Err(conflict(variable, "a login", &name));
     }
-    if let Some(named) = named.map(|it| &it.value).filter(|named| !has_addresses(&settings, named))
+    if let Some(named) =
+        named.map(|named| &named.value).filter(|named| !has_addresses(&settings, named))
     {
         warn(&format!("connecting to {named}, which overrides the address of context {name}"));
     }

@@ -218,7 +218,9 @@ impl CheckResults {
         let count = self.counts.entry(anomaly).or_default();
         *count += 1;
         if *count <= FINDINGS_KEPT {
-            let (what, ops, shown) = (what(), ops.to_vec(), Vec::new());
+            let what = what();
+            let ops = ops.to_vec();
+            let shown = Vec::new();
             self.findings.push(Finding { anomaly, what, ops, shown, time_ns: 0 });
         }
     }
@@ -250,7 +252,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> CheckResults {
     availability::check(ops, &starvation, &mut results);
     routine::check(ops, &starvation, &mut results);
     // What was found was looked for.
-    results.unchecked.retain(|it| !results.counts.contains_key(it) && !covered.contains(it));
+    results.unchecked.retain(|name| !results.counts.contains_key(name) && !covered.contains(name));
     for finding in &mut results.findings {
         // An entry is where its index says.
         let entries = finding.ops.iter().filter_map(|index| ops.get(usize::try_from(*index).ok()?));

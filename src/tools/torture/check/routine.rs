@@ -217,7 +217,7 @@ impl<'a> RoutineChecker<'a> {
                 self.report("error", &role, ops, &format!("the {role} did not retry: {text}"));
             }
             Event::Finding { node, code, .. }
-                if Code::named(&code).is_some_and(|it| it.is_alarm) =>
+                if Code::named(&code).is_some_and(|known| known.is_alarm) =>
             {
                 self.report("alarm", &code, ops, &format!("health reported {code} on node {node}"));
             }
@@ -331,7 +331,8 @@ mod tests {
     fn minute(stalled: Flow, from: u64, to: u64) -> Vec<(u64, Action)> {
         let mut entries = vec![(0, mark(&OPEN)), (60, mark(&Event::Closed))];
         for second in 1..60 {
-            let flows = Flow::all(1).filter(|it| *it != stalled || second <= from || second >= to);
+            let flows =
+                Flow::all(1).filter(|flow| *flow != stalled || second <= from || second >= to);
             entries.extend(flows.map(|flow| (second, action(flow))));
         }
         entries
@@ -386,7 +387,8 @@ mod tests {
     fn failures_and_empty_reads_are_no_service() {
         let ops = history(Flow::all(1).map(|flow| (0, action(flow))).collect());
         assert!(is_all_served(&ops, 1) && !is_all_served(&ops, 2));
-        let (mut failed, mut empty) = (ops.clone(), ops);
+        let mut failed = ops.clone();
+        let mut empty = ops;
         failed[0].kind = Kind::Info;
         empty[1].action = Action::Steps(vec![Step::Poll([(Key(0), Vec::new())].into())]);
         assert!(!is_all_served(&failed, 1) && !is_all_served(&empty, 1));

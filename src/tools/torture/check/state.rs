@@ -312,11 +312,12 @@ impl Replay {
         let shown: BTreeSet<u64> =
             ids.filter_map(|id| self.writes.get(&id)?.transaction).collect_tree();
         self.writes.iter().find_map(|(id, write)| {
-            let transaction = write.transaction.filter(|it| shown.contains(it))?;
+            let transaction =
+                write.transaction.filter(|transaction| shown.contains(transaction))?;
             let reading = readings.iter().find(|reading| reading.place == write.place)?;
             let offset = write.offset.filter(|at| *at >= reading.end && !later.contains(id))?;
-            let (observer, PartitionIncarnation { topic, index, .. }) =
-                (&reading.observer, &write.place);
+            let observer = &reading.observer;
+            let PartitionIncarnation { topic, index, .. } = &write.place;
             Some(format!(
                 "TornTransaction: {observer} is atomic, and shows transaction {transaction} \
                  without its record at offset {offset} of {topic}-{index}"
@@ -363,7 +364,9 @@ mod tests {
     }
 
     fn reading(source: Source, index: i32, end: i64, records: &[Row]) -> Reading {
-        let (observer, place, records) = ("reader".to_owned(), place(index), records.to_vec());
+        let observer = "reader".to_owned();
+        let place = place(index);
+        let records = records.to_vec();
         Reading { observer, source, place, began: 9_000, ended: 9_000, start: 0, end, records }
     }
 
@@ -372,7 +375,8 @@ mod tests {
         let op = |(index, event): (u64, &Event)| {
             let what = serde_json::to_string(event).unwrap();
             let action = Action::Fault(Fault { name: STATE.to_owned(), what, begins: true });
-            let (process, kind) = (Process::Nemesis, history::Kind::Info);
+            let process = Process::Nemesis;
+            let kind = history::Kind::Info;
             Op { index, time_ns: index * 1_000_000, process, kind, action, error: None }
         };
         let mut saved = Vec::new();
@@ -385,7 +389,8 @@ mod tests {
     #[test]
     fn a_deleted_key_on_a_follower_is_reported_once() {
         let history = |records: &[Row]| {
-            let (delete_retention_ms, retention_ms) = (Some(100), None);
+            let delete_retention_ms = Some(100);
+            let retention_ms = None;
             let mut events =
                 vec![Event::Created { place: place(0), delete_retention_ms, retention_ms }];
             events.extend(written(1, (0, 0), false, None));

@@ -74,7 +74,8 @@ impl Content {
     /// Those of the store.
     pub(super) fn write(&mut self, position: u64, bytes: &[u8]) -> io::Result<()> {
         let old = self.read(position, bytes.len())?;
-        let (count, length_before) = (bytes.len(), self.length);
+        let count = bytes.len();
+        let length_before = self.length;
         self.file.write_all_at(bytes, position)?;
         self.length = self.length.max(position + bytes.len() as u64);
         self.unsynced.push((Change::Write { position, count, old, length_before }, Fate::Open));

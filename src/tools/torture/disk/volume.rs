@@ -217,7 +217,8 @@ impl Volume {
     fn add_inode(&mut self, kind: Kind, mode: u16) -> Ino {
         let ino = self.next;
         self.next += 1;
-        let (changed_ms, name) = (now_ms(), OsString::new());
+        let changed_ms = now_ms();
+        let name = OsString::new();
         self.inodes.insert(
             ino,
             Inode { kind, mode, changed_ms, parent: ROOT, name, open: 0, reserved: 0 },
@@ -387,7 +388,8 @@ impl Volume {
             }
         }
         self.meet_fault(On::Name, ino)?;
-        let (name_from, name_to) = (from.1.to_owned(), to.1.to_owned());
+        let name_from = from.1.to_owned();
+        let name_to = to.1.to_owned();
         if from.0 == to.0 {
             let dir = self.dir(from.0)?;
             dir.now.remove(from.1);

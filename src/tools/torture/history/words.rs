@@ -35,7 +35,9 @@ pub(crate) fn words(action: &Action) -> String {
         Action::Subscribe(all) => format!("subscribe {}", keys(all)),
         Action::Crash => "crash".to_owned(),
         Action::Own(own) => {
-            let (group, member, epoch) = (&own.group, &own.member, own.epoch);
+            let group = &own.group;
+            let member = &own.member;
+            let epoch = own.epoch;
             format!("member {member} of {group} has {} in epoch {epoch}", offsets(&own.from))
         }
         Action::Commit(of) => format!("commit {} of {}", offsets(&of.offsets), of.group),

@@ -332,15 +332,15 @@ fn a_tier_holds_only_stable_records_and_all_that_were_evicted() {
         change(&mut read);
         model.validate_tier(&read, std::slice::from_ref(&good)).map(|anomaly| anomaly.kind)
     };
-    assert_eq!(validate(|it| it.local_start = 2), None);
-    assert_eq!(validate(|it| it.local_start = 3), Some(Kind::EvictedEarly));
-    assert_eq!(validate(|it| it.log_start = 2), Some(Kind::EvictedEarly));
-    assert_eq!(validate(|it| it.pending = -1), Some(Kind::EvictedEarly));
-    assert_eq!(validate(|it| it.stable = 1), Some(Kind::UploadedEarly));
-    assert_eq!(validate(|it| (it.tiered, it.stable) = (2, 4)), Some(Kind::UploadedEarly));
-    assert_eq!(validate(|it| (it.tiered, it.stable, it.ended) = (2, 4, 20)), None);
-    assert_eq!(validate(|it| it.tiered = 0), Some(Kind::TierRegressed));
-    assert_eq!(validate(|it| (it.tiered, it.leader_epoch) = (0, 0)), None);
+    assert_eq!(validate(|read| read.local_start = 2), None);
+    assert_eq!(validate(|read| read.local_start = 3), Some(Kind::EvictedEarly));
+    assert_eq!(validate(|read| read.log_start = 2), Some(Kind::EvictedEarly));
+    assert_eq!(validate(|read| read.pending = -1), Some(Kind::EvictedEarly));
+    assert_eq!(validate(|read| read.stable = 1), Some(Kind::UploadedEarly));
+    assert_eq!(validate(|read| (read.tiered, read.stable) = (2, 4)), Some(Kind::UploadedEarly));
+    assert_eq!(validate(|read| (read.tiered, read.stable, read.ended) = (2, 4, 20)), None);
+    assert_eq!(validate(|read| read.tiered = 0), Some(Kind::TierRegressed));
+    assert_eq!(validate(|read| (read.tiered, read.leader_epoch) = (0, 0)), None);
 }
 
 #[test]
@@ -360,7 +360,8 @@ fn an_uncommitted_read_shows_aborted_records_too() {
     let [plain, aborted] = [write(0, 0), within(9, 1)];
     let mut model = acknowledged(Policy::default(), &[plain, aborted]);
     model.aborted(9);
-    let validate = |shown: &[Write]| model.validate_uncommitted(&view(3, shown)).map(|it| it.kind);
+    let validate =
+        |shown: &[Write]| model.validate_uncommitted(&view(3, shown)).map(|anomaly| anomaly.kind);
     assert_eq!(validate(&[plain, aborted]), None);
     assert_eq!(validate(&[plain]), Some(Kind::Lost));
     assert_eq!(validate(&[aborted, plain]), Some(Kind::Disordered));
@@ -370,7 +371,8 @@ fn an_uncommitted_read_shows_aborted_records_too() {
 #[test]
 fn a_seek_finds_the_first_record_that_is_new_enough() {
     let is_allowed = |found| {
-        let (observer, records) = ("leader".to_owned(), vec![(0, 10), (1, 30), (2, 20)]);
+        let observer = "leader".to_owned();
+        let records = vec![(0, 10), (1, 30), (2, 20)];
         Seek { observer, partition: partition(0), timestamp: 20, found, records }
             .validate()
             .is_none()

@@ -100,7 +100,8 @@ fn uncommitted_fault(ledger: &Ledger, view: &View) -> Option<(Kind, String)> {
     let mut shown = BTreeMap::new();
     for seen in &view.records {
         let fault = |kind| Some((kind, format!("write {} is at offset {}", seen.id, seen.offset)));
-        let Some(entry) = ledger.writes.get(&seen.id).filter(|it| it.write.key == seen.key) else {
+        let Some(entry) = ledger.writes.get(&seen.id).filter(|entry| entry.write.key == seen.key)
+        else {
             return fault(Kind::Phantom);
         };
         if shown.last_key_value().is_some_and(|(last, _)| *last >= seen.offset) {

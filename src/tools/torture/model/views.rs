@@ -127,7 +127,9 @@ impl Model {
             let entry = ledger.writes.get(id)?;
             self.committed_since(entry.write.transaction)?;
             let kind = validate(*offset, entry)?;
-            let (start, end, key) = (view.start, view.end, entry.write.key);
+            let start = view.start;
+            let end = view.end;
+            let key = entry.write.key;
             let what = if entry.write.tombstone { "tombstone" } else { "write" };
             let shown = latest.get(&key).map(|seen| seen.offset);
             let detail = format!(

@@ -48,7 +48,8 @@ impl Nemesis {
     pub(super) async fn withhold_replica(&mut self) -> Result<Option<String>, Error> {
         use Harm::{AnyFiles, EpochStarts, PartitionRollback, Rollback, WalTail};
         let (victim, data) = self.victim();
-        let (all, copy) = (self.site.numbers(), self.site.copy_folder(victim));
+        let all = self.site.numbers();
+        let copy = self.site.copy_folder(victim);
         let mut peers = self.peers();
         let behind = take(&mut peers, &mut self.chance);
         let late = take(&mut peers, &mut self.chance);

@@ -55,7 +55,8 @@ impl Nemesis {
         self.bucket.is_outage =
             matches!(action, Action::Status(_)) && node.is_none() && percent == 100;
 
-        let (key, recorder) = (node.map(access_key), Arc::clone(&self.recorder));
+        let key = node.map(access_key);
+        let recorder = Arc::clone(&self.recorder);
         let state = Mutex::new((Seeded::new(chance.next_u64()), BTreeSet::new()));
         let bucket = self.site.bucket.as_ref().expect("invariant: this fault needs a bucket");
         bucket.set_rule(move |request| {
@@ -80,7 +81,8 @@ impl Nemesis {
     /// In a run with bucket faults, may start one that lasts until [`Self::heal_bucket`].
     pub(super) fn overlap_bucket_fault(&mut self, progress: &mut impl FnMut(&str)) {
         if self.plan.scenarios.contains(&Scenario::Bucket) && self.chance.chance(OVERLAP_CHANCE) {
-            let (name, what) = (Scenario::Bucket.name(), self.break_bucket());
+            let name = Scenario::Bucket.name();
+            let what = self.break_bucket();
             self.recorder.fault(name, &what, true);
             progress(&format!("{name}, during the next fault: {what}"));
             self.bucket.overlapping = Some(what);

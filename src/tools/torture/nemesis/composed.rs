@@ -40,7 +40,8 @@ impl Nemesis {
         {
             self.overlap_bucket_fault(progress);
         }
-        let (mut isolated, mut cut) = (None, None);
+        let mut isolated = None;
+        let mut cut = None;
         let Some(what) = self.inject(scenario, &mut isolated, &mut cut).await? else {
             progress(&format!("{name}: left out: replicas are missing"));
             self.lift_all().await?;
@@ -259,7 +260,8 @@ impl Nemesis {
     /// Restores a copy of the victim during an outage.
     async fn roll_back(&mut self) -> Result<Option<String>, Error> {
         let (victim, data) = self.victim();
-        let (stop, copy) = (self.copy_victim().await?, self.site.copy_folder(victim));
+        let stop = self.copy_victim().await?;
+        let copy = self.site.copy_folder(victim);
         sleep(self.plan.interval).await;
         if !self.outage().await? {
             return Ok(None);

@@ -110,7 +110,8 @@ pub(super) fn flip_epoch_starts(data: &Path) -> io::Result<String> {
     let mut starts: BTreeMap<PathBuf, (u32, PathBuf, usize)> = BTreeMap::new();
     for segment in segments(data)? {
         let path = data.join(segment);
-        let (bytes, partition) = (fs::read(&path)?, path.with_file_name(""));
+        let bytes = fs::read(&path)?;
+        let partition = path.with_file_name("");
         let field = |at: usize| Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk::<4>()?));
         let mut at = 0;
         while let (Some(length @ 1..), Some(epoch), Some(_)) =
@@ -167,7 +168,7 @@ fn topic_files(data: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
     let mut found = files(data, Path::new("logs"))?;
     found.retain(|path| {
         path.to_string_lossy().starts_with("logs/torture-")
-            && path.extension().is_some_and(|it| it == extension)
+            && path.extension().is_some_and(|suffix| suffix == extension)
     });
     Ok(found)
 }

@@ -25,7 +25,8 @@ impl Nemesis {
     }
 
     pub(super) async fn set_node_timeout(&self, number: usize, ms: u64) -> Result<bool, Error> {
-        let (id, timeout) = (self.id_of(number), format!("{REBALANCE_NODE_TIMEOUT_MS}={ms}"));
+        let id = self.id_of(number);
+        let timeout = format!("{REBALANCE_NODE_TIMEOUT_MS}={ms}");
         self.operate(&["cluster", "config", "set", &timeout, "--node", &id]).await
     }
 

@@ -90,8 +90,11 @@ impl Nemesis {
                     ("removed a node", self.operate(&["node", "remove", &id.to_string()]).await?)
                 }
                 Advice::Restart(id) => {
-                    let node =
-                        self.site.nodes.iter().find(|it| it.id == id && it.state == State::Up);
+                    let node = self
+                        .site
+                        .nodes
+                        .iter()
+                        .find(|node| node.id == id && node.state == State::Up);
                     let Some(number) = node.map(|node| node.number) else { continue };
                     self.site.kill(&[number]).await?;
                     self.launch(&[number]).await?;

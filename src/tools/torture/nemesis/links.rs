@@ -42,7 +42,8 @@ fn patterns(count: usize, chance: &mut Seeded) -> Vec<Pattern> {
             numbers = (0..count).map(|_| take(&mut numbers, chance)).collect();
         }
         for (one, other) in std::mem::take(pattern) {
-            let (one, other) = (numbers[one], numbers[other]);
+            let one = numbers[one];
+            let other = numbers[other];
             let direction = if count > 3 { chance.below(3) } else { 0 };
             pattern.extend((direction != 1).then_some((one, other)));
             pattern.extend((direction != 0).then_some((other, one)));
@@ -59,7 +60,8 @@ fn shapes(count: usize, mut graphs: Vec<Pattern>) -> Vec<Pattern> {
         let degree = |node| graph.iter().filter(|(a, b)| *a == node || *b == node).count();
         let mut shape = vec![0; count * count];
         for (one, other) in graph {
-            let (a, b) = (degree(*one), degree(*other));
+            let a = degree(*one);
+            let b = degree(*other);
             shape[a.min(b) * count + a.max(b)] += 1;
         }
         let is_new = !seen.contains(&shape);
@@ -73,7 +75,8 @@ fn shapes(count: usize, mut graphs: Vec<Pattern>) -> Vec<Pattern> {
 /// directions of a link.
 fn majority(count: usize, voters: &[usize], cut: &Pattern) -> Vec<usize> {
     for first in voters {
-        let (mut group, mut at) = (vec![*first], 0);
+        let mut group = vec![*first];
+        let mut at = 0;
         while let Some(&node) = group.get(at) {
             for other in 1..=count {
                 let is_cut = cut.contains(&(node, other)) || cut.contains(&(other, node));
@@ -139,7 +142,8 @@ impl Nemesis {
         let mut changes_max = 0;
         for (name, epoch) in self.leader_epochs().await {
             let since = |then: &BTreeMap<String, i32>| then.get(&name).map_or(0, |was| epoch - was);
-            let (changes, late) = (since(&cut.epochs), since(&settled));
+            let changes = since(&cut.epochs);
+            let late = since(&settled);
             changes_max = changes_max.max(changes);
             // One late change may be the periodic election of preferred leaders.
             if changes > CHANGES_MAX || late > 1 {
@@ -155,7 +159,8 @@ impl Nemesis {
         {
             violated("cluster health named no broken link".to_owned());
         }
-        let (keys, resumed_ms) = (cut.keys.len(), resumed.as_millis());
+        let keys = cut.keys.len();
+        let resumed_ms = resumed.as_millis();
         format!("{keys} keys writable after {resumed_ms} ms; at most {changes_max} leader changes")
     }
 

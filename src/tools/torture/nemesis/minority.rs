@@ -80,7 +80,8 @@ impl Nemesis {
         let until = Instant::now() + ESCAPE_MAX;
         let late_clients = || {
             let until = Instant::now() + ESCAPE_MAX;
-            let (world, goal) = (&world, &goal);
+            let world = &world;
+            let goal = &goal;
             join_all(addresses.iter().map(move |address| join_late(world, address, goal, until)))
         };
         let watching = async {

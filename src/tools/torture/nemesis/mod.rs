@@ -337,7 +337,10 @@ impl Nemesis {
             FaultKind::DiskSlow => self.slow_disks(nodes, SLOW_SYNC),
             FaultKind::SyncError => {
                 // Partitions, not the metadata: a node without those ends, and says so.
-                let (on, skip, times, errno) = (On::Sync, 0, u64::MAX, IO_ERROR);
+                let on = On::Sync;
+                let skip = 0;
+                let times = u64::MAX;
+                let errno = IO_ERROR;
                 self.site.on_disks(nodes, |disk| {
                     for path_part in ["logs/torture-", ".wal"].map(str::to_owned) {
                         disk.inject(DiskFault { on, path_part, skip, times, errno });
@@ -506,7 +509,8 @@ impl Nemesis {
     /// Takes the node that joined last out again.
     async fn remove_last(&mut self) -> Result<(), Error> {
         let Some(last) = self.site.nodes.last() else { return Ok(()) };
-        let (number, data) = (last.number, last.data.clone());
+        let number = last.number;
+        let data = last.data.clone();
         self.force(&["node", "remove", &self.id_of(number)]).await?;
         // Whatever became of it: with the process gone the others have to do.
         self.site.kill(&[number]).await?;

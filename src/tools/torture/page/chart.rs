@@ -178,7 +178,8 @@ impl<'a> Chart<'a> {
     fn roles(&mut self, lane: &Lane) {
         let end_s = self.timeline.end_s;
         let bar = |class, span, label: &str, tooltip: &str| {
-            let (label, tooltip) = (label.to_owned(), tooltip.to_owned());
+            let label = label.to_owned();
+            let tooltip = tooltip.to_owned();
             Bar { class, span, label, tooltip }
         };
         let runs = lane.process.spans(end_s).filter(|(_, state)| *state == State::Up);

@@ -42,11 +42,12 @@ pub(super) fn faults_not_run(setup: Option<&Setup>, results: &CheckResults) -> S
     }
     let was_injected = |value: &PossibleValue| results.injected.contains_key(value.get_name());
     let is_selected =
-        |name: &str| setup.is_some_and(|it| it.selected.iter().any(|one| one == name));
+        |name: &str| setup.is_some_and(|setup| setup.selected.iter().any(|one| one == name));
     let chores: Vec<PossibleValue> = values(Chore::value_variants()).collect();
     // `drain` and `moves` are both faults and chores.
     let is_only_chore = |name: &str| FaultKind::from_str(name, false).is_err();
-    let did_chores = chores.iter().any(|it| was_injected(it) && is_only_chore(it.get_name()));
+    let did_chores =
+        chores.iter().any(|chore| was_injected(chore) && is_only_chore(chore.get_name()));
     let is_routine = setup.map_or(did_chores, |setup| setup.is_routine);
     // `partition` stands for its five forms, unless one was selected by name.
     let kinds = FaultKind::ALL.iter().filter(|kind| {

@@ -92,7 +92,8 @@ fn circumstances(timeline: &Timeline, span: Span) -> String {
         (false, _) => "Faults at that time",
     };
     let named = faults.iter().take(FAULTS_NAMED);
-    let named = named.map(|it| format!("{} at {:.1} s ({})", it.name, it.span.from_s, it.what));
+    let named =
+        named.map(|fault| format!("{} at {:.1} s ({})", fault.name, fault.span.from_s, fault.what));
     let more = match faults.len().saturating_sub(FAULTS_NAMED) {
         0 => String::new(),
         more => format!(", and {more} more"),
@@ -113,8 +114,10 @@ fn row(op: &Op, operation: &str) -> String {
             (format!("Client {number}"), tone, result)
         }
     };
-    let error =
-        op.error.as_ref().map_or_else(String::new, |it| format!("<small>{}</small>", text(it)));
+    let error = op
+        .error
+        .as_ref()
+        .map_or_else(String::new, |error| format!("<small>{}</small>", text(error)));
     format!(
         "<tr><td class=\"muted\">{}</td><td>{:.3} s</td><td>{who}</td>\
          <td><span class=\"status {tone}\">{result}</span></td><td class=\"wrap mono\">{operation}{error}</td></tr>\n",

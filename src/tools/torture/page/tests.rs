@@ -190,7 +190,9 @@ fn text_from_a_history_stays_text() {
     let page = history.page();
     assert_shows(&page, &["&quot;&gt;&lt;b&gt;&amp;"]);
     assert!(!page.contains("<b>") && page.matches("</style>").count() == 1);
-    assert!(!["<script", "<link", "src=", "url(", "@import"].iter().any(|it| page.contains(it)));
+    assert!(
+        !["<script", "<link", "src=", "url(", "@import"].iter().any(|markup| page.contains(markup))
+    );
 }
 
 #[test]

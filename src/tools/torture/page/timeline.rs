@@ -180,7 +180,8 @@ impl<'a> Reader<'a> {
             nodes.retain(|node| timeline.lane(*node).is_some());
             self.open.insert(&fault.name, timeline.faults.len());
             let span = Span { from_s: second, to_s: timeline.end_s };
-            let (name, what) = (fault.name.clone(), fault.what.clone());
+            let name = fault.name.clone();
+            let what = fault.what.clone();
             timeline.faults.push(Injected { name, what, span, nodes });
         } else if fault.name == ALL {
             timeline.healed_s = Some(second);

@@ -15,9 +15,11 @@ pub(super) fn commands(refusal: &str, replicas: usize) -> Vec<String> {
     let mut commands = Vec::new();
     for text in quoted.chain(plain).filter_map(|text| text.strip_prefix("purlin ")) {
         let words =
-            text.split_whitespace().map(|it| if it == "N" { replicas.as_str() } else { it });
+            text.split_whitespace().map(|word| if word == "N" { replicas.as_str() } else { word });
         let command = words.collect::<Vec<_>>().join(" ");
-        if !commands.contains(&command) && !NOT_FOLLOWED.iter().any(|it| command.contains(it)) {
+        if !commands.contains(&command)
+            && !NOT_FOLLOWED.iter().any(|phrase| command.contains(phrase))
+        {
             commands.push(command);
         }
     }

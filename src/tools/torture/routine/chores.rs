@@ -188,8 +188,10 @@ impl Operator<'_> {
 
     async fn maintain(&mut self) -> Result<(), Halt> {
         let order = self.shuffled();
-        let (away, other) = (order[0], order[1]);
-        let (id, topic) = (self.id(away), format!("{}-retired", self.world.name()));
+        let away = order[0];
+        let other = order[1];
+        let id = self.id(away);
+        let topic = format!("{}-retired", self.world.name());
         self.command(&format!("topic create {topic} -p 1")).await?;
         self.command(&format!("node maintenance {id}")).await?;
         self.stop(&[away]).await?;

@@ -106,7 +106,8 @@ impl<'a> Operator<'a> {
         let mut logs = Logs::default();
         site.nodes.iter().for_each(|node| logs.follow(node.log()));
         let health = Health::new(world.clone(), tools.clone(), "health");
-        let (tools, chance) = (tools.clone(), Seeded::new(seed));
+        let tools = tools.clone();
+        let chance = Seeded::new(seed);
         let promises = Promises::default();
         Self {
             site,
@@ -219,7 +220,8 @@ impl<'a> Operator<'a> {
 
     /// Waits until every application has made progress, or the history shows a stall.
     async fn wait_served(&self) {
-        let (recorder, begun) = (&self.world.recorder, Instant::now());
+        let recorder = &self.world.recorder;
+        let begun = Instant::now();
         let from = recorder.look(<[Op]>::len);
         let owed = self.owed();
         let is_served = |ops: &[Op]| is_all_served(ops, self.keys()) && is_all_written(ops, &owed);
@@ -266,7 +268,8 @@ impl<'a> Operator<'a> {
     /// Runs a command, and again after doing what each refusal advises. Returns its output, or
     /// reports that the advice does not help.
     async fn command(&mut self, command: &str) -> Result<Option<String>, Halt> {
-        let (mut followed, mut refusal) = (BTreeSet::new(), String::new());
+        let mut followed = BTreeSet::new();
+        let mut refusal = String::new();
         for _ in 0..ATTEMPTS_MAX {
             refusal = match self.attempt(command).await {
                 Ok(output) => return Ok(Some(output)),

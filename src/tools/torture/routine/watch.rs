@@ -36,7 +36,8 @@ impl Health {
         let before = std::mem::take(&mut self.last_findings);
         for finding in report["findings"].as_array().into_iter().flatten() {
             let text = |key: &str| finding[key].as_str().unwrap_or_default().to_owned();
-            let (node, code) = (finding["node"].as_i64().unwrap_or_default(), text("code"));
+            let node = finding["node"].as_i64().unwrap_or_default();
+            let code = text("code");
             if self.last_findings.insert((node, code.clone()))
                 && !before.contains(&(node, code.clone()))
             {
@@ -78,7 +79,8 @@ impl Logs {
             while log.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
                 *position += line.len() as u64;
                 if let Some(message) = warning_in(&String::from_utf8_lossy(&line)) {
-                    let (file, message) = (name.to_string(), message.to_owned());
+                    let file = name.to_string();
+                    let message = message.to_owned();
                     world.observe(&Event::Logged { file, message });
                 }
                 line.clear();

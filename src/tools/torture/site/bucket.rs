@@ -13,7 +13,7 @@ pub(crate) fn access_key(number: usize) -> String {
 
 impl Site {
     pub(super) fn bucket_variables(&self, number: usize) -> Vec<(String, String)> {
-        let variables = self.bucket.iter().flat_map(|it| it.variables(&access_key(number)));
+        let variables = self.bucket.iter().flat_map(|bucket| bucket.variables(&access_key(number)));
         variables.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 

@@ -205,7 +205,8 @@ impl Site {
             return Ok(());
         }
         // Written elsewhere first: a node that reads half of it would take it for another time.
-        let (file, draft) = (self.clock_file(number), self.plan.folder.join("clock-draft"));
+        let file = self.clock_file(number);
+        let draft = self.plan.folder.join("clock-draft");
         fs::write(&draft, format!("{seconds:+}\n"))?;
         Ok(fs::rename(draft, file)?)
     }

@@ -68,7 +68,9 @@ impl Role {
         };
         let text = error.to_string();
         if world.load.is_routine {
-            let (role, retriable, text) = (role.to_owned(), error.is_retriable(), text.clone());
+            let role = role.to_owned();
+            let retriable = error.is_retriable();
+            let text = text.clone();
             // Timeouts are judged as stalls, and without idempotence the application retries.
             let is_for_client = !matches!(self, Self::LeaderAcks | Self::PairWriter(_))
                 && matches!(error, Error::Refused { .. } | Error::Disconnected { .. });
@@ -273,7 +275,8 @@ impl Writer {
                 Ok((first..).take(values.len()).collect())
             }
             Self::Idempotent(producer) => {
-                let (mut deliveries, mut offsets) = (Vec::new(), Vec::new());
+                let mut deliveries = Vec::new();
+                let mut offsets = Vec::new();
                 for value in values {
                     deliveries.push(producer.send(record(world, key, *value)).await?);
                 }

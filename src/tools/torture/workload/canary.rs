@@ -80,7 +80,8 @@ impl Canary {
         let cluster = world.cluster("torture-canary").await?;
         cluster.require_topic(&self.topic).await?;
         let partitions: Vec<i32> = (0..PARTITIONS).collect();
-        let (query, isolation) = (OffsetQuery::Earliest, Isolation::ReadUncommitted);
+        let query = OffsetQuery::Earliest;
+        let isolation = Isolation::ReadUncommitted;
         let starts = list_offsets(&cluster, &self.topic, &partitions, query, isolation).await?;
         Ok(starts.values().any(|start| start.0 > 0))
     }

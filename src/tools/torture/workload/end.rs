@@ -164,7 +164,8 @@ async fn read_compacted(world: &World, process: Process) -> Result<(), Error> {
         }
     }
     for key in 0..compact::KEYS {
-        let (register, value) = (compact::register(key), last.get(&key).copied());
+        let register = compact::register(key);
+        let value = last.get(&key).copied();
         world.recorder.read(process, register, value);
     }
     Ok(())

@@ -52,11 +52,13 @@ pub(super) async fn serve(
     cluster: Arc<Cluster>,
     stop: &Shutdown,
 ) -> Result<(), Error> {
-    let (group, topics) = (world.group(), world.topics());
+    let group = world.group();
+    let topics = world.topics();
     let options =
         GroupOptions { group, topics, commit_interval_ms: None, ..GroupOptions::default() };
     let consumer = GroupConsumer::join(cluster, options).await?;
-    let (process, action) = (world.new_process(), Action::Subscribe(world.keys()));
+    let process = world.new_process();
+    let action = Action::Subscribe(world.keys());
     world.recorder.done(process, action);
     let mut member = Member::new(world, process, consumer);
     let mut committed = Instant::now();

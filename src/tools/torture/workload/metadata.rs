@@ -161,7 +161,8 @@ async fn query(world: &World, cluster: &Cluster, node: NodeId) -> Result<Option<
         let value = config.value.as_deref()?.parse::<u64>().ok()?.checked_sub(BASE)?;
         Some(value).filter(|value| *value < TORN)
     };
-    let (first, second) = (value_of(SETTING), value_of(EVERY_OTHER));
+    let first = value_of(SETTING);
+    let second = value_of(EVERY_OTHER);
     let is_whole = |value: u64| second == (value % 2 == 1).then_some(value);
     Ok(first.map(|value| if is_whole(value) { value } else { value + TORN }))
 }

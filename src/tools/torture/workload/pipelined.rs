@@ -89,7 +89,8 @@ impl Producer<'_> {
         let until = Instant::now() + DELIVERY_MAX;
         let mut acknowledged = 0_usize;
         while Instant::now() < until {
-            let (first, mut must_bump) = (acknowledged, false);
+            let first = acknowledged;
+            let mut must_bump = false;
             let responses = self.attempt(&burst[first..]).await.unwrap_or_default();
             for (index, (code, offset)) in (first..).zip(responses) {
                 match code {

@@ -58,7 +58,8 @@ pub(super) async fn live(world: Arc<World>) {
 
 impl Client {
     async fn start(world: Arc<World>, process: Process) -> Result<Self, Trouble> {
-        let (sender, reader) = (Sender::start(&world).await?, Reader::new(&world)?);
+        let sender = Sender::start(&world).await?;
+        let reader = Reader::new(&world)?;
         Ok(Self { chance: world.chance(process), world, process, sender, reader })
     }
 

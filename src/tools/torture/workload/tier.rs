@@ -120,13 +120,17 @@ impl World {
     }
 
     pub(super) async fn expect_uploaded(&self, topic: &str, partitions: i32) {
-        let (until, mut index) = (Instant::now() + CATCH_UP_MAX, 0);
+        let until = Instant::now() + CATCH_UP_MAX;
+        let mut index = 0;
         while index < partitions {
             match self.pending(topic, index).await {
                 Ok(offsets) if offsets.is_empty() => index += 1,
                 _ if Instant::now() < until => tokio::time::sleep(3 * REST).await,
                 left => {
-                    let left = left.map_or_else(|it| it.to_string(), |it| format!("{it:?} wait"));
+                    let left = left.map_or_else(
+                        |error| error.to_string(),
+                        |pending| format!("{pending:?} wait"),
+                    );
                     let what = format!("uploads of {topic}-{index} do not catch up: {left}");
                     return self.recorder.fault(UNHEALTHY, what, true);
                 }

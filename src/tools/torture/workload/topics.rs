@@ -106,7 +106,8 @@ pub(super) async fn read(world: Arc<World>) {
                 let may_be_deleted = number <= world.topics_deleted.load(Ordering::SeqCst);
                 Ok((may_be_deleted && seen.contains(&(node, number))).then_some(DELETED))
             };
-            let read = |it: Option<_>| Action::Read(register(number, Some(node.0)), it.flatten());
+            let read =
+                |value: Option<_>| Action::Read(register(number, Some(node.0)), value.flatten());
             if world.recorder.query(process, read, querying).await.is_err() {
                 break;
             }

@@ -339,7 +339,8 @@ impl State {
         self.check_power()?;
         let (from_dir, from_name) = self.parent_and_name(from)?;
         let (to_dir, to_name) = self.parent_and_name(to)?;
-        let (from_name, to_name) = (from_name.to_owned(), to_name.to_owned());
+        let from_name = from_name.to_owned();
+        let to_name = to_name.to_owned();
         let entry = self.entry_at(from)?.ok_or_else(|| not_found(from))?;
         if let (Entry::Dir(_), Some(Entry::File(_))) | (Entry::File(_), Some(Entry::Dir(_))) =
             (entry, self.entry_at(to)?)

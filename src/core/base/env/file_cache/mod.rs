@@ -183,7 +183,8 @@ impl Registry {
     fn named(&self, path: &Path) -> impl Iterator<Item = Arc<Entry>> {
         let key = sort_key(path);
         let from = self.by_name.range((key.clone(), 0)..);
-        from.take_while(move |((name, _), _)| name.starts_with(&key)).map(|(_, it)| Arc::clone(it))
+        from.take_while(move |((name, _), _)| name.starts_with(&key))
+            .map(|(_, entry)| Arc::clone(entry))
     }
 }
 

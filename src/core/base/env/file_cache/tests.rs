@@ -77,7 +77,8 @@ fn nothing_is_synced_or_reopened_within_the_budget() {
 #[test]
 fn an_error_of_the_sync_before_closing_fails_every_later_sync() {
     let (it, memory) = Fixture::in_memory();
-    let (bad, good) = (it.create("bad"), it.create("good"));
+    let bad = it.create("bad");
+    let good = it.create("good");
     memory.fail(OpKind::SyncData, "bad", 0, io::ErrorKind::StorageFull);
     it.churn();
     for _ in 0..2 {
@@ -151,7 +152,8 @@ fn removed_files_cannot_take_all_descriptors() {
 #[test]
 fn a_file_that_another_program_replaces_is_not_taken_for_the_old_one() {
     let (it, _dir) = Fixture::real();
-    let (closed, path) = (it.create("closed"), it.dir.join("closed"));
+    let closed = it.create("closed");
+    let path = it.dir.join("closed");
     it.churn();
     std::fs::write(it.dir.join("new"), "other").unwrap();
     std::fs::rename(it.dir.join("new"), &path).unwrap();

@@ -127,13 +127,15 @@ schema! {
 impl DescribedSubtopology {
     /// The topics that it reads.
     pub fn inputs(&self) -> impl Iterator<Item = &Str> {
-        self.source_topics.iter().chain(self.repartition_source_topics.iter().map(|it| &it.name))
+        self.source_topics
+            .iter()
+            .chain(self.repartition_source_topics.iter().map(|topic| &topic.name))
     }
 }
 
 impl DescribedStreamsGroup {
     /// The parts of its topology.
     pub fn subtopologies(&self) -> impl Iterator<Item = &DescribedSubtopology> {
-        self.topology.iter().flat_map(|it| it.subtopologies.iter().flatten())
+        self.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten())
     }
 }

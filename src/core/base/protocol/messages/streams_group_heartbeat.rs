@@ -207,7 +207,9 @@ schema! {
 impl Subtopology {
     /// The topics that it reads.
     pub fn inputs(&self) -> impl Iterator<Item = &Str> {
-        self.source_topics.iter().chain(self.repartition_source_topics.iter().map(|it| &it.name))
+        self.source_topics
+            .iter()
+            .chain(self.repartition_source_topics.iter().map(|topic| &topic.name))
     }
 }
 
@@ -217,7 +219,7 @@ impl Topology {
         self.subtopologies.iter().flat_map(|part| {
             part.inputs()
                 .chain(&part.repartition_sink_topics)
-                .chain(part.state_changelog_topics.iter().map(|it| &it.name))
+                .chain(part.state_changelog_topics.iter().map(|topic| &topic.name))
         })
     }
 }

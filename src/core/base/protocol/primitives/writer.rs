@@ -265,7 +265,8 @@ mod tests {
 
     #[test]
     fn large_bytes_are_handed_over_and_small_ones_copied() {
-        let (large, small) = (Bytes::from(vec![1; 5000]), Bytes::from(vec![2; 10]));
+        let large = Bytes::from(vec![1; 5000]);
+        let small = Bytes::from(vec![2; 10]);
         let mut writer = Writer::framed();
         writer.put_bytes(Some(&small), true);
         writer.put_bytes(Some(&large), true);
@@ -282,7 +283,8 @@ mod tests {
     fn deferred_bytes_complete_the_message_at_their_places() {
         let fields = [(10, 5), (0, 0), (5000, 300), (3, 0), (0, 7)];
         for flexible in [false, true] {
-            let (mut whole, mut partial) = (Writer::framed(), Writer::framed());
+            let mut whole = Writer::framed();
+            let mut partial = Writer::framed();
             partial.defer(fields.iter().map(|(_, later)| *later).collect());
             for (now, later) in fields {
                 let value = Bytes::from([vec![1; now], vec![2; later]].concat());

@@ -74,7 +74,8 @@ impl<'a> RawRecords<'a> {
         if value_bytes.is_some_and(|length| length > fields.len()) {
             return Err(ENDS_EARLY);
         }
-        let (attributes, has_value) = (*attributes, value_bytes.is_some());
+        let attributes = *attributes;
+        let has_value = value_bytes.is_some();
         Ok(RawRecord { bytes, offset_delta, timestamp_delta, key, has_value, attributes, rest })
     }
 }
@@ -155,7 +156,8 @@ mod tests {
             let raw: Vec<RawRecord<'_>> =
                 RawRecords::new(&unpacked, count).collect::<Result<_, _>>().expect("whole");
             let seen: Vec<_> = raw.iter().map(|raw| (raw.key, raw.has_value)).collect();
-            let (a, b) = (b"a".as_slice(), b"b".as_slice());
+            let a = b"a".as_slice();
+            let b = b"b".as_slice();
             assert_eq!(seen, [(Some(a), true), (None, true), (Some(b), false)]);
             let copied: Vec<u8> = raw.iter().flat_map(|raw| raw.bytes).copied().collect();
             assert_eq!(copied, *unpacked);

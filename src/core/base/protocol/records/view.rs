@@ -30,7 +30,8 @@ impl<'a> RecordView<'a> {
         let mut rest = record.get(1..).ok_or(ENDS_EARLY)?;
         read_long(&mut rest)?;
         read_long(&mut rest)?;
-        let (key, value) = (field(&mut rest)?, field(&mut rest)?);
+        let key = field(&mut rest)?;
+        let value = field(&mut rest)?;
         let header_count = read_length(&mut rest)?.ok_or(NEGATIVE_HEADERS)?;
         Ok(Self { key, value, header_count, headers: rest })
     }
@@ -42,9 +43,11 @@ impl<'a> RecordView<'a> {
 
     /// The value of the last header of this name.
     pub fn last_header(&self, name: &str) -> Result<Option<&'a [u8]>, BatchError> {
-        let (mut rest, mut found) = (self.headers, None);
+        let mut rest = self.headers;
+        let mut found = None;
         for _ in 0..self.header_count {
-            let (key, value) = (field(&mut rest)?.ok_or(NULL_HEADER)?, field(&mut rest)?);
+            let key = field(&mut rest)?.ok_or(NULL_HEADER)?;
+            let value = field(&mut rest)?;
             if key == name.as_bytes() {
                 found = value;
             }

@@ -141,7 +141,8 @@ pub fn leader_candidate_completeness<R: PartialEq + Debug>(
 /// # Errors
 /// The violation.
 pub fn log_matching<R: PartialEq + Debug>(a: &LogImage<'_, R>, b: &LogImage<'_, R>) -> Check {
-    let (from, to) = (a.start.max(b.start), a.end().min(b.end()));
+    let from = a.start.max(b.start);
+    let to = a.end().min(b.end());
     let both_committed = a.high_watermark.min(b.high_watermark);
     let mut differed: Option<Offset> = None;
     for offset in (from.0..to.0).map(Offset) {

@@ -24,7 +24,8 @@ impl Rebalancer {
     /// Runs for one term of this controller.
     pub(super) async fn heal(&self) {
         *self.healing.lock() = HealingStatus::default();
-        let (began, mut healer) = (RunningInstant::now(), Healer::default());
+        let began = RunningInstant::now();
+        let mut healer = Healer::default();
         let now_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let mut sizes: Option<(RunningInstant, Arc<Sizes>)> = None;
         // When the metadata was last found to need nothing, and its applied count.
@@ -63,7 +64,8 @@ impl Rebalancer {
                         .map(|all| (RunningInstant::now(), Arc::new(all)));
                 }
                 let Some((_, sizes)) = sizes.clone() else { continue };
-                let (image, at_ms) = (self.proposer.publisher.image(), now_ms());
+                let image = self.proposer.publisher.image();
+                let at_ms = now_ms();
                 let plan = move || (healer.plan(at_ms, image.state(), &sizes), healer);
                 let change;
                 (change, healer) = spawn::blocking("healing plan", plan).await.unwrap_or_default();
@@ -119,7 +121,8 @@ impl Rebalancer {
 
     fn publish(&self, healer: &Healer) {
         let image = self.proposer.publisher.image();
-        let (down, disks) = (healer.down_nodes(image.state()), healer.full_disks(image.state()));
+        let down = healer.down_nodes(image.state());
+        let disks = healer.full_disks(image.state());
         let mut status = self.healing.lock();
         for DownNode { node, state, .. } in &down {
             let is_known = status.down.iter().any(|old| (old.node, old.state) == (*node, *state));

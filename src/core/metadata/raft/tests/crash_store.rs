@@ -272,11 +272,13 @@ async fn nothing_answered_is_lost_whatever_write_or_sync_the_power_cut_hits() {
         let _say = SaySeed(seed, NAME);
         // Once without a cut, to count the changes; then with a cut at each of them.
         let whole = MemoryDisk::new();
-        let (mut model, mut everything) = (Model::default(), Vec::new());
+        let mut model = Model::default();
+        let mut everything = Vec::new();
         live_and_die(&whole, &mut model, &mut everything, &mut Dice(seed), None, 40).await;
         for cut in 0..whole.changes() {
             let disk = MemoryDisk::new();
-            let (mut model, mut everything) = (Model::default(), Vec::new());
+            let mut model = Model::default();
+            let mut everything = Vec::new();
             let mut dice = Dice(seed);
             live_and_die(&disk, &mut model, &mut everything, &mut dice, Some(cut), 40).await;
         }
@@ -290,7 +292,8 @@ async fn nothing_answered_is_lost_over_many_lives() {
     for seed in seeds(60) {
         let _say = SaySeed(seed, NAME);
         let disk = MemoryDisk::new();
-        let (mut model, mut everything) = (Model::default(), Vec::new());
+        let mut model = Model::default();
+        let mut everything = Vec::new();
         let mut dice = Dice(seed);
         for _ in 0..60 {
             let cut = dice.below(120);

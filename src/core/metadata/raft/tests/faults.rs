@@ -35,7 +35,8 @@ impl Group {
 
     /// The controller, then its followers.
     pub(super) async fn roles(&self) -> [NodeId; 3] {
-        let (controller, mut ids) = (self.controller().await, self.ids());
+        let controller = self.controller().await;
+        let mut ids = self.ids();
         ids.sort_by_key(|id| *id != controller);
         ids.try_into().expect("three nodes")
     }
@@ -123,7 +124,8 @@ async fn raise_term(group: &Group, id: i32, term: u64) {
 pub(super) async fn grant_vote(group: &Group, id: i32, vote: Vote) {
     let term = vote.leader_id.term;
     let request = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1_000)));
-    let (member, call) = (group.node(id).handle(), wire::pack(&request));
+    let member = group.node(id).handle();
+    let call = wire::pack(&request);
     wait("the later term", async || {
         member.serve_raft(RaftCall::Vote(call.clone())).await.ok()?;
         (member.status().term >= term).then_some(())
@@ -196,7 +198,7 @@ fn a_diverged_voter_is_recorded_although_it_has_a_later_term_or_gets_a_snapshot(
                 true => &["the controller has committed"],
                 false => &["is a registration", "the controller has T"],
             };
-            assert!(evidence.iter().any(|it| failure.contains(it)), "{failure}");
+            assert!(evidence.iter().any(|phrase| failure.contains(phrase)), "{failure}");
             assert!(group.node(2).handle().report_divergence().await);
             group.commit(NodeId(1)).await;
             let cluster = group.node(1).handle();
@@ -232,7 +234,7 @@ fn the_majority_keeps_its_history_if_all_start_together_and_the_lost_one_has_the
 }
 
 async fn goes_on_without_node_2(mut group: Group) {
-    let failed = async || group.alive().find(|it| it.handle().status().failure.is_some());
+    let failed = async || group.alive().find(|node| node.handle().status().failure.is_some());
     assert_eq!(wait("the divergence", failed).await.id, NodeId(2));
     assert!(group.node(2).handle().report_divergence().await);
     group.kill(NodeId(2), None).await;
@@ -494,7 +496,8 @@ async fn a_hung_or_full_voter_is_left_behind_and_returns_by_itself() {
     let case = async |(role, hung): (usize, bool)| {
         let group = Group::new(3, 3).await;
         let roles = group.roles().await;
-        let (sick, healthy) = (group.node(roles[role].0), roles[2]);
+        let sick = group.node(roles[role].0);
+        let healthy = roles[2];
         match hung {
             true => sick.delay.set("", HUNG),
             false => sick.disk.set_capacity(1),
@@ -540,7 +543,8 @@ async fn a_member_rejects_a_snapshot_only_if_it_has_forgotten_one_of_its_runs() 
     for is_put_back in [false, true] {
         let mut group = Group::with_entries_kept(2, 1, 0).await;
         group.finalize().await;
-        let (mesh, mut copy) = (group.mesh.clone(), None);
+        let mesh = group.mesh.clone();
+        let mut copy = None;
         for run in 0..3 {
             group.agree().await;
             group.node_mut(learner).halt(&mesh, true).await;

@@ -149,7 +149,8 @@ async fn the_state_store_may_vanish_be_damaged_or_be_old() {
 
 #[tokio::test]
 async fn a_state_store_of_another_history_is_not_believed() {
-    let (one, other) = (Node::new(), Node::new());
+    let one = Node::new();
+    let other = Node::new();
     let mut states = Vec::new();
     for (node, numbers) in [(&one, 1..3), (&other, 11..18)] {
         let handle = node.start().await.expect("starts");

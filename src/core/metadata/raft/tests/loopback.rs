@@ -115,9 +115,11 @@ async fn nobody_joins_before_the_first_node_has_its_id() {
     let (first, listener) = new_node(1).await;
     let first = Running::start(first, listener).await;
     let (early, _) = new_node(2).await;
-    let (seed, rpc) = (&first.node.address, &early.address);
+    let seed = &first.node.address;
+    let rpc = &early.address;
     let requested = Admission { directory: early.directory, wanted: None, rpc: rpc.clone() };
-    let (call, within) = (admission_call(&requested), Duration::from_secs(20));
+    let call = admission_call(&requested);
+    let within = Duration::from_secs(20);
     let response = purlin_rpc::admit(seed, early.incarnation(), rpc, call, within, None).await;
     let (_, response) = response.expect("the seed answers");
     admission_response(&response).expect_err("it would get the first node's id");
@@ -161,7 +163,8 @@ async fn a_group_over_loopback_survives_the_death_of_its_leaders() {
         // Only now, because the victim's state store syncs to the real disk as it ends.
         let began = Instant::now();
         let bystander = usize::from(at == 0);
-        let (bystander_node, killed) = (&group[bystander].node, &group[at].node);
+        let bystander_node = &group[bystander].node;
+        let killed = &group[at].node;
         let block = propose_on(bystander_node, bystander_node.handle()).await;
         let took = began.elapsed();
         println!("another controller after {} ms", took.as_millis());

@@ -28,7 +28,8 @@ pub(super) fn own_registration(node: &Node) -> RegisterBroker {
 /// Does what a node does at its start: registers, sends heartbeats from then on, waits until it is
 /// unfenced.
 pub(super) async fn register(node: &Node) {
-    let (handle, id) = (node.handle().clone(), node.id);
+    let handle = node.handle().clone();
+    let id = node.id;
     let broker_epoch =
         handle.register(own_registration(node)).await.expect("answered").expect("registered");
     spawn::spawn("test", heartbeats(handle.clone(), id, node.incarnation(), broker_epoch));
@@ -197,7 +198,8 @@ pub(super) async fn purge_the_log(handle: &Handle) {
         let last = handle.status().last_applied_index;
         let image = handle.image();
         let broker = image.brokers_alive().next().expect("one lives");
-        let (node_id, broker_epoch) = (broker.id, broker.epoch);
+        let node_id = broker.id;
+        let broker_epoch = broker.epoch;
         let command = AllocateProducerIds { node_id, broker_epoch };
         handle.propose(Command::AllocateProducerIds(command)).await.expect("proposed");
         handle.trigger_snapshot().await.expect("asked");
@@ -342,7 +344,8 @@ async fn a_controller_that_is_cut_off_commits_nothing_and_follows_afterwards() {
     // What was on its way may still arrive.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let before = zombie.handle().image().applied_count();
-    let (handle, proposal) = (zombie.handle().clone(), command(&group, zombie));
+    let handle = zombie.handle().clone();
+    let proposal = command(&group, zombie);
     let within = Duration::from_secs(30);
     let proposing = async move { handle.propose_within(proposal, within).await };
     let pending = spawn::spawn("test", proposing);
@@ -357,7 +360,8 @@ async fn a_controller_that_is_cut_off_commits_nothing_and_follows_afterwards() {
     assert_eq!(zombie.handle().image().applied_count(), before);
     // It finds out by itself, from silence, and says so.
     wait("the old controller to give up", async || {
-        let (status, image) = (zombie.handle().status(), zombie.handle().image());
+        let status = zombie.handle().status();
+        let image = zombie.handle().image();
         (status.controller.is_none() && image.controller().is_none()).then_some(())
     })
     .await;

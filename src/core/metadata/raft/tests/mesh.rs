@@ -196,7 +196,8 @@ impl Side {
             state.appends += 1;
             before_ms += state.slow_ms;
         }
-        let (mut twice, mut response_lost) = (false, false);
+        let mut twice = false;
+        let mut response_lost = false;
         if let Some((dice, percent)) = &mut state.noise {
             let percent = *percent;
             let mut happens = || dice.below(100) < percent;
@@ -259,7 +260,8 @@ async fn limited<T>(
 
 impl Peers for Side {
     fn raft(&self, _: NodeId, address: &str, call: RaftCall, within: Duration) -> ResponseFuture {
-        let (this, address) = (self.clone(), address.to_owned());
+        let this = self.clone();
+        let address = address.to_owned();
         Box::pin(limited(within, address.clone(), async move {
             let fate = this.fate(&address, Some(&call))?;
             let serve = move |handle: Handle| {
@@ -277,13 +279,15 @@ impl Peers for Side {
         _: Duration,
     ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>> {
         let there = self.mesh.0.lock().running.contains_key(address);
-        let (address, reason) = (address.to_owned(), "refused".to_owned());
+        let address = address.to_owned();
+        let reason = "refused".to_owned();
         let outcome = there.then_some(()).ok_or(purlin_rpc::Error::Unreachable { address, reason });
         Box::pin(async { outcome })
     }
 
     fn control(&self, _: NodeId, address: &str, call: Payload, within: Duration) -> ResponseFuture {
-        let (this, address) = (self.clone(), address.to_owned());
+        let this = self.clone();
+        let address = address.to_owned();
         Box::pin(limited(within, address.clone(), async move {
             let is_release = matches!(wire::unpack(&call), Ok(ControlCall::Release(_)));
             if is_release && this.mesh.0.lock().loses_releases {
@@ -301,7 +305,8 @@ impl Peers for Side {
     }
 
     fn probe(&self, address: &str) -> BoxFuture<'static, Alive> {
-        let (this, address) = (self.clone(), address.to_owned());
+        let this = self.clone();
+        let address = address.to_owned();
         Box::pin(async move {
             let state = this.mesh.0.lock();
             match state.running.get(&address) {
@@ -498,7 +503,8 @@ impl Group {
 
     /// Raises the metadata version to the latest.
     pub(super) async fn finalize(&self) {
-        let (handle, latest) = (self.node(1).handle(), MetadataVersion::LATEST);
+        let handle = self.node(1).handle();
+        let latest = MetadataVersion::LATEST;
         wait("the metadata version", async || {
             handle.propose(Command::UpdateFeatures(features::finalize(latest))).await.ok()?;
             (handle.image().state().metadata_version() == latest).then_some(())
@@ -522,7 +528,8 @@ impl Group {
     }
 
     pub(super) async fn restart(&mut self, id: NodeId) {
-        let (mesh, voters) = (self.mesh.clone(), self.voters);
+        let mesh = self.mesh.clone();
+        let voters = self.voters;
         let node = self.nodes.iter_mut().find(|node| node.id == id).expect("a node of the group");
         node.start(&mesh, voters).await.expect("starts again");
     }

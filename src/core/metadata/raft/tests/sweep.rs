@@ -132,7 +132,8 @@ async fn sweep(
         group.finalize().await;
     }
     let older: BTreeMap<NodeId, Files> = group.alive().map(|node| (node.id, files(node))).collect();
-    let (mesh, mut present) = (group.mesh.clone(), Vec::new());
+    let mesh = group.mesh.clone();
+    let mut present = Vec::new();
     for kind in KINDS {
         let case = format!("{kind} {corruption:?} {moment:?}, role {role} of {nodes}");
         let _say = SayCase(&case);

@@ -14,16 +14,16 @@ use std::collections::BTreeSet;
 fn parse(item: &str) -> Option<(&str, &str, u16)> {
     let (name, address) = item.split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;
-    let is_name = |it: &&str| {
-        (1..=255).contains(&it.len())
-            && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
+    let is_name = |name: &&str| {
+        (1..=255).contains(&name.len())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
     };
     let host = match host.strip_prefix('[') {
-        Some(rest) => rest.strip_suffix(']').filter(|it| it.parse::<Ipv6Addr>().is_ok()),
+        Some(rest) => rest.strip_suffix(']').filter(|address| address.parse::<Ipv6Addr>().is_ok()),
         None => Some(host).filter(is_name),
     };
-    let host = host.filter(|it| !it.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()))?;
-    Some((name, host, port.parse().ok().filter(|it| *it > 0)?))
+    let host = host.filter(|host| !host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()))?;
+    Some((name, host, port.parse().ok().filter(|port| *port > 0)?))
 }
 
 pub(super) fn check(broker: &Broker, list: &str) -> Result<(), String> {
@@ -32,8 +32,12 @@ pub(super) fn check(broker: &Broker, list: &str) -> Result<(), String> {
         let (name, ..) = parse(item).ok_or_else(|| {
             format!("{CONFIG}: write {item:?} as NAME://HOST:PORT, with an address for clients")
         })?;
-        let names: Vec<&str> = broker.endpoints.iter().map(|it| &*it.listener).collect();
-        if !names.iter().any(|it| it.eq_ignore_ascii_case(name) && seen.insert(*it)) {
+        let names: Vec<&str> =
+            broker.endpoints.iter().map(|endpoint| &*endpoint.listener).collect();
+        if !names
+            .iter()
+            .any(|listener| listener.eq_ignore_ascii_case(name) && seen.insert(*listener))
+        {
             return Err(format!(
                 "{CONFIG}: {name:?} is unknown or repeated; node {} has {}",
                 broker.id,
@@ -51,11 +55,12 @@ pub fn endpoint<'a>(
     listener: &str,
 ) -> Option<Cow<'a, Endpoint>> {
     let registered = broker.endpoint(listener)?;
-    let list = state.configs(&ConfigResource::Broker(broker.id)).and_then(|it| it.get(CONFIG));
+    let list =
+        state.configs(&ConfigResource::Broker(broker.id)).and_then(|configs| configs.get(CONFIG));
     let set = list.and_then(|list| {
         purlin_settings::entries(list)
             .filter_map(parse)
-            .find(|it| it.0.eq_ignore_ascii_case(listener))
+            .find(|entry| entry.0.eq_ignore_ascii_case(listener))
     });
     Some(match set {
         Some((_, host, port)) => {
@@ -70,7 +75,7 @@ pub fn endpoints(state: &State, broker: &Broker) -> Vec<Endpoint> {
     broker
         .endpoints
         .iter()
-        .filter_map(|it| endpoint(state, broker, &it.listener))
+        .filter_map(|registered| endpoint(state, broker, &registered.listener))
         .map(Cow::into_owned)
         .collect()
 }

@@ -168,7 +168,7 @@ fn check_stays_compacted(
     next: &ConfigMap,
 ) -> Result<(), Refusal> {
     let is_compacted = |configs: &ConfigMap| {
-        configs.get(CLEANUP_POLICY.name).is_some_and(|it| it.trim() == "compact")
+        configs.get(CLEANUP_POLICY.name).is_some_and(|policy| policy.trim() == "compact")
     };
     match resource {
         ConfigResource::Topic(name)

@@ -27,15 +27,17 @@ impl Condition {
     fn is_published(self, state: &State, node: NodeId) -> bool {
         let configs = state.configs(&ConfigResource::Broker(node));
         configs
-            .and_then(|it| it.get(PUBLISHED_CONDITION.name))
+            .and_then(|configs| configs.get(PUBLISHED_CONDITION.name))
             .is_some_and(|text| text == self.name())
     }
 
     /// The condition in force. If most nodes are slow, avoiding them gains nothing.
     pub(crate) fn of(state: &State, node: NodeId) -> Option<Self> {
-        let found =
-            [Self::Slow, Self::Failed].into_iter().find(|it| it.is_published(state, node))?;
-        let alike = || state.brokers().filter(|it| found.is_published(state, it.id)).count();
+        let found = [Self::Slow, Self::Failed]
+            .into_iter()
+            .find(|condition| condition.is_published(state, node))?;
+        let alike =
+            || state.brokers().filter(|broker| found.is_published(state, broker.id)).count();
         (found == Self::Failed || 2 * alike() <= state.broker_count()).then_some(found)
     }
 

@@ -21,7 +21,7 @@ use std::sync::LazyLock;
 
 /// Whether a broker config is hidden from clients.
 pub(crate) fn is_published(name: &str) -> bool {
-    purlin_settings::broker(name).is_some_and(|it| it.listed == Listed::Never)
+    purlin_settings::broker(name).is_some_and(|setting| setting.listed == Listed::Never)
 }
 
 /// A broker config that decides what is deleted.
@@ -33,9 +33,9 @@ struct Compared {
 }
 
 static COMPARED: LazyLock<Vec<Compared>> = LazyLock::new(|| {
-    let compared = |it: &'static Setting| {
-        let topic = it.topic_config();
-        Some(Compared { name: it.name(), safer: it.safer?, topic })
+    let compared = |setting: &'static Setting| {
+        let topic = setting.topic_config();
+        Some(Compared { name: setting.name(), safer: setting.safer?, topic })
     };
     purlin_settings::BROKER.iter().filter_map(compared).collect()
 });
@@ -48,7 +48,7 @@ impl Compared {
     }
 
     fn value_in(&self, layers: &ConfigLayers<'_>) -> String {
-        let of_topic = self.topic.map(|it| layers.topic_text(it));
+        let of_topic = self.topic.map(|setting| layers.topic_text(setting));
         self.normalised(&of_topic.or_else(|| layers.broker_value(self.name)).unwrap_or_default())
     }
 
@@ -74,7 +74,9 @@ impl Compared {
                 values.max_by_key(|(value, _)| value.parse::<u64>().unwrap_or(u64::MAX))
             }
             Safer::Shared => {
-                return Some(policies(|policy| values.clone().all(|it| has_policy(it.0, policy))));
+                return Some(policies(|policy| {
+                    values.clone().all(|vote| has_policy(vote.0, policy))
+                }));
             }
             Safer::Majority { tie } => values.max_by_key(|(value, count)| (*count, *value == tie)),
         };
@@ -95,9 +97,10 @@ pub struct Difference {
 
 /// The broker configs that [`COMPARED`] can come from, in all their units.
 fn keys() -> impl Iterator<Item = &'static str> {
-    COMPARED.iter().flat_map(|it| {
-        let synonyms = it.topic.into_iter().flat_map(|topic| topic.synonyms).map(|one| one.name);
-        synonyms.chain(it.topic.is_none().then_some(it.name))
+    COMPARED.iter().flat_map(|compared| {
+        let synonyms =
+            compared.topic.into_iter().flat_map(|topic| topic.synonyms).map(|one| one.name);
+        synonyms.chain(compared.topic.is_none().then_some(compared.name))
     })
 }
 
@@ -108,8 +111,11 @@ fn encode(statics: &StaticConfigs) -> String {
 
 /// What a node publishes. A vote is stated even at its default, to tell it from none.
 fn own_text(statics: &StaticConfigs) -> String {
-    let unstated = COMPARED.iter().filter(|it| it.is_vote() && !statics.0.contains_key(it.name));
-    let votes = unstated.filter_map(|it| Some(format!("{}={}", it.name, it.topic?.default?)));
+    let unstated = COMPARED
+        .iter()
+        .filter(|compared| compared.is_vote() && !statics.0.contains_key(compared.name));
+    let votes = unstated
+        .filter_map(|compared| Some(format!("{}={}", compared.name, compared.topic?.default?)));
     let given = Some(encode(statics)).filter(|text| !text.is_empty());
     given.into_iter().chain(votes).collect::<Vec<_>>().join(";")
 }
@@ -186,13 +192,13 @@ fn retained(state: &State) -> ConfigMap {
 }
 
 fn retainable() -> impl Iterator<Item = &'static Compared> {
-    COMPARED.iter().filter(|it| !it.is_vote())
+    COMPARED.iter().filter(|compared| !compared.is_vote())
 }
 
 /// Checks a value of [`RETAINED_DEFAULTS`]: a typo would drop what it keeps.
 pub(super) fn check_retained(text: &str) -> Result<(), String> {
     let is_valid = |(name, value): (&str, &str)| {
-        retainable().any(|it| it.name == name && it.normalised(value) == value)
+        retainable().any(|compared| compared.name == name && compared.normalised(value) == value)
     };
     match text.split(';').find(|pair| !pair.split_once('=').is_some_and(is_valid)) {
         Some(pair) => Err(format!(
@@ -216,18 +222,19 @@ pub(in crate::state) fn kept_by_removal(
 ) -> Vec<(&'static str, String)> {
     let values = |state| {
         in_cluster(state, &ConfigMap::new(), |layers| {
-            Vec::from_iter(retainable().map(|it| it.value_in(layers)))
+            Vec::from_iter(retainable().map(|compared| compared.value_in(layers)))
         })
     };
     let mut changed = retainable()
         .zip(values(before).into_iter().zip(values(after)))
         .filter(|(_, (old, new))| old != new)
-        .map(|(it, (old, _))| (it.name, old))
+        .map(|(compared, (old, _))| (compared.name, old))
         .peekable();
     if changed.peek().is_none() {
         return Vec::new();
     }
-    let (mut kept, mut set) = (retained(before), Vec::new());
+    let mut kept = retained(before);
+    let mut set = Vec::new();
     let cluster = before.configs(&ConfigResource::BrokerDefault);
     for (name, value) in changed {
         // A value of the cluster, which the node overrode, would in turn override a retained one.
@@ -261,22 +268,27 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
     }
     let mut all: BTreeMap<_, _> = others().map(|(id, text)| (id, decode(text))).collect_tree();
     all.insert(node, decode(&own));
-    let compare = |it: &Compared| {
-        if it.is_vote() && all.values().any(|statics| !statics.0.contains_key(it.name)) {
+    let compare = |compared: &Compared| {
+        if compared.is_vote() && all.values().any(|statics| !statics.0.contains_key(compared.name))
+        {
             return None;
         }
         let mut nodes: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
         for (id, statics) in &all {
-            nodes.entry(it.value_in(&layers(state, *id, statics))).or_default().push(*id);
+            nodes.entry(compared.value_in(&layers(state, *id, statics))).or_default().push(*id);
         }
         let keeps_more = |old: &String| {
-            nodes.keys().any(|new| it.kept([(old, 0), (new, 0)].into_iter()).as_ref() != Some(new))
+            nodes
+                .keys()
+                .any(|new| compared.kept([(old, 0), (new, 0)].into_iter()).as_ref() != Some(new))
         };
-        if let Some(old) = retained.get(it.name).map(|old| it.normalised(old)).filter(keeps_more) {
+        if let Some(old) =
+            retained.get(compared.name).map(|old| compared.normalised(old)).filter(keeps_more)
+        {
             nodes.entry(old).or_default();
         }
-        let kept = it.kept(nodes.iter().map(|(value, ids)| (value, ids.len())))?;
-        (nodes.len() > 1).then_some(Difference { name: it.name, nodes, kept })
+        let kept = compared.kept(nodes.iter().map(|(value, ids)| (value, ids.len())))?;
+        (nodes.len() > 1).then_some(Difference { name: compared.name, nodes, kept })
     };
     COMPARED.iter().filter_map(compare).collect()
 }
@@ -302,9 +314,11 @@ pub(super) fn in_cluster<T>(
     topic: &ConfigMap,
     read: impl FnOnce(&ConfigLayers<'_>) -> T,
 ) -> T {
-    let any = state.brokers().find_map(|it| Some((it.id, decode(published(state, it.id)?))));
+    let any =
+        state.brokers().find_map(|broker| Some((broker.id, decode(published(state, broker.id)?))));
     let (node, statics) = any.unwrap_or((NodeId(-1), StaticConfigs::default()));
-    let (own, kept) = (layers(state, node, &statics), broker_layer(state, node, &statics));
+    let own = layers(state, node, &statics);
+    let kept = broker_layer(state, node, &statics);
     read(&ConfigLayers { topic: Some(topic), broker: kept.as_ref().or(own.broker), ..own })
 }
 
@@ -347,7 +361,8 @@ mod tests {
 
     fn defaults_on(state: &State, node: NodeId) -> TopicConfig {
         let statics = decode(published(state, node).expect("published"));
-        let (own, kept) = (layers(state, node, &statics), broker_layer(state, node, &statics));
+        let own = layers(state, node, &statics);
+        let kept = broker_layer(state, node, &statics);
         TopicConfig::effective(&ConfigLayers { broker: kept.as_ref().or(own.broker), ..own })
     }
 

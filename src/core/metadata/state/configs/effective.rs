@@ -89,12 +89,14 @@ impl<'a> ConfigLayers<'a> {
     pub fn describe_topic(&self) -> Vec<ConfigEntry> {
         let describe = |row: &Setting| {
             let own = self.own(row).map(|value| synonym(row, value, ConfigSource::Topic));
-            let behind = row.synonyms.iter().filter_map(|it| purlin_settings::broker(it.name));
+            let behind =
+                row.synonyms.iter().filter_map(|synonym| purlin_settings::broker(synonym.name));
             let mut synonyms = Vec::from_iter(own);
-            synonyms.extend(behind.flat_map(|it| self.broker_synonyms(it, self.replicas)));
+            synonyms
+                .extend(behind.flat_map(|setting| self.broker_synonyms(setting, self.replicas)));
             // Values of a more general layer count only where the more special ones are
             // silent about every synonym; within a layer the first synonym wins.
-            synonyms.sort_dyn_by_key(|it| it.source);
+            synonyms.sort_dyn_by_key(|synonym| synonym.source);
             entry(row, self.topic_value_and_source(row), synonyms)
         };
         let is_shown = |row: &&Setting| row.listed == Listed::Always || self.own(row).is_some();
@@ -106,7 +108,7 @@ impl<'a> ConfigLayers<'a> {
     pub fn describe_broker(&self) -> Vec<ConfigEntry> {
         let describe = |row: &Setting| {
             let synonyms = self.broker_synonyms(row, self.brokers);
-            let first = synonyms.first().map(|it| (it.value.clone(), it.source));
+            let first = synonyms.first().map(|synonym| (synonym.value.clone(), synonym.source));
             entry(row, first.unwrap_or((None, ConfigSource::Default)), synonyms)
         };
         purlin_settings::listed(purlin_settings::BROKER).map(describe).collect()

@@ -42,9 +42,9 @@ pub(super) fn carry_out<'a>(
             }
             ConfigResource::Broker(id) => {
                 drain |= before.is_draining(*id) != state.is_draining(*id);
-                drain |= state
-                    .brokers()
-                    .any(|it| Condition::of(before, it.id) != Condition::of(state, it.id));
+                drain |= state.brokers().any(|broker| {
+                    Condition::of(before, broker.id) != Condition::of(state, broker.id)
+                });
             }
         }
     }

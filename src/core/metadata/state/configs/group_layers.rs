@@ -44,7 +44,9 @@ impl<'a> GroupLayers<'a> {
 
     /// The group's own value, if it differs from `before`.
     pub(super) fn new_value(&self, before: &ConfigMap, row: &Setting) -> Option<&str> {
-        self.text(row).filter(|it| before.get(row.name()) != Some(it)).map(|it| it.trim())
+        self.text(row)
+            .filter(|value| before.get(row.name()) != Some(value))
+            .map(|value| value.trim())
     }
 
     /// Checks the configs with this prefix that differ from `before`.

@@ -49,7 +49,7 @@ impl NamedUpdate {
     /// Sets or removes the user whose rights the dead letters have.
     pub fn set_author(&mut self, author: Option<String>) {
         self.after.remove(share::DEAD_LETTER_AUTHOR);
-        self.after.extend(author.map(|it| (share::DEAD_LETTER_AUTHOR.to_owned(), it)));
+        self.after.extend(author.map(|author| (share::DEAD_LETTER_AUTHOR.to_owned(), author)));
     }
 }
 
@@ -171,7 +171,8 @@ fn check_group(state: &State, layers: &GroupLayers<'_>, before: &ConfigMap) -> R
     timeouts.iter().try_for_each(|key| layers.check_bounds(key.row))?;
     layers.check_order(&timeouts)?;
     for row in purlin_settings::GROUP.iter().filter(|row| layers.new_value(before, row).is_some()) {
-        row.since.map_or(Ok(()), |it| state.metadata_version().require(it, row.name()))?;
+        row.since
+            .map_or(Ok(()), |version| state.metadata_version().require(version, row.name()))?;
     }
     share::check(layers, before)?;
     super::streams::check(layers, before)
@@ -239,7 +240,8 @@ mod tests {
     #[test]
     fn updates_detect_conflicts_and_survive_as_records() {
         let before = upgraded().state;
-        let (group, metrics) = (Named::Group("x".into()), Named::ClientMetrics("x".into()));
+        let group = Named::Group("x".into());
+        let metrics = Named::ClientMetrics("x".into());
         let updates = vec![
             update(&before, &group, SESSION_TIMEOUT, "50000").unwrap(),
             update(&before, &metrics, "interval.ms", "1000").unwrap(),

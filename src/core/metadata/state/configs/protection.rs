@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn a_default_is_refused_only_while_a_protected_topic_follows_it() {
-        let (mut script, cluster) = (upgraded(), || ConfigResource::BrokerDefault);
+        let mut script = upgraded();
+        let cluster = || ConfigResource::BrokerDefault;
         script.by_hand("t", &[&[1]], &[ON]);
         assert!(is_refused(&mut script, cluster(), "log.retention.ms=5"));
         assert!(is_refused(&mut script, cluster(), "log.cleanup.policy=compact"));

@@ -18,7 +18,7 @@ fn votes<'a>(state: &'a State, key: &str) -> Votes<'a> {
     let mut votes = Votes::new();
     for broker in state.brokers() {
         let configs = state.configs(&ConfigResource::Broker(broker.id));
-        if let Some(url) = configs.and_then(|it| it.get(key)) {
+        if let Some(url) = configs.and_then(|configs| configs.get(key)) {
             votes.entry(url).or_default().push(broker.id);
         }
     }
@@ -43,7 +43,7 @@ pub fn in_force(state: &State) -> Option<&str> {
 /// A node's own setting. A final slash makes no other URL.
 pub(super) fn own(statics: &StaticConfigs) -> Option<&str> {
     let url = statics.0.get(REMOTE_URL.name)?.trim();
-    let bare = url.strip_suffix('/').filter(|it| !it.ends_with('/')).unwrap_or(url);
+    let bare = url.strip_suffix('/').filter(|bare| !bare.ends_with('/')).unwrap_or(url);
     (!bare.is_empty()).then_some(bare)
 }
 

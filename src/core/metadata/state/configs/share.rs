@@ -164,7 +164,8 @@ pub(super) fn check(layers: &GroupLayers<'_>, before: &ConfigMap) -> Result<(), 
              with an ISO 8601 duration, such as by_duration:PT1H"
         ));
     }
-    let (first, longest) = (group::SHARE_RETRY_BACKOFF_MS, group::SHARE_RETRY_BACKOFF_MAX_MS);
+    let first = group::SHARE_RETRY_BACKOFF_MS;
+    let longest = group::SHARE_RETRY_BACKOFF_MAX_MS;
     if first.given(layers).zip(longest.given(layers)).is_some_and(|(min, max)| min > max) {
         return Err(format!("{first} must not exceed {longest}"));
     }

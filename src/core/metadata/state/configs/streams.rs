@@ -44,13 +44,16 @@ impl StreamsSettings {
 }
 
 pub(super) fn check(layers: &GroupLayers<'_>, before: &ConfigMap) -> Result<(), String> {
-    let (standbys, limit) =
-        (group::STREAMS_NUM_STANDBY_REPLICAS, GROUP_STREAMS_MAX_STANDBY_REPLICAS);
+    let standbys = group::STREAMS_NUM_STANDBY_REPLICAS;
+    let limit = GROUP_STREAMS_MAX_STANDBY_REPLICAS;
     let max = limit.get(layers.broker);
     if layers.new_value(before, standbys.row).is_some() && standbys.get(layers) > max {
         return Err(format!("{standbys} must be at most {max} ({limit})"));
     }
-    if layers.new_value(before, STREAMS_ASSIGNOR_NAME.row).is_some_and(|it| it != ASSIGNOR) {
+    if layers
+        .new_value(before, STREAMS_ASSIGNOR_NAME.row)
+        .is_some_and(|assignor| assignor != ASSIGNOR)
+    {
         return Err(format!("{STREAMS_ASSIGNOR_NAME} can only be {ASSIGNOR}"));
     }
     let timeouts = [group::STREAMS_SESSION_TIMEOUT_MS, group::STREAMS_HEARTBEAT_INTERVAL_MS];

@@ -60,7 +60,7 @@ impl Limits {
 
     /// Defaults can change after a topic was validated, so each limit is capped by the next.
     fn resolved(self) -> Self {
-        let lower = |a: i64, b: i64| [a, b].into_iter().filter(|it| *it >= 0).min();
+        let lower = |a: i64, b: i64| [a, b].into_iter().filter(|limit| *limit >= 0).min();
         let local = lower(self.local, self.total).unwrap_or(UNLIMITED);
         let lag = lower(self.lag, local).unwrap_or(UNLIMITED);
         Self { total: self.total.max(UNLIMITED), local, lag }
@@ -120,8 +120,9 @@ pub(super) fn check(
         return Err(refusal(format!("{ENABLE} needs a later metadata version")));
     }
     let conflicts = |configs| defaults::in_cluster(state, configs, conflicts);
-    let is_restored =
-        [current, next].iter().any(|it| it.get(RESTORE_CONFIG).is_some_and(|it| !it.is_empty()));
+    let is_restored = [current, next]
+        .iter()
+        .any(|configs| configs.get(RESTORE_CONFIG).is_some_and(|value| !value.is_empty()));
     let is_compacted = topic::CLEANUP_POLICY.has(&Only(Some(next)), "compact");
     if SNAPSHOT.get(&Only(Some(next))) && !SNAPSHOT.get(&Only(Some(current))) && !is_restored {
         obstacle(state, topic, SNAPSHOT.name).map(refusal).map_or(Ok(()), Err)?;
@@ -141,7 +142,7 @@ pub(super) fn check(
         // A conflict that came from a later default must not block other changes.
         (true, true) => {
             let known = conflicts(current);
-            conflicts(next).into_iter().find(|it| !known.contains(it))
+            conflicts(next).into_iter().find(|conflict| !known.contains(conflict))
         }
     };
     problem.map(refusal).map_or(Ok(()), Err)

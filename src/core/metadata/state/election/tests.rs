@@ -48,7 +48,8 @@ impl World {
         let statuses = self.statuses();
         let before = p.clone();
         by(p);
-        let (insync_min, unclean) = (self.insync_min, self.unclean);
+        let insync_min = self.insync_min;
+        let unclean = self.unclean;
         let election = Election { statuses: &statuses, insync_min, unclean, partition_id: None };
         election.settle(p, &before, &nodes(excluded))
     }

@@ -223,7 +223,8 @@ impl StopSequence {
         &self,
         facts: &StopFacts<'a>,
     ) -> impl Iterator<Item = (&'a Backlog, &'a Partition)> + use<'a> {
-        let (node, state) = (self.node, facts.state);
+        let node = self.node;
+        let state = facts.state;
         facts.backlogs.iter().filter_map(move |backlog| {
             let now = state.topic_by_id(backlog.topic_id)?.partition(backlog.partition)?;
             (now.leader == Some(node)).then_some((backlog, now))

@@ -135,7 +135,7 @@ impl Edit<'_> {
             Step::Resume => self.resume()?,
             Step::Delete => self.delete()?,
             Step::Link(origins, now) => {
-                self.mirror().filter(|it| it.intake != Intake::Closed)?;
+                self.mirror().filter(|mirror| mirror.intake != Intake::Closed)?;
                 self.forget_old_links();
                 origins.into_iter().for_each(|origin| self.link(origin, now));
             }
@@ -143,7 +143,8 @@ impl Edit<'_> {
             Step::HoldRegistry(holds) => self.mirror()?.holds_registry = holds,
             Step::Checkpoint(rows) => {
                 for (partition_id, epoch, checkpoint) in rows {
-                    if let Some(link) = self.led(partition_id, epoch).filter(|it| it.phase.copies())
+                    if let Some(link) =
+                        self.led(partition_id, epoch).filter(|link| link.phase.copies())
                     {
                         link.checkpoints.insert(partition_id.1, checkpoint);
                     }
@@ -157,14 +158,14 @@ impl Edit<'_> {
                     .is_none()
                     .then_some(())?;
                 self.led(partition_id, epoch)
-                    .filter(|it| it.phase.copies())?
+                    .filter(|link| link.phase.copies())?
                     .checkpoints
                     .remove(&partition_id.1);
                 self.rewind(partition_id, Offset::ZERO);
             }
             Step::Returned(topics) => drop(self.enter(Some(topics), &[Returning], Copying)),
             Step::Promote(topics) => {
-                let mirror = self.mirror().filter(|it| it.intake != Intake::Closed)?;
+                let mirror = self.mirror().filter(|mirror| mirror.intake != Intake::Closed)?;
                 mirror.refusal = None;
                 if topics.is_none() {
                     mirror.intake = Intake::Closing;
@@ -172,7 +173,7 @@ impl Edit<'_> {
                 self.enter(topics, &[Copying], Promoting);
             }
             Step::Refuse(cause) => {
-                let mirror = self.mirror().filter(|it| it.intake != Intake::Closed)?;
+                let mirror = self.mirror().filter(|mirror| mirror.intake != Intake::Closed)?;
                 (mirror.intake, mirror.refusal) = (Intake::Open, Some(cause));
                 self.enter(None, &[Promoting], Copying);
             }
@@ -197,7 +198,7 @@ impl Edit<'_> {
                     let end = fork.offset;
                     if let Some(link) = self
                         .led(partition_id, epoch)
-                        .filter(|it| it.phase == Ending && it.fork(partition_id.1).is_none())
+                        .filter(|link| link.phase == Ending && link.fork(partition_id.1).is_none())
                     {
                         link.forks.insert(partition_id.1, fork);
                         // A later leader may have more than was committed.
@@ -212,13 +213,13 @@ impl Edit<'_> {
                 }
             }
             Step::GroupConfigs(rows) => {
-                self.mirror().filter(|it| it.intake != Intake::Closed)?;
+                self.mirror().filter(|mirror| mirror.intake != Intake::Closed)?;
                 for (group, update, copied) in rows {
                     if named::set(self.state, vec![update]).iter().all(Result::is_ok) {
                         self.mirror()?.group_configs.insert(group, copied);
                     }
                 }
-                self.mirror()?.group_configs.retain(|_, it| !it.is_empty());
+                self.mirror()?.group_configs.retain(|_, configs| !configs.is_empty());
             }
             Step::Move(topics, to) => {
                 for id in topics {
@@ -234,14 +235,18 @@ impl Edit<'_> {
     }
 
     fn own(&mut self, id: TopicId) -> Option<&mut Link> {
-        self.state.mirrors.links.get_mut(&id).filter(|it| it.mirror.as_deref() == Some(self.name))
+        self.state
+            .mirrors
+            .links
+            .get_mut(&id)
+            .filter(|link| link.mirror.as_deref() == Some(self.name))
     }
 
     fn all(&self) -> Vec<TopicId> {
         self.state
             .mirrors
             .links()
-            .filter(|(_, it)| it.mirror.as_deref() == Some(self.name))
+            .filter(|(_, link)| link.mirror.as_deref() == Some(self.name))
             .map(|(id, _)| *id)
             .collect()
     }
@@ -257,7 +262,10 @@ impl Edit<'_> {
 
     /// The link, unless the leader of `epoch` was deposed.
     fn led(&mut self, (id, index): PartitionId, epoch: LeaderEpoch) -> Option<&mut Link> {
-        self.state.topic_by_id(id)?.partition(index).filter(|it| it.leader_epoch == epoch)?;
+        self.state
+            .topic_by_id(id)?
+            .partition(index)
+            .filter(|partition| partition.leader_epoch == epoch)?;
         self.own(id)
     }
 
@@ -265,7 +273,10 @@ impl Edit<'_> {
     fn enter(&mut self, topics: Option<Vec<TopicId>>, from: &[Phase], to: Phase) -> Vec<TopicId> {
         let mut topics = topics.unwrap_or_else(|| self.all());
         topics.retain(|id| {
-            self.own(*id).filter(|it| from.contains(&it.phase)).map(|it| it.phase = to).is_some()
+            self.own(*id)
+                .filter(|link| from.contains(&link.phase))
+                .map(|link| link.phase = to)
+                .is_some()
         });
         for partition_id in topics.iter().flat_map(|id| self.partition_ids(*id)).collect::<Vec<_>>()
         {
@@ -304,7 +315,7 @@ impl Edit<'_> {
         let end = end.max(bounds.log_start);
         (bounds.horizon, bounds.rewind) =
             (bounds.horizon.min(end), Some(Rewind { leader_epoch, end }));
-        bounds.commit.take_if(|it| it.end > end);
+        bounds.commit.take_if(|commit| commit.end > end);
         bounds.tombstones = bounds.tombstones.map(|offset| offset.min(end));
         topic.bounds.insert_mut(partition_id.1, bounds);
         Some(())
@@ -334,7 +345,7 @@ impl Edit<'_> {
             let id = origin.local_id;
             let is_sealed = self.is_sealed(id);
             let Some(topic) =
-                self.state.topic_by_id(id).filter(|it| is_sealed && it.can_rewind(&ends))
+                self.state.topic_by_id(id).filter(|topic| is_sealed && topic.can_rewind(&ends))
             else {
                 continue;
             };
@@ -351,7 +362,10 @@ impl Edit<'_> {
     }
 
     fn is_sealed(&self, id: TopicId) -> bool {
-        self.state.mirrors.link(id).is_some_and(|it| it.phase == Phase::Open && it.moved.is_some())
+        self.state
+            .mirrors
+            .link(id)
+            .is_some_and(|link| link.phase == Phase::Open && link.moved.is_some())
     }
 
     fn fail_back(
@@ -379,7 +393,7 @@ impl Edit<'_> {
 
     fn order_fences(&mut self, topics: Vec<TopicId>, fence: &Fence) {
         for id in topics {
-            if self.own(id).is_some_and(|it| !it.is_source_fenced && it.moved.is_none()) {
+            if self.own(id).is_some_and(|link| !link.is_source_fenced && link.moved.is_none()) {
                 self.state.mirrors.fences.insert_mut(id, fence.clone());
             }
         }
@@ -411,7 +425,7 @@ impl Edit<'_> {
 
     fn identify(&mut self, rows: Vec<(TopicId, TopicId)>) {
         for (id, source_id) in rows {
-            if let Some(link) = self.own(id).filter(|it| it.source_id == Some(TopicId::ZERO)) {
+            if let Some(link) = self.own(id).filter(|link| link.source_id == Some(TopicId::ZERO)) {
                 link.source_id = Some(source_id);
             }
         }
@@ -419,8 +433,8 @@ impl Edit<'_> {
 
     fn link(&mut self, origin: Origin, now: TimestampMs) {
         let id = origin.local_id;
-        let Some(unused) = self.state.topic_by_id(id).map(|it| it.unused_epoch().0) else {
-            let old = self.state.mirrors.link(id).filter(|it| it.was_deleted);
+        let Some(unused) = self.state.topic_by_id(id).map(|topic| topic.unused_epoch().0) else {
+            let old = self.state.mirrors.link(id).filter(|link| link.was_deleted);
             let mut link = self.new_link(origin, now, 0);
             if let Some(old) = old {
                 (link.was_deleted, link.source_epochs.end) =
@@ -428,7 +442,7 @@ impl Edit<'_> {
             }
             return self.state.mirrors.links.insert_mut(id, link);
         };
-        let Some(link) = self.own(id).filter(|it| it.phase.copies()) else { return };
+        let Some(link) = self.own(id).filter(|link| link.phase.copies()) else { return };
         link.config_keys = origin.config_keys;
         if origin.leader_epoch.0 >= link.source_epochs.end {
             link.source_epochs =
@@ -438,12 +452,11 @@ impl Edit<'_> {
     }
 
     fn forget_old_links(&mut self) {
-        let deleted = self
-            .state
-            .mirrors
-            .links()
-            .filter(|(id, it)| it.mirror.is_none() && self.state.topic_by_id(**id).is_none());
-        let deleted: BTreeSet<_> = deleted.map(|(id, it)| (it.since, *id)).collect_tree();
+        let deleted =
+            self.state.mirrors.links().filter(|(id, link)| {
+                link.mirror.is_none() && self.state.topic_by_id(**id).is_none()
+            });
+        let deleted: BTreeSet<_> = deleted.map(|(id, link)| (link.since, *id)).collect_tree();
         for (_, id) in deleted.iter().rev().skip(DELETED_LINKS_MAX) {
             self.state.mirrors.links.remove_mut(id);
         }
@@ -452,11 +465,11 @@ impl Edit<'_> {
     fn resume(&mut self) -> Option<()> {
         self.mirror()?.is_paused = false;
         for id in self.all() {
-            let Some(link) = self.own(id).filter(|it| it.phase.copies()) else { continue };
+            let Some(link) = self.own(id).filter(|link| link.phase.copies()) else { continue };
             let stopped: Vec<_> = link
                 .checkpoints
                 .iter_mut()
-                .filter_map(|(index, it)| it.stopped.take().map(|_| *index))
+                .filter_map(|(index, checkpoint)| checkpoint.stopped.take().map(|_| *index))
                 .collect();
             for index in stopped {
                 self.next_epoch((id, index));
@@ -466,7 +479,7 @@ impl Edit<'_> {
     }
 
     fn delete(&mut self) -> Option<()> {
-        self.state.mirrored(self.name).all(|(_, it)| it.phase == Phase::Open).then_some(())?;
+        self.state.mirrored(self.name).all(|(_, link)| link.phase == Phase::Open).then_some(())?;
         for id in self.all() {
             let link = self.own(id)?;
             (link.mirror, link.phase, link.checkpoints) = Default::default();
@@ -493,7 +506,7 @@ impl Edit<'_> {
     }
 
     fn access(&mut self, change: access::Change) -> Option<()> {
-        let mirror = self.mirror().filter(|it| it.intake != Intake::Closed)?;
+        let mirror = self.mirror().filter(|mirror| mirror.intake != Intake::Closed)?;
         match &change {
             access::Change::AddAcl(acl) => drop(mirror.acls.insert(acl.clone())),
             access::Change::RemoveAcl(acl) => drop(mirror.acls.remove(acl)),
@@ -510,8 +523,10 @@ impl Edit<'_> {
         let link = self.state.mirrors.link(id).cloned().unwrap_or_default();
         let moved = to.map(|cluster| (self.name.to_owned(), cluster));
         // The first mirror to move a topic keeps it.
-        let fits =
-            link.moved.as_ref().map_or(moved.is_some(), |it| moved.is_none() && it.0 == self.name);
+        let fits = link
+            .moved
+            .as_ref()
+            .map_or(moved.is_some(), |destination| moved.is_none() && destination.0 == self.name);
         if fits {
             self.state.mirrors.links.insert_mut(id, Link { moved, ..link });
             self.state.mirrors.fences.remove_mut(&id);
@@ -530,7 +545,7 @@ impl Topic {
     pub fn can_rewind(&self, ends: &[Offset]) -> bool {
         let fits = |(index, end): (i32, &Offset)| {
             let bounds = self.bounds(PartitionIndex(index));
-            bounds.log_start <= *end && bounds.pointer().is_none_or(|it| it.end <= *end)
+            bounds.log_start <= *end && bounds.pointer().is_none_or(|pointer| pointer.end <= *end)
         };
         ends.len() == self.partition_count() && (0..).zip(ends).all(fits)
     }
@@ -538,7 +553,7 @@ impl Topic {
 
 /// Call after a topic got partitions from `first` on.
 pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &mut Delta) {
-    let Some(was_deleted) = state.mirrors.link(id).map(|it| it.was_deleted) else { return };
+    let Some(was_deleted) = state.mirrors.link(id).map(|link| link.was_deleted) else { return };
     let mut edit = Edit { state, delta, name: "" };
     for partition_id in edit.partition_ids(id).into_iter().skip(first) {
         // A directory of the deleted topic would pass for this one's.

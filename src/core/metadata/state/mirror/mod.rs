@@ -65,7 +65,7 @@ impl Settings {
             || self
                 .patterns
                 .iter()
-                .any(|it| glob::Pattern::new(it).is_ok_and(|it| it.matches(topic)))
+                .any(|pattern| glob::Pattern::new(pattern).is_ok_and(|glob| glob.matches(topic)))
     }
 }
 
@@ -202,7 +202,7 @@ impl Link {
     }
 
     pub fn fork(&self, index: PartitionIndex) -> Option<Offset> {
-        self.forks.get(&index).map(|it| it.offset)
+        self.forks.get(&index).map(|fork| fork.offset)
     }
 }
 
@@ -251,7 +251,7 @@ impl Mirrors {
     }
 
     pub fn is_mirrored(&self, topic: TopicId) -> bool {
-        self.link(topic).is_some_and(|it| it.phase != Phase::Open)
+        self.link(topic).is_some_and(|link| link.phase != Phase::Open)
     }
 
     /// When a copy last had all records of its source. `None` for a topic that no mirror writes.
@@ -262,7 +262,9 @@ impl Mirrors {
 
     /// Whether a mirror may come to create a topic of this name.
     pub fn reserves(&self, topic: &str) -> bool {
-        self.by_name.values().any(|it| it.intake != Intake::Closed && it.settings.selects(topic))
+        self.by_name
+            .values()
+            .any(|mirror| mirror.intake != Intake::Closed && mirror.settings.selects(topic))
     }
 
     /// Where `epoch` ends, if it is one of the source's. Before a cut-over, more may arrive.
@@ -271,7 +273,7 @@ impl Mirrors {
         (topic, index): PartitionId,
         epoch: LeaderEpoch,
     ) -> Option<Offset> {
-        let link = self.link(topic).filter(|it| it.source_epochs.contains(&epoch.0))?;
+        let link = self.link(topic).filter(|link| link.source_epochs.contains(&epoch.0))?;
         Some(link.fork(index).unwrap_or(Offset(i64::MAX)))
     }
 }
@@ -283,7 +285,8 @@ impl State {
 
     /// The topics of a mirror, also those that it has opened.
     pub fn mirrored<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = (&'a Topic, &'a Link)> {
-        let own = self.mirrors.links().filter(move |(_, it)| it.mirror.as_deref() == Some(mirror));
+        let own =
+            self.mirrors.links().filter(move |(_, link)| link.mirror.as_deref() == Some(mirror));
         own.filter_map(|(id, link)| Some((self.topic_by_id(*id)?, link)))
     }
 

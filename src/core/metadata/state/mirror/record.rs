@@ -31,7 +31,8 @@ fn diff<K: Ord + Serialize, V: Eq + Serialize>(
     }
     let encode = |value: &V| codec::encode(VERSION, value);
     let change = |key: &K| {
-        let (old, new) = (before.get(key), after.get(key));
+        let old = before.get(key);
+        let new = after.get(key);
         let is_same = old.zip(new).is_some_and(|(old, new)| std::ptr::eq(old, new) || old == new);
         (!is_same).then(|| RecordChange {
             key: codec::encode(kind, key),

@@ -6,7 +6,7 @@ use purlin_base::types::tier::{Pointer, Tier};
 
 /// Whether the remote tier has records on both sides of `end`, and so needs a shorter manifest.
 pub fn splits_tier(bounds: LogBounds, end: Offset) -> bool {
-    bounds.pointer().is_some_and(|it| bounds.start() < end && end < it.end)
+    bounds.pointer().is_some_and(|pointer| bounds.start() < end && end < pointer.end)
 }
 
 /// `None` if the tier needs a `shorter` manifest, and that was not made from the current one.
@@ -18,11 +18,12 @@ pub(super) fn truncated(
     let generation = bounds.generation() + 1;
     let tier = match bounds.tier {
         Some(tier) if splits_tier(bounds, end) => {
-            let pointer =
-                shorter.filter(|it| (it.manifest.generation, it.end) == (generation, end))?;
+            let pointer = shorter.filter(|pointer| {
+                (pointer.manifest.generation, pointer.end) == (generation, end)
+            })?;
             Some(Tier { generation, pointer: Some(*pointer), ..tier })
         }
-        Some(tier) if end < tier.start || tier.pointer.is_some_and(|it| end < it.end) => {
+        Some(tier) if end < tier.start || tier.pointer.is_some_and(|pointer| end < pointer.end) => {
             Some(Tier { generation, start: end, pointer: None, ..tier })
         }
         untouched => untouched,

@@ -71,13 +71,15 @@ pub fn plan(
         return Err(Tree::of([Obstacle::Alone]));
     }
     let mut load = Load::of(layout, weights);
-    let (mut plan, mut obstacles) = (Vec::new(), BTreeSet::new());
+    let mut plan = Vec::new();
+    let mut obstacles = BTreeSet::new();
     for partition in layout.partitions.iter().filter(|one| one.replicas.contains(&node)) {
         match target(layout, &load, partition, going, may_lower(&partition.topic)) {
             Ok(replicas) => {
                 load.take(&partition.topic, &partition.replicas);
                 load.add(&partition.topic, &replicas);
-                let (topic, partition) = (partition.topic.clone(), partition.partition);
+                let topic = partition.topic.clone();
+                let partition = partition.partition;
                 plan.push(Reassignment { topic, partition, replicas: Some(replicas) });
             }
             Err(obstacle) => {

@@ -64,7 +64,8 @@ fn partitions(state: &State) -> impl Iterator<Item = (usize, &Topic, PartitionIn
 
 /// What the usable nodes' disks can take.
 fn capacity(state: &State, sizes: &Sizes) -> Capacity {
-    let (nodes, usage) = (state.usable_nodes(), Usage::of(state, sizes));
+    let nodes = state.usable_nodes();
+    let usage = Usage::of(state, sizes);
     let known = nodes.iter().filter_map(|id| Some((*id, state.disk(*id)?)));
     let spare = |id: NodeId| usage.spare_bytes(id);
     // Nodes that share one well-filled file system must still be able to even out.
@@ -119,10 +120,13 @@ impl Plan {
     pub(crate) fn preview(&self, state: &State, sizes: &Sizes) -> Preview {
         let targets: BTreeMap<_, _> =
             self.moves.iter().map(|one| ((one.topic, one.partition), &one.to)).collect_tree();
-        let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
-        let (mut pinned, mut unavailable) = (0, 0);
+        let mut before = BTreeMap::new();
+        let mut after = BTreeMap::new();
+        let mut pinned = 0;
+        let mut unavailable = 0;
         for (_, topic, index, partition) in partitions(state) {
-            let (bytes, replicas) = (sizes.of(topic.id, index), partition.target());
+            let bytes = sizes.of(topic.id, index);
+            let replicas = partition.target();
             count(&mut before, &replicas, partition.leader, bytes);
             let to = targets.get(&(topic.id, index)).copied().unwrap_or(&replicas);
             let leader = preferred_leader(state, partition, to)

@@ -236,7 +236,8 @@ pub(in crate::state) fn apply(state: &mut State, change: Change, delta: &mut Del
             next.run.throttle = throttle.or(next.run.throttle);
         }
         Change::Start { automatic, throttle } if !automatic || state.has_new_nodes() => {
-            let (number, phase) = (next.run.number + 1, Phase::Running);
+            let number = next.run.number + 1;
+            let phase = Phase::Running;
             next.run = Run { number, phase, automatic, throttle, ..Run::default() };
             next.nodes = state.usable_nodes();
         }

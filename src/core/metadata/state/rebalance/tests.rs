@@ -61,7 +61,8 @@ impl World {
 
     /// Applies an entry from its stored bytes, and checks that the state store would follow.
     fn replicate(&mut self, entry: Extension) {
-        let (before, mut delta) = (self.script.state.clone(), Delta::default());
+        let before = self.script.state.clone();
+        let mut delta = Delta::default();
         let stored = codec::encode(1, &Proposal::from(entry));
         let state = &mut self.script.state;
         codec::decode::<Proposal>(1, &stored).unwrap().apply(state, 0, &mut delta);
@@ -91,7 +92,8 @@ impl World {
     }
 
     fn assign(&mut self, partition: i32, replicas: Option<&[i32]>) {
-        let (topic, partition) = ("t".to_owned(), PartitionIndex(partition));
+        let topic = "t".to_owned();
+        let partition = PartitionIndex(partition);
         self.change(Change::Assign(AlterReassignments {
             partitions: vec![Reassignment { topic, partition, replicas: replicas.map(ids) }],
             allow_replication_factor_change: true,
@@ -143,7 +145,8 @@ impl World {
                 lost: Vec::new(),
                 recovery: LeaderRecoveryState::Recovered,
             };
-            let (node_id, broker_epoch) = (leader, self.script.epoch(leader.0));
+            let node_id = leader;
+            let broker_epoch = self.script.epoch(leader.0);
             let changes = vec![change];
             let command = AlterPartitions { node_id, broker_epoch, changes };
             self.script.apply(Command::AlterPartitions(command));
@@ -330,7 +333,8 @@ fn raising_the_replication_factor_spreads_the_leaders_of_each_topic() {
         world.topic("other", 50, 1);
         world.topic("t", 12, 1);
         (2..=nodes).for_each(|id| world.join(id));
-        let (layout, topics) = (Layout::of(&world.script.state), ["t".to_owned()]);
+        let layout = Layout::of(&world.script.state);
+        let topics = ["t".to_owned()];
         let partitions = plan_replication_factor(&layout, Some(&topics), factor).unwrap();
         let command = AlterReassignments { partitions, allow_replication_factor_change: true };
         world.script.apply(Command::AlterReassignments(command));
@@ -351,7 +355,8 @@ fn raising_the_replication_factor_spreads_the_leaders_of_each_topic() {
 fn a_rebalance_does_not_return_leaders_to_broken_links() {
     let mut world = World::founded(3);
     world.topic("t", 6, 3);
-    let (state, mut links) = (&mut world.script.state, links::Links::default());
+    let state = &mut world.script.state;
+    let mut links = links::Links::default();
     links.cut(NodeId(1), NodeId(2));
     links.cut(NodeId(1), NodeId(3));
     let moves = links.leader_moves(state);

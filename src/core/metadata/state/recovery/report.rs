@@ -117,7 +117,7 @@ impl LogReport {
 
     /// Whether this log predates the commit, and does not have its records.
     pub(super) fn lacks(&self, commit: Commit) -> bool {
-        let differs = self.epoch_before(commit.end).is_some_and(|it| it != commit.last_epoch);
+        let differs = self.epoch_before(commit.end).is_some_and(|epoch| epoch != commit.last_epoch);
         self.last_epoch() < Some(commit.leader_epoch)
             && (self.end < commit.end || (differs && self.corrupt == 0))
     }

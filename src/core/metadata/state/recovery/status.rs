@@ -61,15 +61,20 @@ impl Topic {
     /// Whether a leader was elected at a risk that no operator has acknowledged. That its log ended
     /// where the others did proves nothing about its contents.
     pub fn had_unacknowledged_risk(&self, index: PartitionIndex) -> bool {
-        self.risky_elections.get(&index).is_some_and(|it| it.at != RiskyElection::ACKNOWLEDGED)
+        self.risky_elections
+            .get(&index)
+            .is_some_and(|election| election.at != RiskyElection::ACKNOWLEDGED)
     }
 
     /// The recorded commit, unless a later election may have given it up.
     pub(super) fn binding_commit(&self, index: PartitionIndex) -> Option<Commit> {
-        let unclean = self.risky_elections.get(&index).filter(|it| it.risk == Risk::NoEligibleLog);
-        self.bounds(index)
-            .commit
-            .filter(|commit| unclean.is_none_or(|it| it.leader_epoch <= commit.leader_epoch))
+        let unclean = self
+            .risky_elections
+            .get(&index)
+            .filter(|election| election.risk == Risk::NoEligibleLog);
+        self.bounds(index).commit.filter(|commit| {
+            unclean.is_none_or(|election| election.leader_epoch <= commit.leader_epoch)
+        })
     }
 
     /// Precedes a change of the partition, so that a disproved risk does not return with the ISR.

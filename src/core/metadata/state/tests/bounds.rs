@@ -16,7 +16,8 @@ fn script() -> Script {
 impl Script {
     /// What the present leader would propose: a log start and a horizon.
     fn advances(&self, log_start: i64, horizon: i64) -> Vec<Advance> {
-        let (id, now) = (self.state.topic_by_name("t").unwrap().id, self.partition("t", 0));
+        let id = self.state.topic_by_name("t").unwrap().id;
+        let now = self.partition("t", 0);
         vec![
             Advance::log_start(id, FIRST, now.leader_epoch, Offset(log_start)),
             Advance::new(
@@ -29,14 +30,15 @@ impl Script {
     }
 
     fn advance(&mut self, advances: Vec<Advance>) -> (i64, i64) {
-        let (before, mut delta) = (self.state.clone(), Delta::default());
+        let before = self.state.clone();
+        let mut delta = Delta::default();
         for command in AdvanceBounds::batches(advances) {
             advance(&mut self.state, command, &mut delta);
         }
         assert_eq!(delta, Delta::between(&before, &self.state));
         let changes = record::changes(&before, &self.state, &delta);
         let [old, new] =
-            [&before, &self.state].map(|it| it.topic_by_name("t").unwrap().bounds(FIRST));
+            [&before, &self.state].map(|state| state.topic_by_name("t").unwrap().bounds(FIRST));
         let has_moved = (old.log_start, old.horizon) != (new.log_start, new.horizon);
         let changed = [has_moved, old.tier != new.tier, old.tombstones != new.tombstones];
         assert_eq!(changes.len(), changed.into_iter().filter(|is_changed| *is_changed).count());
@@ -76,7 +78,8 @@ fn the_horizon_waits_for_every_replica() {
 #[test]
 fn the_tombstone_horizon_passes_no_markers_unless_a_leader_cannot_tell() {
     let mut script = script();
-    let (id, now) = (script.state.topic_by_name("t").unwrap().id, script.partition("t", 0).clone());
+    let id = script.state.topic_by_name("t").unwrap().id;
+    let now = script.partition("t", 0).clone();
     let reported =
         |horizon, end| Bound::Horizons(Offset(horizon), now.partition_epoch, Offset(end));
     let untold = |horizon| Bound::Horizon(Offset(horizon), now.partition_epoch);
@@ -111,8 +114,8 @@ fn pointer(generation: u64, first: i64, end: i64) -> Option<Pointer> {
 #[test]
 fn a_tier_changes_only_from_its_current_generation_and_leader() {
     let mut script = script();
-    let (id, epoch) =
-        (script.state.topic_by_name("t").unwrap().id, script.partition("t", 0).leader_epoch);
+    let id = script.state.topic_by_name("t").unwrap().id;
+    let epoch = script.partition("t", 0).leader_epoch;
     // The generation, the log start and the local start.
     let apply = |script: &mut Script, bound| {
         script.advance(vec![Advance::new(id, FIRST, epoch, bound)]);

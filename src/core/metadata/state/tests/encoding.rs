@@ -149,7 +149,9 @@ fn golden_bytes_of_every_kind_of_command() {
             bytes[1..].escape_ascii().to_string()
         })
         .collect();
-    let (one, two, seven) = (r"\x01".repeat(16), r"\x02".repeat(16), r"\x07".repeat(16));
+    let one = r"\x01".repeat(16);
+    let two = r"\x02".repeat(16);
+    let seven = r"\x07".repeat(16);
     assert_eq!(
         shown,
         [

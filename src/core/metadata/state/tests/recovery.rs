@@ -118,11 +118,10 @@ impl Outage {
     }
 
     fn advance(&mut self, bound: Bound) {
-        let (script, index) = (&mut self.script, PartitionIndex(0));
-        let (id, epoch) = (
-            script.state.topic_by_name("t").expect("there").id,
-            script.partition("t", 0).leader_epoch,
-        );
+        let script = &mut self.script;
+        let index = PartitionIndex(0);
+        let id = script.state.topic_by_name("t").expect("there").id;
+        let epoch = script.partition("t", 0).leader_epoch;
         bounds::advance(
             &mut script.state,
             [Advance::new(id, index, epoch, bound)].into_iter().collect(),

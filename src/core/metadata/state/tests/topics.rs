@@ -148,7 +148,8 @@ fn trap_9_delete_by_name_or_id_answers_with_both() {
     let mut script = Script::with_brokers(1);
     script.topic("a", 2, 1, &[("retention.ms", "5")]);
     script.topic("b", 1, 1, &[]);
-    let (a, b) = (script.state.topic_by_name("a").expect("a").id, TopicId([2; 16]));
+    let a = script.state.topic_by_name("a").expect("a").id;
+    let b = TopicId([2; 16]);
     let nobody = TopicId([99; 16]);
     let command = DeleteTopics {
         topics: vec![

@@ -60,7 +60,8 @@ impl Options {
         leader: NodeId,
         throttle: Arc<Mutex<Throttle>>,
     ) -> Self {
-        let (bytes_max, wait_ms_max) = (REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS);
+        let bytes_max = REPLICA_FETCH_BYTES_MAX;
+        let wait_ms_max = REPLICA_FETCH_WAIT_MS;
         Self { replica, broker_epoch, leader, bytes_max, wait_ms_max, throttle }
     }
 }
@@ -265,7 +266,8 @@ impl Core {
             self.session_epoch = pipeline::FIRST_EPOCH;
         }
         let forgotten = std::mem::take(&mut self.forgotten).into_iter().collect();
-        let (session_id, session_epoch) = (self.session_id, self.session_epoch);
+        let session_id = self.session_id;
+        let session_epoch = self.session_epoch;
         self.session_epoch = session_epoch.checked_add(1).unwrap_or(1);
         let id = self.next_id;
         self.next_id += 1;
@@ -322,7 +324,7 @@ impl Core {
         match response.into_partitions() {
             Ok(partitions) => {
                 self.backoff_ms = 0;
-                let bytes = partitions.iter().map(|it| it.1.len()).sum();
+                let bytes = partitions.iter().map(|partition| partition.1.len()).sum();
                 let mut awaited = self.pairing.awaited();
                 let is_small = Pairing::delays(bytes);
                 for (partition, records) in partitions {
@@ -588,7 +590,7 @@ impl Core {
             slot.partition.follow_leader(requested.leader_epoch, requested.end, response, seed);
         let follower_status = slot.partition.follower_status();
         if let (Ok(Took::Records { bytes, .. }), Ok(fetched)) = (&took, &partition_response.outcome)
-            && let Some(position) = follower_status.map(|it| it.position)
+            && let Some(position) = follower_status.map(|status| status.position)
         {
             let due =
                 slot.backlog.advance(requested.end, position.end, fetched.high_watermark, *bytes);
@@ -605,18 +607,18 @@ impl Core {
                     slot.behind = behind;
                 }
                 let streams = follower_status
-                    .filter(|it| it.is_sound && !behind && is_plain(partition_response));
+                    .filter(|status| status.is_sound && !behind && is_plain(partition_response));
                 if let Some(follower_status) = streams {
                     slot.flow = Flow::Streaming(follower_status.position.end);
                 } else if is_idle && flow == Flow::Requested {
                     slot.flow = flow;
                 }
                 let target = follower_status
-                    .and_then(|it| it.flush_target)
+                    .and_then(|status| status.flush_target)
                     .filter(|_| is_small && bytes > 0 && !behind);
                 // A deletion is done once the leader heard that it is done here.
-                let has_news =
-                    follower_status.map(|it| it.position.log_start) != Some(requested.log_start);
+                let has_news = follower_status.map(|status| status.position.log_start)
+                    != Some(requested.log_start);
                 let is_named_by_flush = streams.is_some() && target.is_some();
                 if has_news || slot.flow == Flow::Interrupted || !(is_idle || is_named_by_flush) {
                     self.changed.insert(key);

@@ -26,7 +26,8 @@ impl Flow {
         records: &[u8],
     ) -> Option<Offset> {
         let begins_at = |end| {
-            records.is_empty() || BatchHeader::parse(records).is_ok_and(|it| it.base_offset == end)
+            records.is_empty()
+                || BatchHeader::parse(records).is_ok_and(|header| header.base_offset == end)
         };
         match self {
             Self::Requested => Some(requested),

@@ -97,7 +97,8 @@ impl Manager {
     pub fn new(options: ManagerOptions) -> Arc<Self> {
         let ManagerOptions { node, broker_epoch, pool, clock, throttled_rate } = options;
         let throttle = Throttle::new(throttled_rate, clock.monotonic_ms());
-        let (workers, assigned) = (BTreeMap::new(), BTreeMap::new());
+        let workers = BTreeMap::new();
+        let assigned = BTreeMap::new();
         Arc::new(Self {
             pool,
             clock,
@@ -239,7 +240,8 @@ impl Manager {
 
     fn start_worker(&self, leader: NodeId, address: &str, epoch: BrokerEpoch) -> Arc<Worker> {
         let options = Options::new(self.node, epoch, leader, Arc::clone(&self.throttle));
-        let (core, address) = (Core::new(options), address.to_owned());
+        let core = Core::new(options);
+        let address = address.to_owned();
         let worker = Arc::new(Worker {
             leader,
             pool: self.pool.clone(),
@@ -290,8 +292,9 @@ impl std::task::Wake for Worker {
 
 impl Worker {
     async fn run(self: Arc<Self>) {
-        let (mut calls, mut alarm, mut flushed) =
-            (Calls::new(), Alarm::default(), FxHashMap::default());
+        let mut calls = Calls::new();
+        let mut alarm = Alarm::default();
+        let mut flushed = FxHashMap::default();
         // One report at a time: what is flushed meanwhile goes with the next.
         let mut reporting = false;
         loop {

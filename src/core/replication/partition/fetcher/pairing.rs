@@ -69,12 +69,14 @@ impl Pairing {
 
     /// Something has to be told, which must not wait for a slow flush.
     pub(super) fn hurry(&mut self) {
-        self.groups.iter_mut().for_each(|it| it.wait_ms = REPLICA_PAIRING_MS_MAX);
+        self.groups.iter_mut().for_each(|group| group.wait_ms = REPLICA_PAIRING_MS_MAX);
     }
 
     /// Ends the groups that are flushed or overdue.
     pub(super) fn advance(&mut self, now_ms: i64) {
-        let is_over = |it: &mut Group| it.awaited.is_empty() || now_ms >= it.since_ms + it.wait_ms;
+        let is_over = |group: &mut Group| {
+            group.awaited.is_empty() || now_ms >= group.since_ms + group.wait_ms
+        };
         for group in self.groups.extract_if(.., is_over) {
             (self.spare, self.has_ended) = (group.awaited, true);
             self.spare.clear();
@@ -102,6 +104,6 @@ impl Pairing {
 
     /// When the next group ends at the latest.
     pub(super) fn pending(&self) -> Option<i64> {
-        self.groups.iter().map(|it| it.since_ms + it.wait_ms).min()
+        self.groups.iter().map(|group| group.since_ms + group.wait_ms).min()
     }
 }

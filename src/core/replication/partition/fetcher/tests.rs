@@ -86,7 +86,8 @@ fn response_to(sent: &Sent, outcomes: Vec<(i32, Result<Fetched, ReplicaError>)>)
 }
 
 fn nothing(high_watermark: i64) -> Result<Fetched, ReplicaError> {
-    let (high_watermark, log_start) = (Offset(high_watermark), Offset(0));
+    let high_watermark = Offset(high_watermark);
+    let log_start = Offset(0);
     Ok(Fetched { high_watermark, log_start, record_bytes: 0, diverging: None, spared_above: None })
 }
 
@@ -126,7 +127,9 @@ fn a_session_names_everything_once_and_then_only_what_changed() {
 /// A restarted node is refused for as long as it is fenced.
 #[test]
 fn new_metadata_ends_a_back_off() {
-    let (mut core, partition, mut now_ms) = (core(0), follower(0), 0);
+    let mut core = core(0);
+    let partition = follower(0);
+    let mut now_ms = 0;
     core.add(Arc::clone(&partition), EPOCH);
     for _ in 0..8 {
         now_ms = core.wakes_at_ms().unwrap_or(now_ms);
@@ -146,7 +149,8 @@ fn new_metadata_ends_a_back_off() {
 /// answer was quicker. What it says is about the older position: here, where to begin.
 #[test]
 fn an_answer_that_was_overtaken_changes_nothing() {
-    let (mut core, partition) = (core(0), follower(0));
+    let mut core = core(0);
+    let partition = follower(0);
     core.add(Arc::clone(&partition), EPOCH);
     let first = core.next_request(0).expect("asks");
     core.on_response(0, first.id, response_to(&first, Vec::new()));
@@ -317,7 +321,8 @@ fn the_fetch_after_a_small_response_carries_the_flush_report() {
         builder.append(TimestampMs(0), None, Some(&vec![7; value_bytes]), &[]);
         let mut batch = builder.build().to_vec();
         batch[12..16].copy_from_slice(&EPOCH.0.to_be_bytes());
-        let fetched = nothing(0).map(|it| Fetched { record_bytes: batch.len() as u32, ..it });
+        let fetched =
+            nothing(0).map(|fetched| Fetched { record_bytes: batch.len() as u32, ..fetched });
         let response =
             FetchResponse { records: vec![batch.into()], ..response_to(&sent, vec![(0, fetched)]) };
         core.on_response(10, sent.id, response);
@@ -325,7 +330,8 @@ fn the_fetch_after_a_small_response_carries_the_flush_report() {
     };
     let flush = |core: &mut Core, partition: &Partition| {
         partition.finish_flush(partition.start_flush().expect("a record to flush"), Ok(()));
-        let (end, flushed) = (Offset(1), Offset(1));
+        let end = Offset(1);
+        let flushed = Offset(1);
         let report =
             FlushReport { leader: LEADER, leader_epoch: EPOCH, end, flushed, agreed: true };
         core.flushed(TOPIC, PartitionIndex(0), report);

@@ -18,8 +18,15 @@ pub fn have_same_records(sent: &[u8], stored: &Bytes, keeps_times: bool) -> bool
     let contents = |batch: &Bytes| {
         let base = header(batch)?.base_timestamp.0;
         let time = move |delta| if compares_times { base.wrapping_add(delta) } else { 0 };
-        let absolute = move |it: Record| Record { timestamp_delta: time(it.timestamp_delta), ..it };
-        Some(decode_records(batch, COMPARED_BYTES_MAX).ok()?.map(move |it| it.map(absolute).ok()))
+        let absolute = move |record: Record| Record {
+            timestamp_delta: time(record.timestamp_delta),
+            ..record
+        };
+        Some(
+            decode_records(batch, COMPARED_BYTES_MAX)
+                .ok()?
+                .map(move |record| record.map(absolute).ok()),
+        )
     };
     sent.len() <= COMPARED_BYTES_MAX
         && contents(&Bytes::copy_from_slice(sent))

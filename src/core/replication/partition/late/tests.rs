@@ -85,7 +85,8 @@ fn sequences_restart_after_an_abort_only_when_the_batch_is_repeated() {
 
 #[test]
 fn the_producers_own_write_contradicts_a_late_one_that_opened_its_transaction() {
-    let (mut batches, mut offsets) = (Writers::default(), Writers::default());
+    let mut batches = Writers::default();
+    let mut offsets = Writers::default();
     assert_eq!((batches.batch(1, 3, 1, ABORTED), offsets.offsets(1, 1, ABORTED)), (Ok(()), Ok(())));
     assert_eq!(offsets.offsets(1, 2, SUSPECT), Ok(()), "a second commit");
     for _retry in 0..2 {
@@ -104,7 +105,7 @@ fn a_new_leader_tells_the_producers_own_write_from_a_retry() {
     assert_eq!(led().offsets(6, 2, SUSPECT), Err(Contradicted));
     assert_eq!(led().offsets(6, 2, OPEN), Ok(()), "no abort came before");
     let mut writers = led();
-    assert_eq!([STORED, 2].map(|it| writers.offsets(6, it, SUSPECT)), [Ok(()), Ok(())]);
+    assert_eq!([STORED, 2].map(|contents| writers.offsets(6, contents, SUSPECT)), [Ok(()), Ok(())]);
 }
 
 #[test]

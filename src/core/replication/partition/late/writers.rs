@@ -96,7 +96,7 @@ impl Writers {
         if past == (Past::Aborted { has_batches: true }) && sequence == Some(Sequence(0)) {
             writer.challenge.before = Moment::NEVER;
         }
-        writer.challenge.check(opened, confirmed, sequence.map_or(0, |it| it.0))?;
+        writer.challenge.check(opened, confirmed, sequence.map_or(0, |sequence| sequence.0))?;
         if !matches!(past, Past::Open { .. }) {
             writer.opener = Some(opened);
         } else if is_newer {
@@ -133,7 +133,8 @@ impl Writers {
         sender: Sender,
     ) -> bool {
         let writer = self.by_id.get(&id);
-        writer.is_some_and(|it| it.epoch == epoch && it.newest.supersedes(sender.opened))
+        writer
+            .is_some_and(|writer| writer.epoch == epoch && writer.newest.supersedes(sender.opened))
     }
 
     /// The producer's entry. A new one starts with `challenge`.
@@ -165,7 +166,8 @@ impl Writers {
 
     /// Drops the idle producers, and as many of the least recent others as leaves half the limit.
     fn sweep(&mut self, now_ms: i64) {
-        let mut recent: Vec<_> = self.by_id.iter().map(|(id, it)| (it.used_ms, *id)).collect();
+        let mut recent: Vec<_> =
+            self.by_id.iter().map(|(id, writer)| (writer.used_ms, *id)).collect();
         recent.sort_unstable();
         let idle = recent.partition_point(|(used_ms, _)| now_ms - used_ms > TXN_WRITER_IDLE_MS);
         let surplus = recent.len().saturating_sub(TXN_WRITERS_MAX / 2);

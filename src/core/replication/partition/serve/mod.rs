@@ -114,7 +114,8 @@ impl ReplicaServer {
 
     /// As [`Self::new`], with the memory for large batches that `budget` allows.
     pub fn within(table: Arc<Table>, clock: Arc<dyn Clock>, budget: MemoryBudget) -> Arc<Self> {
-        let (sessions, moved) = (Mutex::default(), Notify::new());
+        let sessions = Mutex::default();
+        let moved = Notify::new();
         Arc::new(Self { table, clock, sessions, moved, cold: ColdReads::new(budget) })
     }
 
@@ -221,8 +222,10 @@ impl ReplicaServer {
         if session.closed {
             return Some(Err(ReplicaError::SessionNotFound));
         }
-        let (session_id, session_epoch) = (session.id, fetching.turn);
-        let (index, late) = (session.index_of(fetching.turn), now_ms >= fetching.deadline_ms);
+        let session_id = session.id;
+        let session_epoch = fetching.turn;
+        let index = session.index_of(fetching.turn);
+        let late = now_ms >= fetching.deadline_ms;
         let parts = match index {
             Some(0) => session.gather(now_ms, fetching.bytes_max, late),
             _ => Vec::new(),
@@ -243,7 +246,8 @@ impl ReplicaServer {
             Ok(fetching) => fetching,
             Err(error) => return FetchResponse::refused(error),
         };
-        let (mut timer, mut wakes_at_ms) = (std::pin::pin!(None), None);
+        let mut timer = std::pin::pin!(None);
+        let mut wakes_at_ms = None;
         loop {
             let news = fetching.ready.notify.notified();
             tokio::pin!(news);
@@ -389,7 +393,8 @@ impl Gathered {
             let outcome = part.finish(&mut records);
             partitions.push(FetchedPartition { topic_id, partition, outcome });
         }
-        let (session_id, session_epoch) = (self.session_id, self.session_epoch);
+        let session_id = self.session_id;
+        let session_epoch = self.session_epoch;
         FetchResponse { error: None, session_id, session_epoch, partitions, records }
     }
 }

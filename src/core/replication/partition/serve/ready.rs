@@ -65,14 +65,15 @@ impl Queue {
             self.by_index.resize_with(index + 1, Entry::default);
         }
         let entry = &mut self.by_index[index];
-        let (before, known) = (entry.news, entry.update.take());
+        let before = entry.news;
+        let known = entry.update.take();
         self.update_bytes -= known.as_ref().map_or(0, Update::bytes);
         let update = match (known, update) {
             (Some(known), Some(update)) => known.merged(update),
             (None, update) if before == News::None => update.cloned(),
             _ => None,
         };
-        let update = update.filter(|it| self.update_bytes + it.bytes() <= UPDATE_BYTES_MAX);
+        let update = update.filter(|update| self.update_bytes + update.bytes() <= UPDATE_BYTES_MAX);
         self.update_bytes += update.as_ref().map_or(0, Update::bytes);
         *entry = Entry { news: before.max(news), update };
         before < news
@@ -229,7 +230,8 @@ mod tests {
                 bytes: vec![0; n].into(),
             }),
         };
-        let (ready, mut taken) = (Arc::new(Ready::default()), Vec::new());
+        let ready = Arc::new(Ready::default());
+        let mut taken = Vec::new();
         let pushes = [
             (0, Some(update(4, Some(10)))),
             (0, Some(update(5, None))),

@@ -189,12 +189,12 @@ impl Session {
     }
 
     pub(super) fn index_of(&self, epoch: i32) -> Option<usize> {
-        self.waiting.iter().position(|it| *it == epoch)
+        self.waiting.iter().position(|waiting| *waiting == epoch)
     }
 
     /// The next request takes over any news that is left.
     pub(super) fn dequeue(&mut self, epoch: i32) {
-        self.waiting.retain(|it| *it != epoch);
+        self.waiting.retain(|waiting| *waiting != epoch);
         if !self.waiting.is_empty() && self.ready.has_news() {
             self.ready.notify.notify_waiters();
         }
@@ -211,7 +211,8 @@ impl Session {
         let key = (requested.topic_id, requested.partition);
         if let Some(&index) = self.indexes.get(&key) {
             let held = &mut self.partitions[index];
-            let (is_plain, flushed) = (held.is_only_acknowledged(&requested), requested.flushed);
+            let is_plain = held.is_only_acknowledged(&requested);
+            let flushed = requested.flushed;
             held.acknowledge(requested);
             let claim = held.claim(self.replica, self.broker_epoch);
             held.counted = is_plain
@@ -270,8 +271,9 @@ impl Session {
     }
 
     fn look_at_due(&mut self, now_ms: i64, bytes_max: usize, parts: &mut Vec<Part>) {
-        let (mut due, mut behind, mut left) =
-            (std::mem::take(&mut self.due), Vec::new(), Vec::new());
+        let mut due = std::mem::take(&mut self.due);
+        let mut behind = Vec::new();
+        let mut left = Vec::new();
         due.retain(|(index, _)| {
             let Some(held) = self.partitions.get(*index) else { return false };
             // A follower stops acknowledging once it is behind.
@@ -281,8 +283,8 @@ impl Session {
             }
             is_live
         });
-        let (mut budget, count) =
-            (ReplicaFetchBudget::new(bytes_max), due.len().min(PARTS_AHEAD_MAX));
+        let mut budget = ReplicaFetchBudget::new(bytes_max);
+        let count = due.len().min(PARTS_AHEAD_MAX);
         for ((index, update), is_behind) in due.drain(..).map(|due| (due, false)).chain(behind) {
             match self.look((index, update), is_behind, &mut budget, now_ms) {
                 Look::Nothing => {}
@@ -311,7 +313,8 @@ impl Session {
             return None;
         };
         let end = next_offset(chunks.last()?)?;
-        let held = self.partitions.get_mut(part.index?).filter(|it| it.cursor.is_some())?;
+        let held =
+            self.partitions.get_mut(part.index?).filter(|partition| partition.cursor.is_some())?;
         (held.cursor, held.responded) = (Some(end), false);
         part.index.filter(|_| end < *log_end)
     }
@@ -323,7 +326,8 @@ impl Session {
         budget: &mut ReplicaFetchBudget,
         now_ms: i64,
     ) -> Look {
-        let (replica, broker_epoch) = (self.replica, self.broker_epoch);
+        let replica = self.replica;
+        let broker_epoch = self.broker_epoch;
         let held = &mut self.partitions[index];
         let is_acknowledged = held.cursor.is_some() && !held.counted;
         if held.responded && !is_acknowledged {
@@ -363,8 +367,8 @@ impl Session {
         }
         if let Ok(Supply::Records { high_watermark, log_start, log_end, records, .. }) = &outcome {
             let Some(from) = from else { return Look::Nothing };
-            let (bytes, reported) =
-                (records.bytes_max(partition_bytes_max), (*high_watermark, *log_start));
+            let bytes = records.bytes_max(partition_bytes_max);
+            let reported = (*high_watermark, *log_start);
             if bytes > 0 {
                 budget.take(bytes, is_behind);
                 held.responded = true;

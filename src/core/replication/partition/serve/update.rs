@@ -23,7 +23,8 @@ pub(crate) struct Update {
 
 impl Update {
     pub(crate) fn of(leader: &State, batch: Option<Batch>) -> Self {
-        let (epoch, high_watermark) = (leader.leader_epoch(), leader.high_watermark());
+        let epoch = leader.leader_epoch();
+        let high_watermark = leader.high_watermark();
         Self { epoch, high_watermark, log_start: leader.log().start, batch }
     }
 

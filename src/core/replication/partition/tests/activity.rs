@@ -11,7 +11,8 @@ struct Hosted(Fixture, Table);
 
 impl Hosted {
     fn new() -> Self {
-        let (fixture, table) = (Fixture::idle(), Table::new());
+        let fixture = Fixture::idle();
+        let table = Table::new();
         table.insert(Arc::clone(&fixture.partition));
         fixture.partition.assign(ME, assignment(ME, 3, &[ME, FOLLOWER], &[ME, FOLLOWER]));
         Self(fixture, table)
@@ -23,7 +24,8 @@ impl Hosted {
     }
 
     fn replicate(&self) {
-        let (end, epoch) = (self.0.offsets().log_end, LeaderEpoch(3));
+        let end = self.0.offsets().log_end;
+        let epoch = LeaderEpoch(3);
         let claim = FetchClaim {
             follower: FOLLOWER,
             broker_epoch: BrokerEpoch(2),
@@ -75,8 +77,10 @@ fn the_first_record_after_a_rest_makes_no_follower_late() {
 
 #[test]
 fn damage_and_failures_keep_a_partition_active() {
-    let faults: [fn(&Partition); 2] =
-        [|it| it.copy_afresh("it differs"), |it| it.change(|inner| inner.fail("no disk"))];
+    let faults: [fn(&Partition); 2] = [
+        |partition| partition.copy_afresh("it differs"),
+        |partition| partition.change(|inner| inner.fail("no disk")),
+    ];
     for fault in faults {
         let hosted = Hosted::resting();
         fault(&hosted.0.partition);
@@ -107,7 +111,8 @@ fn a_checkpoint_stops_a_replica_whose_log_failed_at_rest() {
 
 #[test]
 fn a_sweep_reaches_resting_partitions_once() {
-    let (hosted, mut sweep) = (Hosted::resting(), Sweep::default());
+    let hosted = Hosted::resting();
+    let mut sweep = Sweep::default();
     assert_eq!(hosted.1.sweep(&mut sweep).len(), 1);
     hosted.write();
     assert_eq!(hosted.1.sweep(&mut sweep).len(), 1);

@@ -48,7 +48,8 @@ async fn transactions_scenario_18_an_unreplicated_marker_releases_nothing() {
 #[tokio::test]
 async fn transactions_scenario_19_an_abort_wakes_a_fetch_and_is_listed() {
     let fixture = Fixture::with_open_transaction();
-    let (partition, wake) = (&fixture.partition, Arc::new(Notify::new()));
+    let partition = &fixture.partition;
+    let wake = Arc::new(Notify::new());
     assert!(partition.read(committed(1)).expect("reads").records.is_empty());
     let _watch = partition.watch(Arc::clone(&wake));
     fixture.append_as_coordinator(marker(ControlKind::Abort));
@@ -64,7 +65,8 @@ async fn transactions_scenario_19_an_abort_wakes_a_fetch_and_is_listed() {
 #[tokio::test]
 async fn transactions_scenario_20_a_lookup_by_time_stops_at_the_last_stable_offset() {
     let fixture = Fixture::with_open_transaction();
-    let (partition, spec) = (&fixture.partition, OffsetSpec::Timestamp(LATER));
+    let partition = &fixture.partition;
+    let spec = OffsetSpec::Timestamp(LATER);
     let found = async |spec, isolation| {
         partition.list_offset(spec, isolation, NO_CHECK).await.expect("listed").offset
     };

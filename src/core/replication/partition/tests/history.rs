@@ -35,7 +35,8 @@ impl Fixture {
         let before = self.offsets().log_end;
         for _ in 0..2 {
             let records = stamped(before.0, 3);
-            let (high_watermark, log_start) = (Offset(100), Offset::ZERO);
+            let high_watermark = Offset(100);
+            let log_start = Offset::ZERO;
             let response = LeaderResponse::Records { high_watermark, log_start, records };
             self.partition.append_from_leader(LeaderEpoch(epoch), before, response).expect("taken");
             let _ = self.partition.checkpoint();
@@ -194,8 +195,11 @@ fn a_compacted_range_is_neither_taken_from_a_peer_nor_supplied_to_one() {
     let is_exchanged = || {
         let fixture = with_expired_tombstone();
         fixture.bound(0, 2);
-        let (topic_id, partition) = (fixture.partition.topic_id(), PartitionIndex(0));
-        let (leader_epoch, from, upto) = (LeaderEpoch(3), Offset(0), Offset(2));
+        let topic_id = fixture.partition.topic_id();
+        let partition = PartitionIndex(0);
+        let leader_epoch = LeaderEpoch(3);
+        let from = Offset(0);
+        let upto = Offset(2);
         let request = RangeRequest::new(topic_id, partition, leader_epoch, from..upto);
         let is_supplied = fixture.partition.read_range(&request).is_ok();
         fixture.disk.flip_bit(Path::new("/d/t-0/00000000000000000000.log"), 30, 0);

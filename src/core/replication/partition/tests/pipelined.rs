@@ -20,7 +20,9 @@ struct Pair {
 impl Pair {
     /// Both have one record, and the session is established.
     fn new() -> Self {
-        let (leader, follower, table) = (Fixture::idle(), Fixture::idle(), Arc::new(Table::new()));
+        let leader = Fixture::idle();
+        let follower = Fixture::idle();
+        let table = Arc::new(Table::new());
         let assignment = assignment(ME, EPOCH.0, &[ME, FOLLOWER], &[ME, FOLLOWER]);
         leader.partition.assign(ME, assignment.clone());
         follower.partition.assign(FOLLOWER, assignment);
@@ -64,7 +66,7 @@ impl Pair {
     /// Delivers responses, and flushes the follower, until nothing more happens.
     fn deliver(&mut self, mut responses: Vec<(u64, FetchResponse)>) {
         while !responses.is_empty() {
-            responses.into_iter().for_each(|(id, it)| self.core.on_response(0, id, it));
+            responses.into_iter().for_each(|(id, response)| self.core.on_response(0, id, response));
             self.send();
             let before = self.follower.partition.fetch_position();
             self.follower.flusher.flush_waiting();
@@ -86,13 +88,14 @@ impl Pair {
     }
 
     fn assert_committed(&self) {
-        let (led, copied) = (self.leader.offsets(), self.follower.offsets());
+        let led = self.leader.offsets();
+        let copied = self.follower.offsets();
         assert_eq!((led.high_watermark, copied.log_end), (led.log_end, led.log_end));
     }
 }
 
 fn record_bytes(responses: &[(u64, FetchResponse)]) -> usize {
-    responses.iter().flat_map(|(_, it)| &it.records).map(Bytes::len).sum()
+    responses.iter().flat_map(|(_, response)| &response.records).map(Bytes::len).sum()
 }
 
 fn streaming() -> Pair {
@@ -112,7 +115,8 @@ fn a_commit_group_costs_one_call() {
 #[test]
 fn a_second_group_leaves_before_the_first_is_acknowledged() {
     let mut pair = streaming();
-    let (mut first, second) = (pair.write(), pair.write());
+    let mut first = pair.write();
+    let second = pair.write();
     let one = batch(None, &["a"]).len();
     assert_eq!((record_bytes(&first), record_bytes(&second)), (one, one));
     first.extend(second);
@@ -125,8 +129,9 @@ fn a_second_group_leaves_before_the_first_is_acknowledged() {
 fn records_that_overtake_others_are_fetched_again() {
     let mut pair = streaming();
     let end = pair.follower.offsets().log_end;
-    let (first, second) = (pair.write(), pair.write());
-    second.into_iter().for_each(|(id, it)| pair.core.on_response(0, id, it));
+    let first = pair.write();
+    let second = pair.write();
+    second.into_iter().for_each(|(id, response)| pair.core.on_response(0, id, response));
     assert_eq!(pair.follower.offsets().log_end, end);
     pair.deliver(first);
     pair.assert_committed();

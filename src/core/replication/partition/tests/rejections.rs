@@ -66,7 +66,10 @@ fn batches_behind_a_rejected_one_wait_for_its_retry() {
 
     Mutant::RejectionForgotten.with(|| {
         let pipeline = Pipeline::after(0, KafkaStorageError);
-        assert_eq!([1, 0].map(|it| pipeline.send(it)), [Ok(0), Err(OutOfOrderSequenceNumber)]);
+        assert_eq!(
+            [1, 0].map(|sequence| pipeline.send(sequence)),
+            [Ok(0), Err(OutOfOrderSequenceNumber)]
+        );
     });
 }
 

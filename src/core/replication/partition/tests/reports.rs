@@ -6,7 +6,9 @@ use purlin_rpc::replica::{ReplicaError, ReportPartition};
 
 #[test]
 fn a_report_that_overtakes_the_fetch_after_a_truncation_has_to_be_repeated() {
-    let (follower, broker_epoch, leader_epoch) = (NodeId(2), BrokerEpoch(2), LeaderEpoch(3));
+    let follower = NodeId(2);
+    let broker_epoch = BrokerEpoch(2);
+    let leader_epoch = LeaderEpoch(3);
     let fixture = Fixture::idle();
     fixture.partition.assign(ME, assignment(ME, leader_epoch.0, &[ME, follower], &[ME]));
     fixture.append(Acks::All, &["a", "b"]).expect("appended");

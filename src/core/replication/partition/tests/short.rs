@@ -30,13 +30,15 @@ struct Trio {
 impl Trio {
     /// All three are in sync.
     fn new() -> Self {
-        let (leader, table) = (Fixture::logged(), Arc::new(Table::new()));
+        let leader = Fixture::logged();
+        let table = Arc::new(Table::new());
         let assignment = assignment(ME, EPOCH.0, &NODES, &NODES);
         leader.partition.assign(ME, assignment.clone());
         table.insert(Arc::clone(&leader.partition));
         let server = ReplicaServer::new(table, Arc::new(leader.clock.clone()));
         let followers = [2, 3].map(|id| {
-            let (node, fixture) = (NodeId(id), Fixture::logged());
+            let node = NodeId(id);
+            let fixture = Fixture::logged();
             fixture.partition.assign(node, assignment.clone());
             let throttle = Arc::new(Mutex::new(Throttle::new(u64::MAX, 0)));
             let options = Options::new(node, BrokerEpoch(id.into()), ME, throttle);
@@ -57,7 +59,8 @@ impl Trio {
 
     /// Appends, and lets the followers receive it.
     fn append(&mut self) -> Group {
-        let (mut group, batch) = (Group::default(), batch(None, &["a"]).into());
+        let mut group = Group::default();
+        let batch = batch(None, &["a"]).into();
         let append = || group.append(&self.leader.partition, batch, Acks::All, None);
         self.touches.count(append).expect("appended");
         (0..2).for_each(|at| self.receive(at));
@@ -80,7 +83,7 @@ impl Trio {
         let Follower { core, waiting, touches, .. } = &mut self.followers[at];
         waiting.retain(|(id, fetching)| {
             let response = self.touches.count(|| self.server.poll(fetching));
-            response.map(|it| touches.count(|| core.on_response(0, *id, it))).is_none()
+            response.map(|response| touches.count(|| core.on_response(0, *id, response))).is_none()
         });
         self.send(at);
     }
@@ -188,7 +191,9 @@ impl FlushTarget for Overtaken {
     }
 
     fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
-        let (epoch, end, log_start) = (LeaderEpoch(4), Offset(4), Offset::ZERO);
+        let epoch = LeaderEpoch(4);
+        let end = Offset(4);
+        let log_start = Offset::ZERO;
         self.0.assign(NODES[1], assignment(NODES[2], epoch.0, &NODES, &NODES));
         let diverging = LeaderResponse::Diverging { epoch: EPOCH, end, log_start };
         assert_eq!(
@@ -212,7 +217,8 @@ fn a_flush_is_not_reported_beyond_a_truncation_that_overtook_it() {
     let flusher = Flusher::manual();
     flusher.request(Arc::new(Overtaken(Arc::clone(&follower.partition))));
     flusher.flush_waiting();
-    let reported = || follower.heard.1.lock().expect("not poisoned").pop().map(|it| it.flushed);
+    let reported =
+        || follower.heard.1.lock().expect("not poisoned").pop().map(|position| position.flushed);
     assert_eq!(follower.offsets().log_end, Offset(5));
     assert!(reported() < Some(Offset(5)));
     follower.flusher.flush_waiting();

@@ -19,7 +19,8 @@ impl Fixture {
     }
 
     fn abort(&self, epoch: i16, bumps_epoch: bool) {
-        let (producer_id, producer_epoch) = (PRODUCER.0, ProducerEpoch(epoch));
+        let producer_id = PRODUCER.0;
+        let producer_epoch = ProducerEpoch(epoch);
         let marker = Marker {
             producer_id,
             producer_epoch,

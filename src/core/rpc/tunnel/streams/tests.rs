@@ -19,13 +19,15 @@ async fn serving() -> (TcpStream, mpsc::Receiver<Pipe>) {
 
 #[tokio::test]
 async fn a_stalled_stream_holds_up_no_other_and_loses_nothing() {
-    let ((socket, mut accepted), (tunnel, outbox)) = (serving().await, Tunnel::new(End::default()));
+    let (socket, mut accepted) = serving().await;
+    let (tunnel, outbox) = Tunnel::new(End::default());
     let own = Arc::clone(&tunnel);
     spawn::spawn("tunnel", async move { own.run(Box::new(socket), outbox, None).await });
     let sent = Bytes::from(b"0123456".repeat(WINDOW_BYTES / 2));
     let mut streams = Vec::new();
     for _ in 0..2 {
-        let (mut pipe, sent) = (tunnel.open(Bytes::new()).await.expect("open"), sent.clone());
+        let mut pipe = tunnel.open(Bytes::new()).await.expect("open");
+        let sent = sent.clone();
         let writing = spawn::spawn("writer", async move { pipe.writer.write_all(&sent).await });
         streams.push((writing, accepted.recv().await.expect("accepted")));
     }
@@ -71,9 +73,11 @@ fn noise(dice: &mut Seeded, length_max: u64) -> Vec<u8> {
 
 /// Frames that keep to the protocol, and what each of their streams carries.
 fn valid_frames(dice: &mut Seeded) -> (Vec<u8>, Vec<Vec<u8>>) {
-    let (mut wire, mut carried) = (encoded(OPEN, 0, &[]), vec![Vec::new()]);
+    let mut wire = encoded(OPEN, 0, &[]);
+    let mut carried = vec![Vec::new()];
     for _ in 0..dice.below(30) {
-        let (count, bytes) = (carried.len() as u64, noise(dice, 40));
+        let count = carried.len() as u64;
+        let bytes = noise(dice, 40);
         wire.extend(match dice.below(8) {
             0 => {
                 carried.push(Vec::new());
@@ -110,18 +114,19 @@ async fn fuzz(seed: u64) {
     let dice = &mut Seeded::new(seed);
     // A small buffer splits the frames.
     let (mut near, far) = tokio::io::duplex(1 + dice.below(200) as usize);
-    let ((tunnel, outbox), (pipes, mut accepted)) =
-        (Tunnel::new(End::default()), mpsc::channel(64));
+    let (tunnel, outbox) = Tunnel::new(End::default());
+    let (pipes, mut accepted) = mpsc::channel(64);
     let accept = |opening: Bytes, pipe: Pipe| {
         assert!(crate::tunnel::decode(opening).is_none(), "seed {seed}: noise is a caller");
         drop(pipes.try_send(pipe));
     };
     let peer = async {
-        let ((wire, carried), mut open) = (valid_frames(dice), Vec::new());
+        let (wire, carried) = valid_frames(dice);
+        let mut open = Vec::new();
         near.write_all(&wire).await.expect("valid frames keep the tunnel open");
         for sent in carried {
-            let (mut pipe, mut got) =
-                (accepted.recv().await.expect("accepted"), vec![0; sent.len()]);
+            let mut pipe = accepted.recv().await.expect("accepted");
+            let mut got = vec![0; sent.len()];
             pipe.reader.read_exact(&mut got).await.expect("readable");
             assert_eq!(got, sent, "seed {seed}");
             open.push(pipe);

@@ -77,8 +77,8 @@ impl Node {
     fn try_open(&self, number: usize, hints: &OpenHints) -> Result<(Log, RecoveryReport), Error> {
         let shared = Some(Arc::clone(&self.shared));
         let hints = OpenHints { shared, redundancy: Redundancy::Sole, ..hints.clone() };
-        let (disk, clock) =
-            (Arc::new(self.fixture.disk.clone()), Arc::new(self.fixture.clock.clone()));
+        let disk = Arc::new(self.fixture.disk.clone());
+        let clock = Arc::new(self.fixture.clock.clone());
         let config = self.fixture.config.clone();
         Log::open(disk, &dir_of(number), config, clock, hints)
     }
@@ -215,7 +215,7 @@ fn a_flush_that_can_wait_happens_with_or_without_another() {
         }
         let is_flushed = |_| {
             std::thread::sleep(std::time::Duration::from_millis(1));
-            requested.iter().all(|it| it.0.lock().expect("lock").is_flushed())
+            requested.iter().all(|target| target.0.lock().expect("lock").is_flushed())
         };
         assert!((0..30_000).any(is_flushed), "round {round}");
     }
@@ -278,7 +278,8 @@ fn a_flush_syncs_its_segment_when_the_write_ahead_log_fails_or_has_no_space() {
 #[test]
 fn a_failed_background_sync_stops_its_log_and_keeps_the_entries() {
     let mut node = Node::with(MetadataVersion::LATEST, WalBounds::SIMULATED);
-    let (mut failing, mut other) = (node.open(0), node.open(1));
+    let mut failing = node.open(0);
+    let mut other = node.open(1);
     produce(&mut failing, 3);
     node.fixture.disk.fail(OpKind::SyncData, "t-0/", 0, io::ErrorKind::Other);
     for _ in 0..2 {
@@ -376,7 +377,8 @@ fn corruption_costs_only_the_entry_that_it_touches_and_is_reported() {
         let lost = Offset(40 + entry as i64);
         let expected =
             [CorruptRange { from: lost, upto: lost.next(), kind: CorruptionKind::Corrupt }];
-        let (offline, name) = (node.offline(), TopicPartition::parse("t-0").expect("valid"));
+        let offline = node.offline();
+        let name = TopicPartition::parse("t-0").expect("valid");
         assert_eq!(offline.wal_corruptions().len(), 1);
         assert_eq!(offline.inspect(&name).expect("inspect").corruption, expected);
         let (_, dumped) = dump::dump(&node.fixture.disk, &file, false).expect("dump");
@@ -397,8 +399,8 @@ fn offline_tools_see_the_records_that_only_the_write_ahead_log_holds() {
     log.record_flushed();
     drop(log);
     node.empty_segment(0);
-    let (changes, name) =
-        (node.fixture.disk.changes(), TopicPartition::parse("t-0").expect("valid"));
+    let changes = node.fixture.disk.changes();
+    let name = TopicPartition::parse("t-0").expect("valid");
     let offline = node.offline();
     let found = offline.inspect(&name).expect("inspect");
     assert_eq!((found.end, &found.corruption[..]), (Offset(4), &[][..]));
@@ -424,7 +426,8 @@ fn recovery_reads_only_what_follows_the_checkpoint() {
     node.fixture.hints.flushed_checkpoint = Some(log.recovery_point());
     let size = log.size_bytes();
     produce(&mut log, 2);
-    let (producers, newer_bytes) = (log.producers(), log.size_bytes() - size);
+    let producers = log.producers();
+    let newer_bytes = log.size_bytes() - size;
     drop(log);
     let killed = node.fixture.disk.fork();
     node.start();
@@ -473,7 +476,8 @@ fn arbitrary_files_never_crash_a_start() {
     produce(&mut written.open(0), 6);
     let path = written.wal_files().remove(0);
     for seed in purlin_base::testing::seed::range(0..200) {
-        let (mut rng, mut node) = (Seeded::new(seed), written.crashed(seed));
+        let mut rng = Seeded::new(seed);
+        let mut node = written.crashed(seed);
         let mut bytes = read_small(&node.fixture.disk, &path).expect("read").expect("exists");
         for _ in 0..=rng.below(4) {
             let [from, to, count] = [1000, 1000, 300].map(|bound| rng.below(bound) as usize);

@@ -42,7 +42,8 @@ fn text(error: impl ToString) -> String {
 impl Replica {
     fn append(&mut self, batch: Bytes, origin: Origin) -> Outcome {
         let log = self.log.as_mut().ok_or("closed")?;
-        let (end, epoch) = (log.log_end_offset(), LeaderEpoch(self.epoch));
+        let end = log.log_end_offset();
+        let epoch = LeaderEpoch(self.epoch);
         let mut stamped = batch.to_vec();
         BatchHeader::stamp(&mut stamped, end, epoch);
         // A write that fails may still reach the disk.
@@ -110,7 +111,8 @@ impl World {
 
     /// An error is one of the disk, and ends the process.
     fn step(&mut self) -> Outcome {
-        let (disk, rng) = (self.node.fixture.disk.clone(), &mut self.rng);
+        let disk = self.node.fixture.disk.clone();
+        let rng = &mut self.rng;
         let number = rng.below(LOG_COUNT as u64) as usize;
         let replica = &mut self.replicas[number];
         match rng.below(100) {
@@ -199,7 +201,8 @@ impl World {
 
     /// The replica is removed from the node, and assigned to it again.
     fn recreate(&mut self, number: usize) -> Outcome {
-        let (disk, replica) = (&self.node.fixture.disk, &mut self.replicas[number]);
+        let disk = &self.node.fixture.disk;
+        let replica = &mut self.replicas[number];
         (replica.log, replica.job, replica.acked) = (None, None, Offset::ZERO);
         replica.hints.flushed_checkpoint = None;
         self.node

@@ -43,7 +43,8 @@ fn appends_touch_no_file_and_one_write_stores_them() {
     let node = Node::new();
     let mut log = node.open(0);
     // The first batch of an epoch is also noted in `epoch-starts`.
-    let (disk, mut appended) = (&node.fixture.disk, append(&mut log, plain(1)).bytes.to_vec());
+    let disk = &node.fixture.disk;
+    let mut appended = append(&mut log, plain(1)).bytes.to_vec();
     let before = disk.changes();
     for _ in 0..20 {
         appended.extend_from_slice(&append(&mut log, plain(1)).bytes);
@@ -168,7 +169,9 @@ fn a_log_that_cannot_write_at_its_end_leaves_its_successor_alone() {
 fn large_flushes_bypass_the_page_cache_until_a_reader_is_behind() {
     let node = large_node(false);
     Arc::clone(&node.shared).with_direct_writes(DirectWrites::All);
-    let (disk, mut log, mut appended) = (&node.fixture.disk, node.open(0), Vec::new());
+    let disk = &node.fixture.disk;
+    let mut log = node.open(0);
+    let mut appended = Vec::new();
     let mut write = |log: &mut Log, batches: usize| {
         for number in 0..batches {
             appended.extend_from_slice(&append(log, large(number)).bytes);
@@ -214,7 +217,8 @@ fn by_default_only_a_follower_bypasses_the_page_cache() {
         if let Some(name) = setting {
             Arc::clone(&node.shared).with_direct_writes(DirectWrites::named(name).expect("known"));
         }
-        let (mut leader, mut follower) = (node.open(0), node.open(1));
+        let mut leader = node.open(0);
+        let mut follower = node.open(1);
         let batch = append(&mut leader, large(0)).bytes;
         flush(&mut leader);
         let by_leader = node.fixture.disk.direct_writes().len();

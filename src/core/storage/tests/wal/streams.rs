@@ -29,13 +29,15 @@ impl Streams {
             }
         });
         let count = |test: fn(&Log) -> bool| {
-            targets.iter().filter(|it| test(&it.0.lock().expect("lock"))).count()
+            targets.iter().filter(|target| test(&target.0.lock().expect("lock"))).count()
         };
         loop {
             assert!(Instant::now() < self.deadline, "a flush or a change of route is overdue");
             std::thread::sleep(Duration::from_millis(10));
             if count(|log| !log.is_flushed() && log.failure().is_none()) == 0 {
-                return count(|log| log.member.iter().any(|it| it.unsynced_from().is_some()));
+                return count(|log| {
+                    log.member.iter().any(|member| member.unsynced_from().is_some())
+                });
             }
         }
     }
@@ -81,7 +83,7 @@ fn a_stuck_log_does_not_stop_its_group() {
         streams
             .targets
             .iter()
-            .for_each(|it| streams.flusher.schedule(Arc::clone(it) as _, 100, false));
+            .for_each(|target| streams.flusher.schedule(Arc::clone(target) as _, 100, false));
     });
     while streams.round(others) > 0 {}
     drop(lock);

@@ -38,7 +38,8 @@ pub(super) async fn set_password(
     creates: bool,
 ) -> Result<Value, Error> {
     let fields = Fields::of(body, &["user", "password"])?;
-    let (user, given) = (user(fields)?, fields.text("password")?);
+    let user = user(fields)?;
+    let given = fields.text("password")?;
     let password = match given {
         Some(text) if text.len() > PASSWORD_BYTES_MAX || text.contains(char::is_control) => {
             let rule = format!("the password must be one line of up to {PASSWORD_BYTES_MAX} bytes");

@@ -45,7 +45,8 @@ impl<'a> Encoding<'a> {
         self.warnings.extend(encoder.warnings());
         let turn = self.call.console.record_reads.take(self.call.user()).await;
         let encode = move || {
-            let (_turn, begun) = (turn, Instant::now());
+            let _turn = turn;
+            let begun = Instant::now();
             encoder.encode(
                 part,
                 Input::Json(&text),
@@ -64,10 +65,12 @@ impl<'a> Encoding<'a> {
     }
 
     async fn encoder(&mut self, part: Part) -> Result<Option<Encoder>, Error> {
-        let (fields, name) = (self.fields, part.name());
+        let fields = self.fields;
+        let name = part.name();
         let text = |suffix| fields.text(&format!("{name}_{suffix}"));
-        let (subject, message, version) =
-            (text("subject")?, text("message")?, fields.int(&format!("{name}_version"), 1)?);
+        let subject = text("subject")?;
+        let message = text("message")?;
+        let version = fields.int(&format!("{name}_version"), 1)?;
         let needs_schema = subject.is_some() || message.is_some() || version.is_some();
         match (text("encoding")?, text("format")?, needs_schema) {
             (None, None, _) if needs_schema || self.call.local.has_schemas => {}

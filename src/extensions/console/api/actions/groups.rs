@@ -23,7 +23,8 @@ pub(super) async fn delete(call: &Call<'_>, body: &Value) -> Result<Value, Error
 pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let fields = Fields::of(body, &["group", "force", "discard_skipped", "partition", "offset"])?;
     let group = fields.required("group")?;
-    let (partition, offset) = (fields.int("partition", 0)?, fields.position("offset")?);
+    let partition = fields.int("partition", 0)?;
+    let offset = fields.position("offset")?;
     let options = Options {
         is_dry_run: false,
         forces: fields.flag("force")?,

@@ -38,7 +38,9 @@ impl Target {
 
 async fn member_count(session: &Session, group: &str) -> Result<usize, Error> {
     // A group can be given its position before it first reads.
-    Ok(or_no_group(session.admin.describe_group(group).await.map(|it| it.members.len()))?)
+    Ok(or_no_group(
+        session.admin.describe_group(group).await.map(|description| description.members.len()),
+    )?)
 }
 
 /// The partitions of one topic, which is all of them by default.
@@ -54,7 +56,8 @@ async fn partitions_of(call: &Call<'_>, topic: &str, given: &[Value]) -> Result<
 
 pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let fields = Fields::of(body, &["group", "topic", "partitions", "to", "at"])?;
-    let (group, target) = (fields.required("group")?, Target::parse(fields)?);
+    let group = fields.required("group")?;
+    let target = Target::parse(fields)?;
     call.may.require(Operation::Describe, Resource::group(group), "describe this group")?;
     let session = call.session().await?;
     let members = member_count(&session, group).await?;
@@ -119,7 +122,8 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
     for row in fields.list("offsets")? {
         // The rows of a preview can be sent back as they are.
         let row = Fields::of(row, &["topic", "partition", "offset", "committed", "lag"])?;
-        let (topic, partition) = (row.required("topic")?, row.int("partition", 0)?);
+        let topic = row.required("topic")?;
+        let partition = row.int("partition", 0)?;
         let (partition, offset) = partition.zip(row.position("offset")?).ok_or_else(incomplete)?;
         offsets.insert((topic.to_owned(), partition), Offset(offset));
         by_topic.entry(topic).or_default().push(format!("{partition}:{offset}"));

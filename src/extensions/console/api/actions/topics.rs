@@ -54,8 +54,9 @@ pub(super) async fn create(call: &Call<'_>, body: &Value) -> Result<Value, Error
 
 pub(super) async fn alter(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let fields = Fields::of(body, &["topic", "partitions", "configs"])?;
-    let (name, partitions, changes) =
-        (name(fields)?, fields.int("partitions", 1)?, configs(fields)?);
+    let name = name(fields)?;
+    let partitions = fields.int("partitions", 1)?;
+    let changes = configs(fields)?;
     if partitions.is_none() && changes.is_empty() {
         return Err(Error::BadRequest("partitions or configs must be given".to_owned()));
     }

@@ -42,7 +42,8 @@ pub(super) struct Parts {
 impl Parts {
     /// The record as criteria and filters see it.
     pub(super) fn apply(self, record: &ConsumerRecord) -> (ConsumerRecord, Numbers) {
-        let (mut record, mut numbers) = (record.clone(), Numbers::default());
+        let mut record = record.clone();
+        let mut numbers = Numbers::default();
         for (part, outcome) in [(Part::Key, self.key), (Part::Value, self.value)] {
             if let Some(Ok((decoded, _))) = outcome {
                 decoded.apply(part, &mut record, &mut numbers);
@@ -122,7 +123,8 @@ impl<'a> Decoding<'a> {
             return None;
         }
         let late = || Some(Err("the schema registry did not respond in time".to_owned()));
-        let (begun, left) = (Instant::now(), NODE_WAIT.saturating_sub(self.state.lock().wasted));
+        let begun = Instant::now();
+        let left = NODE_WAIT.saturating_sub(self.state.lock().wasted);
         if left.is_zero() {
             return late();
         }

@@ -105,7 +105,8 @@ impl Plan<'_> {
             }
             _ => BTreeMap::new(),
         };
-        let (topic, isolation) = (self.topic, self.isolation);
+        let topic = self.topic;
+        let isolation = self.isolation;
         let ends = Lookup { cluster, topic, isolation, accepts_read_only: true }.ends(partitions);
         let mut all = BTreeMap::new();
         for (partition, found) in ends.await? {
@@ -122,7 +123,8 @@ impl Plan<'_> {
                 Seek::Before(cursor) => (at(cursor, end), at(cursor, end), start),
                 Seek::Latest(since) => (end, end, at(since, start)),
             };
-            let (is_read_only, records) = (found.is_provisional, VecDeque::new());
+            let is_read_only = found.is_provisional;
+            let records = VecDeque::new();
             let run = Run { partition, start, end, is_read_only, from, to, records };
             consumer.stop_at(topic, partition, Offset::ZERO);
             all.insert(partition, Reading { run, bytes: 0, min_offset, is_full: false });

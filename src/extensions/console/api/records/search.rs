@@ -50,7 +50,8 @@ pub(in crate::api) async fn start(
     call.may.require(Operation::Read, Resource::topic(topic), "read this topic")?;
     let query = Query::parse(topic, &fields::read(body).await?)?;
     let (lines, mut received) = mpsc::channel(SEARCH_LINES_MAX);
-    let (local, caller) = (call.local.clone(), call.caller.clone());
+    let local = call.local.clone();
+    let caller = call.caller.clone();
     let may = Permissions::of(&local, call.caller);
     let host = Arc::clone(&call.console.host);
     let turn = call.console.searches.turn(call.user()).await?;

@@ -119,8 +119,7 @@ impl Instance {
             }
             Command::Subscription => return Ok(json(&json!({ "topics": self.topics() }))),
             Command::Assignment => {
-                let row =
-                    |it: &ReadPosition| json!({ "topic": it.topic, "partition": it.at.partition });
+                let row = |position: &ReadPosition| json!({ "topic": position.topic, "partition": position.at.partition });
                 let partitions: Value = self.positions.read_positions().map(row).collect();
                 return Ok(json(&json!({ "partitions": partitions })));
             }
@@ -178,7 +177,8 @@ impl Instance {
     async fn unsubscribe(&mut self) {
         self.commit_quietly().await;
         self.leave().await;
-        let (port, session) = (Arc::clone(&self.port), Arc::clone(&self.session));
+        let port = Arc::clone(&self.port);
+        let session = Arc::clone(&self.session);
         *self = Self::new(port, session, self.group.clone(), self.settings);
     }
 
@@ -200,12 +200,13 @@ impl Instance {
         partitions.dedup();
         self.commit_quietly().await;
         let committed = offsets::committed(&self.session, &self.group, &partitions).await?;
-        let (mut committed, mut starts) = (committed.into_iter().peekable(), Vec::new());
+        let mut committed = committed.into_iter().peekable();
+        let mut starts = Vec::new();
         for partition in partitions {
             let topic_id = readable(caller, &partition).await?;
             let offset = committed
-                .next_if(|it| it.partition == partition)
-                .map_or(Offset::NONE, |it| it.offset);
+                .next_if(|commit| commit.partition == partition)
+                .map_or(Offset::NONE, |commit| commit.offset);
             let (topic, index) = partition;
             starts.push((topic, topic_id, index, offset));
         }
@@ -253,14 +254,14 @@ impl Instance {
         commits.dedup_by(|a, b| a.partition == b.partition);
         let session = caller.session().await?;
         offsets::commit(host, &session, &self.group, &mut self.member, &commits).await?;
-        let deleted = commits.extract_if(.., |it| !offsets::is_current(host, it)).last();
+        let deleted = commits.extract_if(.., |commit| !offsets::is_current(host, commit)).last();
         if let Some(Commit { partition: (topic, _), .. }) = deleted.filter(|_| !is_all) {
             let message =
                 format!("'{topic}' was deleted meanwhile; any other topics were committed");
             return Err(coded(ILLEGAL_STATE, message));
         }
         self.unconfirmed.retain(|open| {
-            let posted = commits.binary_search_by(|it| it.partition.cmp(&open.partition));
+            let posted = commits.binary_search_by(|commit| commit.partition.cmp(&open.partition));
             !is_all && !posted.is_ok_and(|at| commits[at].offset >= open.offset)
         });
         Ok(json(&offsets::to_json(&commits)))
@@ -305,7 +306,8 @@ impl Instance {
         self.check_accepted(poll)?;
         let Settings { format, reset, .. } = self.settings;
         let until = Instant::now() + poll.timeout.unwrap_or(self.settings.timeout);
-        let (session, group) = (caller.session().await?, self.group.clone());
+        let session = caller.session().await?;
+        let group = self.group.clone();
         let rights = [(Operation::Read, Resource::group(&group))];
         self.unconfirmed.clear();
         loop {
@@ -347,7 +349,8 @@ impl Instance {
                 .for_each(|read_position| self.positions.set(read_position.clone()));
             self.unconfirmed = self.positions.commits();
             self.unconfirmed.retain(|after| {
-                let known = before.binary_search_by(|it| it.partition.cmp(&after.partition));
+                let known =
+                    before.binary_search_by(|commit| commit.partition.cmp(&after.partition));
                 !known.is_ok_and(|at| before[at] == *after)
             });
             if !self.unconfirmed.is_empty() {
@@ -388,7 +391,7 @@ impl Instance {
     /// Leaves a position that is gone to `auto.offset.reset`. A new topic is the group's to assign.
     fn forget(&mut self, caller: &Caller, lost: &ReadPosition) {
         let is_same =
-            caller.port().host().topic(&lost.topic).is_some_and(|it| it.id == lost.topic_id);
+            caller.port().host().topic(&lost.topic).is_some_and(|topic| topic.id == lost.topic_id);
         if is_same || self.subscription.is_none() {
             self.positions.set(ReadPosition {
                 at: Position::new(lost.at.partition, Offset::NONE),

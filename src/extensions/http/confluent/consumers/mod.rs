@@ -23,7 +23,8 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 
 /// Every route under `/consumers/G`.
 pub(crate) async fn serve(call: Call) -> Result<Response, Error> {
-    let (caller, group) = (call.caller(), call.name(0));
+    let caller = call.caller();
+    let group = call.name(0);
     requests::check_name("the group", group)?;
     caller.require(Operation::Read, Resource::group(group))?;
     let body = requests::body(&call).await?;

@@ -26,7 +26,7 @@ const STALE_PAUSE: Duration = Duration::from_millis(100);
 /// Whether the offset's topic still exists.
 pub(super) fn is_current(host: &dyn Host, commit: &Commit) -> bool {
     let (topic, _) = &commit.partition;
-    host.topic(topic).is_some_and(|it| it.id == commit.topic_id)
+    host.topic(topic).is_some_and(|topic| topic.id == commit.topic_id)
 }
 
 /// Skips the topics that are deleted meanwhile.
@@ -43,14 +43,22 @@ pub(super) async fn commit(
     let coordinator = Coordinator::new(Arc::clone(&session.cluster), group);
     let mut request = commit_request(
         &coordinator,
-        commits.iter().map(|it| {
-            let (topic, partition) = &it.partition;
-            (&**topic, it.topic_id, *partition, it.offset, LeaderEpoch::NONE, &*it.metadata)
+        commits.iter().map(|commit| {
+            let (topic, partition) = &commit.partition;
+            (
+                &**topic,
+                commit.topic_id,
+                *partition,
+                commit.offset,
+                LeaderEpoch::NONE,
+                &*commit.metadata,
+            )
         }),
     );
     let first_error = |response: &OffsetCommitResponse| {
-        let topics = response.topics.iter().filter(|it| host.leader_epochs(it.topic_id).is_some());
-        let mut codes = topics.flat_map(|it| &it.partitions).map(|row| row.error_code);
+        let topics =
+            response.topics.iter().filter(|topic| host.leader_epochs(topic.topic_id).is_some());
+        let mut codes = topics.flat_map(|topic| &topic.partitions).map(|row| row.error_code);
         codes.find(|code| code.is_err()).unwrap_or(ErrorCode::None)
     };
     for _ in 0..STALE_ATTEMPTS {

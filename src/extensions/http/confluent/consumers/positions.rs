@@ -57,7 +57,7 @@ impl Positions {
         for (topic, topic_id, partition, offset) in starts {
             let kept = before
                 .remove(&(Arc::clone(&topic), partition))
-                .filter(|it| it.topic_id == topic_id);
+                .filter(|position| position.topic_id == topic_id);
             self.set(kept.unwrap_or(ReadPosition {
                 topic,
                 topic_id,
@@ -86,7 +86,9 @@ impl Positions {
     /// Whether a posted offset may stem from a deleted topic of that name, and would skip records.
     pub(super) fn is_outdated(&self, commit: &Commit) -> bool {
         let Commit { topic_id, partition: partition @ (topic, _), offset, .. } = commit;
-        let has_reached = |it: &ReadPosition| it.topic_id == *topic_id && it.at.offset >= *offset;
+        let has_reached = |position: &ReadPosition| {
+            position.topic_id == *topic_id && position.at.offset >= *offset
+        };
         self.first_ids.get(topic).is_some_and(|first| first != topic_id)
             && !self.read_positions.get(partition).is_some_and(has_reached)
     }
@@ -94,7 +96,7 @@ impl Positions {
     /// Leaves out deleted topics: their offsets would skip records of a successor with that name.
     pub(super) fn current_commits(&self, host: &dyn Host) -> Vec<Commit> {
         let mut commits = self.commits();
-        commits.retain(|it| is_current(host, it));
+        commits.retain(|commit| is_current(host, commit));
         commits
     }
 
@@ -106,8 +108,8 @@ impl Positions {
     ) -> Result<(), Error> {
         let mut lookups: BTreeMap<_, Vec<i32>> = BTreeMap::new();
         for (partition, start) in targets {
-            let (topic_id, is_assigned) =
-                (readable(caller, &partition).await?, self.read_positions.contains_key(&partition));
+            let topic_id = readable(caller, &partition).await?;
+            let is_assigned = self.read_positions.contains_key(&partition);
             let (topic, index) = partition;
             if !is_assigned {
                 return Err(coded(
@@ -120,7 +122,8 @@ impl Positions {
                 indexes.push(index);
             }
         }
-        let (session, mut read_positions) = (caller.session().await?, Vec::new());
+        let session = caller.session().await?;
+        let mut read_positions = Vec::new();
         for ((topic, topic_id, start), partitions) in lookups {
             read_positions
                 .extend(find_positions(&session, &topic, topic_id, &partitions, start).await?);
@@ -133,8 +136,8 @@ impl Positions {
     pub(super) fn pending(&self) -> Self {
         let mut pending = Self::default();
         self.read_positions()
-            .filter(|it| it.at.is_pending())
-            .for_each(|it| pending.set(it.clone()));
+            .filter(|position| position.at.is_pending())
+            .for_each(|position| pending.set(position.clone()));
         pending
     }
 
@@ -147,7 +150,7 @@ impl Positions {
         if self.read_positions.is_empty() {
             return std::future::pending().await;
         }
-        while self.read_positions().all(|it| it.at.is_pending()) {
+        while self.read_positions().all(|position| position.at.is_pending()) {
             sleep(LOOKUP_INTERVAL).await;
             self.complete(caller, reset).await?;
         }

@@ -33,9 +33,11 @@ pub(super) async fn list(
     decoder: &Decoder,
     bytes_max: usize,
 ) -> Result<Response, Error> {
-    let (mut out, mut bytes) = (b"[".to_vec(), 0);
+    let mut out = b"[".to_vec();
+    let mut bytes = 0;
     while let Some(record) = next {
-        let (start, is_first) = (out.len(), out == b"[");
+        let start = out.len();
+        let is_first = out == b"[";
         bytes += record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
         if !is_first && (bytes > bytes_max || !reader.has_capacity(start)) {
             break;

@@ -71,7 +71,8 @@ impl Settings {
     /// Also returns the instance's name.
     pub(super) fn parse(body: &Object) -> Result<(String, Self), Error> {
         let mut instance = format!("rest-consumer-{}", TopicId(rng::id_bytes()));
-        let (reset, timeout) = (Some(StartAt::Latest), Duration::from_secs(1));
+        let reset = Some(StartAt::Latest);
+        let timeout = Duration::from_secs(1);
         let mut this = Self { format: Format::Binary, reset, commits: true, timeout };
         for (key, value) in body {
             if matches!(key.as_str(), "name" | "id") {
@@ -170,7 +171,9 @@ impl Command {
         let partitions =
             || list(body, "partitions")?.iter().map(partition).collect::<Result<Vec<_>, _>>();
         let seek = |start| {
-            Ok::<_, Error>(Self::Seek(partitions()?.into_iter().map(|it| (it, start)).collect()))
+            Ok::<_, Error>(Self::Seek(
+                partitions()?.into_iter().map(|partition| (partition, start)).collect(),
+            ))
         };
         Ok(match (call.method().as_str(), resource.trim_end_matches('/')) {
             ("DELETE", "") => Self::Delete,
@@ -225,7 +228,8 @@ fn commit(row: &Value) -> Result<Commit, Error> {
 }
 
 fn subscribe(body: &Object) -> Result<Command, Error> {
-    let pattern = body.get("topic_pattern").map(|it| name("topic_pattern", it)).transpose()?;
+    let pattern =
+        body.get("topic_pattern").map(|pattern| name("topic_pattern", pattern)).transpose()?;
     let mut topics = Vec::new();
     if pattern.is_none() || body.contains_key("topics") {
         for topic in list(body, "topics")? {

@@ -49,11 +49,13 @@ mod tests {
     #[test]
     fn objects_end_where_a_parser_says_in_any_chunks() {
         let pieces = ["{", "}", "}", r#""a":"#, r#""\\":"#, r#""}\"{""#, "[{}]", "\"", "\\", " \n"];
-        let (mut random, mut nested) = (Seeded::new(purlin_base::testing::seed::get(1)), 0);
+        let mut random = Seeded::new(purlin_base::testing::seed::get(1));
+        let mut nested = 0;
         for _ in 0..20_000 {
             let tail: String = (0..6).map(|_| pieces[random.below(10) as usize]).collect();
             let text = format!(" {{{tail}");
-            let (mut scanner, bytes) = (Scanner::default(), text.as_bytes());
+            let mut scanner = Scanner::default();
+            let bytes = text.as_bytes();
             let end = (0..=bytes.len())
                 .find_map(|known| scanner.first_end(&bytes[..known]).expect(&text));
             assert_eq!(Scanner::default().first_end(bytes), Ok(end), "{text}");

@@ -95,7 +95,8 @@ impl<'a> Reader<'a> {
             self.codecs.push((part, field, codec));
         }
         let (.., codec) = &self.codecs[known.unwrap_or(self.codecs.len() - 1)];
-        let (codec, mut bytes) = (codec.as_ref().map_err(Error::clone)?, None);
+        let codec = codec.as_ref().map_err(Error::clone)?;
+        let mut bytes = None;
         let mut encode = |budget: &WorkBudget<'_>| {
             bytes = codec.encode(data, self.dialect, budget).map_err(Error::bad_request)?;
             Ok(())
@@ -142,12 +143,14 @@ pub(super) async fn write(
             result => results.push(result),
         }
     }
-    let (reservation, key) =
-        (records.reservation(), if let Scope::Request(key) = scope { key } else { None });
+    let reservation = records.reservation();
+    let key = if let Scope::Request(key) = scope { key } else { None };
     let mut outcomes = target.write(records, key).await.map_err(|fault| fault.error)?.into_iter();
-    let (cluster, topic) = (Value::from(call.host().cluster_id()), Value::from(call.name(1)));
+    let cluster = Value::from(call.host().cluster_id());
+    let topic = Value::from(call.name(1));
     let head = format!(r#"{{"error_code":200,"cluster_id":{cluster},"topic_name":{topic}"#);
-    let (mut text, mut failure) = (String::new(), None);
+    let mut text = String::new();
+    let mut failure = None;
     for result in results {
         let mut outcome = || outcomes.next().expect("invariant: each record has an outcome");
         match result.and_then(|accepted| report(&head, &accepted, outcome())) {
@@ -168,8 +171,11 @@ fn report(
 ) -> Result<String, Error> {
     let stored = result.map_err(|error| Error::clone(&error))?;
     let ms = stored.append_time.map_or(accepted.timestamp_ms, |time| time.0);
-    let time = Value::from(jiff::Timestamp::from_millisecond(ms).ok().map(|it| it.to_string()));
-    let (offset, fields) = (stored.offset, &accepted.fields);
+    let time = Value::from(
+        jiff::Timestamp::from_millisecond(ms).ok().map(|timestamp| timestamp.to_string()),
+    );
+    let offset = stored.offset;
+    let fields = &accepted.fields;
     Ok(format!(
         r#"{head},"partition_id":{partition},"offset":{offset},"timestamp":{time}{fields}}}"#
     ) + "\r\n")

@@ -57,8 +57,12 @@ fn format_of(call: &Call) -> Result<Format, Error> {
     let bare = given.split(';').next().unwrap_or_default().trim();
     let general =
         [MEDIA_TYPE, "application/vnd.kafka+json", "application/json", "application/octet-stream"];
-    let binary =
-        || general.iter().any(|it| it.eq_ignore_ascii_case(bare)).then_some(Format::Binary);
+    let binary = || {
+        general
+            .iter()
+            .any(|media_type| media_type.eq_ignore_ascii_case(bare))
+            .then_some(Format::Binary)
+    };
     Format::from_media_type(given).or_else(binary).ok_or_else(|| {
         let message = "Content-Type must be application/vnd.kafka.FORMAT.v2+json, with json, binary, \
                        avro, protobuf or jsonschema";
@@ -126,9 +130,9 @@ impl Shape<'_> {
         let mut parse = |budget: &WorkBudget<'_>| {
             records.clear();
             let all: Vec<&RawValue> =
-                serde_json::from_str(list).map_err(|it| invalid(it.to_string()))?;
+                serde_json::from_str(list).map_err(|error| invalid(error.to_string()))?;
             all.iter().enumerate().try_for_each(|(index, json)| {
-                records.push(self.record(json, budget).map_err(|it| at_record(it, index))?)
+                records.push(self.record(json, budget).map_err(|error| at_record(error, index))?)
             })
         };
         self.target.compute(self.schema_ids() != [None; 2], list.len(), &mut parse).await
@@ -143,7 +147,7 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let format = format_of(&call)?;
     let mut key = Key::of(&call, call.name(0))?;
     let target = Target::open(call.caller(), call.name(0)).await?;
-    let partition = Some(call.name(1)).filter(|it| !it.is_empty()).map(str::parse).transpose();
+    let partition = Some(call.name(1)).filter(|text| !text.is_empty()).map(str::parse).transpose();
     let partition =
         partition.map_err(|_| Error::not_found("a partition is a number").confluent(40402))?;
     let bytes = call.body().await?;
@@ -172,7 +176,8 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         value: encoder(&call, format, &body, Part::Value).await?,
     };
     shape.read(list, &mut records).await?;
-    let (ids, reservation) = (shape.schema_ids(), records.reservation());
+    let ids = shape.schema_ids();
+    let reservation = records.reservation();
     let outcomes = target.write(records, key).await;
     let outcomes =
         outcomes.map_err(|Fault { record, error }| record.into_iter().fold(error, at_record))?;
@@ -207,7 +212,8 @@ fn render(outcomes: &[Outcome], schema_ids: [Option<i32>; 2], failure: Option<&E
     let [key, value] = schema_ids.map(Value::from);
     let _ = write!(text, r#"],"key_schema_id":{key},"value_schema_id":{value}"#);
     if let Some(error) = failure {
-        let (code, message) = (error.confluent_code(), Value::from(error.message()));
+        let code = error.confluent_code();
+        let message = Value::from(error.message());
         let _ = write!(text, r#","error_code":{code},"message":{message}"#);
     }
     text + "}"

@@ -86,7 +86,9 @@ struct Upload {
 
 impl Upload {
     async fn respond(call: Call, target: Target) -> Result<Response, Error> {
-        let (body, buffer, scanner) = (call.body_stream()?, BytesMut::new(), Scanner::default());
+        let body = call.body_stream()?;
+        let buffer = BytesMut::new();
+        let scanner = Scanner::default();
         let mut upload = Self { call, body, end: None, buffer, scanner, charge: Charge::default() };
         if upload.call.header("expect").is_some() {
             // A final status in place of `100 Continue` would tell the client not to upload.
@@ -127,7 +129,8 @@ impl Upload {
         if objects.is_empty() {
             return Ok(None);
         }
-        let (caller, topic) = (self.call.caller(), self.call.name(1));
+        let caller = self.call.caller();
+        let topic = self.call.name(1);
         tokio::select! {
             biased;
             error = caller.ended(&[]) => return Err(error),
@@ -191,7 +194,8 @@ impl Upload {
         }
         if self.buffer.len() > UNRESERVED_BYTES_MAX {
             // The records are there once more, in their batches.
-            let (bytes, bytes_max) = (2 * self.buffer.len(), 2 * BODY_BYTES_MAX);
+            let bytes = 2 * self.buffer.len();
+            let bytes_max = 2 * BODY_BYTES_MAX;
             self.call.port().memory().grow(&mut self.charge, bytes, bytes_max, deadline).await?;
         }
         Ok(())

@@ -29,7 +29,8 @@ impl Follower {
             }
         }
         let mut unknown: Vec<(String, Archive)> = {
-            let (committed, mut open) = (self.committed.borrow(), self.open_files.lock());
+            let committed = self.committed.borrow();
+            let mut open = self.open_files.lock();
             open.archives.retain(|key, _| !committed.contains_key(key));
             let attached: BTreeSet<&String> =
                 self.tails.values().filter_map(|tail| tail.archive.as_ref()).collect();
@@ -82,7 +83,8 @@ impl Follower {
         archive: &Archive,
         new: &mut Vec<Found>,
     ) -> io::Result<Option<(Found, Position)>> {
-        let (key, location) = (archive.key(), archive.entry.location());
+        let key = archive.key();
+        let location = archive.entry.location();
         if self.attach(&key, new, &|file| archive.resembles(file)) {
             return Ok(None);
         }

@@ -17,7 +17,8 @@ impl Follower {
     /// Reads a truncated file from its start. After `copytruncate`, the copy inherits the position.
     pub(super) fn restart(&mut self, id: FileId, new: &mut Vec<Found>) -> Result<(), Error> {
         let Some(tail) = self.tails.get_mut(&id) else { return Ok(()) };
-        let (old, path) = (tail.position.clone(), tail.path.clone());
+        let old = tail.position.clone();
+        let path = tail.path.clone();
         (tail.position.mark, tail.position.in_long_line) = (Mark::default(), false);
         (tail.is_waiting, tail.refusal) = (false, None);
         self.changes.extend([tail.store()]);

@@ -171,8 +171,8 @@ impl Follower {
                 self.round.pop_front();
                 continue;
             };
-            let (is_complete, was_refused) =
-                (is_complete(tail, self.options.framing.rotate_wait), tail.refusal.is_some());
+            let is_complete = is_complete(tail, self.options.framing.rotate_wait);
+            let was_refused = tail.refusal.is_some();
             let read = tail.read(&self.options.framing, is_complete);
             match read.map_err(|error| failure("read", &tail.path, &error))? {
                 Read::Batch(batch) => return Ok(batch),
@@ -303,7 +303,8 @@ impl Follower {
     fn find_truncated(&mut self, truncated: &mut BTreeSet<FileId>) -> Result<bool, Error> {
         let mut has_news = false;
         for tail in self.tails.values_mut() {
-            let (peeked, crc) = (tail.peeked, tail.position.crc);
+            let peeked = tail.peeked;
+            let crc = tail.position.crc;
             let is_truncated = tail.is_truncated(&self.options.framing);
             if is_truncated.map_err(|error| failure("read", &tail.path, &error))? {
                 has_news |= truncated.insert(tail.id);
@@ -424,8 +425,8 @@ impl Follower {
     }
 
     fn count_unreadable(&self) {
-        let count =
-            self.unreadable.len() + self.tails.values().filter(|it| it.refusal.is_some()).count();
+        let count = self.unreadable.len()
+            + self.tails.values().filter(|tail| tail.refusal.is_some()).count();
         let help = "Files and directories that the source cannot read";
         self.report.set_gauge("unreadable_files", help, count as u64);
     }

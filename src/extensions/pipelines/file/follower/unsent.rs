@@ -37,7 +37,9 @@ impl Unsent {
         report: &Report,
     ) -> Rest {
         // The rest of a file that is still being written may yet come.
-        let (mut stuck, mut fresh, mut is_soon) = (Vec::new(), Vec::new(), false);
+        let mut stuck = Vec::new();
+        let mut fresh = Vec::new();
+        let mut is_soon = false;
         stuck.extend(unreadable.iter().map(|path| path.display().to_string()));
         for tail in tails {
             let name =

@@ -120,7 +120,8 @@ impl Repair {
                 && retyping.to.postgres != *kind
                 && !(is_unbounded(kind) && is_text(&retyping.to.postgres))
             {
-                let (column, new) = (quote(name), &retyping.to.postgres);
+                let column = quote(name);
+                let new = &retyping.to.postgres;
                 self.causes.push(format!("column {name} is now {new}"));
                 self.clauses.push(format!("ALTER {column} TYPE {new} USING {column}::text::{new}"));
                 self.needs_empty_table = true;

@@ -271,7 +271,7 @@ impl Decoder {
                 )?;
             }
             if change.action == Action::Replace
-                && change.before.iter().all(|it| *it == Cell::Absent)
+                && change.before.iter().all(|cell| *cell == Cell::Absent)
             {
                 return Err("the event has neither a key nor a `before` row".to_owned());
             }

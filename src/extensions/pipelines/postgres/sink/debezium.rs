@@ -94,8 +94,8 @@ impl Producer {
             }
             _ if self == Self::Other => None,
             Kind::Interval => {
-                let (sign, rest) =
-                    (if number < 0 { '-' } else { '+' }, (number % DAY_MICROS).abs());
+                let sign = if number < 0 { '-' } else { '+' };
+                let rest = (number % DAY_MICROS).abs();
                 Some(format!(
                     "{} days {sign}{}.{:06} seconds",
                     number / DAY_MICROS,
@@ -144,7 +144,9 @@ impl Producer {
         let scaled = |digits: BigInt, scale: i32| format!("{digits}e{}", -i64::from(scale));
         if json.get().starts_with('{') {
             let parsed = serde_json::from_str::<VariableScale>(json.get()).ok();
-            return Ok(parsed.and_then(|it| Some(scaled(digits(&it.value)?, it.scale))));
+            return Ok(
+                parsed.and_then(|decimal| Some(scaled(digits(&decimal.value)?, decimal.scale)))
+            );
         }
         let Some(text) = string(json).filter(|_| self != Self::Other) else { return Ok(None) };
         match (digits(&text), column.modifier.map(|modifier| numeric_size(modifier).1)) {

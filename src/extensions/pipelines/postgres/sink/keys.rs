@@ -32,11 +32,16 @@ pub(super) async fn compare<'a>(
         };
         let suspect = |(index, change): (usize, &Change<'a>)| {
             let named = decoder.named_row(table, &records[change.record])?;
-            table.key.iter().any(|it| named[*it] != change.cells[*it]).then_some((index, named))
+            table
+                .key
+                .iter()
+                .any(|column| named[*column] != change.cells[*column])
+                .then_some((index, named))
         };
         let suspects = Vec::from_iter(of(Action::Upsert).filter_map(suspect).take(COMPARED_MAX));
-        let is_mapped =
-            |(_, it): (usize, &Change<'a>)| records[it.record].key_history == KeyHistory::Mapped;
+        let is_mapped = |(_, change): (usize, &Change<'a>)| {
+            records[change.record].key_history == KeyHistory::Mapped
+        };
         if suspects.is_empty() && !of(Action::Delete).any(is_mapped) {
             continue;
         }
@@ -45,8 +50,9 @@ pub(super) async fn compare<'a>(
             Vec::from_iter(named.iter().map(|(index, _)| (*index, &changes[*index].cells[..])));
         let unequal = join(client, table, [&named, &own], "a.place = b.place AND a.key <> b.key");
         let unequal = unequal.await?;
-        let [deletions, rows] = [Action::Delete, Action::Upsert]
-            .map(|action| Vec::from_iter(of(action).map(|(index, it)| (index, &it.cells[..]))));
+        let [deletions, rows] = [Action::Delete, Action::Upsert].map(|action| {
+            Vec::from_iter(of(action).map(|(index, change)| (index, &change.cells[..])))
+        });
         // Without a deletion, the server refuses two spellings in one statement, and they are sent apart.
         let all =
             if deletions.is_empty() { deletions } else { [&deletions[..], &rows[..]].concat() };

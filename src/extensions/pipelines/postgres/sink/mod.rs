@@ -278,7 +278,8 @@ impl Writer {
         records: &[Record],
         advances: &[Advance],
     ) -> Result<(), WriteError> {
-        let (mut changes, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
+        let mut changes = Vec::with_capacity(records.len());
+        let mut rejected = Vec::new();
         let stored = self.state.sources(&self.connection, &self.decoder.tables).await?;
         let mut sources = stored.clone();
         self.decoder.prefer_namesake(records, &mut sources);
@@ -321,7 +322,8 @@ impl Writer {
         let mut rejected = refused.or_cannot(action)?;
         if self.settings.truncate_where.is_none() {
             for change in changes.iter().filter(|change| change.action == Action::Truncate) {
-                let (table, origin) = (&tables[change.table], &records[change.record].origin);
+                let table = &tables[change.table];
+                let origin = &records[change.record].origin;
                 self.state.require_sole_writer(&self.connection, table, origin).await?;
             }
         }
@@ -344,7 +346,8 @@ impl Writer {
         changes: &mut [Change<'_>],
         records: &[Record],
     ) -> Result<Vec<(usize, String)>, Error> {
-        let (tables, bypass) = (&self.decoder.tables, self.bypass);
+        let tables = &self.decoder.tables;
+        let bypass = self.bypass;
         let mut follows_event = false;
         for change in changes.iter_mut() {
             let table = &tables[change.table];
@@ -377,7 +380,9 @@ impl Writer {
             self.rules = Rules::load(&self.connection, tables).await?;
         }
         let needs_order = self.rules.needs_order();
-        changes::join_key_changes(changes, tables, records, |it| needs_order && is_at_risk(it));
+        changes::join_key_changes(changes, tables, records, |change| {
+            needs_order && is_at_risk(change)
+        });
         let mut rejected = Vec::new();
         for change in changes.iter_mut().filter(|change| is_at_risk(change)) {
             if let Some((topic, index)) = records[change.record].origin.partition() {
@@ -401,7 +406,8 @@ impl Writer {
         records: &[Record],
     ) -> Result<Vec<(usize, String)>, WriteError> {
         let action = "write to the database";
-        let (mut parts, mut rejected) = (vec![changes], Vec::new());
+        let mut parts = vec![changes];
+        let mut rejected = Vec::new();
         while let Some(part) = parts.pop().filter(|_| rejected.len() < REJECTED_MAX) {
             let begin = "SAVEPOINT part; SET CONSTRAINTS ALL DEFERRED";
             self.connection.batch_execute(begin).await.or_cannot(action)?;

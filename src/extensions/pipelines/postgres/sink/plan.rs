@@ -101,7 +101,8 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
     let mut by_row: HashMap<Identity<'a>, Vec<usize>> = HashMap::new();
     let has_removals = changes.iter().any(|change| change.action == Action::Replace);
     for change in changes {
-        let (table, cells) = (change.table, &change.cells);
+        let table = change.table;
+        let cells = &change.cells;
         let untouched = || Effect { table, deleted: None, written: None, needs_spelling: false };
         let row = |cells: &'a [Cell<'a>]| (table, Vec::from_iter(cells.iter().map(Cell::text)));
         match change.action {
@@ -159,7 +160,9 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
     for effect in &effects {
         if let Some((verb, row)) = effect.deleted {
             let columns = match verb {
-                Verb::Remove => (0..row.len()).filter(|&it| row[it] != Cell::Absent).collect(),
+                Verb::Remove => {
+                    (0..row.len()).filter(|&column| row[column] != Cell::Absent).collect()
+                }
                 _ => tables[effect.table].key.clone(),
             };
             groups.add(effect.table, verb, columns, |column| row[column].text());
@@ -198,10 +201,12 @@ pub(super) fn truncate_sql(table: &Table, condition: &str) -> String {
 }
 
 fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {
-    let key = |cells: &'a [Cell<'a>]| table.key.iter().map(|&it| cells[it].text()).collect();
+    let key =
+        |cells: &'a [Cell<'a>]| table.key.iter().map(|&column| cells[column].text()).collect();
     let given =
         |parameter: usize| table.key_from(|part| format!("(${parameter}::text[])[{}]", part + 1));
-    let (only, columns) = (table.only_sql(), table.key_sql());
+    let only = table.only_sql();
+    let columns = table.key_sql();
     let sql =
         format!("UPDATE {only} SET ({columns}) = ROW{} WHERE ({columns}) = {}", given(1), given(2));
     // Like an upsert, it needs no row.
@@ -269,7 +274,8 @@ fn statement(table: &Table, verb: Verb, columns: &[usize]) -> String {
         .map(|column| format!("target.{} = given.c{column}", name(column)))
         .collect();
     let matches = matches.join(" AND ");
-    let (target, only) = (table.sql(), table.only_sql());
+    let target = table.sql();
+    let only = table.only_sql();
     let names = list(columns.iter().map(name));
     let insert = format!("INSERT INTO {target} ({names}) OVERRIDING SYSTEM VALUE");
     let updated: Vec<&usize> = columns

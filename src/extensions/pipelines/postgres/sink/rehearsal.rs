@@ -16,7 +16,8 @@ pub(super) async fn bad_records(
     decoder: &Decoder,
     sample: &[Record],
 ) -> Result<Vec<(usize, String)>, Error> {
-    let (mut changes, mut bad) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut bad = Vec::new();
     let mut sources = vec![None; decoder.tables.len()];
     decoder.prefer_namesake(sample, &mut sources);
     for (index, record) in sample.iter().enumerate() {
@@ -27,7 +28,8 @@ pub(super) async fn bad_records(
     }
     keys::compare(client, decoder, &mut changes, sample).await?;
     for (index, table) in decoder.tables.iter().enumerate() {
-        let (mut marks, mut admitted) = (Truncations::default(), Vec::new());
+        let mut marks = Truncations::default();
+        let mut admitted = Vec::new();
         for change in changes.iter().filter(|change| change.table == index) {
             match state::admit(&mut marks, table, change, &sample[change.record]) {
                 Ok(is_admitted) => admitted.extend(is_admitted.then_some(change)),

@@ -113,7 +113,9 @@ impl Rules {
         let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
         let mut rules = Self { triggers: Vec::new(), cascades: Vec::new() };
         for row in client.query(QUERY, &[&oids]).await.or_cannot("read the catalog")? {
-            let (name, table, flag) = (row.get(1), row.get::<_, i32>(2) as usize, row.get(4));
+            let name = row.get(1);
+            let table = row.get::<_, i32>(2) as usize;
+            let flag = row.get(4);
             if row.get(0) {
                 rules.triggers.push(Trigger { table, name, fires_on_replica: flag });
             } else {
@@ -164,7 +166,8 @@ impl Rules {
         let remedy = bypass.remedy();
         let mut triggers = self.triggers.iter().filter(|trigger| !trigger.fires_on_replica);
         if bypass == Bypass::Denied
-            && let Some(Trigger { name, .. }) = triggers.find(|it| it.table == change.table)
+            && let Some(Trigger { name, .. }) =
+                triggers.find(|trigger| trigger.table == change.table)
         {
             return Err(Error::Fatal(format!(
                 "trigger {name} on table {} could make the copy differ from its source; {remedy}, \

@@ -159,7 +159,8 @@ impl State {
             let offset = Offset(row.get(0));
             let noted =
                 row.get::<_, Option<&str>>(1).and_then(|json| serde_json::from_str(json).ok());
-            let basis = noted.filter(|it: &Noted| it.offset == offset.0).map(|it| it.basis);
+            let basis =
+                noted.filter(|noted: &Noted| noted.offset == offset.0).map(|noted| noted.basis);
             Bookmark { offset, basis }
         }))
     }
@@ -167,7 +168,8 @@ impl State {
     /// Moves an offset in the open transaction. The condition fences a former owner.
     pub(super) async fn advance(&self, client: &Client, advance: &Advance) -> Result<(), Error> {
         let Advance { partition, from, to, basis } = advance;
-        let (topic_id, topic) = (topic_key(partition), &*partition.topic);
+        let topic_id = topic_key(partition);
+        let topic = &*partition.topic;
         let (statement, last): (_, &(dyn ToSql + Sync)) = match from {
             Some(from) => (&self.update_offset, &from.0),
             None => (&self.insert_offset, &topic),
@@ -262,12 +264,14 @@ impl State {
             JOIN purlin_offsets USING (pipeline) LEFT JOIN purlin_sources USING (pipeline, target)
             WHERE pipeline <> $1 AND target = $2 GROUP BY pipeline ORDER BY pipeline";
         let Origin::Topic { topic, partition, offset } = truncation else { return Ok(()) };
-        let (action, tables) = ("read table purlin_truncations", std::slice::from_ref(table));
+        let action = "read table purlin_truncations";
+        let tables = std::slice::from_ref(table);
         let target = table.sql();
         let others =
             client.query(OTHERS, &[&self.pipeline, &target, &&**topic, partition, offset]).await;
         for row in others.or_cannot(action)? {
-            let (other, is_behind): (&str, bool) = (row.get(0), row.get(1));
+            let other: &str = row.get(0);
+            let is_behind: bool = row.get(1);
             let own = self.marks(client, &self.pipeline, tables).await.or_cannot(action)?;
             let theirs = self.marks(client, other, tables).await.or_cannot(action)?;
             if !is_behind || theirs[0].has_reached(&own[0], topic) {
@@ -338,7 +342,8 @@ impl State {
         let mut next = last.clone();
         advance_truncations(changes, |change| (change.table, &change.arrival));
         changes.retain(|change| {
-            let (table, record) = (&tables[change.table], &records[change.record]);
+            let table = &tables[change.table];
+            let record = &records[change.record];
             let is_admitted = admit(&mut next[change.table], table, change, record);
             is_admitted.map_err(|cause| rejected.push((change.record, cause))) == Ok(true)
         });

@@ -205,8 +205,11 @@ impl Alterations {
         fault: Option<String>,
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
-        let cause =
-            fault.as_ref().map(|it| self.apply_policy(label, it, policy)).transpose()?.flatten();
+        let cause = fault
+            .as_ref()
+            .map(|fault| self.apply_policy(label, fault, policy))
+            .transpose()?
+            .flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
             if fault.is_some() {
                 entry.doubts.overrule();

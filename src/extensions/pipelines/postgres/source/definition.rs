@@ -291,7 +291,8 @@ impl Attribute {
             let sizes = attribute.column.kind.postgres.strip_prefix("numeric(")?;
             Some(sizes.split_once(',')?.1)
         }
-        let (kind, old_kind) = (&self.column.kind, &old.column.kind);
+        let kind = &self.column.kind;
+        let old_kind = &old.column.kind;
         // The name of a type may change, or depend on the search path.
         let sizes =
             |kind: &ColumnType| kind.postgres.split_once('(').map(|(_, end)| end.to_owned());

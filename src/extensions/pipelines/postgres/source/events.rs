@@ -287,7 +287,8 @@ impl Events {
             Some(row) => layout.write_row(Some(row), true, out, &mut Vec::new()),
             None => out.extend_from_slice(truncation_key(&layout.label).as_bytes()),
         }
-        let (value_start, mut numbers) = (out.len(), Vec::new());
+        let value_start = out.len();
+        let mut numbers = Vec::new();
         if let Some(id) = layout.schema_id {
             out.push(0);
             out.extend_from_slice(&id.to_be_bytes());
@@ -346,7 +347,9 @@ impl Events {
     /// Appends a tombstone for the key of the last event.
     pub(super) fn push_tombstone(&mut self) {
         let last = self.spans.last().expect("invariant: a tombstone follows its delete event");
-        let (key, origin, header) = (last.key.clone(), last.origin.clone(), last.header.clone());
+        let key = last.key.clone();
+        let origin = last.origin.clone();
+        let header = last.header.clone();
         self.spans.push(Span {
             key,
             value: None,

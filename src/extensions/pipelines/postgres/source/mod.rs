@@ -583,7 +583,8 @@ impl Reader {
 
     /// Sets up publication and slot, and takes a snapshot if a table needs one.
     async fn prepare(&mut self) -> Result<(), Error> {
-        let (position, Scope { connection, tables, .. }) = (&mut self.position, &self.scope);
+        let position = &mut self.position;
+        let Scope { connection, tables, .. } = &self.scope;
         let database = &self.settings.database;
         let changes = position.changes();
         let is_stored = |stored: &Positions| {
@@ -631,8 +632,8 @@ impl Reader {
             oids.retain(|oid| !position.copied.contains(oid));
             for (oid, definition) in self.scope.definitions(&oids).await? {
                 let table = self.scope.table(oid);
-                let (label, empty) =
-                    (table.label(), probe::empty_partitions(connection, table).await);
+                let label = table.label();
+                let empty = probe::empty_partitions(connection, table).await;
                 let empty = empty.or_cannot(&format!("read the partitions of table {label}"))?;
                 position.alterations.begin(&label, &definition, empty);
                 position.alterations.end(&label);

@@ -129,8 +129,10 @@ impl Probe {
             return Ok(false);
         }
         if self.round.is_empty() {
-            self.round
-                .extend(unverified_changes(scope, position).map(|(oid, it)| (oid, it.clone())));
+            self.round.extend(
+                unverified_changes(scope, position)
+                    .map(|(oid, uncertainty)| (oid, uncertainty.clone())),
+            );
             if self.round.is_empty() {
                 return Ok(false);
             }
@@ -272,7 +274,9 @@ impl Rows<'_> {
             let is_cleared = match (is_unwritten, is_published) {
                 (true, _) => empty.contains(&oid),
                 (false, true) => !rows_of(oid).any(|row| {
-                    reloggings.iter().any(|it| it.has_written(oid, row.xid, row.command))
+                    reloggings
+                        .iter()
+                        .any(|relogging| relogging.has_written(oid, row.xid, row.command))
                 }),
                 (false, false) => {
                     rows_of(oid).any(|row| horizon.is_some_and(|xid| precedes(row.xid, xid)))

@@ -92,7 +92,8 @@ impl Relogging {
                 GROUP BY 2) trace
             WHERE c.oid = ANY($1)";
         let suspects = changes.rewritten.iter().filter(|rewrite| !rewrite.is_plain);
-        let rows = client.query(QUERY, &[&Vec::from_iter(suspects.map(|it| it.oid))]).await?;
+        let rows =
+            client.query(QUERY, &[&Vec::from_iter(suspects.map(|rewrite| rewrite.oid))]).await?;
         let mut all = Vec::new();
         for kind in ["table", "toast", "index"] {
             let of_kind = rows.iter().filter(|row| row.get::<_, &str>(1) == kind);
@@ -102,7 +103,7 @@ impl Relogging {
                 commands: row.get(3)..=row.get(4),
             }));
             let excused = Self::table_rewrite(&traces, changes);
-            all.extend(traces.into_iter().filter(|it| Some(it.xid) != excused));
+            all.extend(traces.into_iter().filter(|trace| Some(trace.xid) != excused));
         }
         Ok(all)
     }
@@ -111,8 +112,10 @@ impl Relogging {
     /// older ones, except in partitions that were attached afterwards.
     fn table_rewrite(traces: &[Self], changes: &Changes) -> Option<u32> {
         let oldest = |has_arrived: bool| {
-            let own = traces.iter().filter(|it| changes.has_arrived(it.partition) == has_arrived);
-            own.map(|it| it.xid).reduce(|one, other| if precedes(one, other) { one } else { other })
+            let own =
+                traces.iter().filter(|trace| changes.has_arrived(trace.partition) == has_arrived);
+            own.map(|trace| trace.xid)
+                .reduce(|one, other| if precedes(one, other) { one } else { other })
         };
         changes.is_table_rewritten.then(|| oldest(false).or_else(|| oldest(true))).flatten()
     }
@@ -122,7 +125,8 @@ impl Relogging {
     }
 
     fn rows(&self) -> String {
-        let (first, last) = (self.commands.start(), self.commands.end());
+        let first = self.commands.start();
+        let last = self.commands.end();
         format!("{} AND {COMMAND} BETWEEN {first} AND {last}", written_by(&[self.xid]))
     }
 }
@@ -192,7 +196,7 @@ impl Link {
     ) -> Option<String> {
         let rows = self.leaves.iter().map(|&leaf| {
             let writers = doubts.writers(leaf);
-            let mut sent = writers.map(|it| self.rows_of(it)).unwrap_or_default();
+            let mut sent = writers.map(|writers| self.rows_of(writers)).unwrap_or_default();
             // No other transaction could see the table before it was attached.
             if let Some(created) = self.creation {
                 let attached = self.command;

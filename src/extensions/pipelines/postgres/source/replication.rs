@@ -120,7 +120,8 @@ async fn pump(
 ) -> Result<(), Error> {
     let mut status = tokio::time::interval(limits::STATUS_INTERVAL);
     status.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    let mut chunk = Vec::new();
+    let mut bytes = 0;
     loop {
         while bytes < limits::CHUNK_BYTES
             && let Some(frame) = connection.take_frame()?

@@ -110,7 +110,8 @@ impl Scope {
         sent: &[ColumnInfo],
         has_full_identity: bool,
     ) -> Result<Option<String>, Error> {
-        let (label, alterations) = (self.table(oid).label(), &mut position.alterations);
+        let label = self.table(oid).label();
+        let alterations = &mut position.alterations;
         for attempt in 0..CATALOG_ATTEMPTS {
             if alterations.is_stale(&label) {
                 return Ok(None);

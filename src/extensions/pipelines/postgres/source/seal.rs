@@ -17,8 +17,9 @@ pub(super) struct Seal(LessSafeKey);
 
 impl Seal {
     pub(super) fn new(system_identifier: &str, generation: &str) -> Self {
-        let (mut key, salt, secret) =
-            ([0; 32], generation.as_bytes(), system_identifier.as_bytes());
+        let mut key = [0; 32];
+        let salt = generation.as_bytes();
+        let secret = system_identifier.as_bytes();
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, salt, secret, &mut key);
         let key = UnboundKey::new(&AES_256_GCM, &key).expect("invariant: the key has 32 bytes");
         Self(LessSafeKey::new(key))

@@ -193,7 +193,8 @@ impl Publication {
         exists: bool,
         tables: &[Table],
     ) -> Result<(), Error> {
-        let (quoted, tables) = (quote(name), list(tables.iter().map(Table::only_sql)));
+        let quoted = quote(name);
+        let tables = list(tables.iter().map(Table::only_sql));
         let statement = if exists {
             format!("ALTER PUBLICATION {quoted} SET TABLE {tables}")
         } else {

@@ -355,7 +355,8 @@ impl Relation {
         }
         let oids: Vec<u32> = columns.iter().map(|column| column.type_id).collect();
         let types = catalog::types(&scope.connection, &oids).await?;
-        let (mut fields, mut description) = (Vec::new(), Description::default());
+        let mut fields = Vec::new();
+        let mut description = Description::default();
         for (column_index, (column, (format, postgres))) in
             std::iter::zip(&columns, types).enumerate()
         {
@@ -477,7 +478,8 @@ impl Relation {
             new = has_key(1),
             old = has_key(2),
         );
-        let (new_key, old_key) = (super::texts(new, key), super::texts(old, key));
+        let new_key = super::texts(new, key);
+        let old_key = super::texts(old, key);
         let row = connection.query_opt(&query, &[&new_key, &old_key]).await;
         if let Some(row) = row.or_cannot(&format!("read a row of table {}", table.label()))? {
             for (index, column_index) in wanted.into_iter().enumerate() {
@@ -574,7 +576,8 @@ impl Output<'_> {
 
     /// Records what a change tells about the partitions of its table.
     fn watch(&mut self, relation: &Relation, xid: u32, change: Change<'_>) {
-        let (label, alterations) = (&relation.label, &mut self.position.alterations);
+        let label = &relation.label;
+        let alterations = &mut self.position.alterations;
         let (old, new) = match change {
             Change::Read(row) | Change::Create(row) => (None, Some(row)),
             Change::Update { before, after } => (before.or(Some(after)), Some(after)),

@@ -32,7 +32,8 @@ impl Subjects {
 
     /// Returns the id of the schema for events of the table `label`.
     pub(super) async fn register(&self, label: &str, table: &Description) -> Result<i32, Error> {
-        let (registry, subject) = (&self.registry, self.name(label));
+        let registry = &self.registry;
+        let subject = self.name(label);
         let text = table.event_schema(label).into();
         let source = Source { format: Format::Json, text, references: Vec::new() };
         // The database has made its change already, so a new subject accepts every version.

@@ -24,23 +24,24 @@ impl Tree {
 
     /// The partitions that hold rows.
     pub(super) fn leaves(&self) -> impl Iterator<Item = u32> {
-        self.links.iter().map(|it| it.0).filter(|oid| self.branches.binary_search(oid).is_err())
+        self.links.iter().map(|link| link.0).filter(|oid| self.branches.binary_search(oid).is_err())
     }
 
     /// The partitions that `other` lacks.
     pub(super) fn without(&self, other: &Self) -> impl Iterator<Item = u32> {
-        self.links.iter().map(|it| it.0).filter(|oid| other.link(*oid).is_none())
+        self.links.iter().map(|link| link.0).filter(|oid| other.link(*oid).is_none())
     }
 
     /// The partitions that were detached and attached again since `old`.
     pub(super) fn relinked(&self, old: &Self) -> impl Iterator<Item = u32> {
-        let is_relinked = |(oid, xid): &&(u32, u32)| old.link(*oid).is_some_and(|it| it != *xid);
-        self.links.iter().filter(is_relinked).map(|it| it.0)
+        let is_relinked =
+            |(oid, xid): &&(u32, u32)| old.link(*oid).is_some_and(|old_xid| old_xid != *xid);
+        self.links.iter().filter(is_relinked).map(|link| link.0)
     }
 
     /// The partitions that have got a new file since `old`, each with the transaction in `pg_class`.
     pub(super) fn rewritten(&self, old: &Self) -> impl Iterator<Item = (u32, u32)> {
-        self.files.iter().filter(|it| it.1 != old.file(it.0)).map(|it| (it.0, it.2))
+        self.files.iter().filter(|file| file.1 != old.file(file.0)).map(|file| (file.0, file.2))
     }
 
     /// Whether `oid` has the TOAST table that it had in `old`. A rewrite by `ALTER TABLE` replaces that,
@@ -55,10 +56,12 @@ impl Tree {
     }
 
     fn file(&self, oid: u32) -> u32 {
-        self.files.binary_search_by_key(&oid, |it| it.0).map_or(oid, |index| self.files[index].1)
+        self.files
+            .binary_search_by_key(&oid, |file| file.0)
+            .map_or(oid, |index| self.files[index].1)
     }
 }
 
 fn find(pairs: &[(u32, u32)], oid: u32) -> Option<u32> {
-    pairs.binary_search_by_key(&oid, |it| it.0).ok().map(|index| pairs[index].1)
+    pairs.binary_search_by_key(&oid, |pair| pair.0).ok().map(|index| pairs[index].1)
 }

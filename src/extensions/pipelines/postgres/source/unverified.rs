@@ -140,8 +140,11 @@ impl UnverifiedPartitions {
             }
         }
         let excess = self.detached.len().saturating_sub(DETACHED_PARTITIONS_MAX);
-        self.forgotten =
-            self.detached.drain(..excess).map(|it| it.oid).fold(self.forgotten, u32::max);
+        self.forgotten = self
+            .detached
+            .drain(..excess)
+            .map(|detached| detached.oid)
+            .fold(self.forgotten, u32::max);
         for (oid, xid) in now.rewritten(old) {
             let is_published = Some(xid) == self.truncated_by;
             let is_plain = now.has_kept_toast(old, oid);
@@ -154,7 +157,7 @@ impl UnverifiedPartitions {
             }
         }
         let Changes { joined, rewritten, unwritten, .. } = &mut self.open;
-        rewritten.retain(|it| now.link(it.oid).is_some());
+        rewritten.retain(|rewrite| now.link(rewrite.oid).is_some());
         joined.retain(|oid| now.link(*oid).is_some());
         unwritten.retain(|oid| !is_unknown(*oid, now, &self.detached));
         self.forget_writers(now);
@@ -177,7 +180,7 @@ impl UnverifiedPartitions {
 
     fn forget_writers(&mut self, known: &Tree) {
         let mut writers = std::mem::take(&mut self.writers);
-        writers.retain(|it| self.needs_writers(it.partition(), known));
+        writers.retain(|writer| self.needs_writers(writer.partition(), known));
         self.writers = writers;
     }
 
@@ -213,7 +216,10 @@ impl UnverifiedPartitions {
     /// Records that transaction `xid` has emptied the whole table. The catalog may be read before or after.
     pub(super) fn truncate(&mut self, xid: u32) {
         self.truncated_by = Some(xid);
-        self.open.rewritten.iter_mut().for_each(|it| it.is_published |= it.xid == xid);
+        self.open
+            .rewritten
+            .iter_mut()
+            .for_each(|rewrite| rewrite.is_published |= rewrite.xid == xid);
         self.open.witnesses = SentinelRows::default();
         for oid in self.writers.drain(..).map(|writers| writers.partition()) {
             for changes in [&mut self.open, &mut self.copying] {
@@ -244,7 +250,8 @@ impl UnverifiedPartitions {
     /// Records a change of the columns, which rewrites all partitions or none.
     pub(super) fn change_columns(&mut self, now: &Tree) {
         let open = &mut self.open;
-        let is_rewritten = |oid| open.rewritten.iter().any(|it| it.oid == oid && !it.is_plain);
+        let is_rewritten =
+            |oid| open.rewritten.iter().any(|rewrite| rewrite.oid == oid && !rewrite.is_plain);
         open.is_table_rewritten =
             now.leaves().all(|oid| open.has_arrived(oid) || is_rewritten(oid));
     }
@@ -285,7 +292,8 @@ mod tests {
     fn only_a_truncation_of_the_whole_table_explains_a_new_file() {
         // Transaction 20 truncates the whole table, and then an older or a newer one partition 2 alone.
         for (xid, is_stream_first) in [(19, false), (19, true), (21, false), (21, true)] {
-            let (old, now) = (tree(&[]), tree(&[(1, 11, 20), (2, 13, xid)]));
+            let old = tree(&[]);
+            let now = tree(&[(1, 11, 20), (2, 13, xid)]);
             let mut doubts = UnverifiedPartitions::default();
             if is_stream_first {
                 doubts.truncate(20);

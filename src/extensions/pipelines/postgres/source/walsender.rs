@@ -99,8 +99,8 @@ impl WalSender {
                     let mut all = fields.split(|byte| *byte == 0);
                     all.find_map(|field| field.strip_prefix(&[tag])).map(String::from_utf8_lossy)
                 };
-                let (code, text) =
-                    (field(b'C').unwrap_or_default(), field(b'M').unwrap_or_default());
+                let code = field(b'C').unwrap_or_default();
+                let text = field(b'M').unwrap_or_default();
                 Err(refusal(&self.action, &code, &text, field(b'H').as_deref()))
             }
             message => Ok(message),

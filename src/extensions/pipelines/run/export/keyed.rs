@@ -118,7 +118,8 @@ impl Export<'_> {
         &mut self,
         topic_partition: &(String, i32),
     ) -> Result<Vec<Offset>, Error> {
-        let (one, mut offsets) = (self.reader.partition(topic_partition), Vec::new());
+        let one = self.reader.partition(topic_partition);
+        let mut offsets = Vec::new();
         for index in 0..self.reader.partition_count(&topic_partition.0) {
             offsets.push(self.first_offset(&Partition { index, ..one.clone() }).await?);
         }

@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn merged_steps_let_no_record_pass_early() {
-        let (mut gates, count) = (Gates::default(), 2 * STEPS_MAX as i64);
+        let mut gates = Gates::default();
+        let count = 2 * STEPS_MAX as i64;
         (0..count).for_each(|step| gates.add(1, Offset(step), 0, Offset(step + 1)));
         assert!(gates.0[&(1, 0)].len() <= STEPS_MAX);
         for step in [0, 1, 2, 999, count - 1] {

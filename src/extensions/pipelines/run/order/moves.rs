@@ -193,7 +193,8 @@ impl Moves {
                 return;
             }
         };
-        let (partition, last) = (earlier.last.partition, earlier.last.offset);
+        let partition = earlier.last.partition;
+        let last = earlier.last.offset;
         match (earlier.unread, later.unread) {
             (None, _) => {}
             (Some(_), Some(first)) => {

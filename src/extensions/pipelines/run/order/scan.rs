@@ -56,9 +56,10 @@ pub(super) fn is_displaced(record: &Record, partitioner: Partitioner, count: usi
 }
 
 fn sighting(record: &Record) -> (Action, Sighting) {
-    let ((partition, offset), (action, sequence)) =
-        (partition_and_offset(record), events::sequence_of(record));
-    let (timestamp_ms, deletes) = (record.timestamp_ms, action == Action::Delete);
+    let (partition, offset) = partition_and_offset(record);
+    let (action, sequence) = events::sequence_of(record);
+    let timestamp_ms = record.timestamp_ms;
+    let deletes = action == Action::Delete;
     (action, Sighting { partition, offset, timestamp_ms, sequence, deletes })
 }
 
@@ -104,7 +105,10 @@ impl KeyHashScan {
 
     /// By table, the last truncation, unless this partition has one too.
     fn truncations_outside(&self, partition: usize) -> BTreeMap<&[u8], Sighting> {
-        let all = self.truncated.iter().filter(|(_, it)| !it.partitions.contains(&partition));
+        let all = self
+            .truncated
+            .iter()
+            .filter(|(_, truncated)| !truncated.partitions.contains(&partition));
         all.map(|(table, truncated)| (&**table, truncated.last)).collect()
     }
 
@@ -160,7 +164,8 @@ impl Scanner<'_, '_> {
         partitioner: Partitioner,
         count: usize,
     ) -> Result<Option<KeyHashScan>, Error> {
-        let (mut consumer, mut key_scan) = (self.open(ranges).await?, KeyHashScan::default());
+        let mut consumer = self.open(ranges).await?;
+        let mut key_scan = KeyHashScan::default();
         while let Some(batch) = self.next(&mut consumer).await? {
             batch.iter().for_each(|record| key_scan.add(record, partitioner, count));
         }
@@ -177,10 +182,12 @@ impl Scanner<'_, '_> {
         rules: Rules<'_>,
     ) -> Result<Option<Moves>, Error> {
         // A pass takes the keys whose hashes leave this remainder by this modulus.
-        let (mut moves, mut passes) = (Moves::default(), vec![(0, 1)]);
+        let mut moves = Moves::default();
+        let mut passes = vec![(0, 1)];
         'passes: while let Some((remainder, modulus)) = passes.pop() {
             let is_wanted = |hash: usize| hash % modulus == remainder && key_scan.suspects(hash);
-            let (mut consumer, mut runs) = (self.open(ranges).await?, Runs::default());
+            let mut consumer = self.open(ranges).await?;
+            let mut runs = Runs::default();
             while let Some(mut batch) = self.next(&mut consumer).await? {
                 batch.retain(|record| hash(record).is_some_and(is_wanted));
                 self.note(batch, positions, &mut runs).await?;

@@ -244,7 +244,8 @@ impl TopicOrder {
         query: OffsetQuery,
         isolation: Isolation,
     ) -> Result<Vec<Option<Offset>>, Error> {
-        let (cluster, topic) = (&**scanner.attempt.cluster, scanner.topic);
+        let cluster = &**scanner.attempt.cluster;
+        let topic = scanner.topic;
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
         let mut offsets = vec![None; self.positions.len()];
         let led = lookup.by_leader(0..offsets.len() as i32);
@@ -299,7 +300,8 @@ impl TopicOrder {
         // The window's records may have been placed by a count that this attempt does not know.
         best_effort(scanner.attempt.cluster.refresh(Some(&[scanner.topic]))).await;
         scanner.reader.check_topics()?;
-        let (mut ends, mut scan_ends) = (Vec::new(), Vec::new());
+        let mut ends = Vec::new();
+        let mut scan_ends = Vec::new();
         for (index, later) in later.into_iter().enumerate() {
             let scan_end = if era.ends.is_some() { end(index) } else { later };
             let Some((end, scan_end)) = end(index).zip(scan_end) else {
@@ -420,7 +422,8 @@ async fn look_back(
     let open = (0..from.len()).filter(|index| settled[*index] < from[*index]);
     let open: Vec<i32> = open.map(|index| index as i32).collect();
     let Some(since_ms) = key_scan.since_ms else { return Ok(starts) };
-    let (query, isolation) = (OffsetQuery::At(TimestampMs(since_ms)), Isolation::ReadCommitted);
+    let query = OffsetQuery::At(TimestampMs(since_ms));
+    let isolation = Isolation::ReadCommitted;
     let found =
         list_offsets(scanner.attempt.cluster, scanner.topic, &open, query, isolation).await?;
     for index in open {

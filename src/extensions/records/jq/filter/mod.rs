@@ -92,7 +92,11 @@ impl Filter {
     /// full, and must be emptied with [`Self::next`].
     pub fn offer(&mut self, record: ConsumerRecord, numbers: Numbers) -> bool {
         let wants_warning = self.warning.is_none();
-        if self.shortcut.as_ref().is_some_and(|it| it.rejects(&record, &numbers, wants_warning)) {
+        if self
+            .shortcut
+            .as_ref()
+            .is_some_and(|shortcut| shortcut.rejects(&record, &numbers, wants_warning))
+        {
             return false;
         }
         self.waiting_bytes += record_bytes(&record);
@@ -132,7 +136,8 @@ impl Filter {
         let is_alone = self.suspects > 0;
         let fits =
             |(record, _): &&(ConsumerRecord, _)| record_bytes(record) <= limits::RECORD_BYTES_MAX;
-        let (mut request, mut sent) = (vec![u8::from(self.warning.is_none())], 0);
+        let mut request = vec![u8::from(self.warning.is_none())];
+        let mut sent = 0;
         for (record, numbers) in
             self.waiting.iter().take(if is_alone { 1 } else { usize::MAX }).take_while(fits)
         {

@@ -48,8 +48,10 @@ pub fn serve() -> io::Result<()> {
 }
 
 fn evaluate_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8> {
-    let (mut request, mut response) = (Fields::new(request), Vec::new());
-    let (started, mut has_failed) = (Instant::now(), false);
+    let mut request = Fields::new(request);
+    let mut response = Vec::new();
+    let started = Instant::now();
+    let mut has_failed = false;
     let mut wants_warning = request.tag() == Some(1);
     sandbox.begin_record();
     while let Some(subject) = input(&mut request, wants_warning) {
@@ -106,7 +108,8 @@ pub(super) fn input(request: &mut Fields, wants_warning: bool) -> Option<Subject
     let mut record = Map::with_capacity_and_hasher(6, Default::default());
     let mut reading = Reading { wants_warning, ..Reading::default() };
     for part in ["key", "value"] {
-        let (field, offsets) = (request.field()?, request.offsets()?);
+        let field = request.field()?;
+        let offsets = request.offsets()?;
         let decoded = field.as_ref().and_then(|json| numbers::parse_declared(json, &offsets));
         reading.has_declared |= decoded.is_some();
         record.insert(name(part), decoded.unwrap_or_else(|| parsed(field)));
@@ -134,7 +137,8 @@ fn parsed(field: Option<Bytes>) -> Val {
 type Warning = (usize, String);
 
 pub(super) fn decode(mut response: Fields) -> Option<(VecDeque<FilterOutcome>, Option<Warning>)> {
-    let (mut outcomes, mut warning) = (VecDeque::new(), None);
+    let mut outcomes = VecDeque::new();
+    let mut warning = None;
     while let Some(tag) = response.tag() {
         if tag == WARNING {
             let text = String::from_utf8_lossy(&response.field()??).into_owned();

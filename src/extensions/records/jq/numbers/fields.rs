@@ -57,8 +57,10 @@ impl FieldNames {
 
 fn visit(value: &Val, path: &mut Vec<Val>, each: &mut dyn FnMut(&[Val], &Val)) {
     let children: Vec<(Val, &Val)> = match value {
-        Val::Arr(items) => items.iter().enumerate().map(|(at, it)| (Val::from(at), it)).collect(),
-        Val::Obj(members) => members.iter().map(|(name, it)| (name.clone(), it)).collect(),
+        Val::Arr(items) => {
+            items.iter().enumerate().map(|(at, element)| (Val::from(at), element)).collect()
+        }
+        Val::Obj(members) => members.iter().map(|(name, member)| (name.clone(), member)).collect(),
         _ => return each(path, value),
     };
     for (key, child) in children {
@@ -73,6 +75,7 @@ fn name_of(key: &Val) -> Option<&str> {
 }
 
 fn step(key: &Val) -> String {
-    let is_word = |name: &&str| name.chars().all(|it| it.is_alphanumeric() || it == '_');
+    let is_word =
+        |name: &&str| name.chars().all(|character| character.is_alphanumeric() || character == '_');
     name_of(key).filter(is_word).map_or_else(|| format!("[{key}]"), |name| format!(".{name}"))
 }

@@ -21,7 +21,8 @@ fn of_operands<'a>(
     (mut context, _): Call<'a>,
     work: impl FnOnce(Rules<'a>, Val, Val) -> ValR,
 ) -> ValXs<'a, Val> {
-    let (right, left) = (context.pop_var(), context.pop_var());
+    let right = context.pop_var();
+    let left = context.pop_var();
     bome(work(context.data().rules, left, right))
 }
 
@@ -72,14 +73,16 @@ fn grouped(call: Call<'_>) -> ValXs<'_, Val> {
 
 pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
     let of_one: [(&str, RunPtr<Data>); 12] = [
-        ("_all_numeric", |call| of_input(call, |rules, it| Ok(rules.all_numeric(it)))),
+        ("_all_numeric", |call| of_input(call, |rules, value| Ok(rules.all_numeric(value)))),
         ("_negated", |call| of_input(call, Rules::negate)),
         ("_sum", |call| of_input(call, Rules::sum)),
-        ("_shown", |call| of_input(call, |rules, it| Ok(rules.shown(it)))),
-        ("_all_shown", |call| of_input(call, |rules, it| Ok(rules.all_shown(it)))),
-        ("_unquoted", |call| of_input(call, |rules, it| Ok(rules.unquoted(it)))),
-        ("_all_unquoted", |call| of_input(call, |rules, it| Ok(rules.all_unquoted(it)))),
-        ("_spelled", |call| of_input(call, |rules, it| Ok(rules.number(&it).map_or(it, Val::Num)))),
+        ("_shown", |call| of_input(call, |rules, value| Ok(rules.shown(value)))),
+        ("_all_shown", |call| of_input(call, |rules, value| Ok(rules.all_shown(value)))),
+        ("_unquoted", |call| of_input(call, |rules, value| Ok(rules.unquoted(value)))),
+        ("_all_unquoted", |call| of_input(call, |rules, value| Ok(rules.all_unquoted(value)))),
+        ("_spelled", |call| {
+            of_input(call, |rules, value| Ok(rules.number(&value).map_or(value, Val::Num)))
+        }),
         ("_number", |call| of_input(call, Rules::for_arithmetic)),
         ("_down", |call| round(call, RoundingMode::Floor)),
         ("_up", |call| round(call, RoundingMode::Ceiling)),

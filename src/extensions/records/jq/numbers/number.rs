@@ -72,7 +72,8 @@ pub(super) fn order(left: &Num, right: &Num) -> Ordering {
         return left.cmp(right);
     }
     let float = |number: &Num| Val::Num(number.clone()).as_f64().unwrap_or(f64::NAN);
-    let (one, other) = (float(left), float(right));
+    let one = float(left);
+    let other = float(right);
     match one.partial_cmp(&other) {
         None => other.is_nan().cmp(&one.is_nan()),
         // Rounding keeps the order, but can make two numbers equal.
@@ -88,7 +89,8 @@ fn decimal(number: &Num) -> Option<BigDecimal> {
 
 /// As [`decimal`], unless writing out its digits would take too much memory.
 fn bounded(number: &Num) -> Option<BigDecimal> {
-    decimal(number).filter(|it| it.fractional_digit_count().unsigned_abs() <= EXACT_SCALE_MAX)
+    decimal(number)
+        .filter(|decimal| decimal.fractional_digit_count().unsigned_abs() <= EXACT_SCALE_MAX)
 }
 
 /// The exact sum, difference or product. `None` leaves the operation to jq.

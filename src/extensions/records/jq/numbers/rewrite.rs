@@ -98,7 +98,7 @@ pub(in crate::jq) fn definitions<'s>(
 fn converting<'s>(name: &'s str, arity: usize, conversion: &'s str) -> [Def<&'s str>; 2] {
     let parameters = &["a", "b", "c"][..arity];
     let given = || parameters.iter().map(|parameter| Term::Call(*parameter, Vec::new()));
-    let call = Term::Call("saved ", given().map(|it| then(it, conversion)).collect());
+    let call = Term::Call("saved ", given().map(|term| then(term, conversion)).collect());
     // A function such as `pow(.a; 2)` takes its numbers from the arguments alone.
     let body = if conversion == "_number" && arity > 0 {
         call
@@ -132,7 +132,9 @@ fn is_text(term: &Term<&str>) -> bool {
     const FUNCTIONS: &str = "tostring tojson join ascii_downcase ascii_upcase";
     match term {
         Term::Str(..) | Term::Call("text +" | "text *", _) => true,
-        Term::Call(name, _) => name.starts_with('@') || FUNCTIONS.split(' ').any(|it| it == *name),
+        Term::Call(name, _) => {
+            name.starts_with('@') || FUNCTIONS.split(' ').any(|function| function == *name)
+        }
         Term::BinOp(_, BinaryOp::Pipe(_), last) => is_text(last),
         Term::Path(_, Path(parts)) => {
             matches!(parts.last(), Some((Part::Range(from, to), _)) if from.is_some() || to.is_some())
@@ -144,9 +146,9 @@ fn is_text(term: &Term<&str>) -> bool {
 /// The function for an operator with these operands, which are rewritten already.
 fn function(operator: Math, operands: &[&Term<&str>]) -> &'static str {
     match operator {
-        Math::Add if operands.iter().any(|it| is_text(it)) => "text +",
-        Math::Div if operands.iter().any(|it| is_text(it)) => "text /",
-        Math::Mul if operands.iter().any(|it| matches!(it, Term::Str(..))) => "text *",
+        Math::Add if operands.iter().any(|operand| is_text(operand)) => "text +",
+        Math::Div if operands.iter().any(|operand| is_text(operand)) => "text /",
+        Math::Mul if operands.iter().any(|operand| matches!(operand, Term::Str(..))) => "text *",
         _ => operator.as_str(),
     }
 }
@@ -189,7 +191,7 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
             for (part, _) in &mut parts {
                 if let Part::Range(from, to) = part {
                     for bound in [from, to] {
-                        *bound = bound.take().map(|it| then(it, "_unquoted"));
+                        *bound = bound.take().map(|term| then(term, "_unquoted"));
                     }
                 }
             }
@@ -214,7 +216,7 @@ fn path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) ->
     const VARIABLES: [&str; 8] = ["$!0", "$!1", "$!2", "$!3", "$!4", "$!5", "$!6", "$!7"];
     let pipe = |left, right| binary(left, BinaryOp::Pipe(None), right);
     let bind = |value, name, body| binary(value, BinaryOp::Pipe(Some(Pattern::Var(name))), body);
-    let computed: Vec<_> = terms(&mut parts).filter(|it| !is_constant(it)).collect();
+    let computed: Vec<_> = terms(&mut parts).filter(|term| !is_constant(term)).collect();
     if computed.is_empty() || computed.len() > VARIABLES.len() {
         return if parts.is_empty() { start } else { Term::Path(start.into(), Path(parts)) };
     }
@@ -228,7 +230,8 @@ fn path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) ->
         };
         Term::Path(Term::Id.into(), Path(vec![(part, optional)]))
     });
-    let (bound, steps) = (bound.into_iter(), steps.fold(Term::Id, pipe));
+    let bound = bound.into_iter();
+    let steps = steps.fold(Term::Id, pipe);
     // A second reference to the input would make every update copy it.
     if matches!(start, Term::Id) {
         return bound.rfold(steps, |body, (term, name)| bind(term, name, body));
@@ -330,9 +333,11 @@ pub(in crate::jq) fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mu
             .flat_map(|(test, then)| [test, then])
             .chain(rest.as_deref_mut())
             .collect(),
-        Term::Def(definitions, body) => {
-            definitions.iter_mut().map(|it| &mut it.body).chain([&mut **body]).collect()
-        }
+        Term::Def(definitions, body) => definitions
+            .iter_mut()
+            .map(|definition| &mut definition.body)
+            .chain([&mut **body])
+            .collect(),
         Term::Call(_, arguments) => arguments.iter_mut().collect(),
         Term::Path(start, path) => terms(&mut path.0).chain([&mut **start]).collect(),
     }

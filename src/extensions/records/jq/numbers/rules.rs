@@ -115,12 +115,15 @@ impl<'a> Rules<'a> {
     }
 
     fn deeply(self, value: Val, change: fn(Self, Val) -> Val) -> Val {
-        let inner = |it: &Val| self.deeply(it.clone(), change);
+        let inner = |child: &Val| self.deeply(child.clone(), change);
         match &value {
             _ if !self.subject.reading.has_declared && !self.subject.reading.has_cells => value,
             Val::Arr(items) => items.iter().map(inner).collect(),
             Val::Obj(members) => Val::obj(
-                members.iter().map(|(name, it)| (self.shown(name.clone()), inner(it))).collect(),
+                members
+                    .iter()
+                    .map(|(name, member)| (self.shown(name.clone()), inner(member)))
+                    .collect(),
             ),
             _ => change(self, value),
         }
@@ -266,7 +269,7 @@ impl<'a> Rules<'a> {
     pub(super) fn calculate(self, left: Val, operator: Math, right: Val) -> ValR {
         use Operand::{Declared, Other, Plain, Text};
         if let (Val::Arr(all), Math::Sub, Val::Arr(unwanted)) = (&left, operator, &right) {
-            let stays = |item: &&Val| !unwanted.iter().any(|it| self.equal(item, it));
+            let stays = |item: &&Val| !unwanted.iter().any(|other| self.equal(item, other));
             return Ok(all.iter().filter(stays).cloned().collect());
         }
         let is_jqs = match (self.operand(&left), operator, self.operand(&right)) {
@@ -292,7 +295,8 @@ impl<'a> Rules<'a> {
             return operator.run(self.shown(left), self.shown(right));
         }
         let is_exact = self.is_exact(&left) || self.is_exact(&right);
-        let (left, right) = (self.for_arithmetic(left)?, self.for_arithmetic(right)?);
+        let left = self.for_arithmetic(left)?;
+        let right = self.for_arithmetic(right)?;
         if let (Val::Num(one), Val::Num(other), true) = (&left, &right, is_exact)
             && let Some(result) = number::exactly(one, operator, other)
         {
@@ -344,7 +348,8 @@ impl<'a> Rules<'a> {
     pub(super) fn sum(self, items: Val) -> ValR {
         let items: Vec<Val> = items.values().collect::<Result<_, _>>()?;
         let has = |test: fn(&Val) -> bool| items.iter().any(test);
-        let is_mixed = has(|it| matches!(it, Val::Num(_))) && has(|it| matches!(it, Val::TStr(_)));
+        let is_mixed =
+            has(|value| matches!(value, Val::Num(_))) && has(|value| matches!(value, Val::TStr(_)));
         let mut sum = if is_mixed { Val::from(0isize) } else { Val::Null };
         for item in items {
             sum = self.calculate(sum, Math::Add, item)?;
@@ -375,7 +380,8 @@ impl<'a> Rules<'a> {
     /// give no total order.
     fn unify(self, values: Vec<&mut Val>) -> Result<(), Error> {
         let has_number = values.iter().any(|value| matches!(value, Val::Num(_)));
-        let (mut texts, mut parts) = (Vec::new(), BTreeMap::<Val, Vec<&mut Val>>::new());
+        let mut texts = Vec::new();
+        let mut parts = BTreeMap::<Val, Vec<&mut Val>>::new();
         for value in values {
             match value {
                 Val::TStr(_) => texts.push(value),
@@ -398,7 +404,8 @@ impl<'a> Rules<'a> {
                 *text = Val::Num(self.require_number(text, "compare")?);
             }
         } else {
-            let numeric = texts.iter().map(|text| &**text).filter(|it| self.number(it).is_some());
+            let numeric =
+                texts.iter().map(|text| &**text).filter(|text| self.number(text).is_some());
             for pair in numeric.collect::<Vec<_>>().windows(2) {
                 self.order_text(pair[0], pair[1])?;
             }

@@ -16,7 +16,7 @@ fn run(code: &str, has_cells: bool) -> (String, Option<String>) {
         Subject::new(record, Reading { has_declared: true, has_cells, wants_warning: true });
     let filter = compile(&format!("{code} | tojson"), &[]).expect(code);
     let results: Result<Vec<_>, _> = evaluate(&filter, subject.record(), &[], &subject).collect();
-    let text = |it: &jaq_json::Val| serde_json::from_str::<String>(&it.to_string()).unwrap();
+    let text = |value: &jaq_json::Val| serde_json::from_str::<String>(&value.to_string()).unwrap();
     let text = results.map(|all| all.iter().map(text).collect::<Vec<_>>().join(" "));
     (text.unwrap_or_else(|error| error), subject.warning().map(str::to_owned))
 }

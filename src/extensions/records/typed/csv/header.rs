@@ -71,8 +71,10 @@ pub(super) fn open(
         Detection::Other => {}
     }
     let delimiters = if given.is_some() { given.as_slice() } else { &DELIMITERS };
-    let samples: Vec<_> =
-        delimiters.iter().map(|it| Sample::read(text, start, *it, is_last, options)).collect();
+    let samples: Vec<_> = delimiters
+        .iter()
+        .map(|delimiter| Sample::read(text, start, *delimiter, is_last, options))
+        .collect();
     let Some(fitting) = fitting(&samples, is_last, options) else { return Ok(None) };
     let first = &fitting[0].rows[0];
     let header = match fitting[..] {
@@ -104,9 +106,11 @@ pub(super) fn open(
     if let Some(later) = later.filter(|_| !options.is_resumed) {
         // Otherwise the lines of a long title would become records.
         let rest = &text[table.start()..later.end.max(table.start())];
-        let (mut rows, mut is_next) = (table.rows(rest, true, options), true);
+        let mut rows = table.rows(rest, true, options);
+        let mut is_next = true;
         while let Some((span, quoting)) = rows.next().filter(|_| is_next || first.filled() == 1) {
-            let (raw, json) = (&rest[span.clone()], &mut Default::default());
+            let raw = &rest[span.clone()];
+            let json = &mut Default::default();
             let row = table.row(raw, &mut rows.cells, quoting, options, usize::MAX, json);
             row.map_err(|fault| {
                 explain(1 + line_ends(&text[..table.start() + span.start]), fault)
@@ -119,19 +123,19 @@ pub(super) fn open(
 
 /// The samples whose delimiters suit best. `None` while they have too few rows to tell.
 fn fitting<'a>(samples: &'a [Sample], is_last: bool, options: &Options) -> Option<Vec<&'a Sample>> {
-    let mut fitting: Vec<_> = samples.iter().filter(|it| it.splits_header()).collect();
+    let mut fitting: Vec<_> = samples.iter().filter(|sample| sample.splits_header()).collect();
     if fitting.is_empty() {
         fitting.push(&samples[0]);
     }
     let rows_min = if is_last || !options.has_header() { 1 } else { 2 };
-    if fitting.iter().any(|it| it.rows.len() < rows_min) {
+    if fitting.iter().any(|sample| sample.rows.len() < rows_min) {
         return None;
     }
-    let has_columns = |it: &Sample| it.rows[0].cells.len() == options.columns.len();
-    let fits_next_row = |it: &Sample| !options.has_header() || it.fits_next_row();
+    let has_columns = |sample: &Sample| sample.rows[0].cells.len() == options.columns.len();
+    let fits_next_row = |sample: &Sample| !options.has_header() || sample.fits_next_row();
     for test in [&has_columns as &dyn Fn(&Sample) -> bool, &fits_next_row] {
-        if fitting.iter().any(|it| test(it)) {
-            fitting.retain(|it| test(it));
+        if fitting.iter().any(|sample| test(sample)) {
+            fitting.retain(|sample| test(sample));
         }
     }
     Some(fitting)
@@ -139,7 +143,7 @@ fn fitting<'a>(samples: &'a [Sample], is_last: bool, options: &Options) -> Optio
 
 /// The row that is the header, if `first` is a title. A title has fewer cells.
 fn below_title<'a>(samples: &'a [Sample], first: &Row) -> Option<&'a Row> {
-    let rows = samples.iter().flat_map(|it| &it.rows);
+    let rows = samples.iter().flat_map(|sample| &sample.rows);
     rows.filter(|row| row.is_valid && row.line > first.line && row.filled() > first.filled())
         .min_by_key(|row| (std::cmp::Reverse(row.filled()), row.line))
         .filter(|row| {
@@ -170,7 +174,8 @@ impl Header {
             key: None,
             end: if options.has_header() { first.end } else { first.start },
             warnings: Vec::from_iter(
-                first_row_warning(sample, options).map(|it| format!("line {}: {it}", first.line)),
+                first_row_warning(sample, options)
+                    .map(|warning| format!("line {}: {warning}", first.line)),
             ),
             line: first.line,
             has_value: first.has_value(),
@@ -179,7 +184,7 @@ impl Header {
         // SQL Server's tools underline the header.
         let is_rule = |cell: &String| cell.len() > 1 && cell.bytes().all(|byte| byte == b'-');
         if let Some(rule) =
-            sample.rows.get(1).filter(|it| options.has_header() && it.cells.iter().all(is_rule))
+            sample.rows.get(1).filter(|row| options.has_header() && row.cells.iter().all(is_rule))
         {
             header.end = rule.end;
         }
@@ -188,7 +193,7 @@ impl Header {
         header.name_index(sample, options);
         let position = |name: &String| {
             header.names.iter().position(|own| own == name).ok_or_else(|| {
-                let known: Vec<_> = header.names.iter().take(20).map(|it| quoted(it)).collect();
+                let known: Vec<_> = header.names.iter().take(20).map(|name| quoted(name)).collect();
                 Fault::Other(format!(
                     "the header has no column {}, only {}",
                     quoted(name),
@@ -208,7 +213,8 @@ impl Header {
     }
 
     fn check(&self, first: &Row, options: &Options) -> Result<(), Fault> {
-        let (syntax, mut seen) = (options.format.syntax, BTreeSet::new());
+        let syntax = options.format.syntax;
+        let mut seen = BTreeSet::new();
         let is_kept = |name: &&String| !name.is_empty() && !options.skipped_columns.contains(name);
         let twice = self.names.iter().filter(is_kept).find(|name| !seen.insert(*name));
         let is_name =
@@ -292,7 +298,12 @@ impl Header {
             };
             let candidates =
                 [base.clone()].into_iter().chain((2..).map(|count| format!("{base}_{count}")));
-            names.extend(candidates.filter(|it| !names.contains(it)).take(1).collect::<Vec<_>>());
+            names.extend(
+                candidates
+                    .filter(|candidate| !names.contains(candidate))
+                    .take(1)
+                    .collect::<Vec<_>>(),
+            );
         }
         let columns = if names.len() < self.names.len() {
             syntax.name("columns")
@@ -311,8 +322,8 @@ impl Header {
 
 /// Whether two cells differ only in their digits, as `A100` and `A101` do.
 fn are_alike(one: &str, other: &str) -> bool {
-    let shape = |cell: &str| cell.replace(|it: char| it.is_ascii_digit(), "");
-    one.contains(|it: char| it.is_ascii_digit())
+    let shape = |cell: &str| cell.replace(|character: char| character.is_ascii_digit(), "");
+    one.contains(|character: char| character.is_ascii_digit())
         && other != shape(other)
         && shape(one) == shape(other)
 }
@@ -345,8 +356,10 @@ fn refuse_data(sample: &Sample, options: &Options) -> Result<(), Fault> {
 
 /// Why a first row that can be read may not be what the user meant.
 fn first_row_warning(sample: &Sample, options: &Options) -> Option<String> {
-    let (header, is_assumed) = (&sample.rows[0], options.header_line.is_none());
-    let (below, syntax) = (sample.rows.get(1), options.format.syntax);
+    let header = &sample.rows[0];
+    let is_assumed = options.header_line.is_none();
+    let below = sample.rows.get(1);
+    let syntax = options.format.syntax;
     if !options.has_header() {
         return (!header.has_value() && below?.has_value()).then(|| {
             format!(

@@ -137,7 +137,9 @@ impl Reader {
     pub fn is_between_lines(&self, before: &[u8], after: &[u8]) -> bool {
         let width = piece::width(self.encoding);
         let units = [before.rchunks(width).next(), after.chunks(width).next()];
-        units.into_iter().any(|unit| unit.is_none_or(|it| piece::is_line_end(it, self.encoding)))
+        units
+            .into_iter()
+            .any(|unit| unit.is_none_or(|unit| piece::is_line_end(unit, self.encoding)))
     }
 
     /// Passes the whole rows of `raw` to `each`, and returns where the next piece starts. If it
@@ -168,10 +170,12 @@ impl Reader {
             if table.is_footer(&rows.cells) {
                 continue;
             }
-            let (from, to) = (start + within.start, start + within.end);
+            let from = start + within.start;
+            let to = start + within.end;
             self.line += line_ends(&text[std::mem::replace(&mut counted, from)..from]);
             let bytes = offsets.raw(from)..offsets.raw(to);
-            let (options, json) = (&self.options, &mut self.buffer);
+            let options = &self.options;
+            let json = &mut self.buffer;
             let row = table
                 .row(&text[from..to], &mut rows.cells, quoting, options, self.json_bytes_min, json)
                 .map_err(|fault| fault.cause(&self.not_text));
@@ -180,7 +184,8 @@ impl Reader {
             if !each(RowSpan { bytes: bytes.clone(), offset, line: self.line, is_open }, row) {
                 break (from, bytes.start);
             }
-            let (cells, options) = (&rows.cells, &self.options);
+            let cells = &rows.cells;
+            let options = &self.options;
             self.warnings.check(WarningKind::Number, || table.number_warning(cells, options));
             self.warnings
                 .check(WarningKind::Escapes, || table.escapes_warning(&text[from..to], options));
@@ -204,7 +209,9 @@ impl Reader {
         each: Each<'_>,
         pause: &mut dyn FnMut(Vec<String>) -> bool,
     ) -> Result<(), String> {
-        let (mut raw, mut buffer, mut is_last) = (Vec::new(), vec![0; READ_BYTES], false);
+        let mut raw = Vec::new();
+        let mut buffer = vec![0; READ_BYTES];
+        let mut is_last = false;
         while !is_last {
             if raw.len() > ROW_BYTES_MAX {
                 let cause =

@@ -52,7 +52,9 @@ pub(super) fn decode<'a>(
     }
     // A byte gives at most three, and the decoder wants room for one more character.
     let mut text = vec![0; 3 * raw.len() + 8];
-    let (mut decoder, mut done, mut length) = (encoding.new_decoder_without_bom_handling(), 0, 0);
+    let mut decoder = encoding.new_decoder_without_bom_handling();
+    let mut done = 0;
+    let mut length = 0;
     loop {
         let (result, read, written) =
             decoder.decode_to_utf8_without_replacement(&raw[done..], &mut text[length..], is_last);

@@ -99,7 +99,8 @@ impl<'a> Rows<'a> {
         self.cells.clear();
         let mut cell = Vec::new();
         let mut quoting = Quoting::Valid;
-        let (mut is_open, mut is_closed) = (false, false);
+        let mut is_open = false;
+        let mut is_closed = false;
         let line_end = loop {
             let Some((&byte, after)) = rest.split_first() else { break 0 };
             rest = after;
@@ -127,7 +128,8 @@ impl<'a> Rows<'a> {
 
     /// The same for the text format of PostgreSQL and MySQL, which the `csv` crate does not read.
     fn split_unquoted(&mut self) -> Option<(usize, usize, Quoting)> {
-        let (mut bytes, mut cell) = (self.text[self.end..].iter(), Vec::new());
+        let mut bytes = self.text[self.end..].iter();
+        let mut cell = Vec::new();
         bytes.as_slice().first()?;
         self.cells.clear();
         let line_end = loop {
@@ -138,7 +140,7 @@ impl<'a> Rows<'a> {
                     // The marker of null stays, for the option that names it.
                     Some(b'N') => cell.extend(b"\\N"),
                     Some(letter) => {
-                        let index = b"0btnvfrZ".iter().position(|it| *it == letter);
+                        let index = b"0btnvfrZ".iter().position(|escape| *escape == letter);
                         cell.push(index.map_or(letter, |index| b"\0\x08\t\n\x0b\x0c\r\x1a"[index]));
                     }
                     None => cell.push(b'\\'),
@@ -171,8 +173,9 @@ fn quoting(row: &[u8], delimiter: u8, has_backslashes: bool) -> Quoting {
         has_backslashes
             && row[..at].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1
     };
-    let (mut quotes, mut is_open, mut outcome) =
-        (memchr::memchr_iter(b'"', row), false, Quoting::Valid);
+    let mut quotes = memchr::memchr_iter(b'"', row);
+    let mut is_open = false;
+    let mut outcome = Quoting::Valid;
     while let Some(at) = quotes.next() {
         match row.get(at + 1) {
             _ if !is_open => {

@@ -79,8 +79,8 @@ impl Table {
         quoting: Quoting,
         options: &Options,
     ) -> Result<(), Fault> {
-        let (Header { written, delimiter, columns, .. }, syntax) =
-            (&self.header, options.format.syntax);
+        let Header { written, delimiter, columns, .. } = &self.header;
+        let syntax = options.format.syntax;
         while options.pads_rows && cells.len() < columns.len() {
             cells.push_field(b"");
         }
@@ -88,7 +88,7 @@ impl Table {
             let has = |name: &String| cells.iter().any(|cell| cell.trim_ascii() == name.as_bytes());
             cells.len() > 1
                 && !written.is_empty()
-                && !written.iter().all(|it| is_row_number(it))
+                && !written.iter().all(|cell| is_row_number(cell))
                 && written.iter().all(has)
         };
         let unquoted =
@@ -120,7 +120,7 @@ impl Table {
                 char::from(*delimiter),
                 match cells.len() {
                     _ if raw.ends_with(b"\\")
-                        || raw.windows(2).any(|it| it == [b'\\', *delimiter]) =>
+                        || raw.windows(2).any(|pair| pair == [b'\\', *delimiter]) =>
                         advise_escapes(options),
                     count
                         if count == columns.len() + 1
@@ -191,9 +191,9 @@ impl Table {
         }
         // Without an early exit, so that it is vectorised.
         let has_escapes = is_wanted
-            && text
-                .bytes()
-                .fold(false, |found, it| found | (it < b' ') | (it == b'"') | (it == b'\\'));
+            && text.bytes().fold(false, |found, byte| {
+                found | (byte < b' ') | (byte == b'"') | (byte == b'\\')
+            });
         let converts = !options.is_typed_later && format.converts();
         for (index, column) in self.header.columns.iter().enumerate() {
             let cell = cell(index)?;
@@ -231,7 +231,7 @@ impl Table {
     /// Whether a row is the count that database tools print last, as in `(2 rows affected)`.
     pub(super) fn is_footer(&self, cells: &ByteRecord) -> bool {
         let count =
-            || cells[0].strip_prefix(b"(")?.strip_suffix(b")")?.split(|it| *it == b' ').nth(1);
+            || cells[0].strip_prefix(b"(")?.strip_suffix(b")")?.split(|byte| *byte == b' ').nth(1);
         cells.len() == 1
             && self.header.columns.len() > 1
             && matches!(count(), Some(b"row" | b"rows"))
@@ -270,7 +270,8 @@ impl Table {
         let is_grouped = |cell: &[u8]| cell.len() <= 8 && matches!(cell, [.., b'.', _, _, _]);
         let (index, cell) = cells.iter().enumerate().find_map(|(index, cell)| {
             let is_kept = matches!(self.header.columns.get(index), Some(Column::Kept(_)));
-            let cell = str::from_utf8(Some(cell).filter(|it| is_kept && is_grouped(it))?).ok()?;
+            let cell =
+                str::from_utf8(Some(cell).filter(|cell| is_kept && is_grouped(cell))?).ok()?;
             DecimalMark::Comma.number(cell).filter(|_| !cell.contains(',')).map(|_| (index, cell))
         })?;
         let option = |mark| options.format.syntax.text("decimal_mark", mark);

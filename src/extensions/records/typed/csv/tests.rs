@@ -8,7 +8,8 @@ type Read = Vec<(u64, Result<Row, String>)>;
 /// Reads a file that grows by `step` bytes at a time. Each row comes with its line.
 fn read(text: &[u8], step: usize, options: &Options) -> Result<Read, String> {
     let mut reader = Reader::new(Options { is_resumed: true, ..options.clone() });
-    let (mut done, mut all) = (0, Vec::new());
+    let mut done = 0;
+    let mut all = Vec::new();
     for end in (0..text.len()).step_by(step).chain([text.len()]) {
         done += reader.read(&text[done..end], end == text.len(), &mut |span, row| {
             all.push((span.line, row));

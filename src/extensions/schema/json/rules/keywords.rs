@@ -98,7 +98,8 @@ const SIZES: [(&str, Ordering, Types); 8] = [
 
 /// Whether the keywords of `reader` accept the values of `writer` that have one of `types`.
 pub(super) fn compare(reader: &Node, writer: &Node, types: Types, findings: &mut Findings) -> bool {
-    let (reads, wrote) = (findings.reader, findings.writer);
+    let reads = findings.reader;
+    let wrote = findings.writer;
     let pair = |keyword| (reader.constraints.get(keyword), writer.constraints.get(keyword));
     let mut compatible = findings.spend(4);
     if let Some(own) = values(reader) {
@@ -148,7 +149,8 @@ pub(super) fn compare(reader: &Node, writer: &Node, types: Types, findings: &mut
     }
     for keyword in stricter {
         let show = |value: Option<&Value>| value.map_or("absent".to_owned(), |value| cause(value));
-        let (own, written) = (show(pair(keyword).0), show(pair(keyword).1));
+        let own = show(pair(keyword).0);
+        let written = show(pair(keyword).1);
         compatible = findings
             .refuse(format_args!("{keyword} is {own} in {reads}, but {written} in {wrote}"));
     }
@@ -156,7 +158,8 @@ pub(super) fn compare(reader: &Node, writer: &Node, types: Types, findings: &mut
 }
 
 fn compare_values(own: &[Value], written: Option<&[Value]>, findings: &mut Findings) -> bool {
-    let (reads, wrote) = (findings.reader, findings.writer);
+    let reads = findings.reader;
+    let wrote = findings.writer;
     let Some(written) = written else {
         return findings.refuse(format_args!("{reads} allows only listed values, but {wrote} any"));
     };
@@ -165,8 +168,8 @@ fn compare_values(own: &[Value], written: Option<&[Value]>, findings: &mut Findi
         Some(number) => number.to_string(),
         None => value.to_string(),
     };
-    let (own, written): (BTreeSet<_>, BTreeSet<_>) =
-        (own.iter().map(text).collect(), written.iter().map(text).collect());
+    let own: BTreeSet<_> = own.iter().map(text).collect();
+    let written: BTreeSet<_> = written.iter().map(text).collect();
     findings.spend(own.iter().chain(&written).map(|text| 1 + text.len() / 64).sum());
     let lost: Vec<&str> = written.difference(&own).take(10).map(String::as_str).collect();
     lost.is_empty()

@@ -46,7 +46,8 @@ struct Rules<'a> {
 
 /// The parts of a subschema and of all in its `allOf`.
 fn parts(graph: &Graph, id: NodeId, findings: &mut Findings) -> Vec<Part> {
-    let (mut parts, mut pending) = (Vec::new(), vec![id]);
+    let mut parts = Vec::new();
+    let mut pending = vec![id];
     while let Some(id) = pending.pop().filter(|_| findings.spend(1)) {
         let node = &graph.nodes[id];
         parts.extend((id == FALSE || node.has_own_keywords()).then_some(Part::Own(id)));
@@ -91,7 +92,8 @@ impl<'a> Rules<'a> {
         policy: Policy,
         findings: &'a mut Findings,
     ) -> Self {
-        let (results, patterns) = (BTreeMap::new(), BTreeMap::new());
+        let results = BTreeMap::new();
+        let patterns = BTreeMap::new();
         Rules { reader, writer, policy, findings, results, patterns }
     }
 
@@ -138,7 +140,8 @@ impl<'a> Rules<'a> {
     }
 
     fn follows(&mut self, part: Part, writer: NodeId, mut types: Types) -> bool {
-        let (mut own, mut choices) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut choices = Vec::new();
         for written in parts(self.writer, writer, self.findings) {
             match written {
                 Part::Own(FALSE) => return true,
@@ -154,7 +157,8 @@ impl<'a> Rules<'a> {
         if types.is_empty() {
             return true;
         }
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         let overlapping =
             |(keyword, branches): &(&str, &[NodeId])| *keyword == "anyOf" && branches.len() > 1;
         if matches!(part, Part::Choice(_, "oneOf"))
@@ -195,14 +199,16 @@ impl<'a> Rules<'a> {
         if any(types) || types.each().all(&mut any) {
             return true;
         }
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         self.findings.refuse(format_args!(
             "no branch of {keyword} in {reads} accepts every {types} that {wrote} allows"
         ))
     }
 
     fn keywords(&mut self, reader: NodeId, writer: NodeId, types: Types) -> bool {
-        let (reader, writer) = (&self.reader.nodes[reader], &self.writer.nodes[writer]);
+        let reader = &self.reader.nodes[reader];
+        let writer = &self.writer.nodes[writer];
         let mut compatible = keywords::compare(reader, writer, types, self.findings);
         if types.has(Types::ARRAY) {
             compatible &= self.items(reader, writer);
@@ -223,7 +229,8 @@ impl<'a> Rules<'a> {
         let mut swapped = Rules::new(self.writer, self.reader, self.policy, self.findings);
         let result = swapped.accepts(written, excluded, Types::ALL);
         self.findings.retract(mark);
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         result
             || self
                 .findings
@@ -262,8 +269,10 @@ impl<'a> Rules<'a> {
     }
 
     fn properties(&mut self, reader: &'a Node, writer: &'a Node) -> bool {
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
-        let (own, written) = (reader.map("properties"), writer.map("properties"));
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
+        let own = reader.map("properties");
+        let written = writer.map("properties");
         if !self.findings.spend(own.len() + written.len()) {
             return false;
         }
@@ -295,7 +304,8 @@ impl<'a> Rules<'a> {
                 other => self.within(name, other, property),
             };
         }
-        let (own, written) = (reader.map("patternProperties"), writer.map("patternProperties"));
+        let own = reader.map("patternProperties");
+        let written = writer.map("patternProperties");
         let mut rest =
             |graph, node| remainder(graph, node, OTHER_PROPERTIES, self.findings, |_| false);
         let rest = (rest(self.reader, reader), rest(self.writer, writer));
@@ -308,7 +318,8 @@ impl<'a> Rules<'a> {
     }
 
     fn required(&mut self, reader: &Node, writer: &Node) -> bool {
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         let own = names(reader.constraints.get("required"));
         let written = names(writer.constraints.get("required"));
         let mut compatible = self.findings.spend(own.len() + written.len());
@@ -328,7 +339,8 @@ impl<'a> Rules<'a> {
     }
 
     fn dependencies(&mut self, reader: &Node, writer: &Node) -> bool {
-        let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        let reads = self.findings.reader;
+        let wrote = self.findings.writer;
         let mut compatible = true;
         let lists = reader.constraints.get("dependentRequired").and_then(Value::as_object);
         for (key, list) in lists.into_iter().flatten() {
@@ -337,7 +349,8 @@ impl<'a> Rules<'a> {
                 names(writer.constraints.get("dependentRequired").and_then(|all| all.get(key)));
             self.findings.spend(1 + own.len() + written.len());
             if let Some(name) = own.difference(&written).next() {
-                let (key, name) = (quoted(key), quoted(name));
+                let key = quoted(key);
+                let name = quoted(name);
                 compatible = self.findings.refuse(format_args!(
                     "the property {key} requires {name} in {reads}, but not in {wrote}"
                 ));

@@ -91,10 +91,10 @@ impl Entry {
     pub(super) fn added(file: &DataFile, format: &Format, snapshot_id: i64, sequence: i64) -> Self {
         let metrics = &file.metrics;
         let map = |(id, key): (i32, i32), value: fn(&ColumnMetrics) -> Option<Datum>| {
-            let pair = |it: &ColumnMetrics| {
+            let pair = |column: &ColumnMetrics| {
                 Some(Datum::Record(vec![
-                    (key, Datum::Integer(it.field_id.into())),
-                    (key + 1, value(it)?),
+                    (key, Datum::Integer(column.field_id.into())),
+                    (key + 1, value(column)?),
                 ]))
             };
             (id, Datum::List(metrics.columns.iter().filter_map(pair).collect()))
@@ -106,12 +106,12 @@ impl Entry {
             (PARTITION, format.partition_record(&file.partition)),
             (ROWS, count(metrics.rows)),
             (BYTES, count(metrics.bytes)),
-            map(COLUMN_SIZES, |it| Some(count(it.bytes))),
-            map(VALUE_COUNTS, |it| Some(count(it.values))),
-            map(NULL_COUNTS, |it| Some(count(it.nulls))),
-            map(NAN_COUNTS, |it| it.nans.map(count)),
-            map(LOWER_BOUNDS, |it| Some(Datum::Bytes(it.lower.clone()?.into()))),
-            map(UPPER_BOUNDS, |it| Some(Datum::Bytes(it.upper.clone()?.into()))),
+            map(COLUMN_SIZES, |column| Some(count(column.bytes))),
+            map(VALUE_COUNTS, |column| Some(count(column.values))),
+            map(NULL_COUNTS, |column| Some(count(column.nulls))),
+            map(NAN_COUNTS, |column| column.nans.map(count)),
+            map(LOWER_BOUNDS, |column| Some(Datum::Bytes(column.lower.clone()?.into()))),
+            map(UPPER_BOUNDS, |column| Some(Datum::Bytes(column.upper.clone()?.into()))),
             (
                 SPLIT_OFFSETS,
                 Datum::List(metrics.split_offsets.iter().copied().map(count).collect()),
@@ -151,7 +151,7 @@ impl Entry {
                 .get(id)
                 .items()
                 .iter()
-                .find(|it| it.get(key).integer() == Some(DELETED_PATH_ID.into()));
+                .find(|pair| pair.get(key).integer() == Some(DELETED_PATH_ID.into()));
             Some(file.get(REFERENCED_FILE).bytes().or_else(|| pair?.get(key + 1).bytes())?.to_vec())
         };
         Some(LiveFile {
@@ -180,7 +180,9 @@ impl Entry {
         // A new file inherits its numbers, so that its manifest serves every attempt of the commit.
         if self.status != Status::Added {
             fields.push((SEQUENCE, Datum::Integer(self.sequence)));
-            fields.extend(self.file_sequence.map(|it| (FILE_SEQUENCE, Datum::Integer(it))));
+            fields.extend(
+                self.file_sequence.map(|sequence| (FILE_SEQUENCE, Datum::Integer(sequence))),
+            );
         }
         Datum::Record(fields)
     }

@@ -27,16 +27,19 @@ impl Format {
             .list("schemas")
             .into_iter()
             .rev()
-            .filter_map(|it| serde_json::from_str(it).ok());
-        let found = std::iter::once(current).chain(older).find_map(|it| Self::new(&it, &spec));
+            .filter_map(|text| serde_json::from_str(text).ok());
+        let found =
+            std::iter::once(current).chain(older).find_map(|schema| Self::new(&schema, &spec));
         found.ok_or_else(|| format!("no schema has the columns of partition spec {spec_id}"))
     }
 
     fn new(schema_json: &Value, spec: &PartitionSpec) -> Option<Self> {
         let schema = Schema::from_json(schema_json).ok()?;
-        let (mut fields, mut avro) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut avro = Vec::new();
         for field in &spec.fields {
-            let (id, kind) = (field.field_id, field.result_type(&schema)?);
+            let id = field.field_id;
+            let kind = field.result_type(&schema)?;
             let optional = json!(["null", avro_type(id, &kind)]);
             avro.push(json!({ "name": avro_name(&field.name), "type": optional, "default": null, "field-id": id }));
             fields.push((id, kind));

@@ -66,9 +66,11 @@ impl Listed {
     }
 
     fn entries(&self, file: Bytes, visit: &mut dyn FnMut(Entry) -> Option<()>) -> Option<()> {
-        let (snapshot_id, sequence) = (self.number(SNAPSHOT_ID), self.number(SEQUENCE));
+        let snapshot_id = self.number(SNAPSHOT_ID);
+        let sequence = self.number(SEQUENCE);
         // Avro does not notice that whole blocks are missing.
-        let (is_short, mut found) = ((file.len() as i64) < self.bytes(), 0);
+        let is_short = (file.len() as i64) < self.bytes();
+        let mut found = 0;
         avro::read(file, &mut |record| {
             found += 1;
             visit(Entry::read(record, snapshot_id, sequence)?)
@@ -113,7 +115,8 @@ pub(super) fn write_list(
     parent: Option<i64>,
     sequence: i64,
 ) -> Bytes {
-    let (id, sequence) = (id.to_string(), sequence.to_string());
+    let id = id.to_string();
+    let sequence = sequence.to_string();
     let parent = parent.map_or("null".to_owned(), |id| id.to_string());
     let header = [
         ("format-version", "2"),
@@ -139,7 +142,8 @@ pub(super) struct Manifest {
 
 impl Manifest {
     fn new(mut listed: Listed, files: Vec<Arc<LiveFile>>) -> Option<Self> {
-        let (sequence, content) = (listed.number(SEQUENCE), listed.number(CONTENT));
+        let sequence = listed.number(SEQUENCE);
+        let content = listed.number(CONTENT);
         let sequence_min = files.iter().map(|file| file.sequence).min().unwrap_or(sequence);
         for (id, number) in [(SEQUENCE, sequence), (SEQUENCE_MIN, sequence_min), (CONTENT, content)]
         {
@@ -212,8 +216,8 @@ impl Writer {
         snapshot_id: i64,
         sequence: i64,
     ) -> Self {
-        let (container, values) =
-            (format.container(holds_deletes), vec![BTreeSet::new(); format.fields.len()]);
+        let container = format.container(holds_deletes);
+        let values = vec![BTreeSet::new(); format.fields.len()];
         Self {
             format,
             holds_deletes,
@@ -290,8 +294,9 @@ impl Writer {
 
 fn field_summary(values: &BTreeSet<Option<Scalar>>) -> Datum {
     let mut ordered = values.iter().flatten().filter(|value| !value.is_nan());
-    let bound =
-        |value: Option<&Scalar>| value.map_or(Datum::Null, |it| Datum::Bytes(it.to_bytes().into()));
+    let bound = |value: Option<&Scalar>| {
+        value.map_or(Datum::Null, |scalar| Datum::Bytes(scalar.to_bytes().into()))
+    };
     Datum::Record(vec![
         (HAS_NULL, Datum::Boolean(values.contains(&None))),
         (HAS_NAN, Datum::Boolean(values.iter().flatten().any(Scalar::is_nan))),
@@ -321,7 +326,9 @@ mod tests {
         ] {
             let mut writer = Writer::new(partitioned_by(narrow), false, 10, 1);
             for (path, value) in [("kept", Some(value)), ("removed", None)] {
-                let (path, partition, metrics) = (path.to_owned(), vec![value], Metrics::default());
+                let path = path.to_owned();
+                let partition = vec![value];
+                let metrics = Metrics::default();
                 writer
                     .add(&DataFile { content: Content::Data, path, spec_id: 0, partition, metrics })
                     .expect("it fits");

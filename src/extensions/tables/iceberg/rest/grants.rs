@@ -37,7 +37,8 @@ impl Grants {
 
     /// Half of the time that the first credential to expire has left.
     pub(super) fn renewal(&self, now_ms: i64) -> Duration {
-        let specific = items(&self.by_prefix).iter().filter_map(|it| it["config"].as_object());
+        let specific =
+            items(&self.by_prefix).iter().filter_map(|grant| grant["config"].as_object());
         let ends =
             specific.chain([&self.config]).flatten().filter(|(key, _)| key.contains("expires-at"));
         let end_ms =
@@ -52,12 +53,14 @@ impl Grants {
     pub(super) fn variables(&self, url: &str) -> Variables {
         let directory = format!("{url}/");
         let length = |grant: &&Value| {
-            grant["prefix"].as_str().filter(|it| directory.starts_with(it)).map(str::len)
+            grant["prefix"].as_str().filter(|prefix| directory.starts_with(prefix)).map(str::len)
         };
-        let closest =
-            items(&self.by_prefix).iter().filter(|it| length(it).is_some()).max_by_key(length);
+        let closest = items(&self.by_prefix)
+            .iter()
+            .filter(|grant| length(grant).is_some())
+            .max_by_key(length);
         let get = |key: &str| {
-            closest.and_then(|it| it["config"].get(key)).or(self.config.get(key))?.as_str()
+            closest.and_then(|grant| grant["config"].get(key)).or(self.config.get(key))?.as_str()
         };
         let mut variables = Variables::new();
         let mut set = |name: &str, value: Option<&str>| {
@@ -70,12 +73,14 @@ impl Grants {
             set(name, get(key));
         }
         // As in abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PATH.
-        if let Some((_, host)) = url.split('/').nth(2).and_then(|it| it.split_once('@')) {
+        if let Some((_, host)) =
+            url.split('/').nth(2).and_then(|authority| authority.split_once('@'))
+        {
             let account = host.split('.').next().unwrap_or(host);
             set("AZURE_STORAGE_ACCOUNT_NAME", Some(account));
             set(
                 "AZURE_STORAGE_SAS_KEY",
-                [host, account].iter().find_map(|it| get(&format!("adls.sas-token.{it}"))),
+                [host, account].iter().find_map(|name| get(&format!("adls.sas-token.{name}"))),
             );
         }
         variables
@@ -96,7 +101,8 @@ mod tests {
         ]);
         let grants =
             Grants { config: Map::from_iter([("client.region".into(), "r".into())]), by_prefix };
-        let values = |url| grants.variables(url).into_iter().map(|(_, it)| it).collect::<Vec<_>>();
+        let values =
+            |url| grants.variables(url).into_iter().map(|(_, value)| value).collect::<Vec<_>>();
         assert_eq!(values("s3://lake/a/file"), ["a", "r"]);
         assert_eq!(values("s3://lake/ab"), ["any", "r"]);
         assert_eq!(values("abfss://lake@shop.example/a"), ["r", "shop", "sas"]);

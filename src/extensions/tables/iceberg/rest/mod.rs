@@ -66,7 +66,7 @@ impl Rest {
         let query = settings
             .warehouse
             .as_ref()
-            .map(|it| format!("?warehouse={}", encoded(it)))
+            .map(|warehouse| format!("?warehouse={}", encoded(warehouse)))
             .unwrap_or_default();
         let response = session.send(&format!("{}/v1/config{query}", settings.url), None).await?;
         let json = response.accepted("give its configuration")?.json();
@@ -77,7 +77,7 @@ impl Rest {
         // The login must not move from TLS to plain text.
         let is_safe = |uri: &&str| {
             settings::http_url(uri)
-                .is_ok_and(|it| it.scheme() == "https" || settings.url.starts_with("http:"))
+                .is_ok_and(|url| url.scheme() == "https" || settings.url.starts_with("http:"))
         };
         let root = json["overrides"]["uri"]
             .as_str()
@@ -143,7 +143,9 @@ impl Endpoint {
             && let Some(raw) = raw_members(&response.body)
         {
             let get = |key: &str| -> Value {
-                raw.get(key).and_then(|it| serde_json::from_str(it.get()).ok()).unwrap_or_default()
+                raw.get(key)
+                    .and_then(|value| serde_json::from_str(value.get()).ok())
+                    .unwrap_or_default()
             };
             let mut grants =
                 Grants { config: self.config.clone(), by_prefix: get("storage-credentials") };
@@ -233,7 +235,11 @@ fn unlogged(base: &Metadata, next: &Metadata) -> Vec<String> {
 impl Catalog for Rest {
     fn load<'a>(&'a mut self, known: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>> {
         Box::pin(async move {
-            self.endpoint.load().await?.map(|it| self.endpoint.metadata(&it, known)).transpose()
+            self.endpoint
+                .load()
+                .await?
+                .map(|loaded| self.endpoint.metadata(&loaded, known))
+                .transpose()
         })
     }
 
@@ -286,13 +292,15 @@ impl Catalog for Rest {
         updates: &'a [Update],
     ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
-            let (endpoint, mut body) = (&self.endpoint, base.commit_request(updates));
+            let endpoint = &self.endpoint;
+            let mut body = base.commit_request(updates);
             body["identifier"] = json!({ "namespace": endpoint.settings.namespace, "name": endpoint.settings.table });
             let response = endpoint.session.send(&endpoint.table_url, Some(&body)).await?;
             if response.status == StatusCode::CONFLICT {
                 return Ok(CommitOutcome::Raced);
             }
-            let (is_refusal, is_denial) = (response.is_refusal(), response.is_denial());
+            let is_refusal = response.is_refusal();
+            let is_denial = response.is_denial();
             let next = match response.accepted(&endpoint.action("commit to")) {
                 Err(error) if is_refusal => return Ok(CommitOutcome::Refused(error.to_string())),
                 Err(error) if is_denial => return Ok(CommitOutcome::Denied(error.to_string())),

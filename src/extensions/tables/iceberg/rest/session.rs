@@ -211,7 +211,8 @@ impl Session {
             headers = signed.map_err(|cause| {
                 Error::Outage(format!("cannot sign a request to the catalog: {cause}"))
             })?;
-            let session = headers.get("x-amz-security-token").and_then(|it| it.to_str().ok());
+            let session =
+                headers.get("x-amz-security-token").and_then(|header| header.to_str().ok());
             secrets.extend(session.map(Secret::new));
         }
         let mut request = self.client.request(method, url).headers(headers);
@@ -304,8 +305,10 @@ async fn exchange(request: RequestBuilder, secrets: &[Secret]) -> Result<Respons
     let body =
         http_client::body(response, FILE_BYTES_MAX as usize).await.map_err(http_client::cause)?;
     let mut body = String::from_utf8(body).unwrap_or_default();
-    for secret in
-        secrets.iter().map(Secret::expose).filter(|it| !it.is_empty() && !status.is_success())
+    for secret in secrets
+        .iter()
+        .map(Secret::expose)
+        .filter(|secret| !secret.is_empty() && !status.is_success())
     {
         let json: Value = serde_json::from_str(&body).unwrap_or_default();
         body = redacted(json, secret).to_string();
@@ -317,7 +320,7 @@ fn redacted(json: Value, secret: &str) -> Value {
     match json {
         Value::String(text) => text.replace(secret, "[redacted]").into(),
         Value::Object(members) => {
-            members.into_iter().map(|(key, it)| (key, redacted(it, secret))).collect()
+            members.into_iter().map(|(key, member)| (key, redacted(member, secret))).collect()
         }
         other => other,
     }
@@ -332,7 +335,8 @@ impl Signer {
         headers: HeaderMap,
         body: String,
     ) -> Result<HeaderMap, String> {
-        let credential = self.credentials.get_credential().await.map_err(|it| it.to_string())?;
+        let credential =
+            self.credentials.get_credential().await.map_err(|error| error.to_string())?;
         let mut request = HttpRequest::new(body.into());
         *request.method_mut() = method;
         *request.headers_mut() = headers;
@@ -341,7 +345,7 @@ impl Signer {
             .and_then(|url| url.as_str().parse().ok())
             .ok_or("its URL is invalid")?;
         let authorizer = AwsAuthorizer::new(&credential, &self.service, &self.region);
-        authorizer.try_authorize(&mut request, None).map_err(|it| it.to_string())?;
+        authorizer.try_authorize(&mut request, None).map_err(|error| error.to_string())?;
         Ok(std::mem::take(request.headers_mut()))
     }
 }

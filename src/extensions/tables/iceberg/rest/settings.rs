@@ -89,7 +89,7 @@ fn identifier(text: &str) -> Result<(Vec<String>, String), &'static str> {
     let is_name = |part: &str| {
         !part.is_empty()
             && part.trim() == part
-            && !part.contains(|it: char| it.is_control() || "\"`".contains(it))
+            && !part.contains(|character: char| character.is_control() || "\"`".contains(character))
     };
     let parts = text.rsplit_once('.').filter(|_| text.split('.').all(is_name));
     let (namespace, table) = parts.ok_or("must be NAMESPACE.TABLE, such as \"shop.orders\"")?;
@@ -110,7 +110,7 @@ fn signing_name(settings: &mut Settings<'_>) -> Result<Option<String>, Error> {
     }
     let is_name = |name: &String| {
         !matches!(&**name, "true" | "false")
-            && name.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+            && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
     };
     let name = settings.string("sigv4").ok().flatten().filter(is_name).map(Some);
     name.ok_or_else(|| {
@@ -122,14 +122,16 @@ impl RestSettings {
     /// `None` if there is no `catalog`.
     pub(in crate::iceberg) fn parse(settings: &mut Settings<'_>) -> Result<Option<Self>, Error> {
         let used = settings.used();
-        let (catalog, table) =
-            (settings.parsed("catalog", catalog_url)?, settings.parsed("table", identifier)?);
-        let (warehouse, prefix) = (settings.string("warehouse")?, settings.string("prefix")?);
-        let (token, credential) =
-            (settings.live_secret("token")?, settings.live_secret("credential")?);
-        let (token_url, scope) =
-            (settings.parsed("token_url", http_url)?, settings.string("scope")?);
-        let (sigv4, ca_file) = (signing_name(settings)?, settings.path("ca_file")?);
+        let catalog = settings.parsed("catalog", catalog_url)?;
+        let table = settings.parsed("table", identifier)?;
+        let warehouse = settings.string("warehouse")?;
+        let prefix = settings.string("prefix")?;
+        let token = settings.live_secret("token")?;
+        let credential = settings.live_secret("credential")?;
+        let token_url = settings.parsed("token_url", http_url)?;
+        let scope = settings.string("scope")?;
+        let sigv4 = signing_name(settings)?;
+        let ca_file = settings.path("ca_file")?;
         let location = settings.parsed("location", table_location)?;
         let headers = Headers::parse(settings, &RESERVED_HEADERS)?;
         let vends = settings.boolean("vended_credentials")?;
@@ -152,7 +154,7 @@ impl RestSettings {
             (Some(token), None, None) => {
                 let first = token.current();
                 let word = first.expose().trim();
-                if word.is_empty() || !word.bytes().all(|it| it.is_ascii_graphic()) {
+                if word.is_empty() || !word.bytes().all(|byte| byte.is_ascii_graphic()) {
                     return Err(settings.invalid("token", "must be one word, without `Bearer`"));
                 }
                 Login::Token(token)

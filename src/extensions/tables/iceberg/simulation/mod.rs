@@ -71,8 +71,8 @@ impl Run {
     async fn supervise(&self, name: &str, gap_ms_max: u64) -> CheckResult {
         loop {
             self.pause(gap_ms_max).await;
-            let (lifetime, instance) =
-                (Duration::from_millis(self.below(8000)), self.world.instance());
+            let lifetime = Duration::from_millis(self.below(8000));
+            let instance = self.world.instance();
             timeout(lifetime, self.process(name, &instance)).await.unwrap_or(Ok(()))?;
         }
     }
@@ -110,12 +110,13 @@ impl Run {
 
     /// Returns the files that no snapshot leads to.
     async fn audit(&self) -> CheckResult<Vec<String>> {
-        let (store, instance) = (self.world.store(), self.world.instance());
+        let store = self.world.store();
+        let instance = self.world.instance();
         if self.is_journal {
             let position = Journal::inspect(&store, URL, PIPELINE).await?.unwrap_or_default();
             let notes = items(position.state());
             require(
-                notes.iter().filter_map(|it| it["row"].as_i64()).eq(0..writers::end(&position)),
+                notes.iter().filter_map(|note| note["row"].as_i64()).eq(0..writers::end(&position)),
                 "rows are lost or repeated",
             )?;
             return self.audit_notes(notes).map(|()| Vec::new());
@@ -147,8 +148,8 @@ impl Run {
             self.tagged.borrow().iter().all(|id| metadata.snapshot(*id).is_some()),
             "a tagged snapshot is gone",
         )?;
-        let (mut live, mut stored) =
-            (reachable(&store, &metadata).await?, store.list(URL, &|_| true).await?);
+        let mut live = reachable(&store, &metadata).await?;
+        let mut stored = store.list(URL, &|_| true).await?;
         stored.retain(|url| !live.remove(url));
         require(live.is_empty(), "a live file was deleted").map(|()| stored)
     }
@@ -208,13 +209,15 @@ fn simulate(seed: u64) -> CheckResult<Vec<Value>> {
 #[test]
 fn no_row_is_lost_or_repeated() {
     let seconds = std::env::var("PURLIN_TEST_TABLES_SECONDS")
-        .map_or(0, |it| it.parse().expect("a number of seconds"));
-    let (start, first) = (Instant::now(), seed::get(1));
-    let (mut runs, mut commits) = (0, 0);
+        .map_or(0, |text| text.parse().expect("a number of seconds"));
+    let start = Instant::now();
+    let first = seed::get(1);
+    let mut runs = 0;
+    let mut commits = 0;
     while runs < 3 || start.elapsed().as_secs() < seconds {
         let seed = first + runs;
         let Ok(Ok(confirmed)) =
-            std::panic::catch_unwind(|| simulate(seed).inspect_err(|it| eprintln!("{it}")))
+            std::panic::catch_unwind(|| simulate(seed).inspect_err(|error| eprintln!("{error}")))
         else {
             panic!(
                 "repeat with: PURLIN_TEST_SEED={seed} cargo test -p purlin-tables no_row_is_lost"
@@ -244,7 +247,7 @@ fn planted_bugs_are_found() {
 
         let (seed, cause) = found.unwrap_or_else(|| panic!("{bug:?} was not found"));
         assert_eq!(
-            simulate(seed).err().map(|it| it.to_string()),
+            simulate(seed).err().map(|error| error.to_string()),
             Some(cause.to_string()),
             "a seed repeats its run"
         );

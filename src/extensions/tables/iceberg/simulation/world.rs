@@ -83,15 +83,17 @@ struct CatalogState {
 impl CatalogState {
     fn commit(&mut self, request: &Value, updates: &[Update]) -> Option<Metadata> {
         let table = self.table.as_mut()?;
-        let holds = |it: &Value| match it["type"].as_str().expect("a type") {
-            "assert-table-uuid" => it["uuid"] == table.get("table-uuid"),
-            "assert-current-schema-id" => it["current-schema-id"] == table.get("current-schema-id"),
+        let holds = |requirement: &Value| match requirement["type"].as_str().expect("a type") {
+            "assert-table-uuid" => requirement["uuid"] == table.get("table-uuid"),
+            "assert-current-schema-id" => {
+                requirement["current-schema-id"] == table.get("current-schema-id")
+            }
             "assert-last-assigned-field-id" => {
-                it["last-assigned-field-id"] == table.get("last-column-id")
+                requirement["last-assigned-field-id"] == table.get("last-column-id")
             }
             "assert-ref-snapshot-id" => {
-                let found = table.refs().find(|(name, _)| it["ref"] == **name);
-                it["snapshot-id"].as_i64()
+                let found = table.refs().find(|(name, _)| requirement["ref"] == **name);
+                requirement["snapshot-id"].as_i64()
                     == found.and_then(|(_, found)| found["snapshot-id"].as_i64())
             }
             other => panic!("unknown requirement {other}"),
@@ -130,7 +132,8 @@ impl World {
 
     /// A copy of this moment, without faults.
     pub(super) fn frozen(&self) -> Self {
-        let catalog = self.catalog.as_ref().map(|it| Arc::new(Mutex::new(it.lock().clone())));
+        let catalog =
+            self.catalog.as_ref().map(|catalog| Arc::new(Mutex::new(catalog.lock().clone())));
         Self {
             faults: Arc::clone(&self.faults),
             is_faulty: false,
@@ -230,7 +233,8 @@ impl Catalog for World {
         updates: &'a [Update],
     ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
-            let (request, catalog) = (base.commit_request(updates), self.travel().await?);
+            let request = base.commit_request(updates);
+            let catalog = self.travel().await?;
             if self.is_faulty && self.faults.below(10) == 0 {
                 catalog.lock().late.push((request, updates.to_vec()));
                 return Err(Error::Outage("timed out".into()));

@@ -43,16 +43,19 @@ fn noting(position: &Position, note: Value) -> Value {
 pub(super) async fn scan(table: &Table) -> Result<BTreeMap<String, Vec<i64>>, Error> {
     let reads = table.files().map(|file| table.store().get(&file.path));
     let contents = futures::future::try_join_all(reads).await?;
-    let (mut rows, mut deleted) = (BTreeMap::<_, Vec<i64>>::new(), BTreeSet::new());
+    let mut rows = BTreeMap::<_, Vec<i64>>::new();
+    let mut deleted = BTreeSet::new();
     for (file, content) in table.files().zip(&contents) {
         let lines = str::from_utf8(content).expect("text").lines();
         if file.content == Content::Data {
             rows.entry(file.path.clone())
                 .or_default()
-                .extend(lines.map(|it| it.parse::<i64>().expect("a row")));
+                .extend(lines.map(|line| line.parse::<i64>().expect("a row")));
         } else {
             let applies = |line: &&str| {
-                table.files().any(|it| line.starts_with(&it.path) && it.sequence <= file.sequence)
+                table.files().any(|data_file| {
+                    line.starts_with(&data_file.path) && data_file.sequence <= file.sequence
+                })
             };
             deleted.extend(lines.filter(applies));
         }
@@ -109,7 +112,8 @@ impl Run {
     ) -> Result<(), Error> {
         note["id"] = self.below(1 << 50).into();
         if self.below(8) == 0 {
-            let (mut schema, id) = (table.schema().clone(), table.last_column_id() + 1);
+            let mut schema = table.schema().clone();
+            let id = table.last_column_id() + 1;
             schema.fields.push(Field::required(id, &note["id"].to_string(), Type::Long));
             (change.schema, note["column"]) = (Some(schema), id.into());
         }
@@ -126,7 +130,7 @@ impl Run {
             let from = end(table.position());
             let to = from + 1 + self.below(3) as i64;
             let added = vec![
-                upload(&table, Content::Data, (from..to).map(|it| it.to_string()).collect())
+                upload(&table, Content::Data, (from..to).map(|row| row.to_string()).collect())
                     .await?,
             ];
             // Upkeep must leave alone the file that waits for its commit.

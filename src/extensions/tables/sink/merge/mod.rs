@@ -42,7 +42,8 @@ impl Merger {
         self.failed.retain(|_, since| since.elapsed() < RETRY_AFTER);
         let inventory = Inventory::of(table);
         let jobs = self.jobs(table, &inventory, upserts);
-        let (mut added, mut replaced) = (Vec::new(), BTreeSet::new());
+        let mut added = Vec::new();
+        let mut replaced = BTreeSet::new();
         for inputs in &jobs {
             let Some(output) = self.merge(table, inputs).await else { continue };
             match store(output, inputs[0]).await {
@@ -79,7 +80,9 @@ impl Merger {
         inventory: &'a Inventory,
         upserts: Option<&Upserts>,
     ) -> Vec<Vec<&'a Item>> {
-        let (mut groups, mut items, mut candidates) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut groups = BTreeMap::new();
+        let mut items = Vec::new();
+        let mut candidates = Vec::new();
         // A truncation may need a file's name to tell whose rows it has.
         let is_shared = table.neighbours().iter().any(Neighbour::is_active);
         for item in &inventory.data {

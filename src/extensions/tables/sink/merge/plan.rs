@@ -34,7 +34,8 @@ pub(super) fn plan(files: &[Candidate]) -> Vec<Vec<usize>> {
             classes.entry(key).or_default().push(index);
         }
     }
-    let mut merges: Vec<_> = classes.into_values().filter(|it| it.len() >= FILES_MIN).collect();
+    let mut merges: Vec<_> =
+        classes.into_values().filter(|class| class.len() >= FILES_MIN).collect();
     // The longest first, so that a busy pipeline neglects no class or partition.
     merges.sort_dyn_by_key(|inputs| std::cmp::Reverse(inputs.len()));
     for inputs in &mut merges {
@@ -47,10 +48,14 @@ pub(super) fn plan(files: &[Candidate]) -> Vec<Vec<usize>> {
     }
     let is_sparse = |file: &Candidate| file.deleted_rows > 0 && file.deleted_rows * 3 >= file.rows;
     let rewrites: Vec<_> = (0..files.len())
-        .filter(|index| is_sparse(&files[*index]) && !merges.iter().any(|it| it.contains(index)))
+        .filter(|index| {
+            is_sparse(&files[*index]) && !merges.iter().any(|merge| merge.contains(index))
+        })
         .map(|index| vec![index])
         .collect();
-    let (mut jobs, mut bytes, mut count) = (Vec::new(), 0, 0);
+    let mut jobs = Vec::new();
+    let mut bytes = 0;
+    let mut count = 0;
     for inputs in merges.into_iter().chain(rewrites) {
         if bytes >= FILE_BYTES || count >= FILES_MAX {
             break;
@@ -96,11 +101,15 @@ mod tests {
 
     #[test]
     fn many_commits_leave_few_files_and_copy_little() {
-        let (mut files, mut copied, commits, size) = (Vec::new(), 0, 10_000, 50_000);
+        let mut files = Vec::new();
+        let mut copied = 0;
+        let commits = 10_000;
+        let size = 50_000;
         for _ in 0..commits {
             files.push(file(size));
             for inputs in plan(&files) {
-                let bytes = inputs.iter().map(|&it| std::mem::take(&mut files[it].bytes)).sum();
+                let bytes =
+                    inputs.iter().map(|&index| std::mem::take(&mut files[index].bytes)).sum();
                 files.push(file(bytes));
                 copied += bytes;
             }

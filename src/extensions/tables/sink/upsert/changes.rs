@@ -112,7 +112,8 @@ impl Changes {
             tombstones: Tombstones::new(format.key_columns().iter().map(|field| &*field.name)),
             last_key_mismatch: None,
         };
-        let (mut messages, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
+        let mut messages = Vec::with_capacity(records.len());
+        let mut rejected = Vec::new();
         for (index, record) in records.iter().enumerate() {
             match Message::parse(record, dialect) {
                 Ok(message) => messages.push((index, message)),
@@ -316,7 +317,7 @@ fn inherit(
             let old = Object::parse(&row.json).unwrap_or_default();
             for name in &names {
                 members.extend(
-                    old.get(name).map(|it| (name.clone().into(), it.get().to_owned().into())),
+                    old.get(name).map(|value| (name.clone().into(), value.get().to_owned().into())),
                 );
             }
             let Body::Partial(partial) = &row.body else { return None };

@@ -50,7 +50,9 @@ fn entry(hash: u128, file: u32, position: u32) -> (u64, u64, RowId) {
 }
 
 fn is_live(files: &BTreeMap<u32, IndexedFile>, row: RowId) -> bool {
-    files.get(&row.file).is_some_and(|it| it.deleted.binary_search(&row.position.into()).is_err())
+    files
+        .get(&row.file)
+        .is_some_and(|indexed| indexed.deleted.binary_search(&row.position.into()).is_err())
 }
 
 impl Index {
@@ -85,7 +87,7 @@ impl Index {
     }
 
     pub(super) fn rows(&self) -> u64 {
-        self.files.values().map(|it| it.file.rows - it.deleted.len() as u64).sum()
+        self.files.values().map(|indexed| indexed.file.rows - indexed.deleted.len() as u64).sum()
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -113,7 +115,8 @@ impl Index {
 
     /// Reads the files and deletes that are new, and forgets those that are gone.
     pub(super) async fn follow(&mut self, table: &Table, key: &Key) -> Result<(), Error> {
-        let (store, inventory) = (table.store(), Inventory::of(table));
+        let store = table.store();
+        let inventory = Inventory::of(table);
         let mapping = table.name_mapping()?;
         if mapping != self.mapping {
             *self = Self { mapping, ..Self::new(self.bytes_max) };
@@ -121,7 +124,8 @@ impl Index {
         let mut known = std::mem::take(&mut self.files);
         let mut new = Vec::new();
         for item in &inventory.data {
-            let old = self.numbers.get(&item.file.path).and_then(|it| known.remove_entry(it));
+            let old =
+                self.numbers.get(&item.file.path).and_then(|number| known.remove_entry(number));
             let (number, file) = with_deletes(store, item, old).await?;
             let number = number.unwrap_or_else(|| {
                 self.last_number += 1;
@@ -177,7 +181,7 @@ async fn with_deletes(
     item: &Item,
     old: Option<(u32, IndexedFile)>,
 ) -> Result<(Option<u32>, IndexedFile), Error> {
-    let delete_files = item.position_deletes.iter().map(|it| it.path.clone()).collect_tree();
+    let delete_files = item.position_deletes.iter().map(|file| file.path.clone()).collect_tree();
     let file = item.file.clone();
     match old {
         Some((number, old)) if old.delete_files == delete_files => {
@@ -186,8 +190,9 @@ async fn with_deletes(
         old => {
             let deleted = deleted_rows(store, item).await?;
             // A rollback brings deleted rows back.
-            let old = old
-                .filter(|(_, old)| old.deleted.iter().all(|it| deleted.binary_search(it).is_ok()));
+            let old = old.filter(|(_, old)| {
+                old.deleted.iter().all(|position| deleted.binary_search(position).is_ok())
+            });
             Ok((old.map(|(number, _)| number), IndexedFile { file, deleted, delete_files }))
         }
     }

@@ -97,7 +97,9 @@ impl<'a> Message<'a> {
             }
             _ => &field.name,
         });
-        if let Some(other) = source_key.and_then(|it| it.other_columns(names.clone())) {
+        if let Some(other) =
+            source_key.and_then(|source_key| source_key.other_columns(names.clone()))
+        {
             return Err(format!("the record's key is ({other}); list those columns in `key`"));
         }
         for (field @ Field { name, kind, .. }, name_in_key) in key.iter().zip(names) {
@@ -115,7 +117,7 @@ impl<'a> Message<'a> {
             }
             let json = match (record_key, key.len()) {
                 (Some(Key::Columns(columns)), _) => {
-                    columns.get(name_in_key).map(|it| it.get().to_owned())
+                    columns.get(name_in_key).map(|value| value.get().to_owned())
                 }
                 (Some(Key::Single(text)), 1) => Some(json_of_text(text, kind)),
                 (Some(Key::Binary), 1) => return Err("the key is not UTF-8".to_owned()),
@@ -180,7 +182,10 @@ impl<'a> Message<'a> {
 fn has_encoded_key(record: &Record) -> bool {
     let Some(key) = &record.key else { return false };
     key.starts_with(&[0])
-        || record.headers.iter().any(|it| Part::Key.is_named_by(it) && it.value.is_some())
+        || record
+            .headers
+            .iter()
+            .any(|header| Part::Key.is_named_by(header) && header.value.is_some())
 }
 
 fn json_of_text(text: &str, kind: &Type) -> String {

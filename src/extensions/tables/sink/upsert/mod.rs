@@ -148,7 +148,8 @@ impl Upserts {
         let mut rows: Vec<_> = self.pending.rows.values().flatten().collect();
         // The source's order keeps a file's bounds narrow, and the rows of one format together.
         rows.sort_unstable_by_key(|row| row.serial);
-        let (mut files, mut lookups) = (OpenFiles::default(), Vec::new());
+        let mut files = OpenFiles::default();
+        let mut lookups = Vec::new();
         for row in rows {
             match &row.body {
                 Body::Whole(format, row) => files.push(table, format, row.as_run()).await?,
@@ -185,8 +186,9 @@ impl Upserts {
         for row in self.pending.rows.keys().flat_map(|hash| self.index.find(*hash)) {
             by_file.entry(row.file).or_default().push(row.position.into());
         }
-        let (mut files, mut written, mut settled) =
-            (OpenFiles::default(), Vec::new(), BTreeSet::new());
+        let mut files = OpenFiles::default();
+        let mut written = Vec::new();
+        let mut settled = BTreeSet::new();
         for (file, mut positions) in by_file {
             let indexed = self.index.file(file);
             let data = &*indexed.file;

@@ -98,7 +98,9 @@ impl<'a> Sharing<'a> {
     async fn own_rows_in(&self, index: &Index, indexed: &IndexedFile) -> Result<Vec<u64>, Error> {
         let file = &*indexed.file;
         let stored = StoredFile::open(self.table.store(), file).await?.mapped(index.mapping());
-        let (mut positions, mut next, mut outcomes) = (Vec::new(), 0.., BTreeMap::new());
+        let mut positions = Vec::new();
+        let mut next = 0..;
+        let mut outcomes = BTreeMap::new();
         for group in 0..stored.footer.row_groups() {
             let rows = Vec::from_iter(0..stored.footer.rows(group) as usize);
             let topics = match self.topic_column {

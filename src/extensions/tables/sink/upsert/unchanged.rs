@@ -42,15 +42,18 @@ pub(super) async fn complete(
             end += stored.footer.rows(group) as usize;
             let here;
             (here, rest) =
-                rest.split_at(rest.partition_point(|it| (it.old.position as usize) < end));
+                rest.split_at(rest.partition_point(|update| (update.old.position as usize) < end));
             if here.is_empty() {
                 continue;
             }
             let mut rows: Vec<usize> =
-                here.iter().map(|it| it.old.position as usize - start).collect();
+                here.iter().map(|update| update.old.position as usize - start).collect();
             rows.dedup();
-            let names =
-                here.iter().flat_map(|it| &it.partial.names).map(String::as_str).collect_tree();
+            let names = here
+                .iter()
+                .flat_map(|update| &update.partial.names)
+                .map(String::as_str)
+                .collect_tree();
             let columns = read(&stored, file, group, format.schema(), names, &rows).await?;
             for Lookup { old, json, partial } in here {
                 let mut members = members_of(&Object::parse(json).map_err(fatal)?);

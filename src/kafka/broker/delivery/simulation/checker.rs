@@ -65,7 +65,9 @@ impl DeliveryChecker {
     }
 
     fn is_held(&self, leader: usize, offset: i64, now_ms: i64) -> bool {
-        self.claims.get(&(leader, offset)).is_some_and(|it| it.is_pending || it.until_ms > now_ms)
+        self.claims
+            .get(&(leader, offset))
+            .is_some_and(|claim| claim.is_pending || claim.until_ms > now_ms)
     }
 
     fn is_resolved(&self, offset: i64) -> bool {
@@ -125,7 +127,7 @@ impl DeliveryChecker {
     fn live_receipt(&self, offset: i64, now_ms: i64) -> Option<&Receipt> {
         self.receipts
             .get(&offset)
-            .filter(|it| it.until_ms > Some(now_ms) && !self.is_resolved(offset))
+            .filter(|receipt| receipt.until_ms > Some(now_ms) && !self.is_resolved(offset))
     }
 
     pub(super) fn issue_receipt(&mut self, it: &Delivery) -> CheckResult {
@@ -138,7 +140,7 @@ impl DeliveryChecker {
     }
 
     pub(super) fn may_be_lost(&self, holder: usize, offset: i64, now_ms: i64) -> CheckResult {
-        if self.live_receipt(offset, now_ms).is_some_and(|it| it.holder == holder) {
+        if self.live_receipt(offset, now_ms).is_some_and(|receipt| receipt.holder == holder) {
             return Err(format!("the receipt of {offset} was lost before its time"));
         }
         Ok(())
@@ -152,7 +154,9 @@ impl DeliveryChecker {
     }
 
     pub(super) fn renew_receipt(&mut self, holder: usize, offset: i64, until_ms: i64) {
-        if let Some(receipt) = self.receipts.get_mut(&offset).filter(|it| it.holder == holder) {
+        if let Some(receipt) =
+            self.receipts.get_mut(&offset).filter(|receipt| receipt.holder == holder)
+        {
             receipt.until_ms = receipt.until_ms.map(|old| old.max(until_ms));
         }
     }
@@ -163,7 +167,9 @@ impl DeliveryChecker {
         self.acknowledge(at, is_accept, now_ms);
         self.confirm(at, false, 0);
         self.accepted.extend(is_accept.then_some(offset));
-        if let Some(receipt) = self.receipts.get_mut(&offset).filter(|it| it.holder == holder) {
+        if let Some(receipt) =
+            self.receipts.get_mut(&offset).filter(|receipt| receipt.holder == holder)
+        {
             receipt.until_ms = None;
         }
     }
@@ -173,18 +179,20 @@ impl DeliveryChecker {
     }
 
     pub(super) fn renew(&mut self, at: (usize, usize, i64), now_ms: i64, until_ms: i64) {
-        if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|it| it.until_ms > now_ms) {
+        if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|claim| claim.until_ms > now_ms) {
             claim.until_ms = until_ms.max(claim.until_ms);
         }
     }
 
     /// A leader has applied an acknowledgement of (leader, member, offset).
     pub(super) fn acknowledge(&mut self, at: (usize, usize, i64), is_accept: bool, now_ms: i64) {
-        if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|it| it.until_ms > now_ms) {
+        if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|claim| claim.until_ms > now_ms) {
             claim.is_pending = true;
         }
-        let own =
-            self.claims.iter_mut().filter(|((_, offset), it)| (it.member, *offset) == (at.1, at.2));
+        let own = self
+            .claims
+            .iter_mut()
+            .filter(|((_, offset), claim)| (claim.member, *offset) == (at.1, at.2));
         for (_, claim) in own {
             claim.is_over = true;
             self.accepted.extend(is_accept.then_some(at.2));
@@ -207,8 +215,10 @@ impl DeliveryChecker {
     }
 
     pub(super) fn disconnect(&mut self, leader: usize, member: usize) {
-        let own =
-            self.claims.iter_mut().filter(|((at, _), it)| (*at, it.member) == (leader, member));
+        let own = self
+            .claims
+            .iter_mut()
+            .filter(|((at, _), claim)| (*at, claim.member) == (leader, member));
         own.for_each(|(_, claim)| claim.until_ms = i64::MIN);
     }
 

@@ -21,7 +21,8 @@ const SEEDS: u64 = 300;
 fn every_record_is_finished_once_whatever_goes_wrong() {
     let seconds = std::env::var("PURLIN_SIMULATION_SECONDS").ok();
     let soak = seconds.map(|text| Duration::from_secs(text.parse().expect("whole seconds")));
-    let (began, first) = (Instant::now(), purlin_base::testing::seed::get(1));
+    let began = Instant::now();
+    let first = purlin_base::testing::seed::get(1);
     let mut reached: BTreeMap<&str, u64> = RARE.iter().map(|name| (*name, 0)).collect();
     let mut runs = 0;
     while runs < SEEDS || soak.is_some_and(|soak| began.elapsed() < soak) {
@@ -96,7 +97,8 @@ fn a_redrive_repeats_a_job_without_any_one_of_its_defences() {
         Some(Defence::FencedBatch),
     ] {
         let run = |seed| {
-            let (mut redrives, mut random) = (Redrives::default(), Seeded::new(seed));
+            let mut redrives = Redrives::default();
+            let mut random = Seeded::new(seed);
             redrives.omitted = omitted;
             (0..800).try_for_each(|step| redrives.step(&mut random, &letters[..step / 20]))?;
             redrives.finish(&letters)
@@ -104,6 +106,9 @@ fn a_redrive_repeats_a_job_without_any_one_of_its_defences() {
         let seeds = if omitted.is_some() { 100 * SEEDS } else { SEEDS };
         let violation = (1..=seeds).find_map(|seed| Some((seed, run(seed).err()?)));
         println!("without {omitted:?}: {violation:?}");
-        assert_eq!(violation.map(|it| it.1.ends_with("twice")), omitted.map(|_| true));
+        assert_eq!(
+            violation.map(|violation| violation.1.ends_with("twice")),
+            omitted.map(|_| true)
+        );
     }
 }

@@ -148,7 +148,7 @@ impl Redrives {
                 run.done = self.done.clone();
                 let own = (ProducerId(self.id), ProducerEpoch(run.epoch));
                 intent
-                    .and_then(|it| Attempt::resume(it, &run.done, Some(own)))
+                    .and_then(|intent| Attempt::resume(intent, &run.done, Some(own)))
                     .map_or(Phase::Choose, Phase::Send)
             }
             Phase::Choose if valid.is_empty() => Phase::Close,
@@ -156,7 +156,8 @@ impl Redrives {
             Phase::Choose => {
                 self.epoch += 1;
                 run.epoch = self.epoch;
-                let (target, batch) = (("jobs".into(), 0), valid.keys().take(3).copied().collect());
+                let target = ("jobs".into(), 0);
+                let batch = valid.keys().take(3).copied().collect();
                 self.sources.extend(valid);
                 Phase::Send(Attempt::begin(Intent::new(
                     target,

@@ -259,7 +259,7 @@ impl World {
     }
 
     fn is_drained(&self) -> bool {
-        self.leaders.get(&self.current).is_some_and(|it| it.state.start().0 == self.log_end)
+        self.leaders.get(&self.current).is_some_and(|leader| leader.state.start().0 == self.log_end)
     }
 
     fn below(&mut self, bound: usize) -> usize {
@@ -283,7 +283,8 @@ impl World {
         }
         let index = self.below(self.leaders.len());
         let id = *self.leaders.keys().nth(index).unwrap();
-        let (now_ms, log_start) = (self.now_ms, Offset(self.log_start));
+        let now_ms = self.now_ms;
+        let log_start = Offset(self.log_start);
         self.leader(id).state.set_time(TimestampMs(now_ms));
         self.leader(id).state.advance(now_ms, log_start);
         let member = self.below(MEMBERS);
@@ -310,7 +311,8 @@ impl World {
             _ => {}
         }
         self.outcomes.drain(..).collect::<CheckResult>()?;
-        let sent: Vec<_> = self.leaders.values_mut().flat_map(|it| it.sent.drain(..)).collect();
+        let sent: Vec<_> =
+            self.leaders.values_mut().flat_map(|leader| leader.sent.drain(..)).collect();
         for one in sent {
             self.checker.deliver(&one)?;
             if one.member < MEMBERS {
@@ -455,7 +457,7 @@ impl World {
                     .chain([&mut leader.tickets]);
                 lists.for_each(|all| {
                     all.retain(
-                        |it| !matches!(it, Ticket::Locks { member: to, .. } if *to == member),
+                        |ticket| !matches!(ticket, Ticket::Locks { member: to, .. } if *to == member),
                     )
                 });
                 self.checker.disconnect(id, member);
@@ -485,7 +487,7 @@ impl World {
     fn time_out(&mut self, id: usize, call: u64) {
         let Some(leader) = self.leaders.get_mut(&id) else { return };
         leader.deposit.take_if(|deposit| *deposit == call);
-        if leader.call.as_ref().is_some_and(|it| it.id == call) {
+        if leader.call.as_ref().is_some_and(|pending| pending.id == call) {
             self.end_call(id, Err(StateError::Unavailable));
         }
     }
@@ -514,9 +516,11 @@ impl World {
 
     fn take(&mut self, id: usize) -> CheckResult {
         let Some((member, requested_in)) = self.leader(id).confirmed.pop() else { return Ok(()) };
-        let (count, is_exact) = (1 + self.below(8) as i64, self.random.chance(50));
+        let count = 1 + self.below(8) as i64;
+        let is_exact = self.random.chance(50);
         let mut take = Take::new(owner(member), count, is_exact, self.random.chance(90));
-        let (now_ms, end) = (self.now_ms, Offset(self.log_end));
+        let now_ms = self.now_ms;
+        let end = Offset(self.log_end);
         self.leader(id).state.begin(&mut take);
         if self.has_faults && self.step.is_multiple_of(11) {
             let state = &mut self.leader(id).state;
@@ -524,7 +528,7 @@ impl World {
             self.reach("a fetch passes unreadable jobs");
         }
         while let Some(scan) =
-            self.leader(id).state.unread(&take).and_then(|it| self.scan(it.start))
+            self.leader(id).state.unread(&take).and_then(|unread| self.scan(unread.start))
         {
             self.leader(id).state.learn(&take, &scan);
         }
@@ -546,8 +550,13 @@ impl World {
             return Err(format!("{} records exceed the limit of {count}", take.records()));
         }
         let until_ms = now_ms + self.policy.lock_ms;
-        let last = take.acquired().iter().filter(|it| it.deliveries >= self.policy.delivery_limit);
-        self.checker.given_up.extend(last.flat_map(|it| it.offsets.start.0..it.offsets.end.0));
+        let last = take
+            .acquired()
+            .iter()
+            .filter(|acquired| acquired.deliveries >= self.policy.delivery_limit);
+        self.checker
+            .given_up
+            .extend(last.flat_map(|acquired| acquired.offsets.start.0..acquired.offsets.end.0));
         let must_wait = self.leader(id).state.end(&take);
         let ticket = Ticket::Locks { member, requested_in, until_ms, take };
         if must_wait {
@@ -562,7 +571,8 @@ impl World {
         // A connection has one request in flight.
         let leader = self.leader(id);
         let mut tickets = leader.call.iter().flat_map(|call| &call.tickets).chain(&leader.tickets);
-        if tickets.any(|it| matches!(it, Ticket::Locks { member: to, .. } if *to == member)) {
+        if tickets.any(|ticket| matches!(ticket, Ticket::Locks { member: to, .. } if *to == member))
+        {
             return;
         }
         let mut acks = Vec::new();
@@ -578,7 +588,8 @@ impl World {
             acks.push((offset, kind));
         }
         let ranges = acks.iter().map(|(at, kind)| (Offset(*at)..Offset(at + 1), *kind));
-        let (ranges, now_ms): (Vec<_>, _) = (ranges.collect(), self.now_ms);
+        let ranges: Vec<_> = ranges.collect();
+        let now_ms = self.now_ms;
         let leader = self.leader(id);
         let result = leader.state.acknowledge(owner(member), &ranges, now_ms);
         for (offset, _) in acks.iter().filter(|ack| result.is_err() || ack.1 != AckKind::Renew) {
@@ -621,7 +632,7 @@ impl World {
                 leader.sequence += 1;
                 let write = stored::to_write(changes, key(), leader.token, leader.sequence);
                 let pages =
-                    leader.state.take_pages().into_iter().map(|it| pages::encode(&it, &STAMP));
+                    leader.state.take_pages().into_iter().map(|page| pages::encode(&page, &STAMP));
                 Operation::WriteIndex(write, Expired::default(), pages.collect())
             }
             None if leader.tickets.is_empty() => return,
@@ -657,9 +668,12 @@ impl World {
             Ticket::Locks { member, requested_in, until_ms, take }
                 if is_ok && until_ms > self.now_ms =>
             {
-                let (step, now_ms) = (self.step, self.now_ms);
-                let offsets =
-                    take.acquired().iter().flat_map(|it| it.offsets.start.0..it.offsets.end.0);
+                let step = self.step;
+                let now_ms = self.now_ms;
+                let offsets = take
+                    .acquired()
+                    .iter()
+                    .flat_map(|acquired| acquired.offsets.start.0..acquired.offsets.end.0);
                 self.leader(id).sent.extend(offsets.map(|offset| Delivery {
                     leader: id,
                     member,
@@ -737,11 +751,14 @@ impl World {
     }
 
     fn send_letters(&mut self, id: usize) {
-        let (call, count) = (self.step, 1 + self.below(4));
-        let (topic, seals) = (self.leader(id).destination, self.omitted != Some(Defence::Seal));
+        let call = self.step;
+        let count = 1 + self.below(4);
+        let topic = self.leader(id).destination;
+        let seals = self.omitted != Some(Defence::Seal);
         let offset = Offset(self.dead_log(topic).letters.len() as i64);
         let leader = self.leader(id);
-        let letters: Vec<_> = leader.state.dead_letters().take(count).map(|it| it.offset).collect();
+        let letters: Vec<_> =
+            leader.state.dead_letters().take(count).map(|letter| letter.offset).collect();
         if letters.is_empty() || leader.deposit.is_some() {
             return;
         }
@@ -769,7 +786,8 @@ impl World {
 
     fn deposit(&mut self, token: Token, mark: Mark, letters: &[Offset]) -> Result<Message, String> {
         let topic = mark.topic;
-        let (from, end) = (mark.offset.0 as usize, self.dead_log(topic).letters.len());
+        let from = mark.offset.0 as usize;
+        let end = self.dead_log(topic).letters.len();
         let to = if self.random.chance(10) { end.min(from + 2) } else { end };
         let searched = &self.dead_log(topic).letters[from..to];
         let mut written: BTreeSet<_> = searched.iter().flatten().copied().collect();
@@ -813,7 +831,8 @@ impl World {
     fn receive(&mut self, index: usize) -> CheckResult {
         let (id, call, message) = self.network.remove(index);
         let is_awaited = self.leaders.get(&id).is_some_and(|leader| {
-            leader.deposit == Some(call) || leader.call.as_ref().is_some_and(|it| it.id == call)
+            leader.deposit == Some(call)
+                || leader.call.as_ref().is_some_and(|pending| pending.id == call)
         });
         match message {
             Message::Store(operation) => {

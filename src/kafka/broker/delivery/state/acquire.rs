@@ -161,14 +161,17 @@ impl SharePartition {
         }
         self.repeat_fetches =
             if take.has_fresh { 0 } else { self.repeat_fetches.saturating_add(1) };
-        let mut runs = take.acquired.iter().flat_map(|it| self.runs.overlapping(&it.offsets));
+        let mut runs =
+            take.acquired.iter().flat_map(|acquired| self.runs.overlapping(&acquired.offsets));
         runs.any(|run| run.stores_lock() && run.durability != Durability::Stored)
     }
 
     /// Takes back records that were not sent. That uses up no delivery.
     pub(crate) fn revoke(&mut self, owner: Owner, acquired: &[Acquired]) {
-        let ranges: Vec<_> =
-            acquired.iter().map(|it| (it.offsets.clone(), it.deliveries)).collect();
+        let ranges: Vec<_> = acquired
+            .iter()
+            .map(|acquired| (acquired.offsets.clone(), acquired.deliveries))
+            .collect();
         self.runs.update(&ranges, |run, deliveries| {
             if run.deliveries == deliveries {
                 run.revoke(owner);
@@ -195,7 +198,7 @@ impl SharePartition {
     }
 
     fn ready_records(&self, from: Offset, passes_repeats: bool) -> i64 {
-        self.ready(from..END, passes_repeats).map(|(it, _)| len(&it)).sum()
+        self.ready(from..END, passes_repeats).map(|(offsets, _)| len(&offsets)).sum()
     }
 
     fn wake(&mut self, from: Offset, count: i64, passes_repeats: bool) {
@@ -223,7 +226,9 @@ impl SharePartition {
     /// it bounds the locks, so that they do not stop the others. Dead letters count for neither,
     /// and nor do the records that `take` cannot read.
     fn capacity(&self, take: &Take) -> Capacity {
-        let (mut busy, mut active, mut first) = (0, 0, self.runs.end());
+        let mut busy = 0;
+        let mut active = 0;
+        let mut first = self.runs.end();
         for run in self.runs.iter() {
             active += run.len();
             let is_busy = run.lock().is_some();
@@ -266,7 +271,8 @@ impl SharePartition {
         if left <= 0 {
             return None;
         }
-        let (unseen, count) = (self.runs.end(), left.min(capacity.window));
+        let unseen = self.runs.end();
+        let count = left.min(capacity.window);
         let unseen = (count > 0 && take.cursor <= unseen).then(|| unseen..unseen.plus(count));
         let from = take.cursor.max(self.log_start);
         let ready = self.ready(from..END, take.passes_repeats).map(|(offsets, _)| offsets);
@@ -294,7 +300,8 @@ impl SharePartition {
         now_ms: i64,
     ) -> Vec<usize> {
         let mut capacity = self.capacity(take);
-        let (mut picks, mut used) = (Vec::new(), Vec::new());
+        let mut picks = Vec::new();
+        let mut used = Vec::new();
         let mut at = from;
         for (index, batch) in batches.iter().enumerate() {
             if batch.offsets.end <= at {
@@ -344,7 +351,8 @@ impl SharePartition {
 
     /// Starts to track as much of a batch as the limits allow.
     fn track(&mut self, take: &Take, capacity: &mut Capacity, batch: &Batch) {
-        let (end, unseen) = (self.runs.end(), batch.offsets.end.since(self.runs.end()));
+        let end = self.runs.end();
+        let unseen = batch.offsets.end.since(self.runs.end());
         if unseen > 0 && capacity.window > 0 {
             let allowed = if take.is_exact {
                 capacity.window.min(take.records_left)

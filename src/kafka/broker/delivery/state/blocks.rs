@@ -121,10 +121,11 @@ impl<T: Entry> Blocks<T> {
         is_wanted: impl Fn(&T::Summary) -> bool,
         mut revise: impl FnMut(&mut Vec<T>) -> bool,
     ) {
-        let (mut block_index, mut goes_on) = (self.block_index(key), true);
+        let mut block_index = self.block_index(key);
+        let mut goes_on = true;
         while goes_on
             && let Some(skipped) =
-                self.0[block_index..].iter().position(|it| is_wanted(&it.summary))
+                self.0[block_index..].iter().position(|block| is_wanted(&block.summary))
         {
             block_index += skipped;
             goes_on = revise(&mut self.0[block_index].entries);
@@ -176,7 +177,8 @@ mod tests {
 
     #[test]
     fn it_matches_a_b_tree_in_little_memory() {
-        let (mut blocks, mut model) = (Blocks::default(), BTreeSet::new());
+        let mut blocks = Blocks::default();
+        let mut model = BTreeSet::new();
         for step in 1..=90_000_u64 {
             let key = (step.pow(3) % 1_000_003 % 30_000) as u32;
             if step < 40_000 || step % 5 == 0 {
@@ -195,7 +197,7 @@ mod tests {
                     },
                 );
                 assert!(blocks.from(key).eq(model.range(key..)) && blocks.from(0).eq(&model));
-                let capacity: usize = blocks.0.iter().map(|it| it.entries.capacity()).sum();
+                let capacity: usize = blocks.0.iter().map(|block| block.entries.capacity()).sum();
                 assert!(capacity < model.len() * 5 / 4, "{capacity} for {}", model.len());
             }
         }

@@ -241,12 +241,14 @@ impl SharePartition {
         if !take(&mut self.index.is_due) {
             return Vec::new();
         }
-        let (from, contents) = (self.index.resumes_at(), self.policy.contents());
+        let from = self.index.resumes_at();
+        let contents = self.policy.contents();
         let jobs = self.jobs_to_list(from);
         let page = |jobs: &[Seen]| Page { first: jobs[0].offset, contents, jobs: jobs.to_vec() };
         let pages = Vec::from_iter(jobs.chunks(PAGE_JOBS_MAX).map(page));
         let rest = pages.last().filter(|_| jobs.len() == WRITE_JOBS_MAX).map(Page::end);
-        let (index, end) = (&mut self.index, rest.unwrap_or(self.scanned));
+        let index = &mut self.index;
+        let end = rest.unwrap_or(self.scanned);
         index.retire(from, end);
         pages.iter().for_each(|page| index.add(page));
         let obsolete = std::iter::from_fn(|| index.obsolete.pop_first());
@@ -260,7 +262,8 @@ impl SharePartition {
         let offsets = from..self.scanned;
         let entries = |run: Run| {
             let deliver_at = if let State::Delayed { at } = run.state { Some(at) } else { None };
-            let (part, key) = (overlap(&run.offsets, &offsets), run.key);
+            let part = overlap(&run.offsets, &offsets);
+            let key = run.key;
             (part.start.0..part.end.0).map(move |at| Seen { offset: Offset(at), key, deliver_at })
         };
         let can_list = |run: &Run| self.policy.can_list(run);

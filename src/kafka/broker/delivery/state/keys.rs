@@ -91,7 +91,11 @@ impl Keys {
     /// The record of `key` that follows its record at `offset`.
     pub(super) fn after(&mut self, key: KeyHash, offset: Offset) -> Option<Offset> {
         self.sort();
-        self.later.from((key, offset.next())).next().filter(|it| it.0 == key).map(|it| it.1)
+        self.later
+            .from((key, offset.next()))
+            .next()
+            .filter(|entry| entry.0 == key)
+            .map(|entry| entry.1)
     }
 
     fn sort(&mut self) {
@@ -164,10 +168,11 @@ impl KeySet {
     }
 
     fn slot(&mut self, at: usize) -> &mut Option<KeyHash> {
-        let (page, within) = (&mut self.pages[at / PAGE_SLOTS], at % PAGE_SLOTS);
+        let page = &mut self.pages[at / PAGE_SLOTS];
+        let within = at % PAGE_SLOTS;
         if page.is_empty() {
             let slots = PAGE_SLOTS.min(self.slots - (at - within));
-            *page = self.spare.pop().filter(|it| it.capacity() == slots).unwrap_or_default();
+            *page = self.spare.pop().filter(|spare| spare.capacity() == slots).unwrap_or_default();
             page.resize(slots, None);
         }
         &mut page[within]
@@ -200,7 +205,8 @@ mod tests {
 
     #[test]
     fn space_for_keys_that_never_came_is_given_back() {
-        let (mut keys, few) = (Keys::with_capacity(100_000), || (1..=100).filter_map(KeyHash::new));
+        let mut keys = Keys::with_capacity(100_000);
+        let few = || (1..=100).filter_map(KeyHash::new);
         keys.prefetch(few());
         assert!(few().all(|key| keys.push(key, Offset(0)) == Turn::Free));
         keys.shrink();
@@ -210,11 +216,13 @@ mod tests {
 
     #[test]
     fn it_matches_a_b_tree_while_it_grows_and_shrinks() {
-        let (mut keys, mut model) = (Keys::default(), BTreeSet::new());
+        let mut keys = Keys::default();
+        let mut model = BTreeSet::new();
         let of = |model: &BTreeSet<(KeyHash, Offset)>, key, from| {
-            model.range((key, from)..).next().filter(|it| it.0 == key).map(|it| it.1)
+            model.range((key, from)..).next().filter(|entry| entry.0 == key).map(|entry| entry.1)
         };
-        let (mut records, mut chance) = (Vec::new(), 1_u64);
+        let mut records = Vec::new();
+        let mut chance = 1_u64;
         let mut below = |bound: usize| {
             chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (chance >> 33) as usize % bound

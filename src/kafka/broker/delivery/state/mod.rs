@@ -250,7 +250,9 @@ impl SharePartition {
         self.release_keys(released);
         let unwanted =
             [Some(Class::Gone), (!self.policy.has_dead_letters).then_some(Class::Letter)];
-        if let Some(class) = unwanted.into_iter().flatten().find(|it| self.waiting.count(*it) > 0) {
+        if let Some(class) =
+            unwanted.into_iter().flatten().find(|class| self.waiting.count(*class) > 0)
+        {
             let runs = self.waiting.take(&[class], Offset::ZERO, self.write_capacity() as i64);
             self.runs.insert(runs);
         }

@@ -39,7 +39,8 @@ impl SharePartition {
     }
 
     fn redeem_one(&mut self, ack: &ReceiptAck, now_ms: i64) -> Redemption {
-        let (owner, result) = (Owner::receipt(ack.holder), self.result_of(ack));
+        let owner = Owner::receipt(ack.holder);
+        let result = self.result_of(ack);
         let kind = match ack.verb {
             Verb::Gap => AckKind::Gap,
             Verb::Accept => AckKind::Accept,
@@ -56,7 +57,8 @@ impl SharePartition {
     }
 
     fn result_of(&self, ack: &ReceiptAck) -> Redemption {
-        let (owner, offset) = (Owner::receipt(ack.holder), ack.offsets.start);
+        let owner = Owner::receipt(ack.holder);
+        let offset = ack.offsets.start;
         let is_accept = ack.verb == Verb::Accept;
         let Some(run) = self.runs.overlapping(&(offset..offset.next())).first() else {
             let is_settled = offset < self.runs.end() && self.waiting.get(offset).is_none();

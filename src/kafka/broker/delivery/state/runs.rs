@@ -304,7 +304,8 @@ impl Runs {
         let mut parts = Vec::with_capacity(indexes.len() + 2);
         let mut ranges = ranges.iter().peekable();
         for run in &self.list[indexes.clone()] {
-            let (mut at, end) = (run.offsets.start, run.offsets.end);
+            let mut at = run.offsets.start;
+            let end = run.offsets.end;
             while at < end {
                 while ranges.next_if(|(range, _)| range.end <= at).is_some() {}
                 let part = match ranges.peek() {

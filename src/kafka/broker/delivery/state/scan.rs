@@ -104,7 +104,7 @@ impl SharePartition {
                 self.waiting
                     .offsets(end.plus(stride))
                     .next()
-                    .filter(|it| it.since(end) <= READ_GAP_RECORDS_MAX)
+                    .filter(|offset| offset.since(end) <= READ_GAP_RECORDS_MAX)
             };
             let Some(offset) = near(READ_GAP_RECORDS_MAX / 2).or_else(|| near(0)) else { break };
             end = offset.next();
@@ -118,12 +118,15 @@ impl SharePartition {
         if !self.policy.scans() || !scan.offsets.contains(&next) {
             return;
         }
-        let (mut vacancies, gaps_max) = (self.vacancies(), self.write_capacity());
-        let (mut gaps, mut active, mut jobs) = (Vec::new(), Vec::new(), Vec::new());
+        let mut vacancies = self.vacancies();
+        let gaps_max = self.write_capacity();
+        let mut gaps = Vec::new();
+        let mut active = Vec::new();
+        let mut jobs = Vec::new();
         let mut known = self.waiting.within(next..scan.offsets.end).peekable();
-        let records = &scan.records[scan.records.partition_point(|it| it.offset < next)..];
+        let records = &scan.records[scan.records.partition_point(|record| record.offset < next)..];
         for seen in records.iter().map(Some).chain([None]) {
-            let gap = next..seen.map_or(scan.offsets.end, |it| it.offset);
+            let gap = next..seen.map_or(scan.offsets.end, |record| record.offset);
             next = gap.end;
             if !gap.is_empty() {
                 let is_blind = self.runs.overlapping(&gap).iter().any(holds_unknown_key);
@@ -217,11 +220,11 @@ impl SharePartition {
     /// Gives up the tracked records that a scan no longer has, unless they are locked or need a letter.
     pub(crate) fn drop_absent(&mut self, scan: &Scan) {
         self.waiting.update(&scan.offsets, |job| {
-            if scan.records.binary_search_by_key(&{ job.offset }, |it| it.offset).is_err() {
+            if scan.records.binary_search_by_key(&{ job.offset }, |record| record.offset).is_err() {
                 job.turn = self.policy.absent(job.turn, job.deliveries);
             }
         });
-        let present = || scan.records.iter().map(|it| it.offset);
+        let present = || scan.records.iter().map(|record| record.offset);
         let starts = [scan.offsets.start].into_iter().chain(present().map(Offset::next));
         let gaps = starts.zip(present().chain([scan.offsets.end])).map(|(from, to)| (from..to, ()));
         let active = gaps.filter(|(gap, ())| !self.runs.overlapping(gap).is_empty());

@@ -71,7 +71,7 @@ impl Fixture {
     fn take(&mut self, mut take: Take) -> Vec<(Range<i64>, u16)> {
         self.state.begin(&mut take);
         while let Some(unread) = self.state.unread(&take)
-            && let Some(batch) = self.log.iter().find(|it| it.end > unread.start.0)
+            && let Some(batch) = self.log.iter().find(|batch| batch.end > unread.start.0)
         {
             let seen = |at| Seen {
                 offset: Offset(at),

@@ -308,7 +308,7 @@ impl Waiting {
                 },
             );
             self.tally.due =
-                self.jobs.summaries().fold(Time::default(), |due, it| due.min(it.0.due));
+                self.jobs.summaries().fold(Time::default(), |due, summary| due.min(summary.0.due));
         }
         released
     }

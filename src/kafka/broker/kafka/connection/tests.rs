@@ -315,7 +315,8 @@ fn a_stalled_request_holds_only_what_it_has_sent() {
 
 #[tokio::test]
 async fn stalled_requests_give_way_when_their_memory_is_needed() {
-    let (budgets, request) = (small_budgets(), largest_frame());
+    let budgets = small_budgets();
+    let request = largest_frame();
     let frames = FrameOptions { stall_max: Duration::from_secs(3_600), ..patient() };
     let mut stalled = Vec::new();
     for _ in 0..2 {
@@ -339,7 +340,8 @@ async fn stalled_requests_give_way_when_their_memory_is_needed() {
 
 #[tokio::test]
 async fn requests_that_together_exceed_the_budget_all_complete() {
-    let (budgets, request) = (small_budgets(), largest_frame());
+    let budgets = small_budgets();
+    let request = largest_frame();
     let clients = (0..12).map(|_| async {
         let mut setup = setup_sharing(Script::default(), patient(), budgets.clone()).await;
         for piece in request.chunks(64 * 1024) {

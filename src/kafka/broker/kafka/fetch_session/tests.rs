@@ -61,7 +61,8 @@ fn keys(response: &SessionResponse<Seen>) -> Vec<PartitionKey> {
 #[test]
 fn trap_5_sessions_incomplete_replies() {
     let cache = SessionCache::new(10, 100);
-    let (a, b) = (key("t", 0), key("t", 1));
+    let a = key("t", 0);
+    let b = key("t", 1);
     let open = request(0, 0, &[(a.clone(), wanted(0)), (b.clone(), wanted(0))]);
     let full = fetch(&cache, open, |_| seen(5));
     assert_eq!(keys(&full), [a.clone(), b.clone()], "a full answer lists every partition");
@@ -126,7 +127,8 @@ fn a_full_fetch_replaces_the_session_that_it_names() {
 #[test]
 fn trap_5_sessions_duplicate_entries_and_fairness() {
     let cache = SessionCache::new(10, 100);
-    let (a, b) = (key("t", 0), key("t", 1));
+    let a = key("t", 0);
+    let b = key("t", 1);
     let open = [(a.clone(), wanted(0)), (b.clone(), wanted(0)), (a.clone(), wanted(9))];
     let full = fetch(&cache, request(0, 0, &open), |_| seen(5));
     assert_eq!(keys(&full), [a.clone(), b.clone()], "each partition once");

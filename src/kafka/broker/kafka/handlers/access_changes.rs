@@ -81,8 +81,9 @@ pub(super) async fn commit(
 
 /// Concurrent requests can exceed a limit by their own size.
 fn check_capacity(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
-    let (mut acls, mut credentials, mut quotas) =
-        (rules.acls().len(), rules.credentials().len(), rules.quotas().len());
+    let mut acls = rules.acls().len();
+    let mut credentials = rules.credentials().len();
+    let mut quotas = rules.quotas().len();
     let mut memberships = rules.memberships().len();
     for change in changes {
         let (count, limit, what) = match change {

@@ -55,7 +55,8 @@ async fn add(
     call: &Call,
     requested: &AddPartitionsToTxnTransaction,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let (image, version) = (broker.context.metadata.image(), call.version);
+    let image = broker.context.metadata.image();
+    let version = call.version;
     let known = |topic: &AddPartitionsToTxnTopic, index| {
         common::topic_partition(&topic.name, index)
             .filter(|name| image.partition(name).is_some() && !is_barred(version, &topic.name))

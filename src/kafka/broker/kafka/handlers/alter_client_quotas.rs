@@ -41,7 +41,8 @@ fn read(entry: &EntryData, seen: &mut BTreeSet<Entity>) -> Result<Vec<Change>, S
     }
     let mut kinds = BTreeSet::new();
     let changes = entry.ops.iter().map(|op| {
-        let (entity, kind) = (entity.clone(), QuotaKind::from_key(&op.key)?);
+        let entity = entity.clone();
+        let kind = QuotaKind::from_key(&op.key)?;
         entity.check(kind)?;
         if !kinds.insert(kind) {
             return Err(format!("{} is given twice", kind.key()));

@@ -18,7 +18,8 @@ pub(in crate::kafka) async fn handle(
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
     let image = broker.context.metadata.image();
-    let (mut responses, mut resets) = (Vec::new(), Vec::new());
+    let mut responses = Vec::new();
+    let mut resets = Vec::new();
     for requested in request.topics {
         let topic = image.topic_by_name(&requested.topic_name);
         let topic_id = topic.map_or(TopicId::ZERO, |topic| topic.id);
@@ -28,8 +29,10 @@ pub(in crate::kafka) async fn handle(
             let mut row =
                 AlteredSharePartition { partition_index: partition, ..Default::default() };
             if topic.is_some_and(|topic| topic.partition(partition).is_some()) {
-                let finished = it.finished.iter().map(|it| (it.first_offset, it.last_offset));
-                let (start, finished) = (it.start_offset, finished.collect());
+                let finished =
+                    it.finished.iter().map(|range| (range.first_offset, range.last_offset));
+                let start = it.start_offset;
+                let finished = finished.collect();
                 resets.push(Reset {
                     topic: topic_id,
                     partition,

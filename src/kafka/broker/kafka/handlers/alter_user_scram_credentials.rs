@@ -31,9 +31,14 @@ pub(in crate::kafka) async fn handle(
     };
     let rules = || rules.as_deref().map_err(Refused::clone);
     let mut users: BTreeMap<&Str, Result<Vec<Change>, Refused>> = BTreeMap::new();
-    let removals =
-        request.deletions.iter().map(|it| (&it.name, rules().and_then(|r| removal(r, it))));
-    let updates = request.upsertions.iter().map(|it| (&it.name, rules().and_then(|_| update(it))));
+    let removals = request
+        .deletions
+        .iter()
+        .map(|deletion| (&deletion.name, rules().and_then(|r| removal(r, deletion))));
+    let updates = request
+        .upsertions
+        .iter()
+        .map(|upsertion| (&upsertion.name, rules().and_then(|_| update(upsertion))));
     for (user, change) in removals.chain(updates) {
         let earlier = users.remove(user).unwrap_or(Ok(Vec::new()));
         users.insert(user, earlier.and_then(|earlier| add(earlier, change?)));
@@ -107,7 +112,8 @@ fn update(item: &ScramCredentialUpsertion) -> Result<Change, Refused> {
     let credential = match item.unknown_tagged_fields.get(CREDENTIAL_TAG) {
         Some(exported) => ScramCredential::import(mechanism, iterations, exported),
         None => (item.salted_password.len() == mechanism.key_bytes()).then(|| {
-            let (salted, salt) = (&item.salted_password, item.salt.to_vec());
+            let salted = &item.salted_password;
+            let salt = item.salt.to_vec();
             ScramCredential::from_salted_password(mechanism, salted, salt, iterations)
         }),
     };

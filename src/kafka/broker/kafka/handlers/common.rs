@@ -156,7 +156,8 @@ async fn until_led(partition: &Partition, deadline: Instant) {
 pub(super) async fn until_served(context: &Context, names: &[String], deadline: Instant) {
     let image = context.metadata.image();
     let applied_count = image.applied_count();
-    let (mut own, mut others) = (Vec::new(), BTreeSet::new());
+    let mut own = Vec::new();
+    let mut others = BTreeSet::new();
     for topic in names.iter().filter_map(|name| image.topic_by_name(name)) {
         for (index, state) in topic.partitions() {
             match state.leader {

@@ -113,7 +113,8 @@ async fn create(
             .collect(),
         Ok(other) => unreachable!("CreatePartitions returned an unexpected result: {other:?}"),
         Err(error) => {
-            let (code, message) = (errors::metadata_code(&error), error.to_string());
+            let code = errors::metadata_code(&error);
+            let message = error.to_string();
             names.iter().map(|name| row(name, code, Some(&message))).collect()
         }
     }

@@ -148,7 +148,8 @@ async fn create(
         }
         Ok(other) => unreachable!("CreateTopics returned an unexpected result: {other:?}"),
         Err(error) => {
-            let (code, message) = (errors::metadata_code(&error), error.to_string());
+            let code = errors::metadata_code(&error);
+            let message = error.to_string();
             names.iter().map(|name| failed(name, code, &message)).collect()
         }
     }

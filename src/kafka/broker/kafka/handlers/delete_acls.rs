@@ -40,7 +40,8 @@ async fn delete(
     check_count(filters.len())?;
     let rules = latest(broker).await?;
     let acls: Vec<&Arc<Acl>> = rules.acls().iter().collect();
-    let (mut results, mut count) = (Vec::new(), 0);
+    let mut results = Vec::new();
+    let mut count = 0;
     for filter in filters {
         let matches: Matches = acl_filter(filter).map(|filter| {
             acls.iter().copied().filter(|acl| selects(&filter, acl, false)).cloned().collect()

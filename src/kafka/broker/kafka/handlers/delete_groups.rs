@@ -17,7 +17,8 @@ pub(in crate::kafka) async fn handle(
         Response::DeleteGroup(group) => Some(group),
         _ => None,
     };
-    let (names, missing) = (request.groups_names, DeletedGroup::new);
+    let names = request.groups_names;
+    let missing = DeletedGroup::new;
     let results =
         groups::request_each(broker, call, names, Request::DeleteGroup, open, missing).await;
     DeleteGroupsResponse { results, ..Default::default() }

@@ -177,7 +177,8 @@ async fn delete(
 ) -> Result<Offset, ErrorCode> {
     let context = &broker.context;
     let code = |error| errors::partition_code(&error);
-    let (partition, wanted) = (&deletion.partition, deletion.upto);
+    let partition = &deletion.partition;
+    let wanted = deletion.upto;
     decided?;
     // The controller skips the decision of a deposed leader.
     let bounds = deletion.bounds(&context.metadata.image());

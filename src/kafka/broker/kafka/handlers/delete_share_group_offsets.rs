@@ -18,7 +18,8 @@ pub(in crate::kafka) async fn handle(
         return DeleteShareGroupOffsetsResponse::default();
     }
     let image = broker.context.metadata.image();
-    let (mut responses, mut known) = (Vec::new(), Vec::new());
+    let mut responses = Vec::new();
+    let mut known = Vec::new();
     for requested in request.topics {
         let id = image.topic_by_name(&requested.topic_name).map(|topic| topic.id);
         let mut row = DeletedShareTopic { topic_name: requested.topic_name, ..Default::default() };

@@ -80,9 +80,9 @@ pub(in crate::kafka) async fn handle(
             (ErrorCode::InvalidRequest, "this topic belongs to the cluster and cannot be deleted")
         } else if let Some(refusal) = &protection {
             (errors::refusal_code(refusal.kind), refusal.message.as_str())
-        } else if topic
-            .is_some_and(|it| !mutations::admit(call, QUOTA_ERROR_SINCE, it.partition_count()))
-        {
+        } else if topic.is_some_and(|topic| {
+            !mutations::admit(call, QUOTA_ERROR_SINCE, topic.partition_count())
+        }) {
             (ErrorCode::ThrottlingQuotaExceeded, mutations::EXCEEDED)
         } else {
             return true;
@@ -109,7 +109,8 @@ async fn save_and_delete(
     timeout_ms: i32,
     keeps_unsaved: bool,
 ) -> Vec<DeletableTopicResult> {
-    let (image, mut rows) = (broker.context.metadata.image(), Vec::new());
+    let image = broker.context.metadata.image();
+    let mut rows = Vec::new();
     let topics = selectors.iter().filter_map(|selector| find(&image, selector));
     let removals = topics.flat_map(Removal::of_topic).collect();
     let shortfall = Shortfall::after_saving(broker, removals, timeout_ms, keeps_unsaved).await;
@@ -181,7 +182,8 @@ async fn delete(broker: &Broker, selectors: Vec<TopicSelector>) -> Vec<Deletable
         Ok(Response::DeleteTopics(results)) => results.into_iter().map(row).collect(),
         Ok(other) => unreachable!("DeleteTopics returned an unexpected result: {other:?}"),
         Err(error) => {
-            let (code, message) = (errors::metadata_code(&error), error.to_string());
+            let code = errors::metadata_code(&error);
+            let message = error.to_string();
             let row = |selector| {
                 let (name, topic) = described(selector);
                 failed(name, &topic, code, &message)

@@ -36,7 +36,7 @@ pub(in crate::kafka) async fn handle(
 
 fn list(acls: &Acls, filter: &AclFilter, knows_subjects: bool) -> Vec<DescribeAclsResource> {
     let matching: Vec<&Acl> =
-        acls.iter().map(|acl| &**acl).filter(|it| selects(filter, it, knows_subjects)).collect();
+        acls.iter().map(|acl| &**acl).filter(|acl| selects(filter, acl, knows_subjects)).collect();
     let patterns = matching.chunk_by(|a, b| {
         (a.resource_type, a.pattern_type, &a.name) == (b.resource_type, b.pattern_type, &b.name)
     });

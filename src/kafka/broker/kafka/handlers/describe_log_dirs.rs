@@ -82,7 +82,7 @@ fn row(partition: &Partition) -> DescribeLogDirsPartition {
 /// The bytes that are not uploaded, of the tiered partitions that this node leads.
 fn pending_bytes(broker: &Broker) -> BTreeMap<TopicPartition, u64> {
     let led = broker.hooks.tiering.iter().flat_map(|tiering| tiering.status().partitions);
-    led.map(|it| (it.name, it.lag_bytes)).collect_tree()
+    led.map(|partition| (partition.name, partition.lag_bytes)).collect_tree()
 }
 
 fn tier_usage(
@@ -90,12 +90,12 @@ fn tier_usage(
     name: &TopicPartition,
     pending_bytes: Option<u64>,
 ) -> Option<TierUsage> {
-    let topic = image.topic_by_name(name.topic.as_str()).filter(|it| image.is_tiered(it))?;
+    let topic = image.topic_by_name(name.topic.as_str()).filter(|topic| image.is_tiered(topic))?;
     let bounds = topic.bounds(name.partition);
     Some(TierUsage {
         local_start_offset: Some(bounds.log_start.0),
-        remote_end_offset: bounds.pointer().map(|it| it.end.0),
-        remote_bytes: Some(bounds.pointer().map_or(0, |it| it.bytes)),
+        remote_end_offset: bounds.pointer().map(|pointer| pointer.end.0),
+        remote_bytes: Some(bounds.pointer().map_or(0, |pointer| pointer.bytes)),
         pending_bytes,
     })
 }

@@ -92,7 +92,8 @@ fn topics(
         return rows;
     };
     for topic in topics {
-        let topic_id = image.topic_by_name(&topic.topic_name).map_or(TopicId::ZERO, |it| it.id);
+        let topic_id =
+            image.topic_by_name(&topic.topic_name).map_or(TopicId::ZERO, |topic| topic.id);
         let partition = |partition_index: PartitionIndex| {
             match known.get_mut(&topic_id).and_then(|rows| rows.get_mut(&partition_index)) {
                 // The ranges go out once, however often a request names the partition.

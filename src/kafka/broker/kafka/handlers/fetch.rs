@@ -101,7 +101,7 @@ fn add_partition_counts(broker: &Broker, rows: &mut [(PartitionKey, Row)]) {
             TopicRef::Id(id) => image.topic_by_id(*id),
             TopicRef::Name(name) => image.topic_by_name(name),
         };
-        if let Some(count) = topic.map(|it| it.partition_count()) {
+        if let Some(count) = topic.map(|topic| topic.partition_count()) {
             row.data.unknown_tagged_fields.push_count(KNOWN_PARTITIONS_TAG, count);
         }
     }
@@ -360,7 +360,8 @@ fn respond(
     let mut rows = partitions.into_iter();
     while let Some(((topic, _), _)) = rows.as_slice().first() {
         let same = rows.as_slice().iter().take_while(|(key, _)| key.0 == *topic);
-        let (count, bytes) = (same.clone().count(), same.map(|(_, row)| row.record_bytes()).sum());
+        let count = same.clone().count();
+        let bytes = same.map(|(_, row)| row.record_bytes()).sum();
         record_bytes += bytes;
         count_fetched(broker, topic, bytes);
         let mut response = new_topic(topic);

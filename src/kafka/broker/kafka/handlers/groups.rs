@@ -92,7 +92,9 @@ pub(super) async fn send_request<T>(
         Request::OffsetCommit(it) => Some(Addition::Offsets(&it.topics)),
         _ => None,
     };
-    addition.map_or(Ok(()), |it| admit(broker, call, group, it)).map_err(|it| it.code)?;
+    addition
+        .map_or(Ok(()), |addition| admit(broker, call, group, addition))
+        .map_err(|error| error.code)?;
     let matches_patterns = matches!(request, Request::ConsumerGroupHeartbeat(_));
     let viewer = matches_patterns.then(|| call.access.viewer()).flatten();
     let result = tokio::select! {
@@ -181,7 +183,8 @@ pub(super) async fn describe_each<T: Wire, F: Future<Output = Result<T, Refusal>
     describe: impl Fn(Str) -> F,
     refused: impl Fn(Str, Refusal) -> T,
 ) -> Vec<T> {
-    let (mut rows, mut budget) = (Vec::with_capacity(names.len()), ResponseBudget::new(broker));
+    let mut rows = Vec::with_capacity(names.len());
+    let mut budget = ResponseBudget::new(broker);
     for (done, name) in names.into_iter().enumerate() {
         let described = match budget.check() {
             Ok(()) => with_quorum(broker, describe(name.clone())).await,

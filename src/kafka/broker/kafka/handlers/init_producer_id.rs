@@ -60,7 +60,8 @@ async fn allocate(
         }
         Some(id) => {
             let held = Producer { id: request.producer_id, epoch: request.producer_epoch };
-            let (timeout_ms, held) = (request.transaction_timeout_ms, knows_id.then_some(held));
+            let timeout_ms = request.transaction_timeout_ms;
+            let held = knows_id.then_some(held);
             transactions::operate(broker, call, id, Operation::Init { timeout_ms, held }).await
         }
     }

@@ -49,9 +49,12 @@ pub(in crate::kafka) async fn handle(
     let wants_horizon = request.unknown_tagged_fields.get(HORIZON_TAG).is_some();
     let wait_ms = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
     let deadline = Instant::now() + Duration::from_millis(wait_ms.unwrap_or(LOAD_WAIT_MS));
-    let requested =
-        request.topics.iter().flat_map(|it| it.partitions.iter().map(move |one| (it, one)));
-    let (image, times_requested) = (&*image, &times_requested);
+    let requested = request
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
+    let image = &*image;
+    let times_requested = &times_requested;
     let look_ups = stream::iter(requested).map(|(topic, requested)| async move {
         if times_requested.get(&(&*topic.name, requested.partition_index)) > Some(&1) {
             return Err(ErrorCode::InvalidRequest);
@@ -64,7 +67,7 @@ pub(in crate::kafka) async fn handle(
     });
     // Only requests to the bucket gain from running side by side.
     let has_tiers = (request.topics.iter())
-        .any(|it| it.partitions.iter().any(|one| is_tiered(image, &it.name, one)));
+        .any(|topic| topic.partitions.iter().any(|one| is_tiered(image, &topic.name, one)));
     let mut look_ups = look_ups.buffered(if has_tiers { LOOKUPS_MAX } else { 1 }).boxed();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
@@ -86,7 +89,7 @@ pub(in crate::kafka) async fn handle(
 fn is_tiered(image: &Image, name: &str, requested: &ListOffsetsPartition) -> bool {
     image
         .topic_by_name(name)
-        .is_some_and(|it| it.bounds(requested.partition_index).pointer().is_some())
+        .is_some_and(|topic| topic.bounds(requested.partition_index).pointer().is_some())
 }
 
 /// For backups and keyed sinks, which must know whether compaction has overtaken them.

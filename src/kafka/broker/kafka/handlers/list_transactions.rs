@@ -39,7 +39,7 @@ async fn list(
     let compile = |text| Pattern::new(text).ok_or(ErrorCode::InvalidRegularExpression);
     let mut pattern = pattern.map(compile).transpose()?;
     let mut states: Vec<_> =
-        request.state_filters.iter().filter_map(|it| State::by_name(it)).collect();
+        request.state_filters.iter().filter_map(|name| State::by_name(name)).collect();
     states.sort_dyn_by_key(|state| *state as u8);
     states.dedup();
     let filter = Filter {

@@ -312,7 +312,8 @@ impl AutoCreations {
             return;
         }
         let ends = Ends { broker: Arc::clone(broker), names: fresh };
-        let (session, client_id) = (Arc::clone(&call.session), call.client_id.clone());
+        let session = Arc::clone(&call.session);
+        let client_id = call.client_id.clone();
         spawn::spawn("topic creation", async move {
             create(&ends.broker, &ends.names, &session, client_id.as_deref()).await;
         });

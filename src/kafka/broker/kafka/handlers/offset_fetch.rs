@@ -57,7 +57,8 @@ pub(in crate::kafka) async fn handle(
 
 /// Completes the details of positions, which only Purlin's tools ask for.
 async fn add_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
-    let (mut offsets, mut rows) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut rows = Vec::new();
     for topic in groups.iter_mut().flat_map(|group| &mut group.topics) {
         let mut id = None;
         for row in &mut topic.partitions {
@@ -120,7 +121,8 @@ fn failed_group(
     let is_passing =
         matches!(error_code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress);
     // A coordinator would refuse more rows, too.
-    let rows: usize = group.topics.iter().flatten().map(|it| it.partition_indexes.len()).sum();
+    let rows: usize =
+        group.topics.iter().flatten().map(|topic| topic.partition_indexes.len()).sum();
     let requested =
         group.topics.filter(|_| is_passing && version >= UNSTABLE_SINCE && rows <= PARTITIONS_MAX);
     let row = |partition_index| OffsetFetchPartitionResult {
@@ -139,7 +141,8 @@ fn failed_group(
         partitions: topic.partition_indexes.into_iter().map(row).collect(),
         ..Default::default()
     });
-    let (group_id, topics) = (group.group_id, topics.collect());
+    let group_id = group.group_id;
+    let topics = topics.collect();
     OffsetFetchGroupResult { group_id, topics, error_code, ..Default::default() }
 }
 

@@ -80,7 +80,7 @@ async fn look_up(
         // Without the fork, the response holds only in the epoch that the client knows.
         let is_behind = image
             .partition(partition.topic_partition())
-            .is_some_and(|it| it.leader_epoch < requested.current_leader_epoch);
+            .is_some_and(|state| state.leader_epoch < requested.current_leader_epoch);
         return if is_behind {
             Err(ErrorCode::UnknownLeaderEpoch)
         } else {

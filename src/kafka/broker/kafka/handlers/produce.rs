@@ -145,7 +145,8 @@ pub(in crate::kafka) async fn handle(
     }
     let wait_ms = request.timeout_ms.clamp(0, limits::PRODUCE_WAIT_MS_MAX).unsigned_abs();
     let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
-    let (broker, call) = (Arc::clone(broker), call.clone());
+    let broker = Arc::clone(broker);
+    let call = call.clone();
     let later = async move {
         let mut topics = topics;
         finish_rows(&broker, &mut topics, group.commit(deadline).await, call.version);
@@ -205,10 +206,12 @@ async fn append_topic(
         }
         target => target.as_ref().ok().map(|target| Topic::Name(target.name.clone())),
     };
-    let (mut traffic, mut has_keys) = (Traffic::default(), false);
+    let mut traffic = Traffic::default();
+    let mut has_keys = false;
     let known_count = topic.unknown_tagged_fields.count(KNOWN_PARTITIONS_TAG);
     for data in topic.partition_data {
-        let (index, batch) = (data.index, appends.parts.next(data.records));
+        let index = data.index;
+        let batch = appends.parts.next(data.records);
         let header = requested.as_ref().zip(batch.header().ok());
         let sent = header.and_then(|(topic, header)| Sent::of(topic, index, header));
         has_keys |= batch.header().is_ok_and(BatchHeader::has_idempotency_key);
@@ -258,7 +261,8 @@ async fn append(
     let partition = target.writable(broker, call, image, index)?;
     let name = partition.topic_partition();
     let decoder = broker.hooks.pools.decoders.of(call.owner(name.topic.as_str()));
-    let is_replicated = || image.partition(name).is_some_and(|it| it.replicas.len() > 1);
+    let is_replicated =
+        || image.partition(name).is_some_and(|partition| partition.replicas.len() > 1);
     broker.hooks.pools.batch_sizes.check(batch.bytes(), is_replicated, decoder).await?;
     let guard = verified.guard(&partition, one_batch(&batch, call.version)?, batch.bytes())?;
     let has_records = !batch.header().is_ok_and(Keys::is_probe);
@@ -416,7 +420,7 @@ fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) 
                 && let Some(target) = &topic.target
                 && let name = TopicPartition::new(target.name.clone(), index)
                 && let Some(Ok(offsets)) =
-                    broker.context.partitions.get(&name).map(|it| it.offsets())
+                    broker.context.partitions.get(&name).map(|partition| partition.offsets())
             {
                 response.log_start_offset = offsets.log_start;
             }

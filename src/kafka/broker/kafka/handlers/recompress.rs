@@ -87,7 +87,9 @@ impl Job {
         // Half of the allowance is for the result.
         let work = |bytes: usize| self.run(batch.clone(), DECOMPRESSED_BYTES_MAX.min(bytes / 2));
         decoder
-            .run(work, |done| done.as_ref().is_err_and(|it| it.code == ErrorCode::MessageTooLarge))
+            .run(work, |done| {
+                done.as_ref().is_err_and(|error| error.code == ErrorCode::MessageTooLarge)
+            })
             .await
     }
 

@@ -158,8 +158,10 @@ pub(super) async fn alter(
         *counts.entry((*kind, name.clone())).or_default() += 1;
     }
     let mut outcomes: Vec<Result<(), Refused>> = Vec::with_capacity(requested.len());
-    let (mut indexes, mut resources) = (Vec::new(), Vec::new());
-    let (mut named_indexes, mut named) = (Vec::new(), Vec::new());
+    let mut indexes = Vec::new();
+    let mut resources = Vec::new();
+    let mut named_indexes = Vec::new();
+    let mut named = Vec::new();
     let mut names = Vec::with_capacity(requested.len());
     for (index, ResourceRequest { kind, name, change }) in requested.into_iter().enumerate() {
         let understood = if counts[&(kind, name.clone())] > 1 {

@@ -146,13 +146,13 @@ fn attachment(
     let is_from_tier =
         restore_id(request).is_some_and(|id| id.starts_with(ATTACH_MARKER.as_bytes()));
     let parsed = serde_json::from_slice::<Attachment>(json).ok();
-    parsed.filter(|it| is_from_tier && batches.is_empty() && it.end > Offset::ZERO).ok_or_else(
-        || {
+    parsed
+        .filter(|attachment| is_from_tier && batches.is_empty() && attachment.end > Offset::ZERO)
+        .ok_or_else(|| {
             let message =
                 "an attachment must be valid, without records, and for a restore from a tier";
             failure(ErrorCode::InvalidRequest, message.to_owned())
-        },
-    )
+        })
 }
 
 fn attach(
@@ -178,10 +178,12 @@ fn attach(
                 false => failure(ErrorCode::PolicyViolation, error.to_string()),
             }
         })?;
-        let (image, name) = (metadata.image(), partition.topic_partition());
+        let image = metadata.image();
+        let name = partition.topic_partition();
         let topic = image.topic_by_id(partition.topic_id()).ok_or(ErrorCode::UnknownTopicId)?;
         // The caller fits the groups to the end that it asked for.
-        if topic.bounds(name.partition).pointer().map(|it| it.end) != Some(attachment.end) {
+        if topic.bounds(name.partition).pointer().map(|pointer| pointer.end) != Some(attachment.end)
+        {
             let message = "another run has attached the partition; run the restore again";
             return Err(failure(ErrorCode::PolicyViolation, message.to_owned()));
         }

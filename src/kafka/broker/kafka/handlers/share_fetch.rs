@@ -87,7 +87,8 @@ async fn fetch(
         }
         Ok(Member::with_receipts(group, mode, &named))
     } else {
-        let (epoch, fetch) = (request.share_session_epoch, Some((named, forgotten)));
+        let epoch = request.share_session_epoch;
+        let fetch = Some((named, forgotten));
         delivery.begin(&call.shares, &SessionRequest { group, member, epoch, fetch })
     };
     if let Err(SessionError::LimitReached(_)) = member {

@@ -18,10 +18,10 @@ pub(in crate::kafka) async fn handle(
         let group = broker.context.coordinators.shares().describe(&name).await?;
         Ok(DescribedShareGroup { authorized_operations, ..group })
     };
-    let refused = |group_id, it: Refusal| DescribedShareGroup {
+    let refused = |group_id, refusal: Refusal| DescribedShareGroup {
         group_id,
-        error_code: it.code,
-        error_message: Some(it.message),
+        error_code: refusal.code,
+        error_message: Some(refusal.message),
         ..Default::default()
     };
     let groups = groups::describe_each(broker, call, request.group_ids, describe, refused).await;

@@ -23,10 +23,10 @@ pub(in crate::kafka) async fn handle(
         .await?;
         Ok(DescribedStreamsGroup { authorized_operations, ..group })
     };
-    let refused = |group_id, it: Refusal| DescribedStreamsGroup {
+    let refused = |group_id, refusal: Refusal| DescribedStreamsGroup {
         group_id,
-        error_code: it.code,
-        error_message: Some(it.message),
+        error_code: refusal.code,
+        error_message: Some(refusal.message),
         ..Default::default()
     };
     let groups = groups::describe_each(broker, call, request.group_ids, describe, refused).await;

@@ -39,11 +39,9 @@ async fn heartbeat(
     request: StreamsGroupHeartbeatRequest,
 ) -> Result<StreamsGroupHeartbeatResponse, Refusal> {
     groups::check_protocol(broker, "streams")?;
-    let reserved = request
-        .topology
-        .iter()
-        .flat_map(Topology::topics)
-        .find(|it| common::is_internal(it) || it.as_str() == common::CLUSTER_METADATA_TOPIC);
+    let reserved = request.topology.iter().flat_map(Topology::topics).find(|topic| {
+        common::is_internal(topic) || topic.as_str() == common::CLUSTER_METADATA_TOPIC
+    });
     if let Some(name) = reserved {
         return Err(Refusal::new(
             ErrorCode::StreamsInvalidTopology,
@@ -56,7 +54,8 @@ async fn heartbeat(
         &request.group_id,
         groups::member(call, request.member_epoch == 0),
     )?;
-    let (context, image) = (&broker.context, broker.context.metadata.image());
+    let context = &broker.context;
+    let image = broker.context.metadata.image();
     let settings = StreamsSettings::of(
         image.state(),
         &image.config_layers(None, context.node_id, &context.statics()),
@@ -64,8 +63,11 @@ async fn heartbeat(
     );
     let (mut response, missing) =
         streams::heartbeat(&context.coordinators, groups::caller(call), request, settings).await?;
-    if let Some(status) =
-        response.status.iter_mut().flatten().find(|it| it.status_code == status::MISSING_INTERNAL)
+    if let Some(status) = response
+        .status
+        .iter_mut()
+        .flatten()
+        .find(|entry| entry.status_code == status::MISSING_INTERNAL)
     {
         match create(broker, call, missing).await {
             Ok(()) => {
@@ -81,7 +83,7 @@ async fn heartbeat(
 }
 
 async fn create(broker: &Broker, call: &Call, missing: Vec<InternalTopic>) -> Result<(), String> {
-    if let Some(denied) = missing.iter().find(|it| !call.access.may_create_topic(&it.name)) {
+    if let Some(denied) = missing.iter().find(|topic| !call.access.may_create_topic(&topic.name)) {
         return Err(format!(
             "{} lacks the right to create {}",
             call.session.principal, denied.name
@@ -96,12 +98,12 @@ async fn create(broker: &Broker, call: &Call, missing: Vec<InternalTopic>) -> Re
     let failed = response
         .topics
         .into_iter()
-        .find(|it| !matches!(it.error_code, ErrorCode::None | ErrorCode::TopicAlreadyExists));
-    failed.map_or(Ok(()), |it| {
+        .find(|topic| !matches!(topic.error_code, ErrorCode::None | ErrorCode::TopicAlreadyExists));
+    failed.map_or(Ok(()), |topic| {
         Err(format!(
             "{} cannot be created: {:.1000}",
-            it.name,
-            it.error_message.as_deref().unwrap_or(it.error_code.message())
+            topic.name,
+            topic.error_message.as_deref().unwrap_or(topic.error_code.message())
         ))
     })
 }
@@ -118,9 +120,9 @@ fn creatable(topic: InternalTopic) -> CreatableTopic {
         configs: topic
             .topic_configs
             .into_iter()
-            .map(|it| CreatableTopicConfig {
-                name: it.key,
-                value: Some(it.value),
+            .map(|config| CreatableTopicConfig {
+                name: config.key,
+                value: Some(config.value),
                 ..Default::default()
             })
             .collect(),

@@ -29,7 +29,8 @@ pub(super) async fn operate(
     id: &Str,
     operation: Operation,
 ) -> Result<Producer, ErrorCode> {
-    let (transactions, connection) = (coordinator(broker)?, Some(&**call.producer_connection()));
+    let transactions = coordinator(broker)?;
+    let connection = Some(&**call.producer_connection());
     let mut response = transactions.call(id, &operation, None, connection).await?;
     if response == Response::NeedsProducerId {
         let fresh = broker.producer_ids.next(&broker.context).await?;

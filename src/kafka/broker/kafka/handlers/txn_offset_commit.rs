@@ -66,7 +66,8 @@ fn plain_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitTopic {
         committed_metadata: row.committed_metadata,
         ..Default::default()
     });
-    let (name, topic_id) = (topic.name, topic.topic_id);
+    let name = topic.name;
+    let topic_id = topic.topic_id;
     OffsetCommitTopic { name, topic_id, partitions: rows.collect(), ..Default::default() }
 }
 
@@ -76,7 +77,8 @@ fn result(topic: OffsetCommitTopicResult) -> TxnOffsetCommitResponseTopic {
         error_code: row.error_code,
         ..Default::default()
     });
-    let (name, topic_id) = (topic.name, topic.topic_id);
+    let name = topic.name;
+    let topic_id = topic.topic_id;
     TxnOffsetCommitResponseTopic {
         name,
         topic_id,

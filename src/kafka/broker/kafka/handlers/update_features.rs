@@ -72,7 +72,8 @@ fn check(broker: &Broker, image: &Image, requested: &FeatureUpdateKey, version: 
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&kind) {
         return refuse(ErrorCode::InvalidRequest, format!("there is no kind of upgrade {kind}"));
     }
-    let (name, wanted) = (&*requested.feature, requested.max_version_level);
+    let name = &*requested.feature;
+    let wanted = requested.max_version_level;
     if let Some((_, level)) = FIXED_FEATURES.into_iter().find(|(fixed, _)| *fixed == name) {
         if wanted == level {
             return Ok(());

@@ -74,7 +74,8 @@ pub(in crate::kafka) fn alter_replica_log_dirs(
             error_code: DENIED,
             ..Default::default()
         });
-        let (topic_name, partitions) = (topic.name.clone(), rows.collect());
+        let topic_name = topic.name.clone();
+        let partitions = rows.collect();
         AlterReplicaLogDirTopicResult { topic_name, partitions, ..Default::default() }
     });
     unless(call, Operation::Alter, || AlterReplicaLogDirsResponse {
@@ -94,7 +95,8 @@ pub(in crate::kafka) fn elect_leaders(
             error_code: DENIED,
             ..Default::default()
         });
-        let (topic, partition_result) = (topic.topic.clone(), rows.collect());
+        let topic = topic.topic.clone();
+        let partition_result = rows.collect();
         ReplicaElectionResult { topic, partition_result, ..Default::default() }
     });
     unless(call, Operation::Alter, || ElectLeadersResponse {
@@ -115,7 +117,8 @@ pub(in crate::kafka) fn alter_reassignments(
             error_message: message(DENIED),
             ..Default::default()
         });
-        let (name, partitions) = (topic.name.clone(), rows.collect());
+        let name = topic.name.clone();
+        let partitions = rows.collect();
         ReassignableTopicResponse { name, partitions, ..Default::default() }
     });
     unless(call, Operation::Alter, || AlterPartitionReassignmentsResponse {
@@ -135,7 +138,8 @@ pub(in crate::kafka) fn list_reassignments(
             partition_index: *index,
             ..Default::default()
         });
-        let (name, partitions) = (topic.name.clone(), rows.collect());
+        let name = topic.name.clone();
+        let partitions = rows.collect();
         OngoingTopicReassignment { name, partitions, ..Default::default() }
     });
     unless(call, Operation::Describe, || ListPartitionReassignmentsResponse {

@@ -23,7 +23,8 @@ fn denial(call: &Call, operation: Operation, kind: i8, name: &str) -> Option<Err
 macro_rules! refused {
     ($call:ident, $request:ident, $operation:ident, $row:ident) => {
         take_refused(&mut $request.resources, |requested| {
-            let (resource_type, name) = (requested.resource_type, &requested.resource_name);
+            let resource_type = requested.resource_type;
+            let name = &requested.resource_name;
             denial($call, Operation::$operation, resource_type, name).map(|error_code| $row {
                 error_code,
                 error_message: message(error_code),

@@ -41,7 +41,9 @@ pub(in crate::kafka) fn find_coordinator(
         let resource = if is_transaction { Resource::transactional_id } else { Resource::group };
         !call.access.may(Operation::Describe, resource(key))
     };
-    let (error_message, node_id, port) = (message(error_code), NodeId::NONE, NO_PORT);
+    let error_message = message(error_code);
+    let node_id = NodeId::NONE;
+    let port = NO_PORT;
     if call.version < BATCHED_SINCE {
         let refusal = FindCoordinatorResponse {
             error_code,
@@ -172,7 +174,7 @@ pub(in crate::kafka) fn list_groups(
     AuthDecision::then(move |response: &mut ListGroupsResponse| {
         response
             .groups
-            .retain(|it| access.allows(Operation::Describe, Resource::group(&it.group_id)));
+            .retain(|group| access.allows(Operation::Describe, Resource::group(&group.group_id)));
     })
 }
 

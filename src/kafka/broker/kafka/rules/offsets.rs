@@ -75,7 +75,7 @@ pub(in crate::kafka) fn fetch(
         })
     });
     let refused_topics: Vec<_> =
-        request.groups.iter_mut().map(|it| take_topics(call, it)).collect();
+        request.groups.iter_mut().map(|group| take_topics(call, group)).collect();
     let access = call.access.clone();
     AuthDecision::then(move |response: &mut OffsetFetchResponse| {
         // The handler responds in request order.

@@ -205,7 +205,8 @@ impl Audited for DeleteShareGroupOffsetsRequest {
 
 fn subjects<'a>(group: &str, mut topics: impl Iterator<Item = &'a Str>) -> Vec<String> {
     let first = topics.by_ref().take(CHANGES_PER_REQUEST_MAX);
-    let mut listed: Vec<String> = first.map(|it| format!("group {group}: topic {it}")).collect();
+    let mut listed: Vec<String> =
+        first.map(|topic| format!("group {group}: topic {topic}")).collect();
     listed.extend(topics.next().map(|_| "further items".to_owned()));
     listed
 }

@@ -23,7 +23,7 @@ pub(in crate::kafka) fn heartbeat(
         .topology
         .iter()
         .flat_map(Topology::topics)
-        .all(|it| call.access.may(Operation::Describe, Resource::topic(it)))
+        .all(|topic| call.access.may(Operation::Describe, Resource::topic(topic)))
     {
         return AuthDecision::Allow;
     } else {
@@ -47,9 +47,9 @@ pub(in crate::kafka) fn describe(
         error_message: message(error_code),
         ..Default::default()
     };
-    let refused = take_refused(&mut request.group_ids, |it| {
-        denies(call, Operation::Describe, it)
-            .then(|| refuse(it, ErrorCode::GroupAuthorizationFailed))
+    let refused = take_refused(&mut request.group_ids, |group| {
+        denies(call, Operation::Describe, group)
+            .then(|| refuse(group, ErrorCode::GroupAuthorizationFailed))
     });
     let access = call.access.clone();
     AuthDecision::then(move |response: &mut StreamsGroupDescribeResponse| {
@@ -65,30 +65,31 @@ pub(in crate::kafka) fn describe(
 }
 
 fn sees_topics(access: &Access, group: &DescribedStreamsGroup) -> bool {
-    let topics = group.subtopologies().flat_map(|it| {
-        it.inputs()
-            .chain(&it.repartition_sink_topics)
-            .chain(it.state_changelog_topics.iter().map(|it| &it.name))
+    let topics = group.subtopologies().flat_map(|subtopology| {
+        subtopology
+            .inputs()
+            .chain(&subtopology.repartition_sink_topics)
+            .chain(subtopology.state_changelog_topics.iter().map(|topic| &topic.name))
     });
     // The graph names repartition topics without the application's id.
     let is_internal = |name: &str| {
         group
             .subtopologies()
-            .flat_map(|it| &it.repartition_source_topics)
-            .any(|it| it.name.ends_with(name))
+            .flat_map(|subtopology| &subtopology.repartition_source_topics)
+            .any(|topic| topic.name.ends_with(name))
     };
     let nodes = group.topology_description.iter().flat_map(|graph| {
         graph
             .subtopologies
             .iter()
-            .flat_map(|it| &it.nodes)
-            .chain(graph.global_stores.iter().map(|it| &it.source))
+            .flat_map(|subtopology| &subtopology.nodes)
+            .chain(graph.global_stores.iter().map(|store| &store.source))
     });
     topics
         .chain(
             nodes
-                .flat_map(|it| it.source_topics.iter().chain(&it.sink_topic))
-                .filter(|it| !is_internal(it)),
+                .flat_map(|node| node.source_topics.iter().chain(&node.sink_topic))
+                .filter(|topic| !is_internal(topic)),
         )
-        .all(|it| access.sees_topic(it))
+        .all(|topic| access.sees_topic(topic))
 }

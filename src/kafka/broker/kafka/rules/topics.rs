@@ -172,7 +172,8 @@ pub(in crate::kafka) fn delete_topics(
         selector(topic)?;
         refuse(topic.name.as_ref(), topic.topic_id)
     });
-    refused.extend(take_refused(&mut request.topic_names, |it| refuse(Some(it), TopicId::ZERO)));
+    refused
+        .extend(take_refused(&mut request.topic_names, |name| refuse(Some(name), TopicId::ZERO)));
     AuthDecision::then(|response: &mut DeleteTopicsResponse| response.responses.extend(refused))
 }
 

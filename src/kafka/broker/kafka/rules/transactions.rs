@@ -200,7 +200,8 @@ pub(in crate::kafka) fn write_markers(
             error_code: ErrorCode::ClusterAuthorizationFailed,
             ..Default::default()
         });
-        let (name, partitions) = (topic.name.clone(), rows.collect());
+        let name = topic.name.clone();
+        let partitions = rows.collect();
         WritableTxnMarkerTopicResult { name, partitions, ..Default::default() }
     };
     let markers = request.markers.iter().map(|marker| WritableTxnMarkerResult {

@@ -13,7 +13,8 @@ fn trap_2_leader_an_isolated_broker_does_not_name_itself() {
     cluster.topic("t", &[&[1, 2, 3], &[2, 1, 3]]);
     cluster.set_controller(Some(1));
     let image = cluster.image();
-    let (mine, other) = (partition("t", 0), partition("t", 1));
+    let mine = partition("t", 0);
+    let other = partition("t", 1);
     let view = cluster.view(&image, 1);
     assert_eq!(view.reachable_leader(state_of(&image, &mine)), Ok(NodeId(1)));
 

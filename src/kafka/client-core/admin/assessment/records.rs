@@ -71,7 +71,8 @@ impl Assessor<'_> {
         if !self.may_read || offsets > READ_OFFSETS_MAX {
             return Count::AtMost(offsets);
         }
-        let (cluster, isolation) = (&*self.admin.cluster, Isolation::ReadCommitted);
+        let cluster = &*self.admin.cluster;
+        let isolation = Isolation::ReadCommitted;
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: false };
         match timeout(READING_MAX, tail::records_in(lookup, ranges)).await {
             Ok(Ok(records)) => Count::Exact(records),

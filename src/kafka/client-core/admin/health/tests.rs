@@ -46,7 +46,8 @@ fn health_says_what_is_degraded_and_what_still_works() {
 fn a_replacement_is_promised_only_where_a_node_can_take_the_replicas() {
     use purlin_admin_api::rebalance::{DownNode, Progress};
     let mut facts = facts(&[2], &[1, 3], 2);
-    let (state, progress) = (DownState::Waiting, Progress::default());
+    let state = DownState::Waiting;
+    let progress = Progress::default();
     facts.healing.down.push(DownNode { node: NodeId(2), state, remaining_ms: Some(1), progress });
     let text = as_text(&evaluate(&facts));
     assert!(text.contains("h:9002; restart it") && !text.contains("is replaced"), "{text}");

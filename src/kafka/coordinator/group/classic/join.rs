@@ -294,7 +294,8 @@ impl Groups {
         match group.state {
             State::Stable if votes_alike || group.choose_protocol() == group.protocol => {
                 let may_skip = caller.version >= SKIP_ASSIGNMENT_FROM;
-                let (id, old_id) = (id.clone(), old_id.clone());
+                let id = id.clone();
+                let old_id = old_id.clone();
                 group.returned.push(Returned { id, old_id, may_skip });
                 // Many that come back at once, as after a restart of all, are stored together: the
                 // record has the whole group.

@@ -83,7 +83,8 @@ impl Member {
             old.protocols.iter().any(|own| own.name == *name && own.metadata == value.subscription)
         });
         if !is_known {
-            let (name, metadata) = (name.cloned().unwrap_or_default(), value.subscription);
+            let name = name.cloned().unwrap_or_default();
+            let metadata = value.subscription;
             old.protocols = vec![ClassicProtocol { name, metadata, ..Default::default() }];
         }
         let session_timeout_ms = value.session_timeout_ms;

@@ -104,7 +104,8 @@ impl Groups {
             return Some(refused(ErrorCode::RebalanceInProgress));
         }
         group.unsynced.remove(id);
-        let (state, is_leader) = (group.state, group.is_leader(id));
+        let state = group.state;
+        let is_leader = group.is_leader(id);
         if group.unsynced.is_empty() {
             self.timers.clear(&Timer::Sync { group: name.clone() });
         }

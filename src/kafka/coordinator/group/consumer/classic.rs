@@ -74,7 +74,7 @@ impl Groups {
             Err(refusal) => return Some(refused(refusal)),
         };
         let Join { id, entry, metadata, owned } = join;
-        let replaces_modern = matches!(&entry, Entry::Replaces(other) if self.consumer_member(&name, other).is_some_and(|it| !it.is_classic()));
+        let replaces_modern = matches!(&entry, Entry::Replaces(other) if self.consumer_member(&name, other).is_some_and(|member| !member.is_classic()));
         if let Entry::Replaces(other) = &entry {
             self.replace_member(step, &name, other, &id);
         }
@@ -175,7 +175,8 @@ impl Groups {
         step: &mut Step<'_>,
         request: &SyncGroupRequest,
     ) -> Result<SyncGroupResponse, ErrorCode> {
-        let (name, id) = (request.group_id.detach(), request.member_id.detach());
+        let name = request.group_id.detach();
+        let id = request.member_id.detach();
         let instance = request.group_instance_id.as_deref();
         let (group_epoch, member) = self.classic_member(&name, &id, instance)?;
         if request.generation_id != member.epoch() {
@@ -186,7 +187,8 @@ impl Groups {
         let is_own = |own: &&ClassicProtocol| {
             request.protocol_name.as_ref().is_none_or(|name| *name == own.name)
         };
-        let is_other_type = request.protocol_type.as_ref().is_some_and(|it| *it != CONSUMER);
+        let is_other_type =
+            request.protocol_type.as_ref().is_some_and(|protocol_type| *protocol_type != CONSUMER);
         let protocol = classic.protocols.iter().find(is_own).filter(|_| !is_other_type);
         // Of members that the group took over it may know one protocol only. They will join again.
         let is_behind = group_epoch > member.epoch();
@@ -233,14 +235,16 @@ impl Groups {
         step: &mut Step<'_>,
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
-        let (name, id) = (request.group_id.detach(), request.member_id.detach());
+        let name = request.group_id.detach();
+        let id = request.member_id.detach();
         self.refresh_topics(step, &name);
         let instance = request.group_instance_id.as_deref();
         let (group_epoch, member) = self.classic_member(&name, &id, instance)?;
         if request.generation_id != member.epoch() {
             return Err(ErrorCode::IllegalGeneration);
         }
-        let session_ms = member.metadata.classic.as_ref().map_or(0, |it| it.session_timeout_ms);
+        let session_ms =
+            member.metadata.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
         let timeout_ms = member.metadata.rebalance_timeout_ms;
         let may_go_on = match self.groups.get(&name) {
             Some(Group::Consumer(group)) => group.may_go_on(member),
@@ -282,7 +286,8 @@ impl Groups {
             members.push(row);
         }
         // A member of the new protocol goes last, so that the group can then become classic.
-        let is_new = |id: &&Str| self.consumer_member(&name, id).is_some_and(|it| !it.is_classic());
+        let is_new =
+            |id: &&Str| self.consumer_member(&name, id).is_some_and(|member| !member.is_classic());
         if let Some(last) = left.iter().find(is_new).or(left.first()).cloned() {
             for id in left.iter().filter(|id| **id != last) {
                 self.forget_member(step, &name, id);
@@ -310,7 +315,7 @@ impl Groups {
         };
         let holder = instance.and_then(|instance| group.statics.get(instance));
         let id = if id.is_empty() { holder.unwrap_or(id) } else { id };
-        group.check_member(id, instance.map(|it| &**it)).map(|()| id.detach())
+        group.check_member(id, instance.map(|instance| &**instance)).map(|()| id.detach())
     }
 
     /// A member that speaks the classic protocol, with its group's epoch.

@@ -237,7 +237,8 @@ fn check(
     )?;
     match request.member_epoch {
         EPOCH_JOIN => {
-            let has_partitions = request.topic_partitions.as_ref().is_none_or(|it| !it.is_empty());
+            let has_partitions =
+                request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty());
             let wants_nothing = request.subscribed_topic_names.is_none()
                 && request.subscribed_topic_regex.is_none();
             refuse(request.rebalance_timeout_ms == -1, "RebalanceTimeoutMs is missing in a join.")?;
@@ -247,7 +248,8 @@ fn check(
         EPOCH_AWAY => refuse(request.instance_id.is_none(), "InstanceId can't be null.")?,
         epoch => refuse(epoch < EPOCH_LEAVE, "MemberEpoch is invalid.")?,
     }
-    let is_known = |assignor: &Str| config.consumer_assignors.iter().any(|it| it == &**assignor);
+    let is_known =
+        |assignor: &Str| config.consumer_assignors.iter().any(|name| name == &**assignor);
     if request.server_assignor.as_ref().is_some_and(|assignor| !is_known(assignor)) {
         return Err(ErrorCode::UnsupportedAssignor.into());
     }

@@ -61,8 +61,12 @@ impl Current {
     fn with_epochs(&self, partitions: &Partitions) -> Vec<TopicPartitions> {
         let mut rows = to_record(partitions);
         for row in &mut rows {
-            let since = row.partitions.iter().map(|it| self.held_since.get(&(row.topic, *it)));
-            row.assignment_epochs = Some(since.map(|it| *it.unwrap_or(&self.epoch)).collect());
+            let since = row
+                .partitions
+                .iter()
+                .map(|partition| self.held_since.get(&(row.topic, *partition)));
+            row.assignment_epochs =
+                Some(since.map(|epoch| *epoch.unwrap_or(&self.epoch)).collect());
         }
         rows
     }
@@ -73,7 +77,7 @@ impl Current {
             // Older releases store no epochs.
             let stored = row.assignment_epochs.iter().flatten().copied();
             let epochs = stored.chain(std::iter::repeat(value.epoch));
-            row.partitions.iter().map(|it| (row.topic, *it)).zip(epochs)
+            row.partitions.iter().map(|partition| (row.topic, *partition)).zip(epochs)
         });
         Self {
             epoch: value.epoch,

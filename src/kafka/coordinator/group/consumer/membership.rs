@@ -52,7 +52,8 @@ impl Groups {
             let has_pattern = metadata.pattern.is_some();
             is_resubscribed = is_other;
             let assignor = self.assignor_of(group);
-            let (name, member) = (group.clone(), id.clone());
+            let name = group.clone();
+            let member = id.clone();
             self.write(step, &Record::Member { group: name, member, value: Some(metadata) });
             if is_other_pattern && had_pattern {
                 self.drop_unused_patterns(step, group);
@@ -80,8 +81,11 @@ impl Groups {
         let member = group.members.get(id).filter(|member| member.is_revoking())?;
         let pattern =
             member.metadata.pattern.as_ref().and_then(|pattern| group.patterns.get(pattern));
-        let names =
-            member.metadata.topics.iter().chain(pattern.into_iter().flat_map(|it| &it.topics));
+        let names = member
+            .metadata
+            .topics
+            .iter()
+            .chain(pattern.into_iter().flat_map(|pattern| &pattern.topics));
         let subscribed: BTreeSet<TopicId> =
             names.filter_map(|name| Some(step.topics.by_name(name)?.id)).collect_tree();
         let mut current = member.current.clone()?;
@@ -142,7 +146,8 @@ impl Groups {
         member: &Str,
         current: &Current,
     ) {
-        let (group, member) = (group.clone(), member.clone());
+        let group = group.clone();
+        let member = member.clone();
         let value = Some(current.to_record());
         self.write(step, &Record::CurrentMember { group, member, value });
     }
@@ -155,15 +160,18 @@ impl Groups {
         id: &Str,
         claim: &Claim<'_>,
     ) {
-        let Some(old) = self.consumer_member(group, id).and_then(|it| it.current.as_ref()) else {
+        let Some(old) = self.consumer_member(group, id).and_then(|member| member.current.as_ref())
+        else {
             return;
         };
         let mut rewound = (claim.rewinds().map(|(topic, partition)| (topic.id, partition)))
-            .filter(|it| old.held_since.get(it).is_some_and(|since| *since < old.epoch))
+            .filter(|partition| {
+                old.held_since.get(partition).is_some_and(|since| *since < old.epoch)
+            })
             .peekable();
         if rewound.peek().is_some() {
             let mut new = old.clone();
-            new.held_since.extend(rewound.map(|it| (it, old.epoch)));
+            new.held_since.extend(rewound.map(|partition| (partition, old.epoch)));
             self.write_current(step, group, id, &new);
         }
     }
@@ -180,7 +188,8 @@ impl Groups {
         let Some(member) = self.consumer_member(group, old).cloned() else { return };
         self.forget_member(step, group, old);
         let value = Some(member.metadata);
-        let (name, id) = (group.clone(), new.clone());
+        let name = group.clone();
+        let id = new.clone();
         self.write(step, &Record::Member { group: name, member: id, value });
         self.write_target(step, group, new.clone(), &member.target.unwrap_or_default());
         let current = Current { epoch: 0, previous_epoch: 0, ..member.current.unwrap_or_default() };
@@ -228,17 +237,21 @@ impl Groups {
 
     /// Takes back a member's records, and its timers.
     pub(super) fn forget_member(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
-        let (group, member) = (name.clone(), id.clone());
+        let group = name.clone();
+        let member = id.clone();
         self.write(step, &Record::CurrentMember { group, member, value: None });
-        let (group, member) = (name.clone(), id.clone());
+        let group = name.clone();
+        let member = id.clone();
         self.write(step, &Record::TargetMember { group, member, value: None });
-        let (group, member) = (name.clone(), id.clone());
+        let group = name.clone();
+        let member = id.clone();
         self.write(step, &Record::Member { group, member, value: None });
         self.clear_timers(name, id);
     }
 
     pub(super) fn clear_timers(&mut self, group: &Str, member: &Str) {
-        let (group, member) = (group.clone(), member.clone());
+        let group = group.clone();
+        let member = member.clone();
         self.timers.clear(&Timer::Rebalance { group: group.clone(), member: member.clone() });
         self.timers.clear(&Timer::Session { group, member });
     }
@@ -288,7 +301,8 @@ impl Groups {
             let Group::Consumer(group) = group else { continue };
             let default_ms = self.config.consumer_session_ms(step.topics, name);
             for (id, member) in &group.members {
-                let (group, member_id) = (name.clone(), id.clone());
+                let group = name.clone();
+                let member_id = id.clone();
                 let session_ms = member
                     .metadata
                     .classic

@@ -92,7 +92,8 @@ impl Groups {
                 let response = SyncGroupResponse { error_code, ..Default::default() };
                 step.respond(ticket, Response::SyncGroup(response));
             }
-            let (group, member) = (name.clone(), id.clone());
+            let group = name.clone();
+            let member = id.clone();
             self.timers.clear(&Timer::Session { group, member });
         }
         self.timers.clear(&Timer::Join { group: name.clone() });
@@ -107,8 +108,10 @@ impl Groups {
         migrants: Vec<Migrant>,
     ) {
         for Migrant { id, metadata, current } in migrants {
-            let session_ms = metadata.classic.as_ref().map_or(0, |it| it.session_timeout_ms);
-            let (group, member) = (name.clone(), id.clone());
+            let session_ms =
+                metadata.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
+            let group = name.clone();
+            let member = id.clone();
             self.write(step, &Record::Member { group, member, value: Some(metadata) });
             self.write_target(step, name, id.clone(), &current.assigned);
             self.write_current(step, name, &id, &current);
@@ -137,8 +140,8 @@ impl Groups {
             return false;
         }
         let Some(value) = to_classic(group, leaving, step) else { return false };
-        let is_stable =
-            leaving.is_none() && group.members.values().all(|it| it.is_reconciled(group.epoch));
+        let is_stable = leaving.is_none()
+            && group.members.values().all(|member| member.is_reconciled(group.epoch));
         self.forget_consumer_group(step, name);
         self.write(step, &Record::ClassicGroup { group: name.clone(), value: Some(value) });
         if let Some(Group::Classic(group)) = self.groups.get(name) {
@@ -171,7 +174,8 @@ impl Groups {
 /// Only a custom assignor, such as that of Kafka Streams, puts data into an assignment.
 fn has_user_data(member: &ClassicMember) -> bool {
     let assignment = Assignment::parse(&member.assignment);
-    assignment.is_some_and(|(_, it)| it.user_data.is_some_and(|data| !data.is_empty()))
+    assignment
+        .is_some_and(|(_, assignment)| assignment.user_data.is_some_and(|data| !data.is_empty()))
 }
 
 /// The members of a classic group as the consumer group will have them; nothing if one of them says
@@ -193,7 +197,10 @@ fn migrants_of(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<Migrant>
             epoch: group.generation,
             previous_epoch: group.generation,
             state: if revoking.is_empty() { State::Stable } else { State::Revoking },
-            held_since: assigned.union(&revoking).map(|it| (*it, group.generation)).collect_tree(),
+            held_since: assigned
+                .union(&revoking)
+                .map(|partition| (*partition, group.generation))
+                .collect_tree(),
             assigned,
             revoking,
         };
@@ -230,7 +237,7 @@ fn to_classic(
 ) -> Option<ClassicGroupValue> {
     let others = || group.members.iter().filter(|(id, _)| Some(*id) != without);
     let protocols =
-        |member: &Member| member.metadata.classic.as_ref().map(|it| it.protocols.clone());
+        |member: &Member| member.metadata.classic.as_ref().map(|classic| classic.protocols.clone());
     let mut speakers: BTreeMap<Str, usize> = BTreeMap::new();
     for protocol in others().filter_map(|(_, member)| protocols(member)).flatten() {
         *speakers.entry(protocol.name).or_default() += 1;

@@ -32,9 +32,9 @@ impl ConsumerGroup {
             return 0;
         }
         fnv1a(
-            topics
-                .values()
-                .flat_map(|it| it.id.0.into_iter().chain(it.partition_count.to_be_bytes())),
+            topics.values().flat_map(|topic| {
+                topic.id.0.into_iter().chain(topic.partition_count.to_be_bytes())
+            }),
         )
         .cast_signed()
     }

@@ -38,7 +38,8 @@ impl Groups {
     pub(super) fn note_viewer(&mut self, step: &Step<'_>, name: &Str, id: &Str) {
         let Some(group) = self.consumer_group_mut(name) else { return };
         let members = &group.members;
-        let pattern_of = |id: &Str| members.get(id).and_then(|it| it.metadata.pattern.as_ref());
+        let pattern_of =
+            |id: &Str| members.get(id).and_then(|member| member.metadata.pattern.as_ref());
         let Some(pattern) = pattern_of(id) else { return };
         let current = group.viewers.get(pattern);
         if current.is_some_and(|(other, _)| other != id && pattern_of(other) == Some(pattern)) {

@@ -42,12 +42,14 @@ impl<'a> Claim<'a> {
         for (requested, topic) in request.topics.iter().zip(topics) {
             let Some(topic) = topic else { continue };
             for row in requested.partitions.iter().filter(|row| topic.has(row.partition_index)) {
-                let (group, partition) = (request.group_id.clone(), row.partition_index);
+                let group = request.group_id.clone();
+                let partition = row.partition_index;
                 let stored = offsets.store.get(&group, &topic.name, partition);
                 let key = OffsetKey { group, topic: topic.name.clone(), partition };
-                let pending = offsets.pending.values(&key).map(|it| (it.topic_id, it.offset));
+                let pending =
+                    offsets.pending.values(&key).map(|commit| (commit.topic_id, commit.offset));
                 let is_rewind = pending
-                    .chain(stored.map(|it| (it.topic_id(), it.offset)))
+                    .chain(stored.map(|commit| (commit.topic_id(), commit.offset)))
                     .any(|(id, offset)| may_be_same(id, topic.id) && offset > row.committed_offset);
                 rows.push(Row { topic, partition, is_rewind });
             }

@@ -156,7 +156,8 @@ impl Groups {
         request: &OffsetCommitRequest,
         topics: &[Option<Topic>],
     ) -> Result<(), ErrorCode> {
-        let (member, epoch) = (&request.member_id, request.generation_id_or_member_epoch);
+        let member = &request.member_id;
+        let epoch = request.generation_id_or_member_epoch;
         let instance = request.group_instance_id.as_deref();
         let is_anonymous = epoch < 0 && member.is_empty() && instance.is_none();
         let has_capacity = self.groups.len() < GROUPS_PER_SHARD_MAX;
@@ -194,7 +195,8 @@ impl Groups {
         if metadata.len() > self.config.offset_metadata_bytes_max {
             return ErrorCode::OffsetMetadataTooLarge;
         }
-        let (group, partition) = (commit.group.clone(), row.partition_index);
+        let group = commit.group.clone();
+        let partition = row.partition_index;
         let key = OffsetKey { group, topic: topic.name.clone(), partition };
         let store = &self.offsets.store;
         let is_full = store.bytes() + OFFSET_BYTES + metadata.len() > GROUP_OFFSETS_BYTES_MAX;

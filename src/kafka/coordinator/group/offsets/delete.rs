@@ -69,7 +69,7 @@ impl Groups {
 
     /// Whether members of a group read a topic.
     pub(super) fn is_subscribed(&self, group: &Str, topic: &str) -> bool {
-        self.groups.get(group).is_some_and(|it| it.is_subscribed(topic))
+        self.groups.get(group).is_some_and(|group| group.is_subscribed(topic))
     }
 
     /// Takes back the offsets of a group that is being deleted. Gives whether that was all; if not,

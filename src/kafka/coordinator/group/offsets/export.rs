@@ -11,7 +11,8 @@ const CATALOG_PAGE_BYTES: usize = 256 * 1024;
 impl Groups {
     /// Leaves out the offsets of open transactions.
     pub(crate) fn export(&self, from: &OffsetsCursor) -> OffsetsPage {
-        let (mut page, mut bytes) = (OffsetsPage::default(), 0);
+        let mut page = OffsetsPage::default();
+        let mut bytes = 0;
         let resume = from.after.as_ref().map(|(topic, partition)| (Str::from(topic), *partition));
         for (name, state) in self.groups.range::<Str, _>(Str::from(&from.group)..) {
             let group = name.to_string();
@@ -27,8 +28,10 @@ impl Groups {
             let after = resume.as_ref().filter(|_| group == from.group);
             let rows = page.offsets.entry(group.clone()).or_default();
             for (topic, partition, committed) in self.offsets.store.of_group(name, after) {
-                let (topic_id, offset) = (committed.topic_id(), committed.offset);
-                let (topic, metadata) = (topic.to_string(), committed.metadata().to_string());
+                let topic_id = committed.topic_id();
+                let offset = committed.offset;
+                let topic = topic.to_string();
+                let metadata = committed.metadata().to_string();
                 bytes += OFFSET_BYTES + topic.len() + metadata.len();
                 let after = (bytes >= CATALOG_PAGE_BYTES).then(|| (topic.clone(), partition));
                 if offset.0 >= 0 {

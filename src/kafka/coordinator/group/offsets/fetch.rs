@@ -134,10 +134,12 @@ impl Groups {
                     continue;
                 }
                 let committed = self.offsets.store.get(group, name, *partition);
-                partitions.push(match committed.filter(|it| may_be_same(it.topic_id(), id)) {
-                    Some(committed) => budget.row(*partition, committed)?,
-                    None => no_offset(*partition, ErrorCode::None),
-                });
+                partitions.push(
+                    match committed.filter(|commit| may_be_same(commit.topic_id(), id)) {
+                        Some(committed) => budget.row(*partition, committed)?,
+                        None => no_offset(*partition, ErrorCode::None),
+                    },
+                );
             }
             results.push(OffsetFetchGroupTopicResult {
                 name: requested.name.clone(),

@@ -45,7 +45,8 @@ impl Life {
     }
 
     fn any_row(&mut self) -> (usize, usize, i32) {
-        let (group, topic) = (self.below(GROUPS.len()), self.below(TOPICS.len()));
+        let group = self.below(GROUPS.len());
+        let topic = self.below(TOPICS.len());
         (group, topic, self.below(PARTITIONS as usize) as i32)
     }
 

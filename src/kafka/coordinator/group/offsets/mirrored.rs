@@ -67,7 +67,7 @@ pub(super) fn arriving_offset(
     row: &OffsetCommitPartition,
 ) -> Offset {
     let fork = topics.fork(topic.id, row.partition_index, row.committed_leader_epoch);
-    fork.map_or(row.committed_offset, |it| it.min(row.committed_offset))
+    fork.map_or(row.committed_offset, |fork| fork.min(row.committed_offset))
 }
 
 impl super::Offsets {
@@ -79,22 +79,25 @@ impl super::Offsets {
     ) -> BTreeSet<(TopicId, PartitionIndex)> {
         self.store
             .of_group(group, None)
-            .filter(|(_, _, it)| it.author() == Author::Mirror && topics.is_cut_over(it.topic_id()))
-            .map(|(_, index, it)| (it.topic_id(), index))
+            .filter(|(_, _, commit)| {
+                commit.author() == Author::Mirror && topics.is_cut_over(commit.topic_id())
+            })
+            .map(|(_, index, commit)| (commit.topic_id(), index))
             .collect_tree()
     }
 
     pub(in crate::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
-        let origins = self.store.of_group(group, None).map(|(_, _, it)| match it.author() {
-            Author::Client => Origin::Local,
-            _ if !step.topics.is_cut_over(it.topic_id()) => Origin::Local,
-            Author::Arrival
-                if step.now.time.since(it.commit_time).0.saturating_abs() < RECENT_MS =>
-            {
-                Origin::Handover
-            }
-            Author::Mirror | Author::Arrival => Origin::CutOver,
-        });
+        let origins =
+            self.store.of_group(group, None).map(|(_, _, commit)| match commit.author() {
+                Author::Client => Origin::Local,
+                _ if !step.topics.is_cut_over(commit.topic_id()) => Origin::Local,
+                Author::Arrival
+                    if step.now.time.since(commit.commit_time).0.saturating_abs() < RECENT_MS =>
+                {
+                    Origin::Handover
+                }
+                Author::Mirror | Author::Arrival => Origin::CutOver,
+            });
         origins.max().unwrap_or(Origin::Local)
     }
 
@@ -107,8 +110,9 @@ impl super::Offsets {
         row: &OffsetCommitPartition,
     ) -> bool {
         topics.is_cut_over(topic.id)
-            && self.store.get(group, &topic.name, row.partition_index).is_none_or(|it| {
-                it.author() != Author::Client && it.offset <= arriving_offset(topics, topic, row)
+            && self.store.get(group, &topic.name, row.partition_index).is_none_or(|commit| {
+                commit.author() != Author::Client
+                    && commit.offset <= arriving_offset(topics, topic, row)
             })
     }
 }
@@ -124,7 +128,8 @@ impl Groups {
         group_type: Option<GroupType>,
     ) -> (Effects, ErrorCode) {
         let overrides = mode == CopyMode::Override;
-        let (mut step, store) = (Step::new(now, topics), &self.offsets.store);
+        let mut step = Step::new(now, topics);
+        let store = &self.offsets.store;
         let code = match self.groups.get(group) {
             Some(Group::Share(_)) => ErrorCode::InconsistentGroupProtocol,
             _ if mode != CopyMode::Follow => ErrorCode::None,
@@ -135,17 +140,17 @@ impl Groups {
         let is_idle = overrides || self.groups.get(group).is_some_and(Group::is_vacant);
         let moved: BTreeSet<_> = store
             .of_group(group, None)
-            .filter(|it| !overrides && it.2.author() != Author::Mirror)
-            .map(|it| it.2.topic_id())
+            .filter(|entry| !overrides && entry.2.author() != Author::Mirror)
+            .map(|entry| entry.2.topic_id())
             .collect_tree();
         for CommittedOffset { topic, topic_id, partition, offset, metadata } in offsets {
             let stored = self.offsets.store.get(group, &topic, partition);
             // Written again in time, so that it does not expire while the source keeps it.
-            let is_current = stored.is_some_and(|it| {
-                it.author() == Author::Mirror
-                    && (it.offset, it.topic_id()) == (offset, topic_id)
-                    && *it.metadata() == metadata
-                    && now.time.since(it.commit_time).0 < self.config.offsets_retention_ms / 8
+            let is_current = stored.is_some_and(|commit| {
+                commit.author() == Author::Mirror
+                    && (commit.offset, commit.topic_id()) == (offset, topic_id)
+                    && *commit.metadata() == metadata
+                    && now.time.since(commit.commit_time).0 < self.config.offsets_retention_ms / 8
             });
             if code.is_err()
                 || is_current
@@ -175,7 +180,7 @@ impl Groups {
 
     /// Gives a group without members the type that it has at the source, so that its tools find it.
     fn retype(&mut self, step: &mut Step<'_>, name: &Str, wanted: GroupType) {
-        let present = match self.groups.get(name).filter(|it| it.is_vacant()) {
+        let present = match self.groups.get(name).filter(|group| group.is_vacant()) {
             Some(Group::Classic(_)) => GroupType::Classic,
             Some(Group::Consumer(_)) => GroupType::Consumer,
             Some(Group::Streams(_)) => GroupType::Streams,

@@ -251,7 +251,10 @@ mod tests {
             let member = if is_running { join(&mut script) } else { None };
             assert_eq!(committed(&mut script, member, 40, 0), 40);
             recreate(&mut script, 1);
-            assert_eq!([50, 7, 50].map(|it| committed(&mut script, member, it, 0)), expected);
+            assert_eq!(
+                [50, 7, 50].map(|offset| committed(&mut script, member, offset, 0)),
+                expected
+            );
         }
     }
 }

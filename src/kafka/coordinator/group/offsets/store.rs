@@ -105,7 +105,7 @@ fn is_last<T>(shared: &Arc<T>) -> bool {
 }
 
 fn search(block: &[Committed], partition: PartitionIndex) -> Result<usize, usize> {
-    block.binary_search_by_key(&partition, |it| it.partition)
+    block.binary_search_by_key(&partition, |commit| commit.partition)
 }
 
 impl Committed {
@@ -133,7 +133,7 @@ impl Committed {
 
     /// When it expires, if the commit said so.
     pub(super) fn expire_time(&self) -> Option<TimestampMs> {
-        Some(self.details.expire_time).filter(|it| *it != TimestampMs::NONE)
+        Some(self.details.expire_time).filter(|timestamp| *timestamp != TimestampMs::NONE)
     }
 
     /// Whether a commit with `metadata` may need details of its own, and frees none.
@@ -198,17 +198,18 @@ impl Store {
             .flatten()
             .take_while(move |(block_key, _)| Some(&block_key.group) == group.as_ref())
             .flat_map(|(block_key, block)| {
-                block.iter().map(move |it| (&*block_key.topic.0, it.partition, it))
+                block.iter().map(move |commit| (&*block_key.topic.0, commit.partition, commit))
             })
-            .skip_while(move |it| {
-                after.as_ref().is_some_and(|after| (it.0, it.1) <= (&after.0, after.1))
+            .skip_while(move |entry| {
+                after.as_ref().is_some_and(|after| (entry.0, entry.1) <= (&after.0, after.1))
             })
     }
 
     /// Every offset, after its group, topic and partition, in their order.
     pub(super) fn rows(&self) -> impl Iterator<Item = (&Str, &Str, PartitionIndex, &Committed)> {
         self.offsets.iter().flat_map(|(block_key, block)| {
-            let (group, topic) = (&*block_key.group.0, &*block_key.topic.0);
+            let group = &*block_key.group.0;
+            let topic = &*block_key.topic.0;
             block.iter().map(move |committed| (group, topic, committed.partition, committed))
         })
     }
@@ -222,7 +223,8 @@ impl Store {
 
     pub(super) fn set(&mut self, key: &OffsetKey, value: &OffsetValue) {
         let OffsetValue { offset, leader_epoch, commit_time, .. } = *value;
-        let (partition, details) = (key.partition, self.details(value));
+        let partition = key.partition;
+        let details = self.details(value);
         let committed = Committed { offset, leader_epoch, commit_time, partition, details };
         let block_key = BlockKey::new(self.name(&key.group), self.name(&key.topic), partition);
         let block = self.offsets.entry(block_key).or_default();
@@ -260,7 +262,8 @@ impl Store {
 
     fn details(&mut self, value: &OffsetValue) -> Arc<Details> {
         let OffsetValue { topic_id, expire_time, .. } = *value;
-        let (author, metadata) = (Author::of(value), value.metadata.clone());
+        let author = Author::of(value);
+        let metadata = value.metadata.clone();
         let wanted = Details { topic_id, author, expire_time, unread: Unread::of(value), metadata };
         if let Some(known) = self.details.get(&wanted) {
             return Arc::clone(known);
@@ -313,17 +316,18 @@ mod tests {
     #[test]
     fn neighbours_are_small_and_a_walk_resumes_after_any_of_them() {
         let mut store = Store::default();
-        for partition in (0..200).map(|it| it * 7 % 200) {
+        for partition in (0..200).map(|index| index * 7 % 200) {
             store.set(&key("g", "t", partition), &value(partition.into(), "one member"));
         }
         assert!(store.bytes() < 200 * 45, "{}", store.bytes());
         for after in 0..200 {
             let rest = store.of_group("g", Some(&("t".into(), PartitionIndex(after))));
-            assert!(rest.map(|it| it.2.offset.0).eq(i64::from(after) + 1..200));
+            assert!(rest.map(|entry| entry.2.offset.0).eq(i64::from(after) + 1..200));
         }
         store.set(&key("g", "t", 0), &value(0, "its own"));
-        let diverges =
-            |(at, text)| store.get("g", "t", PartitionIndex(at)).map(|it| it.would_diverge(text));
+        let diverges = |(at, text)| {
+            store.get("g", "t", PartitionIndex(at)).map(|commit| commit.would_diverge(text))
+        };
         assert_eq!(
             [(0, "new"), (1, "new"), (1, "one member")].map(diverges),
             [false, true, false].map(Some)

@@ -126,7 +126,8 @@ fn consumer_groups_are_what_kafka_writes() {
 
 #[test]
 fn consumer_members_are_what_kafka_writes() {
-    let (group, member) = (Str::from("g"), Str::from("m"));
+    let group = Str::from("g");
+    let member = Str::from("m");
     let value = MemberValue {
         client_id: "c".into(),
         client_host: "/h".into(),
@@ -157,7 +158,8 @@ fn consumer_members_are_what_kafka_writes() {
 
 #[test]
 fn assignments_are_what_kafka_writes() {
-    let (group, member) = (Str::from("g"), Str::from("m"));
+    let group = Str::from("g");
+    let member = Str::from("m");
     let partitions = TopicPartitions {
         topic: TOPIC,
         partitions: vec![PartitionIndex(0), PartitionIndex(1)],
@@ -198,7 +200,8 @@ fn any_record(kind: u8, tape: &[u8]) -> Record {
         (!tape.is_null()).then(|| M::sample(tape, version))
     }
     let tape = &mut Tape::new(tape);
-    let (group, name) = (tape.text(), tape.text());
+    let group = tape.text();
+    let name = tape.text();
     match kind % 8 {
         0 => {
             let partition = PartitionIndex(tape.number() as i32);

@@ -20,7 +20,7 @@ pub(super) struct Subscribed {
 /// The new assignment of each member, in the order of `current`.
 pub(super) fn assign(topics: &[Subscribed], current: &[&Assignment]) -> Vec<Assignment> {
     let mut pools: BTreeMap<&[usize], Assignment> = BTreeMap::new();
-    for it in topics.iter().filter(|it| it.partition_count > 0 && !it.members.is_empty()) {
+    for it in topics.iter().filter(|topic| topic.partition_count > 0 && !topic.members.is_empty()) {
         let partitions = (0..it.partition_count).map(|index| (it.topic, PartitionIndex(index)));
         pools.entry(it.members.as_slice()).or_default().extend(partitions);
     }
@@ -39,13 +39,15 @@ fn assign_pool(
 ) {
     let sharing = members.len().div_ceil(partitions.len());
     let slots = sharing * partitions.len();
-    let (quota, mut extras) = (slots / members.len(), slots % members.len());
+    let quota = slots / members.len();
+    let mut extras = slots % members.len();
     let mut vacancies: BTreeMap<_, usize> =
-        partitions.iter().map(|it| (*it, sharing)).collect_tree();
+        partitions.iter().map(|partition| (*partition, sharing)).collect_tree();
     // Partitions in this pool, partitions in other pools, member.
     let mut by_load = BTreeSet::new();
     for &member in members {
-        let (elsewhere, mut load) = (assigned[member].len(), 0);
+        let elsewhere = assigned[member].len();
+        let mut load = 0;
         for partition in current[member] {
             if load > quota || (load == quota && extras == 0) {
                 break;
@@ -94,7 +96,8 @@ mod tests {
                 let loads: BTreeSet<usize> = assigned.iter().map(BTreeSet::len).collect();
                 assert!(!loads.contains(&0) && loads.last().unwrap() - loads.first().unwrap() <= 1);
                 for index in 0..count {
-                    let holders = assigned.iter().flatten().filter(|(_, it)| it.0 == index);
+                    let holders =
+                        assigned.iter().flatten().filter(|(_, partition)| partition.0 == index);
                     assert_eq!(holders.count(), assigned.len().div_ceil(partitions));
                 }
                 assert_eq!(run(count, &assigned), assigned);

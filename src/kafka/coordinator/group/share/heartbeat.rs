@@ -45,7 +45,8 @@ impl Groups {
         backlogs: &Assignment,
     ) -> Result<ShareResponse, Refusal> {
         check(request).map_err(|why| (ErrorCode::InvalidRequest, why.to_owned()))?;
-        let (name, id) = (request.group_id.detach(), request.member_id.detach());
+        let name = request.group_id.detach();
+        let id = request.member_id.detach();
         if request.member_epoch == EPOCH_JOIN {
             self.ensure_share_group(step, &name)?;
         } else if !self.groups.contains_key(&name) && self.may_be_arriving(step.topics, &name) {
@@ -142,7 +143,8 @@ impl Groups {
 
     /// Computes new targets if they are outdated. Returns the delay, if it is too early for that.
     fn reassign(&mut self, step: &mut Step<'_>, name: &Str, limits: MemberLimits) -> Option<i32> {
-        let group = self.share_group_mut(name).filter(|it| it.assignment_epoch != it.epoch)?;
+        let group =
+            self.share_group_mut(name).filter(|group| group.assignment_epoch != group.epoch)?;
         let now_ms = step.now.monotonic_ms;
         let interval_ms = i64::from(limits.assignment_interval_ms);
         let wait_ms = group.assigned_at_ms.map_or(0, |at_ms| at_ms + interval_ms - now_ms);
@@ -179,16 +181,18 @@ impl Groups {
         let epoch = group.assignment_epoch;
         let Some(member) = group.members.get_mut(id) else { return Default::default() };
         // While the assignment is deferred, the target may name topics that the member has dropped.
-        let subscription = member.metadata.as_ref().map_or(&[][..], |it| it.topics.as_slice());
+        let subscription =
+            member.metadata.as_ref().map_or(&[][..], |metadata| metadata.topics.as_slice());
         let subscribed: Vec<_> =
             subscription.iter().filter_map(|name| step.topics.by_name(name)).collect();
-        let ids: BTreeSet<_> = subscribed.iter().map(|it| it.id).collect_tree();
+        let ids: BTreeSet<_> = subscribed.iter().map(|topic| topic.id).collect_tree();
         let mut assigned: Assignment =
             member.target.iter().filter(|(id, _)| ids.contains(id)).copied().collect_tree();
         if member.has_receipts() {
             for topic in &subscribed {
-                assigned
-                    .extend((0..topic.partition_count).map(|it| (topic.id, PartitionIndex(it))));
+                assigned.extend(
+                    (0..topic.partition_count).map(|index| (topic.id, PartitionIndex(index))),
+                );
             }
         }
         let may_help = super::helpers::widen(&mut assigned, &subscribed, backlogs, step.topics);
@@ -268,8 +272,8 @@ impl ShareGroup {
     /// FNV-1a, because the hash is stored and must be the same in every build.
     fn hash_topics(&self, topics: &dyn Topics) -> i64 {
         let known = self.subscribers.keys().filter_map(|name| topics.by_name(name));
-        let bytes =
-            known.flat_map(|it| it.id.0.into_iter().chain(it.partition_count.to_be_bytes()));
+        let bytes = known
+            .flat_map(|topic| topic.id.0.into_iter().chain(topic.partition_count.to_be_bytes()));
         fnv1a(bytes).cast_signed()
     }
 
@@ -290,7 +294,8 @@ impl ShareGroup {
             Some(Subscribed { topic: topic.id, partition_count: topic.partition_count, members })
         };
         let subscribed: Vec<Subscribed> = subscribers.into_iter().filter_map(subscribed).collect();
-        let current: Vec<&Assignment> = self.members.values().map(|it| &it.target).collect();
+        let current: Vec<&Assignment> =
+            self.members.values().map(|member| &member.target).collect();
         assign(&subscribed, &current)
     }
 }
@@ -336,7 +341,8 @@ fn with_receipts(
 /// The rules that need no group.
 fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), &'static str> {
     let topics = request.subscribed_topic_names.as_deref().unwrap_or_default();
-    let (id, rack) = (&request.member_id, request.rack_id.as_ref());
+    let id = &request.member_id;
+    let rack = request.rack_id.as_ref();
     if id.trim().is_empty() || id.chars().count() > MEMBER_ID_CHARS_MAX {
         Err("a member id has 1 to 36 characters")
     } else if rack.is_some_and(|rack| rack.trim().is_empty() || rack.len() > GROUP_NAME_BYTES_MAX) {

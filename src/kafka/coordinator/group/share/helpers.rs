@@ -17,17 +17,20 @@ pub(super) fn widen(
     backlogs: &Assignment,
     topics: &dyn Topics,
 ) -> bool {
-    let total: usize = subscribed.iter().map(|it| it.partition_count as usize).sum();
+    let total: usize = subscribed.iter().map(|topic| topic.partition_count as usize).sum();
     if total <= SHARED_PARTITIONS_MAX {
-        let nodes: BTreeSet<_> =
-            assigned.iter().filter_map(|it| topics.leader(it.0, it.1)).collect_tree();
-        let all = subscribed
+        let nodes: BTreeSet<_> = assigned
             .iter()
-            .flat_map(|it| (0..it.partition_count).map(|index| (it.id, PartitionIndex(index))));
-        assigned.extend(
-            all.filter(|it| topics.leader(it.0, it.1).is_some_and(|node| nodes.contains(&node))),
-        );
+            .filter_map(|partition| topics.leader(partition.0, partition.1))
+            .collect_tree();
+        let all = subscribed.iter().flat_map(|topic| {
+            (0..topic.partition_count).map(|index| (topic.id, PartitionIndex(index)))
+        });
+        assigned.extend(all.filter(|partition| {
+            topics.leader(partition.0, partition.1).is_some_and(|node| nodes.contains(&node))
+        }));
     }
-    assigned.extend(backlogs.iter().filter(|(id, _)| subscribed.iter().any(|it| it.id == *id)));
+    assigned
+        .extend(backlogs.iter().filter(|(id, _)| subscribed.iter().any(|topic| topic.id == *id)));
     assigned.len() < total
 }

@@ -186,7 +186,8 @@ impl Groups {
         for (name, group) in &self.groups {
             let Group::Share(group) = group else { continue };
             for (id, member) in &group.members {
-                let session_ms = member.metadata.as_ref().map_or(0, |it| it.session_timeout_ms);
+                let session_ms =
+                    member.metadata.as_ref().map_or(0, |metadata| metadata.session_timeout_ms);
                 let timer = Timer::Session { group: name.clone(), member: id.clone() };
                 self.timers.set(timer, step.now.monotonic_ms + i64::from(session_ms));
             }

@@ -64,7 +64,10 @@ pub(super) fn to_stored(assignment: &Assignment) -> Vec<TopicPartitions> {
 }
 
 fn from_stored(topics: &[TopicPartitions]) -> Assignment {
-    topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.topic, *index))).collect_tree()
+    topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic, *index)))
+        .collect_tree()
 }
 
 impl Member {
@@ -148,7 +151,9 @@ impl Groups {
             ShareRecord::Group(Some(value)) => {
                 (group.epoch, group.topics_hash) = (value.epoch, value.topics_hash);
             }
-            ShareRecord::Target(value) => group.assignment_epoch = value.map_or(0, |it| it.epoch),
+            ShareRecord::Target(value) => {
+                group.assignment_epoch = value.map_or(0, |target| target.epoch)
+            }
             ShareRecord::Member(id, value) => group.set_metadata(id.detach(), value),
             ShareRecord::TargetMember(id, Some(value)) => {
                 group.members.entry(id.detach()).or_default().target =

@@ -49,7 +49,8 @@ pub(super) fn divide(
     for (stage, left) in left.into_iter().enumerate() {
         (0..left).for_each(|_| matching.augment(stage));
     }
-    let cells = (0..sizes.len()).flat_map(|stage| (0..holders.len()).map(move |it| (stage, it)));
+    let cells =
+        (0..sizes.len()).flat_map(|stage| (0..holders.len()).map(move |holder| (stage, holder)));
     cells.map(|cell| (cell, matching.count(cell))).filter(|(_, count)| *count > 0).collect_tree()
 }
 
@@ -73,14 +74,16 @@ impl<'a> Matching<'a> {
         holders: &'a [Holder],
         affinities: &'a BTreeMap<Cell, Affinity>,
     ) -> Self {
-        let mut loads: Vec<_> = holders.iter().map(|it| it.load).collect();
+        let mut loads: Vec<_> = holders.iter().map(|holder| holder.load).collect();
         let total = loads.iter().chain(sizes).sum::<usize>();
-        let weight = holders.iter().map(|it| it.weight).sum::<usize>();
+        let weight = holders.iter().map(|holder| holder.weight).sum::<usize>();
         for (holder, load) in holders.iter().zip(&mut loads) {
             *load += sizes.iter().map(|size| size * holder.weight / weight).sum::<usize>();
         }
-        let due =
-            holders.iter().zip(&loads).map(|(it, load)| (total * it.weight / weight).max(*load));
+        let due = holders
+            .iter()
+            .zip(&loads)
+            .map(|(holder, load)| (total * holder.weight / weight).max(*load));
         let spare = total.saturating_sub(due.sum());
         let extras = vec![BTreeSet::new(); holders.len()];
         Self { sizes, holders, affinities, weight, total, loads, extras, spare }
@@ -91,7 +94,8 @@ impl<'a> Matching<'a> {
     }
 
     fn remainder(&self, stage: usize) -> usize {
-        self.sizes[stage] - (0..self.holders.len()).map(|it| self.base((stage, it))).sum::<usize>()
+        self.sizes[stage]
+            - (0..self.holders.len()).map(|holder| self.base((stage, holder))).sum::<usize>()
     }
 
     fn count(&self, cell: Cell) -> usize {
@@ -130,8 +134,8 @@ impl<'a> Matching<'a> {
         let mut is_seen = vec![false; self.holders.len()];
         let mut queue = VecDeque::from([first]);
         while let Some(stage) = queue.pop_front() {
-            let best = self.open(stage).filter(|it| self.has_capacity(*it));
-            if let Some(holder) = best.min_by_key(|it| -self.deficit(*it)) {
+            let best = self.open(stage).filter(|holder| self.has_capacity(*holder));
+            if let Some(holder) = best.min_by_key(|holder| -self.deficit(*holder)) {
                 self.add((stage, holder));
                 let mut moved = stage;
                 while let Some(&(stage, holder)) = replaced_by.get(&moved) {
@@ -151,7 +155,10 @@ impl<'a> Matching<'a> {
                     }
                     replaced_by.insert(other, (stage, holder));
                     // A task that moves anyway is passed on first.
-                    let running = self.affinities.get(&(other, holder)).map_or(0, |it| it.running);
+                    let running = self
+                        .affinities
+                        .get(&(other, holder))
+                        .map_or(0, |affinity| affinity.running);
                     match running > self.base((other, holder)) {
                         true => queue.push_back(other),
                         false => queue.push_front(other),
@@ -160,11 +167,11 @@ impl<'a> Matching<'a> {
             }
         }
         // Earlier loads leave no exact solution. The stage is spread all the same.
-        let holder = self.open(first).min_by_key(|it| -self.deficit(*it));
+        let holder = self.open(first).min_by_key(|holder| -self.deficit(*holder));
         self.add((first, holder.expect("invariant: a remainder is the sum of the open fractions")));
     }
 
     fn open(&self, stage: usize) -> impl Iterator<Item = usize> {
-        (0..self.holders.len()).filter(move |it| self.is_open((stage, *it)))
+        (0..self.holders.len()).filter(move |holder| self.is_open((stage, *holder)))
     }
 }

@@ -85,21 +85,26 @@ impl Loads {
     }
 
     fn expect(&mut self, more: usize) {
-        let (total, members) = (self.of_member.iter().sum::<usize>() + more, self.of_member.len());
+        let total = self.of_member.iter().sum::<usize>() + more;
+        let members = self.of_member.len();
         self.quota = total / members;
         let taken = |threads: &Vec<usize>| {
-            threads.iter().map(|it| self.of_member[*it].saturating_sub(self.quota)).sum::<usize>()
+            threads
+                .iter()
+                .map(|member| self.of_member[*member].saturating_sub(self.quota))
+                .sum::<usize>()
         };
         self.extras = (total % members).saturating_sub(self.threads.iter().map(taken).sum());
         self.reserved = self
             .threads
             .iter()
-            .map(|it| {
-                (total % members * it.len() / members).cast_signed() - taken(it).cast_signed()
+            .map(|threads| {
+                (total % members * threads.len() / members).cast_signed()
+                    - taken(threads).cast_signed()
             })
             .collect();
-        self.unreserved =
-            self.extras.cast_signed() - self.reserved.iter().filter(|it| **it > 0).sum::<isize>();
+        self.unreserved = self.extras.cast_signed()
+            - self.reserved.iter().filter(|reserved| **reserved > 0).sum::<isize>();
     }
 
     fn has_capacity(&self, member: usize) -> bool {
@@ -123,7 +128,7 @@ impl Loads {
         self.threads[self.process_of[member]]
             .iter()
             .copied()
-            .min_by_key(|it| self.of_member[*it])
+            .min_by_key(|sibling| self.of_member[*sibling])
             .unwrap_or(member)
     }
 
@@ -132,7 +137,7 @@ impl Loads {
         let siblings = self.threads[self.process_of[member]].iter().copied();
         std::iter::once(member)
             .chain(siblings)
-            .find(|it| self.vacancies.contains_key(&(stage, *it)))
+            .find(|candidate| self.vacancies.contains_key(&(stage, *candidate)))
     }
 
     /// Divides the stages among the processes, and each process's part among its threads. Returns
@@ -146,7 +151,7 @@ impl Loads {
             let is_running = warm.first().is_some_and(|(warmth, _)| *warmth == Warmth::Active);
             for (_, member) in warm.iter().take(if is_running { 1 } else { usize::MAX }) {
                 let process = self.process_of[*member];
-                let thread = self.threads[process].partition_point(|it| it < member);
+                let thread = self.threads[process].partition_point(|sibling| sibling < member);
                 for affinity in [
                     of_processes.entry((*stage, process)).or_default(),
                     of_threads[process].entry((*stage, thread)).or_default(),
@@ -164,13 +169,15 @@ impl Loads {
         for (process, (members, affinities)) in self.threads.iter().zip(&of_threads).enumerate() {
             let part = |stage| parts.get(&(stage, process)).copied().unwrap_or(0);
             let sizes: Vec<_> = (0..sizes.len()).map(part).collect();
-            let threads: Vec<_> =
-                members.iter().map(|it| Holder { weight: 1, load: self.of_member[*it] }).collect();
+            let threads: Vec<_> = members
+                .iter()
+                .map(|member| Holder { weight: 1, load: self.of_member[*member] })
+                .collect();
             for ((stage, thread), count) in divide(&sizes, &threads, affinities) {
                 self.vacancies.insert((stage, members[thread]), count);
             }
         }
-        let running = |cell: &Cell| of_processes.get(cell).map_or(0, |it| it.running);
+        let running = |cell: &Cell| of_processes.get(cell).map_or(0, |affinity| affinity.running);
         parts
             .into_iter()
             .filter(|(cell, count)| *count > running(cell))
@@ -220,31 +227,36 @@ impl Loads {
     fn place_active(&mut self, placements: &mut [Placement<'_>]) {
         self.expect(placements.len());
         let gaining = self.open_vacancies(placements);
-        let stays = |loads: &Self, it: &Placement<'_>| {
-            let (warmth, member) = *it.warm.first()?;
-            let is_vacant = loads.vacancies.contains_key(&(it.stage, member));
+        let stays = |loads: &Self, placement: &Placement<'_>| {
+            let (warmth, member) = *placement.warm.first()?;
+            let is_vacant = loads.vacancies.contains_key(&(placement.stage, member));
             (warmth == Warmth::Active && is_vacant).then_some(member)
         };
         // A member with too many tasks keeps first those that another would have to restore.
-        self.pass(placements, 1, |loads, it| {
-            let mut others = it.warm.iter().skip(1).map(|(_, member)| loads.process_of[*member]);
-            stays(loads, it).filter(|_| !others.any(|other| gaining.contains(&(it.stage, other))))
+        self.pass(placements, 1, |loads, placement| {
+            let mut others =
+                placement.warm.iter().skip(1).map(|(_, member)| loads.process_of[*member]);
+            stays(loads, placement)
+                .filter(|_| !others.any(|other| gaining.contains(&(placement.stage, other))))
         });
         self.pass(placements, 1, stays);
-        self.pass(placements, 1, |loads, it| {
-            it.warm.iter().find_map(|(_, member)| loads.vacancy_near(it.stage, *member))
+        self.pass(placements, 1, |loads, placement| {
+            placement
+                .warm
+                .iter()
+                .find_map(|(_, member)| loads.vacancy_near(placement.stage, *member))
         });
         // A task that has lost its owner should not also wait for a restore.
-        self.pass(placements, 1, |loads, it| {
-            let standbys = it.warm.iter().take_while(|it| it.0 == Warmth::Standby);
+        self.pass(placements, 1, |loads, placement| {
+            let standbys = placement.warm.iter().take_while(|warm| warm.0 == Warmth::Standby);
             standbys
-                .map(|it| loads.near(it.1))
-                .min_by_key(|it| loads.load(*it))
-                .filter(|it| loads.of_member[*it] <= 2 * loads.quota)
+                .map(|standby| loads.near(standby.1))
+                .min_by_key(|member| loads.load(*member))
+                .filter(|member| loads.of_member[*member] <= 2 * loads.quota)
         });
-        self.pass(placements, 1, |loads, it| {
-            let vacant = loads.vacancies.range((it.stage, 0)..(it.stage + 1, 0));
-            vacant.map(|((_, member), _)| *member).min_by_key(|it| loads.load(*it))
+        self.pass(placements, 1, |loads, placement| {
+            let vacant = loads.vacancies.range((placement.stage, 0)..(placement.stage + 1, 0));
+            vacant.map(|((_, member), _)| *member).min_by_key(|member| loads.load(*member))
         });
     }
 
@@ -257,45 +269,52 @@ impl Loads {
         let count = count.min(self.threads.len() - 1);
         self.expect(count * placements.len());
         let mut owed = vec![0; self.threads.len()];
-        placements.iter().for_each(|it| owed[self.process_of[it.owners[0]]] += count);
+        placements.iter().for_each(|placement| owed[self.process_of[placement.owners[0]]] += count);
         // The standbys of a process are spread, so that its load is too when it fails.
-        let is_bunched = |loads: &Self, it: &Placement<'_>, member: usize| {
-            let [owner, holder] = [it.owners[0], member].map(|it| loads.process_of[it]);
+        let is_bunched = |loads: &Self, placement: &Placement<'_>, member: usize| {
+            let [owner, holder] =
+                [placement.owners[0], member].map(|member| loads.process_of[member]);
             let held = loads.backups.get(&(owner, holder)).unwrap_or(&0);
             held * (members.len() - loads.threads[owner].len())
                 >= owed[owner] * loads.threads[holder].len()
         };
-        let is_free = |loads: &Self, it: &Placement<'_>, member: usize| {
-            it.owners.iter().all(|owner| loads.process_of[*owner] != loads.process_of[member])
+        let is_free = |loads: &Self, placement: &Placement<'_>, member: usize| {
+            placement
+                .owners
+                .iter()
+                .all(|owner| loads.process_of[*owner] != loads.process_of[member])
         };
-        let shared_tags = |it: &Placement<'_>, member: usize| {
-            it.owners
+        let shared_tags = |placement: &Placement<'_>, member: usize| {
+            placement
+                .owners
                 .iter()
                 .flat_map(|owner| members[*owner].tags.iter().zip(&members[member].tags))
                 .filter(|(a, b)| a == b)
                 .count()
         };
-        self.pass(placements, 1 + count, |loads, it| {
-            it.warm.iter().map(|it| loads.near(it.1)).find(|member| {
+        self.pass(placements, 1 + count, |loads, placement| {
+            placement.warm.iter().map(|warm| loads.near(warm.1)).find(|member| {
                 loads.has_capacity(*member)
-                    && is_free(loads, it, *member)
-                    && shared_tags(it, *member) == 0
-                    && !is_bunched(loads, it, *member)
+                    && is_free(loads, placement, *member)
+                    && shared_tags(placement, *member) == 0
+                    && !is_bunched(loads, placement, *member)
             })
         });
-        self.pass(placements, 1 + count, |loads, it| {
+        self.pass(placements, 1 + count, |loads, placement| {
             let stays = |member| {
                 loads.has_capacity(member)
-                    && it.warm.binary_search(&(Warmth::Standby, member)).is_ok()
+                    && placement.warm.binary_search(&(Warmth::Standby, member)).is_ok()
             };
-            (0..members.len()).filter(|member| is_free(loads, it, *member)).min_by_key(|member| {
-                (
-                    shared_tags(it, *member),
-                    is_bunched(loads, it, *member),
-                    !stays(*member),
-                    loads.load(*member),
-                )
-            })
+            (0..members.len()).filter(|member| is_free(loads, placement, *member)).min_by_key(
+                |member| {
+                    (
+                        shared_tags(placement, *member),
+                        is_bunched(loads, placement, *member),
+                        !stays(*member),
+                        loads.load(*member),
+                    )
+                },
+            )
         });
     }
 }
@@ -315,11 +334,11 @@ pub(super) fn assign(
         let held = member.previous.keys().map(|(task, role)| {
             (task, if *role == Role::Active { Warmth::Active } else { Warmth::Standby })
         });
-        for (task, warmth) in held.chain(member.stored.iter().map(|it| (it, Warmth::Stored))) {
+        for (task, warmth) in held.chain(member.stored.iter().map(|task| (task, Warmth::Stored))) {
             warm.entry(task).or_default().push((warmth, at));
         }
     }
-    warm.values_mut().for_each(|it| it.sort_unstable());
+    warm.values_mut().for_each(|members| members.sort_unstable());
     let mut all = Vec::with_capacity(stateful.len() + stateless.len());
     for tasks in [stateful, stateless] {
         for (stage, tasks) in tasks.chunk_by(|a, b| a.0 == b.0).enumerate() {
@@ -329,8 +348,8 @@ pub(super) fn assign(
             }));
         }
     }
-    let (mut loads, (stateful, stateless)) =
-        (Loads::new(members), all.split_at_mut(stateful.len()));
+    let mut loads = Loads::new(members);
+    let (stateful, stateless) = all.split_at_mut(stateful.len());
     loads.place_active(stateful);
     loads.place_active(stateless);
     loads.place_standbys(stateful, members, standbys);

@@ -27,19 +27,19 @@ pub(super) fn describe(
     group: &StreamsGroup,
     with_graph: bool,
 ) -> DescribedStreamsGroup {
-    let part = |it: &Subtopology| DescribedSubtopology {
-        subtopology_id: it.subtopology_id.clone(),
-        source_topics: it.source_topics.clone(),
-        repartition_sink_topics: it.repartition_sink_topics.clone(),
-        state_changelog_topics: it
+    let part = |subtopology: &Subtopology| DescribedSubtopology {
+        subtopology_id: subtopology.subtopology_id.clone(),
+        source_topics: subtopology.source_topics.clone(),
+        repartition_sink_topics: subtopology.repartition_sink_topics.clone(),
+        state_changelog_topics: subtopology
             .state_changelog_topics
             .iter()
-            .map(|it| group.layout.sized(it))
+            .map(|topic| group.layout.sized(topic))
             .collect(),
-        repartition_source_topics: it
+        repartition_source_topics: subtopology
             .repartition_source_topics
             .iter()
-            .map(|it| group.layout.sized(it))
+            .map(|topic| group.layout.sized(topic))
             .collect(),
         ..Default::default()
     };
@@ -47,7 +47,7 @@ pub(super) fn describe(
         .graph
         .clone()
         .filter(|_| with_graph)
-        .and_then(|it| Graph::decode(&mut Reader::new(it), 0).ok());
+        .and_then(|bytes| Graph::decode(&mut Reader::new(bytes), 0).ok());
     DescribedStreamsGroup {
         group_id: name.clone(),
         // Without an error code, only Purlin's tools read it.
@@ -55,7 +55,7 @@ pub(super) fn describe(
             .layout
             .problem()
             .filter(|_| !group.is_empty())
-            .map(|it| it.status_detail.clone()),
+            .map(|status| status.status_detail.clone()),
         group_state: Str::from_static(group.state_name()),
         group_epoch: group.head.epoch,
         assignment_epoch: group.target.epoch,
@@ -82,7 +82,8 @@ fn member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
         standby_tasks: to_wire(tasks, Role::Standby),
         ..Default::default()
     };
-    let (it, [task_offsets, task_end_offsets]) = (member.metadata.clone(), member.offsets.clone());
+    let it = member.metadata.clone();
+    let [task_offsets, task_end_offsets] = member.offsets.clone();
     DescribedStreamsMember {
         member_id: id.clone(),
         member_epoch: member.current.epoch,
@@ -106,18 +107,18 @@ fn member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
 pub(super) fn directory(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) {
     // A client counts the listed partitions to hash a key. So a task on its way is listed with its next owner.
     let running: BTreeSet<_> =
-        group.members.values().flat_map(|it| it.current.assigned.keys()).collect_tree();
-    let listed = |it: &Member| {
-        let mut tasks = it.target.clone();
+        group.members.values().flat_map(|member| member.current.assigned.keys()).collect_tree();
+    let listed = |member: &Member| {
+        let mut tasks = member.target.clone();
         tasks.retain(|task, _| !running.contains(task));
-        tasks.extend(it.current.assigned.clone());
+        tasks.extend(member.current.assigned.clone());
         tasks
     };
-    let entry = |it: &Member| {
+    let entry = |member: &Member| {
         Some(EndpointPartitions {
-            user_endpoint: it.metadata.endpoint.clone()?,
-            active_partitions: partitions(group, &listed(it), Role::Active),
-            standby_partitions: partitions(group, &it.current.assigned, Role::Standby),
+            user_endpoint: member.metadata.endpoint.clone()?,
+            active_partitions: partitions(group, &listed(member), Role::Active),
+            standby_partitions: partitions(group, &member.current.assigned, Role::Standby),
             ..Default::default()
         })
     };
@@ -141,11 +142,16 @@ fn partitions(group: &StreamsGroup, tasks: &Tasks, role: Role) -> Vec<NamedParti
             let count = group.layout.partitions(topic);
             rows.push(NamedPartitions {
                 topic: topic.clone(),
-                partitions: ids.partitions.iter().copied().filter(|it| it.0 < count).collect(),
+                partitions: ids
+                    .partitions
+                    .iter()
+                    .copied()
+                    .filter(|partition| partition.0 < count)
+                    .collect(),
                 ..Default::default()
             });
         }
     }
-    rows.retain(|it| !it.partitions.is_empty());
+    rows.retain(|row| !row.partitions.is_empty());
     rows
 }

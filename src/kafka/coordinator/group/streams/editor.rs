@@ -88,7 +88,7 @@ impl<'a, 's> Editor<'a, 's> {
 
     pub(super) fn time_revocation(&mut self, id: &Str) {
         let timer = Timer::Rebalance { group: self.name.clone(), member: id.detach() };
-        match self.group.members.get(id).filter(|it| !it.current.revoking.is_empty()) {
+        match self.group.members.get(id).filter(|member| !member.current.revoking.is_empty()) {
             Some(it) => self.timers.set(
                 timer,
                 self.step.now.monotonic_ms + i64::from(it.metadata.rebalance_timeout_ms),
@@ -110,7 +110,7 @@ impl<'a, 's> Editor<'a, 's> {
             return;
         }
         self.forget(id);
-        self.write_head(|it| it.epoch = it.epoch.saturating_add(1));
+        self.write_head(|head| head.epoch = head.epoch.saturating_add(1));
         self.end_shutdown();
         // Its time says since when the offsets are unused.
         if self.group.is_empty() {
@@ -133,7 +133,7 @@ impl<'a, 's> Editor<'a, 's> {
     /// Keeps commits of older epochs from undoing the rewinds of this one.
     pub(super) fn note_rewinds(&mut self, id: &Str, claim: &Claim<'_>) {
         let group = &*self.group;
-        let Some(old) = group.members.get(id).map(|it| &it.current) else { return };
+        let Some(old) = group.members.get(id).map(|member| &member.current) else { return };
         let mut rewound = (claim.rewinds().filter_map(|(topic, at)| group.active_task(topic, at)))
             .filter(|task| old.held_since(task).is_some_and(|since| since < old.epoch))
             .peekable();
@@ -150,8 +150,8 @@ impl<'a, 's> Editor<'a, 's> {
     }
 
     fn end_shutdown(&mut self) {
-        if self.group.members.values().all(|it| it.current.epoch == EPOCH_AWAY) {
-            self.write_head(|it| it.stopped_by = Str::EMPTY);
+        if self.group.members.values().all(|member| member.current.epoch == EPOCH_AWAY) {
+            self.write_head(|head| head.stopped_by = Str::EMPTY);
         }
     }
 
@@ -167,7 +167,7 @@ impl<'a, 's> Editor<'a, 's> {
 
     /// Stores a member's metadata, and raises the epoch if any input of the assignor has changed.
     pub(super) fn update(&mut self, id: &Str, new: MemberValue, settings: &StreamsSettings) {
-        let old = self.group.members.get(id).map(|it| &it.metadata);
+        let old = self.group.members.get(id).map(|member| &member.metadata);
         let has_moved = old.is_none_or(|old| {
             (&old.process, &old.tags, &old.rack, &old.endpoint, old.topology_epoch)
                 != (&new.process, &new.tags, &new.rack, &new.endpoint, new.topology_epoch)
@@ -178,13 +178,15 @@ impl<'a, 's> Editor<'a, 's> {
         let configs = fnv1a(format!("{} {}", settings.standbys, settings.tags.join(",")).bytes());
         let hash = (self.group.refresh(self.step.topics) ^ configs).cast_signed();
         if has_moved || hash != self.group.head.inputs_hash {
-            self.write_head(|it| (it.epoch, it.inputs_hash) = (it.epoch.saturating_add(1), hash));
+            self.write_head(|head| {
+                (head.epoch, head.inputs_hash) = (head.epoch.saturating_add(1), hash)
+            });
         }
     }
 
     /// Computes the targets if they are outdated. Returns the wait, if it is too early for that.
     pub(super) fn assign(&mut self, settings: &StreamsSettings) -> Option<i64> {
-        let group = Some(&*self.group).filter(|it| it.target.epoch != it.head.epoch)?;
+        let group = Some(&*self.group).filter(|group| group.target.epoch != group.head.epoch)?;
         if group.assign_at_ms > self.now_ms() {
             return Some(group.assign_at_ms - self.now_ms());
         }
@@ -211,7 +213,7 @@ impl<'a, 's> Editor<'a, 's> {
             new.keys().any(|copy| copy.1 == Role::Active && !old.contains_key(copy))
         };
         if self.new_targets(settings).iter().any(moves) {
-            self.write_head(|it| it.epoch = it.epoch.saturating_add(1));
+            self.write_head(|head| head.epoch = head.epoch.saturating_add(1));
         }
     }
 
@@ -219,15 +221,13 @@ impl<'a, 's> Editor<'a, 's> {
     fn new_targets(&self, settings: &StreamsSettings) -> Vec<(Str, Tasks)> {
         let group = &*self.group;
         let [stateful, stateless] = [false, true].map(|is_stateless| {
-            let parts = group
-                .topology
-                .subtopologies
-                .iter()
-                .filter(|it| it.state_changelog_topics.is_empty() == is_stateless);
+            let parts = group.topology.subtopologies.iter().filter(|subtopology| {
+                subtopology.state_changelog_topics.is_empty() == is_stateless
+            });
             parts
-                .flat_map(|it| {
-                    (0..group.layout.tasks(&it.subtopology_id))
-                        .map(|at| (it.subtopology_id.clone(), PartitionIndex(at)))
+                .flat_map(|subtopology| {
+                    (0..group.layout.tasks(&subtopology.subtopology_id))
+                        .map(|at| (subtopology.subtopology_id.clone(), PartitionIndex(at)))
                 })
                 .collect::<Vec<_>>()
         });
@@ -246,7 +246,7 @@ impl<'a, 's> Editor<'a, 's> {
                                 .metadata
                                 .tags
                                 .iter()
-                                .find(|it| it.key.as_str() == key)?
+                                .find(|tag| tag.key.as_str() == key)?
                                 .value
                                 .as_str(),
                         )
@@ -255,7 +255,7 @@ impl<'a, 's> Editor<'a, 's> {
                 previous: &member.target,
                 stored: member.offsets[0]
                     .iter()
-                    .map(|it| (it.subtopology_id.clone(), it.partition))
+                    .map(|offset| (offset.subtopology_id.clone(), offset.partition))
                     .collect(),
             })
             .collect();
@@ -276,14 +276,15 @@ impl<'a, 's> Editor<'a, 's> {
 
     /// Takes a member one step towards its target. Returns whether its tasks have changed.
     pub(super) fn reconcile(&mut self, id: &Str, owned: Option<&Tasks>) -> bool {
-        let (members, epoch) = (&self.group.members, self.group.target.epoch);
+        let members = &self.group.members;
+        let epoch = self.group.target.epoch;
         let member = &members[id];
         if member.current.is_settled(epoch) {
             return false;
         }
         let is_taken = |(task, role): &(Task, Role)| {
-            let [active, standby] = [Role::Active, Role::Standby].map(|it| (task.clone(), it));
-            members.iter().filter(|it| it.0 != id).any(|(_, other)| {
+            let [active, standby] = [Role::Active, Role::Standby].map(|role| (task.clone(), role));
+            members.iter().filter(|member| member.0 != id).any(|(_, other)| {
                 // The threads of a process share its state directory.
                 let is_sibling = other.metadata.process == member.metadata.process;
                 ((is_sibling || *role == Role::Active)

@@ -60,7 +60,7 @@ impl StreamsGroup {
             "NotReady"
         } else if self.head.epoch > self.target.epoch {
             "Assigning"
-        } else if self.members.values().all(|it| it.current.is_settled(self.target.epoch)) {
+        } else if self.members.values().all(|member| member.current.is_settled(self.target.epoch)) {
             "Stable"
         } else {
             "Reconciling"
@@ -76,12 +76,19 @@ impl StreamsGroup {
     }
 
     fn reader_of(&self, topic: &str) -> Option<&Subtopology> {
-        self.topology.subtopologies.iter().find(|part| part.inputs().any(|it| it.as_str() == topic))
+        self.topology
+            .subtopologies
+            .iter()
+            .find(|part| part.inputs().any(|input| input.as_str() == topic))
     }
 
     pub(super) fn subtopology(&self, id: &Str) -> Option<&Subtopology> {
         let parts = &self.topology.subtopologies;
-        parts.get(parts.binary_search_by(|it| order(&it.subtopology_id).cmp(&order(id))).ok()?)
+        parts.get(
+            parts
+                .binary_search_by(|subtopology| order(&subtopology.subtopology_id).cmp(&order(id)))
+                .ok()?,
+        )
     }
 
     pub(in crate::group) fn check_epoch(&self, id: &str, epoch: i32) -> Result<(), ErrorCode> {
@@ -115,9 +122,11 @@ impl StreamsGroup {
 
     /// Follows the topics, and returns a hash of them.
     pub(super) fn refresh(&mut self, topics: &dyn Topics) -> u64 {
-        let known = self.topology.topics().filter_map(|it| topics.by_name(it));
+        let known = self.topology.topics().filter_map(|name| topics.by_name(name));
         let hash =
-            fnv1a(known.flat_map(|it| it.id.0.into_iter().chain(it.partition_count.to_be_bytes())));
+            fnv1a(known.flat_map(|topic| {
+                topic.id.0.into_iter().chain(topic.partition_count.to_be_bytes())
+            }));
         if self.layout_hash.replace(hash) != Some(hash) {
             (self.layout, self.directory) = (Layout::of(&self.topology, topics), None);
         }
@@ -131,14 +140,14 @@ impl StreamsGroup {
             let kept = rows
                 .iter()
                 .take(OFFSETS_MAX)
-                .filter_map(|it| {
+                .filter_map(|row| {
                     Some(TaskOffset {
                         subtopology_id: self
-                            .subtopology(&it.subtopology_id)?
+                            .subtopology(&row.subtopology_id)?
                             .subtopology_id
                             .clone(),
-                        partition: it.partition,
-                        offset: it.offset,
+                        partition: row.partition,
+                        offset: row.offset,
                         ..Default::default()
                     })
                 })
@@ -164,19 +173,18 @@ impl StreamsGroup {
                 // Decoded, and partly again in the layout.
                 (self.topology_bytes, self.layout_hash) = (4 * value_bytes, None);
             }
-            StreamsRecord::Member(id, Some(value)) => {
-                self.change(&id, |it| (it.metadata, it.metadata_bytes) = (value, value_bytes))
-            }
-            StreamsRecord::TargetMember(id, Some(value)) => {
-                self.change(&id, |it| it.target = from_stored(&value.active, &value.standby))
-            }
+            StreamsRecord::Member(id, Some(value)) => self.change(&id, |member| {
+                (member.metadata, member.metadata_bytes) = (value, value_bytes)
+            }),
+            StreamsRecord::TargetMember(id, Some(value)) => self
+                .change(&id, |member| member.target = from_stored(&value.active, &value.standby)),
             StreamsRecord::CurrentMember(id, Some(value)) => {
-                self.change(&id, |it| it.current = Current::of(&value))
+                self.change(&id, |member| member.current = Current::of(&value))
             }
             StreamsRecord::Member(id, None)
             | StreamsRecord::TargetMember(id, None)
             | StreamsRecord::CurrentMember(id, None) => {
-                self.members_bytes -= self.members.remove(&id).map_or(0, |it| it.bytes());
+                self.members_bytes -= self.members.remove(&id).map_or(0, |member| member.bytes());
                 free_if_empty(&mut self.members);
             }
         }

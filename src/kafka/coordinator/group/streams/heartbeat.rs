@@ -37,7 +37,7 @@ fn invalid(why: impl Into<Str>) -> Refusal {
 }
 
 fn size(record: &StreamsRecord) -> usize {
-    record.encode(&Str::EMPTY).value.map_or(0, |it| it.len())
+    record.encode(&Str::EMPTY).value.map_or(0, |value| value.len())
 }
 
 fn fault(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
@@ -51,7 +51,7 @@ fn fault(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
     let joins = request.member_epoch == EPOCH_JOIN;
     let faults = [
         (
-            names.into_iter().flatten().any(|it| it.trim().is_empty()),
+            names.into_iter().flatten().any(|name| name.trim().is_empty()),
             "the id of a group, member, instance or rack is empty",
         ),
         (request.member_id.len() > ID_BYTES_MAX, "the member id is too long"),
@@ -62,16 +62,21 @@ fn fault(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
         ),
         (joins && request.rebalance_timeout_ms == -1, "a join needs a rebalance timeout"),
         (
-            joins && !lists.iter().all(|it| it.as_ref().is_some_and(Vec::is_empty)),
+            joins && !lists.iter().all(|list| list.as_ref().is_some_and(Vec::is_empty)),
             "a join has three empty lists of tasks",
         ),
         (joins != request.topology.is_some(), "a join has a topology, and no other heartbeat"),
         (
-            lists.iter().any(|it| it.is_some() != lists[0].is_some()),
+            lists.iter().any(|list| list.is_some() != lists[0].is_some()),
             "send all three lists of tasks, or none",
         ),
         (
-            lists.into_iter().flatten().flatten().map(|it| it.partitions.len()).sum::<usize>()
+            lists
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|tasks| tasks.partitions.len())
+                .sum::<usize>()
                 > TASKS_MAX + STANDBYS_MAX,
             "the member has too many tasks",
         ),
@@ -79,12 +84,12 @@ fn fault(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
             request
                 .topology
                 .iter()
-                .flat_map(|it| &it.subtopologies)
-                .any(|it| !it.source_topic_regex.is_empty()),
+                .flat_map(|topology| &topology.subtopologies)
+                .any(|subtopology| !subtopology.source_topic_regex.is_empty()),
             "a source cannot be a pattern; use group.protocol=classic",
         ),
     ];
-    faults.into_iter().find(|it| it.0).map(|it| it.1)
+    faults.into_iter().find(|fault| fault.0).map(|fault| fault.1)
 }
 
 impl Heartbeat {
@@ -94,13 +99,14 @@ impl Heartbeat {
         settings: StreamsSettings,
     ) -> Result<Self, Refusal> {
         fault(&request).map_or(Ok(()), |why| Err(invalid(why)))?;
-        let topology = request.topology.take().map(|mut it| {
-            topology::check(&it)?;
-            it.subtopologies
+        let topology = request.topology.take().map(|mut topology| {
+            topology::check(&topology)?;
+            topology
+                .subtopologies
                 .sort_dyn_by(|a, b| order(&a.subtopology_id).cmp(&order(&b.subtopology_id)));
             let value = TopologyValue {
-                epoch: it.epoch,
-                subtopologies: it.subtopologies,
+                epoch: topology.epoch,
+                subtopologies: topology.subtopologies,
                 ..Default::default()
             };
             if size(&StreamsRecord::Topology(Some(value.clone()))) > TOPOLOGY_BYTES_MAX {
@@ -143,7 +149,10 @@ impl Heartbeat {
             } else {
                 request.rebalance_timeout_ms
             },
-            topology_epoch: self.topology.as_ref().map_or(old.topology_epoch, |it| it.epoch),
+            topology_epoch: self
+                .topology
+                .as_ref()
+                .map_or(old.topology_epoch, |topology| topology.epoch),
             process: request.process_id.as_ref().unwrap_or(&old.process).clone(),
             endpoint: request
                 .user_endpoint
@@ -162,7 +171,9 @@ impl Heartbeat {
             member_id: id, member_epoch: epoch, instance_id, ..
         } = &self.request;
         let known = match instance_id {
-            Some(_) => group.members.iter().find(|it| it.1.metadata.instance == *instance_id),
+            Some(_) => {
+                group.members.iter().find(|member| member.1.metadata.instance == *instance_id)
+            }
             None => group.members.get_key_value(id),
         };
         let Some((known_id, member)) = known else {
@@ -171,7 +182,10 @@ impl Heartbeat {
         let current = &member.current;
         let missed_response = *epoch == current.previous_epoch
             && *epoch < current.epoch
-            && self.owned.as_ref().is_some_and(|owned| owned.keys().all(|it| current.covers(it)));
+            && self
+                .owned
+                .as_ref()
+                .is_some_and(|owned| owned.keys().all(|task| current.covers(task)));
         if known_id != id && !self.joins() {
             Err(ErrorCode::FencedInstanceId.into())
         } else if known_id != id && (current.epoch != EPOCH_AWAY || group.members.contains_key(id))
@@ -206,7 +220,7 @@ impl Heartbeat {
             .owned
             .iter()
             .flat_map(Tasks::keys)
-            .filter(|task| member.is_none_or(|it| !it.current.covers(task)));
+            .filter(|task| member.is_none_or(|member| !member.current.covers(task)));
         if group.layout.problem().is_none()
             && others.any(|((id, at), _)| !(0..group.layout.tasks(id)).contains(&at.0))
         {
@@ -216,7 +230,7 @@ impl Heartbeat {
     }
 
     pub(super) fn create(&self, editor: &mut Editor<'_, '_>) {
-        editor.write_head(|it| it.epoch = 1);
+        editor.write_head(|head| head.epoch = 1);
         editor.write_target_epoch();
         editor.write(&StreamsRecord::Topology(self.topology.clone()));
     }
@@ -227,7 +241,8 @@ impl Heartbeat {
         editor: &mut Editor<'_, '_>,
         is_full: bool,
     ) -> Result<StreamsResponse, Refusal> {
-        let (request, id) = (&self.request, &self.request.member_id);
+        let request = &self.request;
+        let id = &self.request.member_id;
         let known = self.identify(editor.group)?;
         if request.member_epoch >= EPOCH_JOIN {
             self.check_topology(editor.group)?;
@@ -241,7 +256,7 @@ impl Heartbeat {
             ));
         }
         if request.shutdown_application && editor.group.head.stopped_by.is_empty() {
-            editor.write_head(|it| it.stopped_by = id.clone());
+            editor.write_head(|head| head.stopped_by = id.clone());
         }
         if request.member_epoch < EPOCH_JOIN {
             if request.member_epoch == EPOCH_AWAY {
@@ -264,11 +279,11 @@ impl Heartbeat {
             }
             editor.group.assign_at_ms = editor.now_ms() + self.settings.initial_delay_ms;
         }
-        if let Some(old) = known.filter(|it| it != id) {
+        if let Some(old) = known.filter(|known| known != id) {
             editor.replace(&old, id);
         }
         let metadata = self.metadata(
-            editor.group.members.get(id).map_or(&MemberValue::default(), |it| &it.metadata),
+            editor.group.members.get(id).map_or(&MemberValue::default(), |member| &member.metadata),
         );
         editor.update(id, metadata, &self.settings);
         editor.time_session(id);
@@ -293,16 +308,17 @@ impl Heartbeat {
         is_reassigned: bool,
         delay_ms: Option<i64>,
     ) -> StreamsGroupHeartbeatResponse {
-        let (request, settings) = (&self.request, &self.settings);
+        let request = &self.request;
+        let settings = &self.settings;
         let directory = group.directory.take().unwrap_or_else(|| describe::directory(group));
         let member = &group.members[&request.member_id];
         let current = &member.current;
         // A member that reports other tasks may have missed a response.
         let is_sent = is_reassigned
             || self.joins()
-            || self.owned.as_ref().is_some_and(|it| it.keys().ne(current.assigned.keys()));
+            || self.owned.as_ref().is_some_and(|owned| owned.keys().ne(current.assigned.keys()));
         let soon_ms = delay_ms
-            .and_then(|it| i32::try_from(it).ok())
+            .and_then(|delay_ms| i32::try_from(delay_ms).ok())
             .or(current.is_waiting.then_some(QUICK_HEARTBEAT_MS));
         // A client waits two intervals for a missing source.
         let soon_ms = soon_ms.filter(|_| group.layout.problem().is_none()).unwrap_or(i32::MAX);
@@ -342,7 +358,7 @@ impl Heartbeat {
         let stopped_by = &group.head.stopped_by;
         let missing_tag = self.settings.tags.iter().find(|key| {
             self.caller.version >= TAGS_STATUS_SINCE
-                && member.tags.iter().all(|it| it.key.as_str() != *key)
+                && member.tags.iter().all(|tag| tag.key.as_str() != *key)
         });
         let all = [
             (member.topology_epoch < group.topology.epoch)

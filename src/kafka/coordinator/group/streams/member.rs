@@ -73,9 +73,11 @@ impl Current {
         let may_own = |revoking: &Tasks, kept: &Tasks| {
             revoking
                 .keys()
-                .flat_map(|(task, _)| [Role::Active, Role::Standby].map(|it| (task.clone(), it)))
+                .flat_map(|(task, _)| {
+                    [Role::Active, Role::Standby].map(|role| (task.clone(), role))
+                })
                 .any(|copy| {
-                    !kept.contains_key(&copy) && owned.is_none_or(|it| it.contains_key(&copy))
+                    !kept.contains_key(&copy) && owned.is_none_or(|owned| owned.contains_key(&copy))
                 })
         };
         if may_own(&self.revoking, &self.assigned) {

@@ -68,7 +68,7 @@ impl Groups {
         let is_free = self
             .groups
             .get(name)
-            .is_none_or(|it| matches!(it, Group::Classic(it) if it.is_empty()));
+            .is_none_or(|group| matches!(group, Group::Classic(group) if group.is_empty()));
         if let StreamsRequest::Heartbeat(heartbeat) = &request
             && heartbeat.joins()
             && is_free
@@ -133,7 +133,7 @@ impl Groups {
     pub(super) fn add_empty_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
         self.groups.insert(name.detach(), Group::Streams(Box::default()));
         self.edit_streams(step, name, |editor| {
-            editor.write_head(|it| it.epoch = 1);
+            editor.write_head(|head| head.epoch = 1);
             editor.write_target_epoch();
         });
     }
@@ -173,7 +173,9 @@ impl Groups {
             StreamsRecord::Target(None),
             StreamsRecord::Group(None),
         ];
-        self.edit_streams(step, name, |editor| tombstones.iter().for_each(|it| editor.write(it)));
+        self.edit_streams(step, name, |editor| {
+            tombstones.iter().for_each(|tombstone| editor.write(tombstone))
+        });
         self.drop_group(name);
     }
 

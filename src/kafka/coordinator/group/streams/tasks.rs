@@ -22,13 +22,13 @@ pub(super) type Tasks = BTreeMap<(Task, Role), i32>;
 pub(super) fn to_stored(tasks: &Tasks, role: Role) -> Vec<StoredTasks> {
     let all: Vec<_> = tasks
         .iter()
-        .filter(|((_, it), _)| *it == role)
+        .filter(|((_, task_role), _)| *task_role == role)
         .map(|(((id, partition), _), epoch)| (id, *partition, *epoch))
         .collect();
     let row = |same: &[(&Str, PartitionIndex, i32)]| StoredTasks {
         subtopology: same[0].0.clone(),
-        partitions: same.iter().map(|it| it.1).collect(),
-        epochs: same.iter().map(|it| it.2).filter(|it| *it > 0).collect(),
+        partitions: same.iter().map(|task| task.1).collect(),
+        epochs: same.iter().map(|task| task.2).filter(|epoch| *epoch > 0).collect(),
         ..Default::default()
     };
     all.chunk_by(|a, b| a.0 == b.0).map(row).collect()
@@ -40,16 +40,18 @@ pub(super) fn from_stored(active: &[StoredTasks], standby: &[StoredTasks]) -> Ta
         for row in rows {
             let id = row.subtopology.detach();
             let epochs = row.epochs.iter().copied().chain(std::iter::repeat(0));
-            tasks.extend(row.partitions.iter().map(|it| ((id.clone(), *it), role)).zip(epochs));
+            tasks.extend(
+                row.partitions.iter().map(|partition| ((id.clone(), *partition), role)).zip(epochs),
+            );
         }
     }
     tasks
 }
 
 pub(super) fn to_wire(tasks: &Tasks, role: Role) -> Vec<TaskIds> {
-    let row = |it: StoredTasks| TaskIds {
-        subtopology_id: it.subtopology,
-        partitions: it.partitions,
+    let row = |stored: StoredTasks| TaskIds {
+        subtopology_id: stored.subtopology,
+        partitions: stored.partitions,
         ..Default::default()
     };
     to_stored(tasks, role).into_iter().map(row).collect()
@@ -58,10 +60,12 @@ pub(super) fn to_wire(tasks: &Tasks, role: Role) -> Vec<TaskIds> {
 pub(super) fn from_wire(active: &[TaskIds], standby: &[TaskIds]) -> Tasks {
     let rows = active
         .iter()
-        .map(|it| (it, Role::Active))
-        .chain(standby.iter().map(|it| (it, Role::Standby)));
+        .map(|row| (row, Role::Active))
+        .chain(standby.iter().map(|row| (row, Role::Standby)));
     rows.flat_map(|(row, role)| {
-        row.partitions.iter().map(move |it| (((row.subtopology_id.clone(), *it), role), 0))
+        row.partitions
+            .iter()
+            .map(move |partition| (((row.subtopology_id.clone(), *partition), role), 0))
     })
     .collect_tree()
 }

@@ -78,15 +78,15 @@ impl Thread {
         let (effects, response) =
             script.groups.handle_streams(script.now(), &script.topics, &"g".into(), request);
         script.log.extend(effects.records);
-        let StreamsResponse::Heartbeat(response, _) = response.map_err(|it| it.code)? else {
+        let StreamsResponse::Heartbeat(response, _) = response.map_err(|error| error.code)? else {
             panic!()
         };
         if let Some(entries) = &response.partitions_by_user_endpoint {
             assert_eq!(
                 entries
                     .iter()
-                    .flat_map(|it| &it.active_partitions)
-                    .map(|it| it.partitions.len())
+                    .flat_map(|entry| &entry.active_partitions)
+                    .map(|topic| topic.partitions.len())
                     .sum::<usize>(),
                 7
             );
@@ -134,7 +134,9 @@ fn threads(count: usize) -> Vec<Thread> {
 #[test]
 fn no_task_is_held_twice_through_restarts_lost_responses_and_failovers() {
     for seed in 0..40 {
-        let (mut random, mut script, mut threads) = (Seeded::new(seed), script(), threads(6));
+        let mut random = Seeded::new(seed);
+        let mut script = script();
+        let mut threads = threads(6);
         for _ in 0..300 {
             let thread = &mut threads[random.below(6) as usize];
             match random.below(20) {
@@ -151,7 +153,8 @@ fn no_task_is_held_twice_through_restarts_lost_responses_and_failovers() {
                 4..10 => thread.tasks = thread.reported.clone(),
                 _ => thread.beat(&mut script),
             }
-            let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
+            let mut active = BTreeSet::new();
+            let mut in_process = BTreeSet::new();
             for thread in &threads {
                 for (task, role) in thread.tasks.keys() {
                     assert!(*role == Role::Standby || active.insert(task), "seed {seed}");
@@ -160,7 +163,11 @@ fn no_task_is_held_twice_through_restarts_lost_responses_and_failovers() {
             }
         }
         settle(&mut script, &mut threads);
-        assert_eq!(threads.iter().map(|it| it.tasks.len()).sum::<usize>(), 14, "seed {seed}");
+        assert_eq!(
+            threads.iter().map(|thread| thread.tasks.len()).sum::<usize>(),
+            14,
+            "seed {seed}"
+        );
         script.advance(700_000);
         assert_eq!((script.groups.groups.len(), script.groups.members_bytes), (0, 0));
     }
@@ -170,7 +177,8 @@ fn no_task_is_held_twice_through_restarts_lost_responses_and_failovers() {
 fn a_task_changes_its_role_without_being_closed() {
     let mut script = script();
     let [mut first, mut second] = [1, 2].map(|number| Thread { number, ..Thread::default() });
-    let active = |it: &Thread| it.reported.keys().filter(|copy| copy.1 == Role::Active).count();
+    let active =
+        |thread: &Thread| thread.reported.keys().filter(|copy| copy.1 == Role::Active).count();
     for _ in 0..4 {
         first.beat(&mut script);
         assert_eq!(first.reported.len(), 7);
@@ -187,13 +195,14 @@ fn a_task_changes_its_role_without_being_closed() {
 
 #[test]
 fn an_old_epoch_commits_only_tasks_held_since_and_a_stuck_member_is_fenced() {
-    let (mut script, mut threads) = (script(), threads(3));
+    let mut script = script();
+    let mut threads = threads(3);
     threads[0].beat(&mut script);
     let first = threads[0].epoch;
     settle(&mut script, &mut threads[..2]);
     script.fail_over();
     assert_eq!(
-        [0, 6].map(|it| threads[0].commit(&mut script, first, it)),
+        [0, 6].map(|partition| threads[0].commit(&mut script, first, partition)),
         [ErrorCode::None, ErrorCode::StaleMemberEpoch]
     );
     assert_eq!(threads[1].commit(&mut script, first, 6), ErrorCode::StaleMemberEpoch);
@@ -205,9 +214,11 @@ fn an_old_epoch_commits_only_tasks_held_since_and_a_stuck_member_is_fenced() {
 
 #[test]
 fn only_the_current_epoch_rewinds_and_no_older_one_undoes_that() {
-    let (mut script, mut threads) = (script(), threads(2));
+    let mut script = script();
+    let mut threads = threads(2);
     threads[0].beat(&mut script);
-    let (id, old) = (threads[0].id(), threads[0].epoch);
+    let id = threads[0].id();
+    let old = threads[0].epoch;
     settle(&mut script, &mut threads);
     let new = threads[0].epoch;
     for (epoch, offset, code) in [
@@ -224,15 +235,18 @@ fn only_the_current_epoch_rewinds_and_no_older_one_undoes_that() {
 
 #[test]
 fn tasks_that_standbys_took_over_are_evened_out_later_and_then_stay() {
-    let active = |it: &Thread| it.reported.keys().filter(|copy| copy.1 == Role::Active).count();
+    let active =
+        |thread: &Thread| thread.reported.keys().filter(|copy| copy.1 == Role::Active).count();
     let spread = |all: &[Thread]| {
         all.iter().map(active).max().unwrap() - all.iter().map(active).min().unwrap()
     };
     let mut uneven = 0;
-    for (count, leaving) in (3..=5).flat_map(|count| (0..count).map(move |it| (count, it))) {
+    for (count, leaving) in
+        (3..=5).flat_map(|count| (0..count).map(move |leaving| (count, leaving)))
+    {
         let mut script = script();
         let mut threads: Vec<_> =
-            (1..=count).map(|it| Thread { number: 2 * it, ..Thread::default() }).collect();
+            (1..=count).map(|index| Thread { number: 2 * index, ..Thread::default() }).collect();
         settle(&mut script, &mut threads);
         threads.remove(leaving).send(&mut script, -1).unwrap();
         settle(&mut script, &mut threads);
@@ -308,7 +322,7 @@ fn a_wider_repartition_topic_is_kept_if_its_changelog_agrees() {
 
 #[test]
 fn few_tasks_move_and_standbys_in_another_zone_take_over() {
-    let tasks: Vec<Task> = (0..24).map(|it| ("0".into(), PartitionIndex(it))).collect();
+    let tasks: Vec<Task> = (0..24).map(|index| ("0".into(), PartitionIndex(index))).collect();
     let next = |previous: &[Tasks]| {
         let members: Vec<_> = previous
             .iter()
@@ -323,7 +337,7 @@ fn few_tasks_move_and_standbys_in_another_zone_take_over() {
         assign(&members, &tasks, &[], 1)
     };
     let owner = |all: &[Tasks], task: &Task, role| {
-        all.iter().position(|it| it.contains_key(&(task.clone(), role))).unwrap()
+        all.iter().position(|tasks| tasks.contains_key(&(task.clone(), role))).unwrap()
     };
     let mut old = next(&[Tasks::new()]);
     for count in 2..=6 {
@@ -332,7 +346,7 @@ fn few_tasks_move_and_standbys_in_another_zone_take_over() {
         assert_eq!(
             tasks
                 .iter()
-                .filter(|it| owner(&old, it, Role::Active) != owner(&new, it, Role::Active))
+                .filter(|task| owner(&old, task, Role::Active) != owner(&new, task, Role::Active))
                 .count(),
             24 / count
         );
@@ -352,7 +366,7 @@ fn few_tasks_move_and_standbys_in_another_zone_take_over() {
 
 #[test]
 fn instances_share_the_tasks_and_the_load_of_one_that_fails() {
-    let tasks: Vec<Task> = (0..12).map(|it| ("0".into(), PartitionIndex(it))).collect();
+    let tasks: Vec<Task> = (0..12).map(|index| ("0".into(), PartitionIndex(index))).collect();
     for threads in [1, 2, 4] {
         let next = |previous: &[Tasks]| {
             let members: Vec<_> = previous
@@ -366,12 +380,13 @@ fn instances_share_the_tasks_and_the_load_of_one_that_fails() {
                 })
                 .collect();
             let all = assign(&members, &tasks, &[], 1);
-            let loads = Vec::from_iter(all.chunks(threads).map(|it| {
-                it.iter().flat_map(Tasks::keys).filter(|it| it.1 == Role::Active).count()
+            let loads = Vec::from_iter(all.chunks(threads).map(|process| {
+                process.iter().flat_map(Tasks::keys).filter(|copy| copy.1 == Role::Active).count()
             }));
             (all, loads.iter().max().unwrap() - loads.iter().min().unwrap())
         };
-        let (mut all, mut spread) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut spread = 0;
         for instances in 1..=5 {
             for _ in 0..threads {
                 all.push(Tasks::new());
@@ -389,7 +404,8 @@ fn instances_share_the_tasks_and_the_load_of_one_that_fails() {
 fn assign_stages(threads: &[(String, Tasks)], stages: &[Vec<i32>; 2]) -> Vec<Tasks> {
     let [stateful, stateless] = [0, 1].map(|kind| {
         let tasks = stages[kind].iter().enumerate().flat_map(|(stage, size)| {
-            (0..*size).map(move |it| (Str::from(format!("{kind}{stage}")), PartitionIndex(it)))
+            (0..*size)
+                .map(move |index| (Str::from(format!("{kind}{stage}")), PartitionIndex(index)))
         });
         tasks.collect::<Vec<Task>>()
     });
@@ -426,7 +442,8 @@ fn each_stage_is_spread_over_instances_and_threads_as_they_come_and_go() {
         let width = (seed % 2 == 0).then(|| 1 + random.below(4));
         let mut threads: Vec<(String, Tasks)> = Vec::new();
         for step in 0..8 {
-            let leaving = threads.first().filter(|_| random.chance(30)).map(|it| it.0.clone());
+            let leaving =
+                threads.first().filter(|_| random.chance(30)).map(|thread| thread.0.clone());
             threads.retain(|(process, _)| Some(process) != leaving.as_ref());
             if leaving.is_none() || threads.is_empty() {
                 let width = width.unwrap_or_else(|| 1 + random.below(4));
@@ -435,7 +452,7 @@ fn each_stage_is_spread_over_instances_and_threads_as_they_come_and_go() {
             let assigned = assign_stages(&threads, &stages);
             let tasks: usize = assigned.iter().map(Tasks::len).sum();
             assert_eq!(tasks as i32, stages.iter().flatten().sum::<i32>(), "seed {seed}");
-            threads.iter_mut().zip(&assigned).for_each(|(it, new)| it.1 = new.clone());
+            threads.iter_mut().zip(&assigned).for_each(|(thread, new)| thread.1 = new.clone());
             for stage in ["00", "01", "02", "10", "11", "12"] {
                 assert!(is_spread(&threads, stage), "seed {seed}: {stage} in {threads:?}");
             }
@@ -456,7 +473,7 @@ fn a_new_instance_takes_its_share_of_many_small_stages_and_nothing_else_moves() 
         let assigned = assign_stages(&threads, &stages);
         for ((_, old), new) in threads.iter_mut().zip(assigned) {
             assert_eq!(new.len(), 24 / count);
-            assert!(old.is_empty() || new.keys().all(|it| old.contains_key(it)), "{count}");
+            assert!(old.is_empty() || new.keys().all(|task| old.contains_key(task)), "{count}");
             *old = new;
         }
     }

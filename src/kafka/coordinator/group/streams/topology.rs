@@ -27,7 +27,7 @@ pub(super) fn condition(status_code: i8, detail: impl Into<Str>) -> Status {
 
 fn some(names: impl IntoIterator<Item = impl ToString>) -> String {
     let mut names = names.into_iter();
-    let first = names.by_ref().take(5).map(|it| it.to_string()).collect::<Vec<_>>().join(", ");
+    let first = names.by_ref().take(5).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
     match names.count() {
         0 => first,
         more => format!("{first} and {more} more"),
@@ -39,8 +39,8 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
     let parts = &topology.subtopologies;
     let joined: usize = parts
         .iter()
-        .flat_map(|it| &it.copartition_groups)
-        .map(|it| 1 + it.source_topics.len() + it.repartition_source_topics.len())
+        .flat_map(|subtopology| &subtopology.copartition_groups)
+        .map(|group| 1 + group.source_topics.len() + group.repartition_source_topics.len())
         .sum();
     if parts.len() > SUBTOPOLOGIES_MAX || topology.topics().count().max(joined) > TOPICS_MAX {
         return Err(format!(
@@ -62,22 +62,25 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
             "is there twice"
         } else if part.inputs().next().is_none() {
             "reads no topic"
-        } else if part.state_changelog_topics.iter().any(|it| it.partitions != 0) {
+        } else if part.state_changelog_topics.iter().any(|topic| topic.partitions != 0) {
             "sets the partition count of a changelog"
-        } else if part.repartition_source_topics.iter().any(|it| it.partitions < 0) {
+        } else if part.repartition_source_topics.iter().any(|topic| topic.partitions < 0) {
             "has a negative partition count"
-        } else if part.copartition_groups.iter().any(|it| joined_topics(part, it).is_none()) {
+        } else if part.copartition_groups.iter().any(|group| joined_topics(part, group).is_none()) {
             "copartitions a topic that it does not read"
         } else {
             continue;
         };
         return Err(format!("subtopology {id:?} {fault}"));
     }
-    let mut counts =
-        parts.iter().flat_map(|it| &it.source_topics).map(|it| (it.clone(), 1)).collect_tree();
+    let mut counts = parts
+        .iter()
+        .flat_map(|subtopology| &subtopology.source_topics)
+        .map(|topic| (topic.clone(), 1))
+        .collect_tree();
     propagate(parts, &mut counts, &|_| 0);
     if let Some(name) =
-        parts.iter().flat_map(Subtopology::inputs).find(|it| !counts.contains_key(*it))
+        parts.iter().flat_map(Subtopology::inputs).find(|topic| !counts.contains_key(*topic))
     {
         return Err(format!("no source leads to the repartition topic {name}"));
     }
@@ -86,8 +89,10 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
 
 fn check_size(parts: &[Subtopology], counts: &Counts) -> Result<(), String> {
     let tasks = |part| widest(part, counts).unwrap_or(0).unsigned_abs() as usize;
-    let partitions =
-        parts.iter().map(|it| tasks(it) * (it.inputs().count() + it.state_changelog_topics.len()));
+    let partitions = parts.iter().map(|subtopology| {
+        tasks(subtopology)
+            * (subtopology.inputs().count() + subtopology.state_changelog_topics.len())
+    });
     if parts.iter().map(tasks).sum::<usize>() > TASKS_MAX
         || partitions.sum::<usize>() > PARTITIONS_MAX
     {
@@ -110,22 +115,25 @@ fn joined_topics<'a>(
     let internal = group.repartition_source_topics.iter().map(|at| {
         part.repartition_source_topics
             .get(usize::try_from(*at).ok()?)
-            .map(|it| (&it.name, it.partitions > 0))
+            .map(|topic| (&topic.name, topic.partitions > 0))
     });
     sources.chain(internal).chain(group.source_topic_regex.iter().map(|_| None)).collect()
 }
 
 fn widest(part: &Subtopology, counts: &Counts) -> Option<i32> {
-    part.inputs().filter_map(|it| counts.get(it)).max().copied()
+    part.inputs().filter_map(|topic| counts.get(topic)).max().copied()
 }
 
 /// Gives each repartition topic the count of its writer, or `least` if that is more. One known input
 /// suffices, because a foreign-key join is a cycle.
 fn propagate(parts: &[Subtopology], counts: &mut Counts, least: &dyn Fn(&Str) -> i32) {
-    let fixed =
-        parts.iter().flat_map(|it| &it.repartition_source_topics).filter(|it| it.partitions > 0);
-    counts.extend(fixed.map(|it| (it.name.clone(), it.partitions)));
-    let (mut pending, mut before) = (Vec::from_iter(parts), usize::MAX);
+    let fixed = parts
+        .iter()
+        .flat_map(|subtopology| &subtopology.repartition_source_topics)
+        .filter(|topic| topic.partitions > 0);
+    counts.extend(fixed.map(|topic| (topic.name.clone(), topic.partitions)));
+    let mut pending = Vec::from_iter(parts);
+    let mut before = usize::MAX;
     while pending.len() < before {
         before = pending.len();
         pending.retain(|part| {
@@ -140,19 +148,19 @@ fn propagate(parts: &[Subtopology], counts: &mut Counts, least: &dyn Fn(&Str) ->
 
 fn copartition(joined: &[(&Str, bool)], counts: &mut Counts) -> Result<(), String> {
     let count = |name: &Str| counts.get(name).copied().unwrap_or(0);
-    let fixed = || joined.iter().filter(|it| it.1).map(|it| (it.0, count(it.0)));
+    let fixed = || joined.iter().filter(|topic| topic.1).map(|topic| (topic.0, count(topic.0)));
     let common = fixed()
         .next()
-        .map(|it| it.1)
-        .or_else(|| joined.iter().map(|it| count(it.0)).max())
+        .map(|topic| topic.1)
+        .or_else(|| joined.iter().map(|topic| count(topic.0)).max())
         .unwrap_or(0);
-    if fixed().any(|it| it.1 != common) {
+    if fixed().any(|topic| topic.1 != common) {
         return Err(format!(
             "joined topics need equal partition counts: {}",
             some(fixed().map(|(name, count)| format!("{name} has {count}")))
         ));
     }
-    counts.extend(joined.iter().map(|it| (it.0.clone(), common)));
+    counts.extend(joined.iter().map(|topic| (topic.0.clone(), common)));
     Ok(())
 }
 
@@ -160,7 +168,7 @@ impl Layout {
     pub(super) fn of(topology: &Topology, topics: &dyn Topics) -> Self {
         let parts = &topology.subtopologies;
         // The classic protocol visits subtopologies in another order, and may have made wider repartition topics.
-        let existing = |name: &Str| topics.by_name(name).map_or(0, |it| it.partition_count);
+        let existing = |name: &Str| topics.by_name(name).map_or(0, |topic| topic.partition_count);
         Self::derive(parts, topics, &|_| 0)
             .or_else(|problem| Self::derive(parts, topics, &existing).map_err(|_| problem))
             .unwrap_or_else(|problem| Self { problem: Some(problem), ..Self::default() })
@@ -172,12 +180,12 @@ impl Layout {
         least: &dyn Fn(&Str) -> i32,
     ) -> Result<Self, Status> {
         let wrong = |detail: String| condition(status::WRONG_PARTITIONING, detail);
-        let sources = || parts.iter().flat_map(|it| &it.source_topics);
+        let sources = || parts.iter().flat_map(|subtopology| &subtopology.source_topics);
         let mut partitions: Counts = sources()
-            .filter_map(|it| Some((it.clone(), topics.by_name(it)?.partition_count)))
+            .filter_map(|topic| Some((topic.clone(), topics.by_name(topic)?.partition_count)))
             .collect_tree();
         let absent: BTreeSet<_> =
-            sources().filter(|it| !partitions.contains_key(*it)).collect_tree();
+            sources().filter(|topic| !partitions.contains_key(*topic)).collect_tree();
         if !absent.is_empty() {
             return Err(condition(
                 status::MISSING_SOURCE,
@@ -186,14 +194,18 @@ impl Layout {
         }
         propagate(parts, &mut partitions, least);
         for part in parts {
-            for joined in part.copartition_groups.iter().filter_map(|it| joined_topics(part, it)) {
+            for joined in
+                part.copartition_groups.iter().filter_map(|group| joined_topics(part, group))
+            {
                 copartition(&joined, &mut partitions).map_err(wrong)?;
             }
         }
         check_size(parts, &partitions).map_err(wrong)?;
         let tasks: Counts = parts
             .iter()
-            .map(|it| (it.subtopology_id.clone(), widest(it, &partitions).unwrap_or(0)))
+            .map(|subtopology| {
+                (subtopology.subtopology_id.clone(), widest(subtopology, &partitions).unwrap_or(0))
+            })
             .collect_tree();
         for part in parts {
             for changelog in &part.state_changelog_topics {
@@ -202,13 +214,14 @@ impl Layout {
             }
         }
         let mut layout = Self { partitions, tasks, ..Self::default() };
-        let internal = parts
-            .iter()
-            .flat_map(|it| it.state_changelog_topics.iter().chain(&it.repartition_source_topics));
-        for (name, topic) in
-            internal.map(|it| (&it.name, layout.sized(it))).collect_tree::<BTreeMap<_, _>>()
+        let internal = parts.iter().flat_map(|subtopology| {
+            subtopology.state_changelog_topics.iter().chain(&subtopology.repartition_source_topics)
+        });
+        for (name, topic) in internal
+            .map(|topic| (&topic.name, layout.sized(topic)))
+            .collect_tree::<BTreeMap<_, _>>()
         {
-            match topics.by_name(name).map(|it| it.partition_count) {
+            match topics.by_name(name).map(|existing| existing.partition_count) {
                 None => layout.missing.push(topic),
                 Some(count) if count == topic.partitions => {}
                 Some(count) => {
@@ -222,7 +235,7 @@ impl Layout {
         if !layout.missing.is_empty() {
             let detail = format!(
                 "internal topics are missing: {}",
-                some(layout.missing.iter().map(|it| &it.name))
+                some(layout.missing.iter().map(|topic| &topic.name))
             );
             layout.problem = Some(condition(status::MISSING_INTERNAL, detail));
         }

@@ -48,7 +48,8 @@ enum Turn {
 
 pub(super) async fn run(cluster: &Arc<Cluster>, met: &Met, seed: u64) -> Infallible {
     let mut random = Seeded::new(seed);
-    let (mut names, mut groups) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut names = BTreeSet::new();
+    let mut groups = FuturesUnordered::new();
     loop {
         tokio::select! {
             name = met.group_other_than(&names), if names.len() < GROUPS_MAX => {
@@ -64,7 +65,8 @@ pub(super) async fn run(cluster: &Arc<Cluster>, met: &Met, seed: u64) -> Infalli
 
 /// Returns the group's name once it has no members.
 async fn disturb(cluster: &Arc<Cluster>, met: &Met, name: String, seed: u64) -> String {
-    let (mut random, mut is_deploy) = (Seeded::new(seed), true);
+    let mut random = Seeded::new(seed);
+    let mut is_deploy = true;
     loop {
         sleep(Duration::from_millis(200 + random.below(500))).await;
         let choice = random.below(1 << 16) as usize;
@@ -73,7 +75,8 @@ async fn disturb(cluster: &Arc<Cluster>, met: &Met, name: String, seed: u64) -> 
             Ok(Turn::TooEarly) => continue,
             Ok(Turn::Taken) => is_deploy = !is_deploy,
             Err(error) => {
-                let (name, error) = (printable(&name), error.to_string());
+                let name = printable(&name);
+                let error = error.to_string();
                 report_for_clients(&format!("cannot rebalance '{name}': {}", printable(&error)));
             }
         }
@@ -95,16 +98,17 @@ async fn rebalance(
     let mut info = requests::none_if(ErrorCode::GroupIdNotFound, described)?;
     if let Some(info) = &mut info {
         // A new coordinator may not have heard that a visitor left.
-        info.members.retain(|it| it.client_id != CLIENT_ID);
+        info.members.retain(|member| member.client_id != CLIENT_ID);
     }
-    let Some(info) = info.filter(|it| !it.members.is_empty()) else {
+    let Some(info) = info.filter(|group| !group.members.is_empty()) else {
         met.forget(&known);
         return Ok(Turn::NoMembers);
     };
     if is_deploy && info.state != "Stable" {
         return Ok(Turn::TooEarly);
     }
-    let (group, shown) = (Group::new(Arc::clone(cluster), &info), printable(name));
+    let group = Group::new(Arc::clone(cluster), &info);
+    let shown = printable(name);
     if !is_deploy || !has_capacity_for_visitor(&info) {
         let member = &info.members[choice % info.members.len()];
         let client = printable(&member.client_id);
@@ -124,7 +128,7 @@ async fn rebalance(
 
 /// Whether the present members would notice one more.
 fn has_capacity_for_visitor(info: &GroupInfo) -> bool {
-    let partitions: usize = info.members.iter().map(|it| it.partitions.len()).sum();
+    let partitions: usize = info.members.iter().map(|member| member.partitions.len()).sum();
     match info.kind {
         "classic" => partitions > 0 && PLAIN_ASSIGNORS.contains(&info.assignor.as_str()),
         "consumer" => partitions > info.members.len(),
@@ -147,7 +151,7 @@ impl<'a> Group<'a> {
     }
 
     fn topics(&self) -> Vec<Str> {
-        let partitions = self.info.members.iter().flat_map(|it| &it.partitions);
+        let partitions = self.info.members.iter().flat_map(|member| &member.partitions);
         let topics: BTreeSet<&str> = partitions.map(|(topic, _)| topic.as_str()).collect_tree();
         topics.into_iter().map(Str::from).collect()
     }
@@ -164,9 +168,10 @@ impl<'a> Group<'a> {
     async fn remove(&self, member_id: Str) -> Result<(), Error> {
         macro_rules! leave {
             ($request:ident) => {{
-                let (group_id, member_epoch) = (self.id(), EPOCH_LEAVE);
+                let group_id = self.id();
+                let member_epoch = EPOCH_LEAVE;
                 let request = $request { group_id, member_id, member_epoch, ..Default::default() };
-                self.call(&request, |it| it.error_code).await.map(drop)
+                self.call(&request, |response| response.error_code).await.map(drop)
             }};
         }
         match self.info.kind {
@@ -177,7 +182,7 @@ impl<'a> Group<'a> {
                 let members = vec![LeavingMember { member_id, ..Default::default() }];
                 let request =
                     LeaveGroupRequest { group_id: self.id(), members, ..Default::default() };
-                self.call(&request, |it| it.error_code).await.map(drop)
+                self.call(&request, |response| response.error_code).await.map(drop)
             }
         }
     }
@@ -197,9 +202,11 @@ impl<'a> Group<'a> {
             ..Default::default()
         };
         loop {
-            let response = self.call(&request, |it| it.error_code).await?;
+            let response = self.call(&request, |response| response.error_code).await?;
             if response.error_code.is_err()
-                || response.assignment.is_some_and(|it| !it.topic_partitions.is_empty())
+                || response
+                    .assignment
+                    .is_some_and(|assignment| !assignment.topic_partitions.is_empty())
             {
                 return Ok(());
             }
@@ -210,10 +217,11 @@ impl<'a> Group<'a> {
 
     async fn visit_classic(&self, id: &mut Str) -> Result<(), Error> {
         // Version 0 of a subscription: the topics, and no user data.
-        let (mut subscription, topics) = (Writer::new(), self.topics());
+        let mut subscription = Writer::new();
+        let topics = self.topics();
         subscription.put(&0_i16.to_be_bytes());
         subscription.put_count(Some(topics.len()), false);
-        topics.iter().for_each(|it| subscription.put_string(Some(it.as_str()), false));
+        topics.iter().for_each(|topic| subscription.put_string(Some(topic.as_str()), false));
         subscription.put(&0_i32.to_be_bytes());
         let mut join = JoinGroupRequest {
             group_id: self.id(),
@@ -228,9 +236,9 @@ impl<'a> Group<'a> {
             ..Default::default()
         };
         // The first join only gets the id (KIP-394).
-        *id = self.call(&join, |it| it.error_code).await?.member_id;
+        *id = self.call(&join, |response| response.error_code).await?.member_id;
         join.member_id = id.clone();
-        let joined = self.call(&join, |it| it.error_code).await?;
+        let joined = self.call(&join, |response| response.error_code).await?;
         // As the leader it could assign nothing, and the others would wait for it.
         if joined.error_code.is_err() || joined.leader == *id {
             return Ok(());
@@ -241,7 +249,7 @@ impl<'a> Group<'a> {
             member_id: id.clone(),
             ..Default::default()
         };
-        self.call(&sync, |it| it.error_code).await?;
+        self.call(&sync, |response| response.error_code).await?;
         // So that the others get this assignment too.
         sleep(VISITOR_HEARTBEAT).await;
         Ok(())

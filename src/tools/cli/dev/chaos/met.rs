@@ -72,7 +72,8 @@ impl Tally {
             // Before any fault, it is about a topic that is just being created.
             Event::Redirected => self.redirected += usize::from(self.has_begun),
             Event::Assigned { member, owned } => {
-                let has_lost = self.members.get(&member).is_some_and(|it| !it.is_subset(&owned));
+                let has_lost =
+                    self.members.get(&member).is_some_and(|before| !before.is_subset(&owned));
                 self.rebalanced += usize::from(has_lost);
                 self.has_had_members = true;
                 if self.members.len() >= MEMBERS_MAX {
@@ -129,25 +130,25 @@ impl Met {
 
     /// Nodes count from 1.
     pub(in crate::dev) fn record(&self, node: usize, event: Event) {
-        self.0.send_modify(|it| it.record(node, event));
+        self.0.send_modify(|tally| tally.record(node, event));
     }
 
     /// A node was killed while the application had so many connections to it.
     pub(in crate::dev) fn add_broken(&self, connections: usize) {
-        self.0.send_modify(|it| it.broken += connections);
+        self.0.send_modify(|tally| tally.broken += connections);
     }
 
     /// Call it after the announcement of each fault of a node.
     pub(super) fn begin(&self) {
-        self.0.send_modify(|it| {
-            it.has_begun = true;
-            it.held_back.drain(..).for_each(|line| report_for_clients(&line));
+        self.0.send_modify(|tally| {
+            tally.has_begun = true;
+            tally.held_back.drain(..).for_each(|line| report_for_clients(&line));
         });
     }
 
     /// Resolves once the application is at work.
     pub(super) async fn first_use(&self) {
-        self.until(|it| it.has_had_members || !it.lost.is_empty()).await;
+        self.until(|tally| tally.has_had_members || !tally.lost.is_empty()).await;
     }
 
     /// The APIs of which a response was lost.
@@ -159,8 +160,8 @@ impl Met {
     pub(super) async fn group_other_than(&self, known: &BTreeSet<String>) -> String {
         let mut found = None;
         self.until(|tally| {
-            let mut groups = tally.members.keys().map(|it| &it.group);
-            found = groups.find(|it| !known.contains(*it)).cloned();
+            let mut groups = tally.members.keys().map(|member| &member.group);
+            found = groups.find(|group| !known.contains(*group)).cloned();
             tally.has_begun && found.is_some()
         })
         .await;
@@ -174,11 +175,13 @@ impl Met {
 
     /// The members of a group that has, or had, some.
     pub(super) fn members_of(&self, group: &str) -> Vec<Member> {
-        self.0.borrow().members.keys().filter(|it| it.group == group).cloned().collect()
+        self.0.borrow().members.keys().filter(|member| member.group == group).cloned().collect()
     }
 
     pub(super) fn forget(&self, members: &[Member]) {
-        self.0.send_modify(|tally| members.iter().for_each(|it| _ = tally.members.remove(it)));
+        self.0.send_modify(|tally| {
+            members.iter().for_each(|member| _ = tally.members.remove(member))
+        });
     }
 
     pub(in crate::dev) fn summarise(&self) {
@@ -198,7 +201,10 @@ mod tests {
     }
 
     fn assigned(owned: &[&str]) -> Event {
-        Event::Assigned { member: member(), owned: owned.iter().map(|it| (*it).into()).collect() }
+        Event::Assigned {
+            member: member(),
+            owned: owned.iter().map(|partition| (*partition).into()).collect(),
+        }
     }
 
     fn tally(events: impl IntoIterator<Item = Event>) -> Tally {
@@ -212,7 +218,7 @@ mod tests {
     fn an_ordinary_start_and_end_are_no_fault() {
         let end = Event::Disconnected { by_stop: false };
         let tally = tally([Event::Redirected, assigned(&[]), assigned(&["t-0", "t-1"]), end]);
-        assert!(tally.warning().is_some_and(|it| it.contains("shows nothing")));
+        assert!(tally.warning().is_some_and(|warning| warning.contains("shows nothing")));
     }
 
     #[test]

@@ -41,7 +41,8 @@ fn report_for_clients(text: &str) {
 }
 
 pub(super) async fn run(nodes: &mut Nodes, met: &Met, seed: u64) -> Result<Infallible, Failure> {
-    let (cluster, admin) = (nodes.connect().await?, Admin::new(nodes.connect().await?));
+    let cluster = nodes.connect().await?;
+    let admin = Admin::new(nodes.connect().await?);
     tokio::select! {
         failed = fail_nodes(nodes, &admin, met, seed) => failed,
         never = groups::run(&cluster, met, !seed) => match never {},
@@ -54,12 +55,14 @@ async fn fail_nodes(
     met: &Met,
     seed: u64,
 ) -> Result<Infallible, Failure> {
-    let (mut random, count) = (Seeded::new(seed), nodes.started().len());
+    let mut random = Seeded::new(seed);
+    let count = nodes.started().len();
     let announce = |text: &str| {
         report(text);
         met.begin();
     };
-    let (mut round, mut is_in_use) = (Vec::new(), false);
+    let mut round = Vec::new();
+    let mut is_in_use = false;
     loop {
         // In rounds, so that a short run meets each kind.
         if round.is_empty() {
@@ -111,7 +114,8 @@ async fn move_leaders(admin: &Admin) -> Result<(), Error> {
     let mut moves = Vec::new();
     for topic in admin.all_topics().await?.topics.values() {
         for (partition, state) in (0..).zip(&topic.partitions) {
-            let Some(leader) = state.replicas.iter().position(|it| Some(*it) == state.leader)
+            let Some(leader) =
+                state.replicas.iter().position(|replica| Some(*replica) == state.leader)
             else {
                 continue;
             };
@@ -129,8 +133,8 @@ async fn recovery(admin: &Admin) {
     while !admin.all_topics().await.is_ok_and(|all| {
         all.topics
             .values()
-            .flat_map(|it| &it.partitions)
-            .all(|it| it.isr.len() == it.replicas.len())
+            .flat_map(|topic| &topic.partitions)
+            .all(|partition| partition.isr.len() == partition.replicas.len())
     }) {
         sleep(RECOVERY_POLL).await;
     }

@@ -80,7 +80,7 @@ impl NodeTap {
         let mut schedule =
             Schedule { random: Seeded::new(seed), due: [Instant::now(); LOSABLE.len()] };
         for (slot, api) in LOSABLE.iter().enumerate() {
-            if lost.iter().any(|it| it == api.name()) {
+            if lost.iter().any(|name| name == api.name()) {
                 schedule.postpone(slot);
             }
         }
@@ -115,7 +115,8 @@ impl TappedConnection for Client {
     fn request(&self, frame: &Bytes) -> Option<Interest> {
         let mut body = Reader::new(frame.clone());
         let header = RequestHeader::decode(&mut body).ok()?;
-        let (api, client) = (header.api_key, header.client_id.as_deref().unwrap_or_default());
+        let api = header.api_key;
+        let client = header.client_id.as_deref().unwrap_or_default();
         // Probes and idle bootstrap connections send nothing else.
         if matches!(api, ApiKey::ApiVersions | ApiKey::Metadata)
             || NOT_THE_APPLICATION.contains(&client)
@@ -125,9 +126,11 @@ impl TappedConnection for Client {
         if !self.is_counted.swap(true, Relaxed) {
             Report::Seen(Event::Connected).print();
         }
-        let slot = LOSABLE.iter().position(|it| *it == api);
+        let slot = LOSABLE.iter().position(|losable| *losable == api);
         let slot = slot.filter(|slot| self.tap.0.lock().is_due(*slot));
-        let (tap, client, version) = (Arc::clone(&self.tap), client.to_owned(), header.api_version);
+        let tap = Arc::clone(&self.tap);
+        let client = client.to_owned();
+        let version = header.api_version;
         let inspect = move |response| {
             let mut exchange = Exchange { version, body, response, errors: Vec::new() };
             let meaning = exchange.meaning(api);
@@ -182,7 +185,7 @@ impl Exchange {
     }
 
     fn has(&self, codes: &[ErrorCode]) -> bool {
-        self.errors.iter().any(|it| codes.contains(it))
+        self.errors.iter().any(|code| codes.contains(code))
     }
 
     /// `owned` is the member's new assignment, if the response has one.
@@ -214,13 +217,17 @@ impl Exchange {
             }
             ApiKey::Fetch => {
                 let (_, response) = self.decode::<FetchRequest>()?;
-                let partitions = response.responses.iter().flat_map(|it| &it.partitions);
-                progress_if(partitions.flat_map(|it| &it.records).any(|it| !it.is_empty()))
+                let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+                progress_if(
+                    partitions
+                        .flat_map(|partition| &partition.records)
+                        .any(|records| !records.is_empty()),
+                )
             }
             ApiKey::ShareFetch => {
                 let (_, response) = self.decode::<ShareFetchRequest>()?;
-                let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
-                progress_if(partitions.any(|it| !it.acquired_records.is_empty()))
+                let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+                progress_if(partitions.any(|partition| !partition.acquired_records.is_empty()))
             }
             ApiKey::OffsetCommit => {
                 let (request, _) = self.decode::<OffsetCommitRequest>()?;
@@ -252,7 +259,9 @@ impl Exchange {
                 let (request, response) = self.decode::<ConsumerGroupHeartbeatRequest>()?;
                 let owned = response.assignment.map(|assignment| {
                     let topics = assignment.topic_partitions.iter();
-                    topics.flat_map(|it| named(&it.topic_id, &it.partitions)).collect_tree()
+                    topics
+                        .flat_map(|topic| named(&topic.topic_id, &topic.partitions))
+                        .collect_tree()
                 });
                 let id = response.member_id.unwrap_or(request.member_id);
                 self.membership(&request.group_id, &id, owned)
@@ -262,7 +271,7 @@ impl Exchange {
                 let owned = response.active_tasks.map(|tasks| {
                     tasks
                         .iter()
-                        .flat_map(|it| named(&it.subtopology_id, &it.partitions))
+                        .flat_map(|task| named(&task.subtopology_id, &task.partitions))
                         .collect_tree()
                 });
                 self.membership(&request.group_id, &request.member_id, owned)

@@ -84,7 +84,7 @@ impl Drained {
             *records += 1;
             *letters += self.dead_letters.get(&at).map_or(0, Vec::len);
         }
-        for (at, records, letters) in jobs.into_values().filter(|it| it.1 != it.2 + 1) {
+        for (at, records, letters) in jobs.into_values().filter(|job| job.1 != job.2 + 1) {
             let kind = if records > letters { Kind::RedrivenTwice } else { Kind::NotRedriven };
             found(
                 kind,
@@ -124,7 +124,9 @@ impl History {
     pub(crate) fn add(&mut self, entry: u64, event: Event) {
         match event {
             Event::Created(queue) => drop(self.queues.insert(queue.number, queue)),
-            Event::Written(jobs) => self.written.extend(jobs.iter().map(|it| (it.0, (entry, *it)))),
+            Event::Written(jobs) => {
+                self.written.extend(jobs.iter().map(|job| (job.0, (entry, *job))))
+            }
             Event::Aborted(ids) => self.aborted.extend(ids),
             Event::Delayed { id, until } => drop(self.delays.insert(id, until)),
             Event::Acquired { session, node, requested, received, jobs } => {
@@ -136,7 +138,8 @@ impl History {
             }
             Event::Acknowledging { session, sent, acks } => {
                 for (at, ack) in acks {
-                    let (confirmed, is_refused) = (None, false);
+                    let confirmed = None;
+                    let is_refused = false;
                     let one = Acknowledgement {
                         entry,
                         ack,
@@ -230,12 +233,16 @@ impl History {
 
     /// The earliest time at which such an acknowledgement may have applied.
     fn possibly(&self, at: At, ack: Ack) -> Option<u64> {
-        self.acks_of(at).filter(|it| it.ack == ack && !it.is_refused).map(|it| it.sent).min()
+        self.acks_of(at)
+            .filter(|acknowledgement| acknowledgement.ack == ack && !acknowledgement.is_refused)
+            .map(|acknowledgement| acknowledgement.sent)
+            .min()
     }
 
     /// A negative `node` stands for any.
     fn has_one_leader(&self, at: At, node: i32, from: u64, to: u64) -> bool {
-        let (partition, last_node) = ((at.0, at.1), if node < 0 { i32::MAX } else { node });
+        let partition = (at.0, at.1);
+        let last_node = if node < 0 { i32::MAX } else { node };
         let mut terms =
             self.terms.range((partition, node, i32::MIN)..=(partition, last_node, i32::MAX));
         terms.any(|(_, (first, last))| first + EPOCH_SLACK <= from && to <= *last)
@@ -248,12 +255,13 @@ impl History {
     /// An accept or a renewal that was lost although its lock ran. A repeated release or reject is
     /// rightly lost, and so is a renewal after another's accept.
     fn lost_early(&self, queue: &Queue, one: &Delivery) -> Option<&Acknowledgement> {
-        let (at, expiry) = (one.job.0, one.requested + queue.lock_ms * 1_000);
-        self.acks_of(at).filter(|it| it.session == one.session).find(|it| {
-            let Some(lost) = it.lost.filter(|lost| lost + TIMER_SLACK < expiry) else {
+        let at = one.job.0;
+        let expiry = one.requested + queue.lock_ms * 1_000;
+        self.acks_of(at).filter(|ack| ack.session == one.session).find(|ack| {
+            let Some(lost) = ack.lost.filter(|lost| lost + TIMER_SLACK < expiry) else {
                 return false;
             };
-            match it.ack {
+            match ack.ack {
                 Ack::Accept => true,
                 Ack::Renew => self.possibly(at, Ack::Accept).is_none_or(|sent| sent > lost),
                 Ack::Release | Ack::Reject => false,
@@ -264,11 +272,11 @@ impl History {
     /// Until when a delivery certainly kept its lock, if the leader stayed.
     fn held_until(&self, queue: &Queue, one: &Delivery) -> u64 {
         let expiry = (one.requested + queue.lock_ms * 1_000).saturating_sub(TIMER_SLACK);
-        let own = self.acks_of(one.job.0).filter(|it| it.session == one.session);
-        let ends = own.filter(|it| it.ack != Ack::Renew && it.sent >= one.requested);
+        let own = self.acks_of(one.job.0).filter(|ack| ack.session == one.session);
+        let ends = own.filter(|ack| ack.ack != Ack::Renew && ack.sent >= one.requested);
         let alive = self.alive.get(&one.session).copied().unwrap_or_default();
         let limit = if self.has_receipt(one) { expiry } else { expiry.min(alive) };
-        ends.map(|it| it.sent).fold(limit, u64::min)
+        ends.map(|ack| ack.sent).fold(limit, u64::min)
     }
 
     /// Whether two deliveries from one partition certainly held their locks at the same time.
@@ -302,9 +310,9 @@ impl History {
         found: &mut impl FnMut(Kind, &[u64], String),
     ) {
         let drained = self.drained.get(&at.0);
-        let stored = drained.and_then(|it| it.records.get(&at));
+        let stored = drained.and_then(|drained| drained.records.get(&at));
         let stored = stored.or(self.written.get(&at).map(|(_, job)| job));
-        let end = drained.and_then(|it| it.ends.get(usize::try_from(at.1).ok()?));
+        let end = drained.and_then(|drained| drained.ends.get(usize::try_from(at.1).ok()?));
         let must_be_stored = !queue.is_compacted && end.is_some_and(|end| at.2 < *end);
         for (index, one) in deliveries.iter().enumerate() {
             let mut report = |kind, other: Option<u64>, what: &str| {
@@ -327,7 +335,8 @@ impl History {
             if one.count > queue.delivery_limit {
                 report(Kind::BadRetry, None, "was delivered more often than the limit");
             }
-            if let Some(other) = deliveries[..index].iter().find(|it| self.overlap(queue, it, one))
+            if let Some(other) =
+                deliveries[..index].iter().find(|delivery| self.overlap(queue, delivery, one))
             {
                 report(Kind::TwoOwners, Some(other.entry), "was locked twice at once");
             }
@@ -388,8 +397,8 @@ impl History {
             let is_finished =
                 self.possibly(at, Ack::Accept).is_some() || drained.dead_letters.contains_key(&at);
             if !replaced.contains(&at) && !is_finished {
-                let last = self.deliveries_of(at).last().map(|it| it.entry);
-                let entries = [Some(entry), last, self.acks_of(at).last().map(|it| it.entry)];
+                let last = self.deliveries_of(at).last().map(|delivery| delivery.entry);
+                let entries = [Some(entry), last, self.acks_of(at).last().map(|ack| ack.entry)];
                 let what = format!("{} was neither accepted nor dead-lettered", shown(at));
                 found(Kind::Unfinished, &entries.into_iter().flatten().collect::<Vec<_>>(), what);
             }
@@ -404,7 +413,7 @@ impl History {
     ) {
         let replaced = self.replaced(queue, drained);
         for (at, letters) in &drained.dead_letters {
-            let acks = self.acks_of(*at).map(|it| it.entry);
+            let acks = self.acks_of(*at).map(|ack| ack.entry);
             let entries: Vec<u64> = acks.chain([drained.entry]).collect();
             let mut report =
                 |kind, what: &str| found(kind, &entries, format!("{} {what}", shown(*at)));
@@ -472,7 +481,10 @@ impl History {
                 found(Kind::KeyOrder, entries, what);
             };
             let clash = self.deliveries_of(at).find_map(|one| {
-                Some([earlier.clone().find(|it| self.overlap(queue, it, one))?.entry, one.entry])
+                Some([
+                    earlier.clone().find(|delivery| self.overlap(queue, delivery, one))?.entry,
+                    one.entry,
+                ])
             });
             if let Some(entries) = clash {
                 report(&entries, "was in flight together with");
@@ -481,9 +493,10 @@ impl History {
             // One replica may have compacted the earlier record, and its successor not.
             let first = self.deliveries_of(at).min_by_key(|one| one.received);
             let Some(first) = first.filter(|_| !queue.is_compacted) else { continue };
-            let is_finished = drained.is_none_or(|it| it.dead_letters.contains_key(&before))
+            let is_finished = drained
+                .is_none_or(|drained| drained.dead_letters.contains_key(&before))
                 || self.possibly(before, Ack::Accept).is_some_and(|sent| sent < first.received);
-            if let Some(late) = earlier.find(|it| it.requested > first.received) {
+            if let Some(late) = earlier.find(|delivery| delivery.requested > first.received) {
                 report(&[first.entry, late.entry], "was delivered before");
             } else if !is_finished {
                 report(&[first.entry], "was delivered before the end of");
@@ -532,13 +545,15 @@ mod tests {
         }
 
         fn led(self, time: u64, epoch: i32) -> Self {
-            let (asked, received) = (time * SECOND, time * SECOND);
+            let asked = time * SECOND;
+            let received = time * SECOND;
             self.then(Event::Led { queue: 0, partition: 0, node: 1, epoch, asked, received })
         }
 
         fn gets(self, time: u64, member: u32, offset: i64) -> Self {
-            let (requested, received, jobs) =
-                (time * SECOND, time * SECOND + 9, vec![(job(offset), 1)]);
+            let requested = time * SECOND;
+            let received = time * SECOND + 9;
+            let jobs = vec![(job(offset), 1)];
             self.then(Event::Acquired { session: (member, 1), node: 1, requested, received, jobs })
         }
 
@@ -557,7 +572,8 @@ mod tests {
         }
 
         fn ends(self, count: i64, dead: &[i64]) -> Self {
-            let dead_letters = dead.iter().map(|it| (job(*it).0, 1, Some(job(*it).1))).collect();
+            let dead_letters =
+                dead.iter().map(|number| (job(*number).0, 1, Some(job(*number).1))).collect();
             let records = (0..count).map(job).collect();
             self.then(Event::Drained { queue: 0, ends: vec![count], records, dead_letters })
         }
@@ -569,7 +585,7 @@ mod tests {
                 let saved = serde_json::to_string(&event).unwrap();
                 history.add(entry, serde_json::from_str(&saved).unwrap());
             }
-            history.violations().iter().map(|it| it.kind).collect()
+            history.violations().iter().map(|violation| violation.kind).collect()
         }
     }
 

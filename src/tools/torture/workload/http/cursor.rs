@@ -77,7 +77,8 @@ impl Cursor {
         };
         let path = format!("{}?offset=earliest", self.path);
         let mut response = client.open(Method::GET, &path, &headers).await?;
-        let (mut text, mut count) = (String::new(), 0);
+        let mut text = String::new();
+        let mut count = 0;
         while self.receive(&mut response, &mut text).await? {
             let whole = text.rfind("\n\n").map_or(0, |at| at + 2);
             for event in text[..whole].split_terminator("\n\n") {

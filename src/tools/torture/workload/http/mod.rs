@@ -72,7 +72,8 @@ impl Http {
 pub(super) async fn rest_after(world: &World, role: &str, failure: &Failure) {
     match failure {
         Failure::Refused(..) => {
-            let (role, text) = (role.to_owned(), failure.to_string());
+            let role = role.to_owned();
+            let text = failure.to_string();
             world.observe(&Event::Error { role, retriable: false, text });
         }
         Failure::Abandoned => world.recorder.fault(REACHED, "HTTP request abandoned", true),

@@ -26,7 +26,9 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(world: Arc<World>, http: Arc<Http>, keys: Vec<Key>, mode: Mode) -> Self {
-        let (seen, last_offsets, advanced) = (Seen::new(), BTreeMap::new(), Instant::now());
+        let seen = Seen::new();
+        let last_offsets = BTreeMap::new();
+        let advanced = Instant::now();
         let cursor = Cursor::new(&world.place(keys[0]).0, mode);
         Self { world, http, keys, cursor, seen, last_offsets, advanced }
     }

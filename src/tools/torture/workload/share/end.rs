@@ -31,7 +31,8 @@ impl Run {
 
     /// The start offsets once the lag is zero.
     async fn drain(&self, timeout: Duration) -> Result<Vec<i64>, String> {
-        let (mut least, mut since) = (i64::MAX, Instant::now());
+        let mut least = i64::MAX;
+        let mut since = Instant::now();
         loop {
             let query =
                 async { Admin::new(self.cluster().await?).share_offsets(&self.name()).await };
@@ -57,9 +58,11 @@ impl Run {
         let redriven = patiently(until, REST, || self.redrive()).await;
         redriven.map_err(|error| format!("the last redrive failed: {error}"))?;
         let until = Instant::now() + timeout;
-        let (name, dead) = (self.name(), self.dead_letter_topic());
+        let name = self.name();
+        let dead = self.dead_letter_topic();
         let read = || try_join(self.read(&name, PARTITIONS), self.read(&dead, 1));
-        let (records, letters) = patiently(until, REST, read).await.map_err(|it| it.to_string())?;
+        let (records, letters) =
+            patiently(until, REST, read).await.map_err(|error| error.to_string())?;
         let mut dead_letters = Vec::new();
         for letter in &letters {
             let (at, count) =

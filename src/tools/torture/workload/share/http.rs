@@ -35,7 +35,8 @@ impl Run {
     pub(super) async fn work_over_http(self, http: Arc<Http>) {
         let Process::Client(process) = self.world.new_process() else { return };
         self.note(&Event::UsesReceipts(process));
-        let (world, chance) = (self.world.clone(), self.chance());
+        let world = self.world.clone();
+        let chance = self.chance();
         let mut worker = Worker { run: self, http, chance, session: (process, 0) };
         let mut since = Instant::now();
         while !world.is_over() {
@@ -56,7 +57,9 @@ impl Run {
 
 impl Worker {
     async fn receive(&mut self) -> Result<Vec<Received>, Failure> {
-        let (run, name, limit) = (&self.run, self.run.name(), 1_usize << self.chance.below(5));
+        let run = &self.run;
+        let name = self.run.name();
+        let limit = 1_usize << self.chance.below(5);
         let path = format!("queues/{name}/receive?topic={name}&limit={limit}&wait=250ms");
         let hangs_up_ms = if self.chance.chance(3) { self.chance.below(40) } else { 60_000 };
         let requested = run.now();
@@ -65,14 +68,15 @@ impl Worker {
             run.reached("http worker hung up");
             return Ok(Vec::new());
         };
-        let (body, received) = (body?, run.now());
+        let body = body?;
+        let received = run.now();
         let records = body["records"].as_array().filter(|all| all.len() <= limit);
         let all: Vec<Received> = records
             .and_then(|all| all.iter().map(|record| parse(run.queue.number, record)).collect())
             .ok_or_else(|| Failure::Refused(200, body.to_string()))?;
         if !all.is_empty() {
             self.session.1 += 1;
-            let jobs = all.iter().map(|it| (it.job, it.deliveries)).collect();
+            let jobs = all.iter().map(|record| (record.job, record.deliveries)).collect();
             run.note(&Event::Acquired {
                 session: self.session,
                 node: -1,
@@ -90,7 +94,7 @@ impl Worker {
             0 => return,
             1 => sleep(lock + REST).await,
             2..6 => {
-                self.acknowledge(&Vec::from_iter(jobs.iter().map(|it| (it, Ack::Renew)))).await;
+                self.acknowledge(&Vec::from_iter(jobs.iter().map(|job| (job, Ack::Renew)))).await;
                 sleep(lock / 4).await;
             }
             // Long enough for a change of leader.
@@ -110,16 +114,24 @@ impl Worker {
 
     /// Tries until there is a definite result, or the run is over.
     async fn acknowledge(&self, acks: &[(&Received, Ack)]) {
-        let (run, session, since) = (&self.run, self.session, Instant::now());
+        let run = &self.run;
+        let session = self.session;
+        let since = Instant::now();
         let mut lists: BTreeMap<Ack, Vec<&str>> = BTreeMap::new();
         for (one, ack) in acks {
             lists.entry(*ack).or_default().push(&one.receipt);
         }
-        let (path, body) = (format!("queues/{}/ack", run.name()), json!(lists).to_string());
+        let path = format!("queues/{}/ack", run.name());
+        let body = json!(lists).to_string();
         let noted = acks.iter().map(|(one, ack)| (one.job.0, *ack)).collect();
         run.note(&Event::Acknowledging { session, sent: run.now(), acks: noted });
         let response: Value = loop {
-            match self.http.client.call(Method::POST, &path, &|it| it.body(body.clone())).await {
+            match self
+                .http
+                .client
+                .call(Method::POST, &path, &|request| request.body(body.clone()))
+                .await
+            {
                 Ok(response) => break response,
                 Err(Failure::Refused(409, text)) => {
                     break serde_json::from_str(&text).unwrap_or_default();
@@ -131,11 +143,13 @@ impl Worker {
             }
         };
         note_wait(&run.world, ROLE, since);
-        let (mut confirmed, mut lost, received) = (Vec::new(), Vec::new(), run.now());
+        let mut confirmed = Vec::new();
+        let mut lost = Vec::new();
+        let received = run.now();
         for (one, _) in acks {
             let is_lost = response["lost"]
                 .as_array()
-                .is_none_or(|all| all.iter().any(|it| *it == one.receipt));
+                .is_none_or(|all| all.iter().any(|receipt| *receipt == one.receipt));
             let list = if is_lost { &mut lost } else { &mut confirmed };
             list.push(one.job.0);
         }

@@ -89,7 +89,7 @@ impl Member<'_> {
                 node: first.lock.node.0,
                 requested: run.time(first.lock.requested),
                 received: run.time(first.lock.received),
-                jobs: fetch.iter().map(|it| (run.job(it), it.delivery_count)).collect(),
+                jobs: fetch.iter().map(|record| (run.job(record), record.delivery_count)).collect(),
             });
         }
         let lock = Duration::from_millis(run.queue.lock_ms);
@@ -106,7 +106,8 @@ impl Member<'_> {
             let ms_max = if self.chance.chance(8) { 500 } else { 40 };
             tokio::time::sleep(Duration::from_millis(self.chance.below(ms_max))).await;
         }
-        let acks = records.iter().filter_map(|it| Some((it, self.decide(it)?))).collect();
+        let acks =
+            records.iter().filter_map(|record| Some((record, self.decide(record)?))).collect();
         if self.misbehaves(4) {
             let limit = Duration::from_millis(self.chance.below(5));
             // It crashes while it commits.
@@ -119,7 +120,8 @@ impl Member<'_> {
 
     /// Some jobs fail by their fate, and others by chance.
     fn decide(&mut self, record: &ShareRecord) -> Option<Ack> {
-        let written = record.headers.first().and_then(|it| super::number(it.value.as_deref()));
+        let written =
+            record.headers.first().and_then(|header| super::number(header.value.as_deref()));
         let is_original = written == Some(record.timestamp.0);
         if is_original && record.headers.len() > 1 {
             self.run.reached("delayed job delivered");
@@ -142,8 +144,9 @@ impl Member<'_> {
         for (session, acks) in by_session {
             // The last of two for one record replaces the first, also in the client.
             let last: BTreeMap<At, Ack> =
-                acks.iter().map(|(it, ack)| (run.job(it).0, *ack)).collect_tree();
-            let (sent, noted) = (run.now(), last.into_iter().collect());
+                acks.iter().map(|(record, ack)| (run.job(record).0, *ack)).collect_tree();
+            let sent = run.now();
+            let noted = last.into_iter().collect();
             run.note(&Event::Acknowledging { session, sent, acks: noted });
             for (record, ack) in acks {
                 match ack {

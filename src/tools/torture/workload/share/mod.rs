@@ -123,7 +123,8 @@ impl Run {
     }
 
     pub(super) async fn create(&self) -> Result<(), Error> {
-        let (world, queue) = (&self.world, self.queue);
+        let world = &self.world;
+        let queue = self.queue;
         let admin = Admin::new(world.patient_cluster().await?);
         let mut jobs = KEEPS_ALL.to_vec();
         jobs.extend(world.can_spare_one().then_some(("min.insync.replicas", "2")));
@@ -207,7 +208,8 @@ impl Run {
     }
 
     async fn starts_remotely(&self) -> Option<bool> {
-        let (cluster, name) = (self.cluster().await.ok()?, self.name());
+        let cluster = self.cluster().await.ok()?;
+        let name = self.name();
         let leader = Leader::of(&cluster, &name, 0).await.ok()?;
         let local_start = leader.offset(LOCAL_START).await.ok()?;
         let offsets = Admin::new(cluster).share_offsets(&name).await.ok()?;
@@ -238,7 +240,10 @@ impl Run {
         let asked = self.now();
         let response = cluster.broker(node).await.ok()?.call(&request).await.ok()?;
         let row = response.topics.first()?.partitions.first()?;
-        let (queue, node, epoch, received) = (self.queue.number, node.0, epoch.0, self.now());
+        let queue = self.queue.number;
+        let node = node.0;
+        let epoch = epoch.0;
+        let received = self.now();
         (row.error_code == ErrorCode::None)
             .then(|| self.note(&Event::Led { queue, partition, node, epoch, asked, received }))
     }

@@ -10,7 +10,8 @@ const RUN_MS_MAX: u64 = 10_000;
 
 impl Run {
     pub(super) async fn keep_redriving(self) {
-        let (mut chance, mut usual_ms) = (self.chance(), 0);
+        let mut chance = self.chance();
+        let mut usual_ms = 0;
         while self.rest().await {
             sleep(Duration::from_millis(chance.below(3_000))).await;
             let limit_ms = if chance.chance(60) { chance.below(usual_ms + 1) } else { RUN_MS_MAX };

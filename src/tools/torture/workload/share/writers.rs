@@ -37,7 +37,8 @@ impl Run {
         let id = self.share.ids.fetch_add(1, Ordering::Relaxed);
         let has_key = self.queue.is_compacted || chance.chance(90);
         let key = has_key.then(|| id / 20 + chance.below(KEYS));
-        let (now, time_ms) = (self.now(), SystemClock.now().0);
+        let now = self.now();
+        let time_ms = SystemClock.now().0;
         let header = |key: &'static str, ms: i64| Header {
             key: key.into(),
             value: Some(ms.to_string().into()),
@@ -88,7 +89,8 @@ impl Run {
     }
 
     pub(super) async fn write(self) {
-        let (mut chance, mut checked) = (self.chance(), Instant::now());
+        let mut chance = self.chance();
+        let mut checked = Instant::now();
         while self.rest().await {
             let options = producer_options(DELIVERY_MS_MAX);
             let Ok(cluster) = self.cluster().await else { continue };
@@ -111,7 +113,8 @@ impl Run {
     }
 
     pub(super) async fn transact(self) {
-        let (mut chance, mut checked) = (self.chance(), Instant::now());
+        let mut chance = self.chance();
+        let mut checked = Instant::now();
         let name = format!("share-{}", self.queue.number);
         loop {
             // This also ends the transaction that the last producer left open.

@@ -152,7 +152,8 @@ impl Run {
         observer: &str,
         taken: &Range<i64>,
     ) -> Result<(), Failure> {
-        let (mut readings, mut later) = (Vec::new(), Vec::new());
+        let mut readings = Vec::new();
+        let mut later = Vec::new();
         let mut roles: Vec<Role> = self.lasting_topics().iter().map(|topic| topic.role).collect();
         roles.push(Role::Recreated);
         for role in roles {
@@ -172,7 +173,9 @@ impl Run {
                 let node = cluster.leader(&topic.name, index).ok_or("it has no leader")?.0;
                 let scan = Replica::on(cluster, node, &topic, index).await?.scan(&bounds).await?;
                 if scan.end < partition.end {
-                    let (name, end, saved) = (&topic.name, scan.end, partition.end);
+                    let name = &topic.name;
+                    let end = scan.end;
+                    let saved = partition.end;
                     return Err(format!("{name}-{index} ends at {end}, before {saved}").into());
                 }
                 // The source may have committed these transactions later.

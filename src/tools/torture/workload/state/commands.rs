@@ -98,13 +98,18 @@ impl Tools {
             Ok(running) => running,
             Err(error) => return Done { stderr: error.to_string(), ..Done::default() },
         };
-        let (begun, mut status) = (Instant::now(), None);
+        let begun = Instant::now();
+        let mut status = None;
         while status.is_none() && begun.elapsed() < limit {
             tokio::time::sleep(LOOK_EVERY).await;
             status = running.0.try_wait().ok().flatten();
         }
         let read = |extension| fs::read_to_string(self.file(name, extension)).unwrap_or_default();
-        Done { code: status.and_then(|it| it.code()), stdout: read("out"), stderr: read("err") }
+        Done {
+            code: status.and_then(|status| status.code()),
+            stdout: read("out"),
+            stderr: read("err"),
+        }
     }
 
     /// Runs a command against the cluster under test, and kills it after `limit`.
@@ -128,7 +133,8 @@ impl Tools {
         if data.exists() {
             fs::remove_dir_all(&data)?;
         }
-        let (data, any) = (data.to_string_lossy(), "127.0.0.1:0");
+        let data = data.to_string_lossy();
+        let any = "127.0.0.1:0";
         let mut words = vec!["node", "init", "--data-dir", &data];
         words.extend(["--kafka", any, "--rpc", any, "--admin", any]);
         words.extend(["--set", "log.cleaner.enable=false"]);

@@ -156,7 +156,9 @@ impl Run {
             Role::Expiring => Some(("retention.ms", RETENTION_MS.to_string())),
             Role::Log => None,
         });
-        if let Some(tiering) = tiering.filter(|it| role != Role::Log || !it.is_enabled_late) {
+        if let Some(tiering) =
+            tiering.filter(|tiering| role != Role::Log || !tiering.is_enabled_late)
+        {
             configs.extend(tiering.configs().map(|(key, value)| (key, value.to_owned())));
         }
         if self.world.load.tiering.is_some() && role.is_compacted() {

@@ -52,7 +52,8 @@ impl Run {
         topic: &Topic,
         count: impl FnOnce(u64) -> u64,
     ) -> Result<(), Error> {
-        let (cluster, place) = (self.world.cluster("torture-state").await?, topic.place(0));
+        let cluster = self.world.cluster("torture-state").await?;
+        let place = topic.place(0);
         let bounds = bounds(&cluster, &place).await?;
         let held = (bounds.end - bounds.start).max(0).unsigned_abs();
         let offset = bounds.start + count(held).cast_signed();
@@ -132,7 +133,8 @@ impl Run {
         let admin = self.admin().await.ok()?;
         let info = admin.topic(&topic.name).await.ok()?;
         let home = self.current(&info.partition(index)?.replicas);
-        let (mut away, mut spare) = (home.clone(), self.current(&self.state.tools.nodes));
+        let mut away = home.clone();
+        let mut spare = self.current(&self.state.tools.nodes);
         spare.retain(|node| !home.contains(node));
         if spare.is_empty() {
             let victim = self.current(&[self.state.tools.victim]);

@@ -38,7 +38,8 @@ impl Run {
     pub(super) async fn restore_points_often(self) {
         let mut chance = self.chance();
         while self.rest(5_000 + chance.below(20_000)).await {
-            let objects = self.state.tools.bucket.iter().flat_map(|it| it.objects()).collect_tree();
+            let objects =
+                self.state.tools.bucket.iter().flat_map(|bucket| bucket.objects()).collect_tree();
             if let Err(error) = self.restore_point(&objects).await {
                 // Its files are left as they are.
                 return self.world.recorder.fault(
@@ -55,14 +56,14 @@ impl Run {
         &self,
         objects: &BTreeMap<String, Bytes>,
     ) -> Result<Option<(u64, Manifest)>, Failure> {
-        let Some((_, bytes)) = objects.iter().rfind(|it| it.0.contains("/catalog/")) else {
+        let Some((_, bytes)) = objects.iter().rfind(|object| object.0.contains("/catalog/")) else {
             return Ok(None);
         };
         let json = str::from_utf8(bytes)?.split_once('\n').unwrap_or_default().1;
         let Catalog { topics: current, point: Some(point) } = serde_json::from_str(json)? else {
             return Ok(None);
         };
-        let lasting = Vec::from_iter(self.lasting_topics().into_iter().map(|it| it.name));
+        let lasting = Vec::from_iter(self.lasting_topics().into_iter().map(|topic| topic.name));
         let mut topics = Vec::new();
         for (id, PointTopic { name, partitions }) in point.topics {
             let is_own = lasting.contains(&name) || name == self.name(Role::Recreated);
@@ -70,16 +71,17 @@ impl Run {
                 topics.push(SavedTopic {
                     name,
                     id,
-                    partitions: partitions.into_iter().map(|it| it.cut).collect(),
+                    partitions: partitions.into_iter().map(|partition| partition.cut).collect(),
                 });
             }
         }
-        let is_whole = lasting.iter().all(|name| topics.iter().any(|it| it.name == *name));
+        let is_whole = lasting.iter().all(|name| topics.iter().any(|topic| topic.name == *name));
         Ok(is_whole.then_some((point.id, Manifest { atomic: true, topics })))
     }
 
     async fn restore_point(&self, objects: &BTreeMap<String, Bytes>) -> Result<(), Failure> {
-        let (taken, tools) = (0..self.now(), self.state.tools.nested());
+        let taken = 0..self.now();
+        let tools = self.state.tools.nested();
         let Some((id, manifest)) = self.newest_point(objects)? else { return Ok(()) };
         let folder = std::path::absolute(tools.backup_folder())?;
         if folder.exists() {
@@ -88,9 +90,9 @@ impl Run {
         let is_needed = |key: &str| {
             !key.contains("..")
                 && (key.contains("/catalog/")
-                    || manifest.topics.iter().any(|it| key.contains(&it.id)))
+                    || manifest.topics.iter().any(|topic| key.contains(&topic.id)))
         };
-        for (key, bytes) in objects.iter().filter(|it| is_needed(it.0)) {
+        for (key, bytes) in objects.iter().filter(|object| is_needed(object.0)) {
             let path = folder.join(key.trim_start_matches('/'));
             fs::create_dir_all(path.with_file_name(""))?;
             fs::write(path, bytes)?;
@@ -115,13 +117,13 @@ impl Run {
         words.extend(["-c", "retention.ms=-1", "-c", "min.insync.replicas=1"]);
         // The checker judges what comes back.
         words.push("--allow-missing");
-        words.extend(manifest.topics.iter().flat_map(|it| ["--topic", &it.name]));
+        words.extend(manifest.topics.iter().flat_map(|topic| ["--topic", &topic.name]));
         let done = tools.run("restore", &words).await;
         if done.code != Some(0) {
             return Err(done.said().into());
         }
-        let (cluster, observer) =
-            (connect_to_target(address).await?, format!("restore point {id}"));
+        let cluster = connect_to_target(address).await?;
+        let observer = format!("restore point {id}");
         self.read_restored_topics(&cluster, &manifest, &observer, &taken).await?;
         self.reached("restore point restored");
         Ok(())

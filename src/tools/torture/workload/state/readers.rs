@@ -42,7 +42,8 @@ impl Run {
     pub(super) async fn read_replicas(self) {
         while self.rest(ROUND_MS).await {
             let _ = self.read_all_replicas(Duration::ZERO).await;
-            let (mut current, suffix) = (self.groups(), self.group_suffix());
+            let mut current = self.groups();
+            let suffix = self.group_suffix();
             current.retain(|group| group.ends_with(&suffix));
             let _ = self.read_groups(&current).await;
         }
@@ -76,7 +77,8 @@ impl Run {
 
     /// Reads as many replicas as it can, and returns the first error.
     pub(super) async fn read_topic(&self, topic: &Topic, is_final: bool) -> Result<(), String> {
-        let cluster = self.world.cluster("torture-state").await.map_err(|it| it.to_string())?;
+        let cluster =
+            self.world.cluster("torture-state").await.map_err(|error| error.to_string())?;
         let mut reads = Vec::new();
         for index in 0..PARTITIONS {
             reads.push(self.read_partition(&cluster, topic, index, is_final));
@@ -92,7 +94,8 @@ impl Run {
         is_final: bool,
     ) -> Result<(), String> {
         let text = |error: Error| error.to_string();
-        let (place, began) = (topic.place(index), self.now());
+        let place = topic.place(index);
+        let began = self.now();
         let info = cluster.require_topic(&topic.name).await.map_err(text)?;
         let Some(info) = info.partition(index).filter(|_| info.id == topic.id).cloned() else {
             return Err(format!("topic {} has another id", topic.name));
@@ -139,7 +142,8 @@ impl Run {
             };
             let source = if scan.end < bounds.end {
                 self.reached("follower behind");
-                let (name, end) = (&topic.name, scan.end);
+                let name = &topic.name;
+                let end = scan.end;
                 let what = format!("node {node} serves {name}-{index} only to {end} of {bounds:?}");
                 result = result.and(if is_final { Err(what) } else { Ok(()) });
                 Source::Follower
@@ -162,7 +166,8 @@ impl Run {
                 end = bounds.end.max(start);
                 records.retain(|row| row.0 < end);
             }
-            let (observer, place) = (format!("node {node}"), place.clone());
+            let observer = format!("node {node}");
+            let place = place.clone();
             let reading = Reading { observer, source, place, began, ended, start, end, records };
             self.note(&Event::Read(reading));
         }

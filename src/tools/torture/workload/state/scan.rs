@@ -97,7 +97,8 @@ impl<'a> Replica<'a> {
         while scan.end < stable {
             let offset = Offset(scan.end);
             scan.add(&data).map_err(|cause| {
-                let (topic, partition) = (self.topic.name.clone(), self.index);
+                let topic = self.topic.name.clone();
+                let partition = self.index;
                 Error::Corrupt { topic, partition, offset, cause }
             })?;
             empty = if scan.end == offset.0 { empty + 1 } else { 0 };
@@ -149,7 +150,9 @@ impl Scan {
                 batch => bytes.slice_ref(batch?.1),
             };
             let header = BatchHeader::parse_checked(&batch)?;
-            while let Some(next) = aborted.next_if(|it| it.first_offset <= header.last_offset()) {
+            while let Some(next) =
+                aborted.next_if(|transaction| transaction.first_offset <= header.last_offset())
+            {
                 skipping.insert(next.producer_id, next.first_offset.0);
             }
             let has_gap =

@@ -34,15 +34,18 @@ impl Standby {
 
     /// Kills the node if it runs. It returns on new ports.
     async fn start(&mut self, number: u64) -> Result<(), Failure> {
-        let (has_run, name) = (self.nodes.remove(&number).is_some(), format!("standby-{number}"));
-        let (data, any, seeds) = (self.tools.data_dir(&name), "127.0.0.1:0", self.addresses(1));
+        let has_run = self.nodes.remove(&number).is_some();
+        let name = format!("standby-{number}");
+        let data = self.tools.data_dir(&name);
+        let any = "127.0.0.1:0";
+        let seeds = self.addresses(1);
         let mut words = if self.nodes.is_empty() {
             vec!["node", "init"]
         } else {
             vec!["node", if has_run { "start" } else { "join" }, "--seed", &seeds]
         };
         words.extend(["--data-dir", &data, "--kafka", any, "--rpc", any, "--admin", any]);
-        words.extend(self.settings.iter().flat_map(|it| ["--set", it]));
+        words.extend(self.settings.iter().flat_map(|setting| ["--set", setting]));
         if has_run {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
@@ -51,7 +54,7 @@ impl Standby {
     }
 
     fn addresses(&self, port: usize) -> String {
-        Vec::from_iter(self.nodes.values().map(|it| it.1[port].to_string())).join(",")
+        Vec::from_iter(self.nodes.values().map(|node| node.1[port].to_string())).join(",")
     }
 
     async fn mirror(&self, verb: &str, flags: &[&str]) -> Result<(), Failure> {
@@ -97,17 +100,16 @@ impl Run {
         for number in 0..NODES {
             standby.start(number).await?;
         }
-        let (tools, topics) = (
-            &self.state.tools,
-            Vec::from_iter(self.lasting_topics().into_iter().map(|it| it.name)).join(","),
-        );
+        let tools = &self.state.tools;
+        let topics =
+            Vec::from_iter(self.lasting_topics().into_iter().map(|topic| topic.name)).join(",");
         let mut flags = vec!["--from", &tools.bootstrap, "--topic", &topics];
         flags.extend(
             tools
                 .command_config
                 .iter()
-                .filter_map(|it| it.to_str())
-                .flat_map(|it| ["--from-config", it]),
+                .filter_map(|path| path.to_str())
+                .flat_map(|path| ["--from-config", path]),
         );
         let soon = || Instant::now() + Duration::from_secs(120);
         standby.mirror_until("create", &flags, soon()).await?;
@@ -166,11 +168,12 @@ impl Run {
         for topic in self
             .lasting_topics()
             .iter()
-            .filter(|it| source == Source::Final || !it.role.is_compacted())
+            .filter(|topic| source == Source::Final || !topic.role.is_compacted())
         {
             let info = cluster.require_topic(&topic.name).await?;
             for (index, partition) in (0..PARTITIONS).zip(&info.partitions) {
-                let (place, began) = (topic.place(index), self.now());
+                let place = topic.place(index);
+                let began = self.now();
                 let bounds = bounds(&cluster, &place).await?;
                 for node in &partition.replicas {
                     let scan =

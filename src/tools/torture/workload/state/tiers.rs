@@ -99,7 +99,8 @@ impl Run {
         chance: &mut Seeded,
     ) -> Result<(), Error> {
         let cluster = self.world.cluster("torture-state").await?;
-        let (place, began) = (topic.place(index), self.now());
+        let place = topic.place(index);
+        let began = self.now();
         let leader = Leader::of(&cluster, &topic.name, index).await?;
         let local_start = leader.offset(LOCAL_START).await?;
         let replica = Replica::on(&cluster, leader.node, topic, index).await?.uncommitted();
@@ -128,7 +129,8 @@ impl Run {
             // Only these two records can contradict the result.
             let kept = || scan.timestamps.iter().copied().filter(|(offset, _)| *offset >= start);
             let first = kept().find(|(_, time)| *time >= timestamp);
-            let records = first.into_iter().chain(kept().find(|it| it.0 == found)).collect();
+            let records =
+                first.into_iter().chain(kept().find(|record| record.0 == found)).collect();
             self.note(&Event::Sought { place: place.clone(), timestamp, found, records });
         }
         Ok(())

@@ -65,7 +65,8 @@ impl Run {
             if is_cold { chance.below(first_hot) } else { first_hot + chance.below(hot_keys) };
         let tombstone =
             self.has(Feature::Tombstones) && chance.chance(if is_cold { 70 } else { 20 });
-        let (id, place) = (self.next_id(), topic.place(index));
+        let id = self.next_id();
+        let place = topic.place(index);
         self.note(&Event::Sent { place: place.clone(), id, key, tombstone, transaction });
         let text = Bytes::from(id.to_string());
         let record = ProducerRecord {
@@ -223,7 +224,8 @@ impl Run {
     }
 
     async fn commit_offset(&self, admin: &Admin, place: PartitionIncarnation, offset: i64) {
-        let (id, group) = (self.next_id(), self.group("plain"));
+        let id = self.next_id();
+        let group = self.group("plain");
         self.known().groups.insert(group.clone());
         let offsets = BTreeMap::of([((place.topic.clone(), place.index), Offset(offset))]);
         self.note(&Event::OffsetSent {
@@ -240,7 +242,8 @@ impl Run {
 
     /// Runs the transactions of one transactional id until the run is over.
     pub(super) async fn transact(self, slot: u32) {
-        let (mut chance, name) = (self.chance(), format!("state-{slot}"));
+        let mut chance = self.chance();
+        let name = format!("state-{slot}");
         loop {
             let version =
                 if chance.chance(50) { TransactionVersion::V1 } else { TransactionVersion::V2 };
@@ -277,15 +280,18 @@ impl Run {
                 2 if self.world.load.tiering.is_some() => Role::Log,
                 _ => Role::Table,
             };
-            let (topic, index) = (self.topic(role)?, partition(chance));
+            let topic = self.topic(role)?;
+            let index = partition(chance);
             let (write, record) = self.draw(&topic, index, Some(transaction), chance);
             let offset = self.acknowledge(write, producer.send(record).await.ok()?).await?;
             if role == Role::Log && index == 0 && self.has(Feature::Offsets) {
-                let (id, group) = (self.next_id(), self.group(&format!("slot{slot}")));
+                let id = self.next_id();
+                let group = self.group(&format!("slot{slot}"));
                 self.known().transactional_groups.insert(group.clone());
                 let mut offsets = GroupOffsets::new(group.clone());
                 offsets.set(&topic.name, index, Offset(offset));
-                let (place, transaction) = (topic.place(index), Some(transaction));
+                let place = topic.place(index);
+                let transaction = Some(transaction);
                 self.note(&Event::OffsetSent { id, group, place, offset, transaction });
                 producer.send_offsets(&offsets).await.ok()?;
                 self.note(&Event::OffsetAcknowledged(id));

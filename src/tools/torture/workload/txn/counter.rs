@@ -19,7 +19,8 @@ pub(super) struct Counter {
 
 impl Counter {
     pub(super) fn new(world: &World, slot: u32) -> Self {
-        let (reader, writer) = (world.new_process(), world.new_process());
+        let reader = world.new_process();
+        let writer = world.new_process();
         Self { reader, writer, place: world.place(Key(slot)), admin: None, last: 0 }
     }
 

@@ -41,7 +41,8 @@ fn references_are_resolved_over_the_defaults_that_keep_more() {
 
 #[test]
 fn the_most_common_url_applies_and_stays_while_a_topic_needs_it() {
-    let (a, b) = ("purlin.remote.url=s3://a", "purlin.remote.url=s3://b");
+    let a = "purlin.remote.url=s3://a";
+    let b = "purlin.remote.url=s3://b";
     let mut script = upgraded();
     for (settings, url) in [
         ([a, b, "purlin.remote.url=s3://b/"], Some("s3://b")),
@@ -61,7 +62,8 @@ fn the_most_common_url_applies_and_stays_while_a_topic_needs_it() {
 #[test]
 fn tiering_needs_the_metadata_version_and_a_url() {
     let topic = TopicName::new("t").expect("a valid name");
-    let (old, new) = (Script::with_brokers(1).state, upgraded().state);
+    let old = Script::with_brokers(1).state;
+    let new = upgraded().state;
     let set = |state, value| check(state, &topic, &map(""), &map(&format!("{ENABLE}={value}")));
     assert!(
         set(&old, "false").is_ok() && set(&old, "FALSE").is_err() && set(&new, "FALSE").is_ok()

@@ -358,7 +358,9 @@ impl<'a> Planner<'a> {
     }
 
     fn push(&mut self, view: PartitionView<'_>, to: Vec<NodeId>) {
-        let (topic, partition, from) = (view.topic.id, view.index, view.partition.target());
+        let topic = view.topic.id;
+        let partition = view.index;
+        let from = view.partition.target();
         if to != from {
             let bytes = self.sizes.get(topic, partition).unwrap_or(0);
             self.moved.insert((topic, partition));

@@ -108,7 +108,8 @@ impl Timers {
     fn is_mass_outage(&self, state: &State, ahead_ms: u64) -> bool {
         let is_late =
             |timer: &Timer| timer.down_ms.saturating_add(ahead_ms) >= timer.timeout_ms / 2;
-        let (mut nodes, mut late) = (0, 0);
+        let mut nodes = 0;
+        let mut late = 0;
         let mut racks: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
         for broker in state.brokers().filter(|broker| !state.is_dead(broker.id)) {
             let timer = self.running.get(&broker.id);

@@ -140,7 +140,8 @@ impl Tally {
     }
 
     fn stays_even(&self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool {
-        let (high, low) = (self.excess(topic, from), self.excess(topic, to));
+        let high = self.excess(topic, from);
+        let low = self.excess(topic, to);
         high - low >= self.unit || (high > 0 && low < 0)
     }
 

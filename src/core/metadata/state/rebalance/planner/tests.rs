@@ -58,7 +58,8 @@ fn pick(rng: &mut Seeded, low: usize, high: usize) -> usize {
 fn random_items(rng: &mut Seeded, nodes: usize) -> Vec<Item> {
     let mut items = Vec::new();
     for topic in 0..pick(rng, 1, 8) {
-        let (factor, scale) = (pick(rng, 1, nodes.min(4)), rng.below(3) * GB);
+        let factor = pick(rng, 1, nodes.min(4));
+        let scale = rng.below(3) * GB;
         let partitions = if rng.chance(30) { 1 } else { pick(rng, 2, 30) };
         for _ in 0..partitions {
             let mut free: Vec<i32> = (1..).take(nodes).collect();
@@ -114,7 +115,8 @@ fn any_layout_ends_even_per_topic_and_overall_and_then_stays() {
     for seed in purlin_base::testing::seed::range(0..400) {
         let rng = &mut Seeded::new(seed);
         let old = pick(rng, 1, 6);
-        let (nodes, items) = (old + pick(rng, 0, 4), random_items(rng, old));
+        let nodes = old + pick(rng, 0, 4);
+        let items = random_items(rng, old);
         let layout = balance(&brokers(nodes), &items, true);
         let after = applied(&items, &layout);
         for topic in after.chunk_by(|a, b| a.topic == b.topic) {
@@ -137,7 +139,8 @@ fn racks_pins_and_unusable_nodes_are_respected() {
         let old = pick(rng, 2, 7);
         let mut items = random_items(rng, old);
         items.iter_mut().for_each(|item| item.fixed = rng.chance(15));
-        let (mut brokers, rack_count) = (brokers(old + pick(rng, 0, 3)), rng.below(4));
+        let mut brokers = brokers(old + pick(rng, 0, 3));
+        let rack_count = rng.below(4);
         let healthy = rng.chance(50);
         for broker in &mut brokers {
             broker.rack = (rack_count > 0).then(|| rng.below(rack_count).to_string());
@@ -149,7 +152,8 @@ fn racks_pins_and_unusable_nodes_are_respected() {
         let layout = balance(&brokers, &items, true);
         for (item, to) in items.iter().zip(&layout) {
             let context = format!("seed {seed}: {item:?} to {to:?}");
-            let (before, after) = (BTreeSet::from_iter(&item.replicas), BTreeSet::from_iter(to));
+            let before = BTreeSet::from_iter(&item.replicas);
+            let after = BTreeSet::from_iter(to);
             assert_eq!((after.len(), to.len()), (before.len(), before.len()), "{context}");
             assert!(!item.fixed || *to == item.replicas, "{context}");
             assert!(before.symmetric_difference(&after).all(|id| usable.contains(id)), "{context}");
@@ -165,11 +169,13 @@ fn racks_pins_and_unusable_nodes_are_respected() {
 
 #[test]
 fn growing_an_even_cluster_copies_little_more_than_the_new_nodes_must_get() {
-    let (mut needed, mut copied) = (0, 0);
+    let mut needed = 0;
+    let mut copied = 0;
     for seed in purlin_base::testing::seed::range(0..200) {
         let rng = &mut Seeded::new(seed);
         let old = pick(rng, 1, 6);
-        let (nodes, items) = (old + pick(rng, 1, 4), random_items(rng, old));
+        let nodes = old + pick(rng, 1, 4);
+        let items = random_items(rng, old);
         let even = applied(&items, &balance(&brokers(old), &items, false));
         let layout = balance(&brokers(nodes), &even, false);
         let gained: u64 = sums(nodes, &applied(&even, &layout), holds)[old..].iter().sum();
@@ -265,7 +271,8 @@ fn on_unequal_disks_a_second_plan_copies_nothing_and_no_limit_is_exceeded() {
     for seed in purlin_base::testing::seed::range(0..300) {
         let rng = &mut Seeded::new(seed);
         let old = pick(rng, 2, 6);
-        let (nodes, items) = (old + pick(rng, 0, 3), random_items(rng, old));
+        let nodes = old + pick(rng, 0, 3);
+        let items = random_items(rng, old);
         let weights: Vec<u64> = (0..nodes).map(|_| 1_000 >> rng.below(3)).collect();
         let mut capacity = shares(&weights);
         let after = applied(&items, &super::balance(&brokers(nodes), &items, &capacity, true));

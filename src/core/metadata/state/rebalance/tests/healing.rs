@@ -111,11 +111,13 @@ impl Cluster {
 
     fn step(&mut self, ms: u64) {
         self.world.now_ms += ms;
-        let (now_ms, sizes) = (self.world.now_ms, self.sizes());
+        let now_ms = self.world.now_ms;
+        let sizes = self.sizes();
         for id in self.state().usable_nodes() {
             let (total, other) = self.disks.get(&id.0).copied().unwrap_or((1_000, 0));
             let logs = self.held(id.0) as u64;
-            let (used, free) = ((other + logs) * GB, (total - other - logs) * GB);
+            let used = (other + logs) * GB;
+            let free = (total - other - logs) * GB;
             let mut disk = Disk::measured(self.state(), id, used, free, self.settings.1);
             disk.log_bytes = logs * GB;
             if disk.is_news(self.state(), id) {
@@ -430,7 +432,8 @@ fn random_deaths_returns_joins_and_failovers_end_whole_and_keep_every_holder() {
             (fingerprint(&seed.to_le_bytes(), &draws.to_le_bytes()) % bound as u64) as usize
         };
         let mut cluster = Cluster::new(5, 8, 3);
-        let (mut nodes, mut down) = (5, BTreeSet::new());
+        let mut nodes = 5;
+        let mut down = BTreeSet::new();
         for _ in 0..25 {
             let id = 1 + below(nodes as usize) as i32;
             let has_other = |one: &Partition| one.isr.iter().any(|other| other.0 != id);

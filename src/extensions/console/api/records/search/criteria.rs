@@ -59,9 +59,9 @@ impl Criteria {
         };
         let has_text = |text: &String| {
             let has = |field: Option<&[u8]>| {
-                field.is_some_and(|it| {
-                    contains(it, text.as_bytes())
-                        || unescaped(it, text).any(|it| contains(&it, text.as_bytes()))
+                field.is_some_and(|bytes| {
+                    contains(bytes, text.as_bytes())
+                        || unescaped(bytes, text).any(|decoded| contains(&decoded, text.as_bytes()))
                 })
             };
             has(record.value.as_deref())
@@ -85,13 +85,13 @@ impl Criteria {
 fn is_same(decoded: &Value, wanted: &Value) -> bool {
     match (decoded, wanted) {
         (Value::String(digits), Value::Number(number)) => {
-            digits.parse::<serde_json::Number>().is_ok_and(|it| it == *number)
+            digits.parse::<serde_json::Number>().is_ok_and(|parsed| parsed == *number)
         }
         (Value::Object(own), Value::Object(other)) => {
             own.len() == other.len()
                 && own
                     .iter()
-                    .all(|(name, it)| other.get(name).is_some_and(|other| is_same(it, other)))
+                    .all(|(name, value)| other.get(name).is_some_and(|other| is_same(value, other)))
         }
         _ => decoded == wanted,
     }
@@ -105,7 +105,8 @@ fn contains(haystack: &[u8], needle: &[u8]) -> bool {
     let (Some(first), Some(last)) = (needle.first(), needle.last()) else { return true };
     let Some(last_start) = haystack.len().checked_sub(needle.len()) else { return false };
     let is_at = |at: usize| haystack[at..at + needle.len()].eq_ignore_ascii_case(needle);
-    let (firsts, lasts) = (ONES * u64::from(*first), ONES * u64::from(*last));
+    let firsts = ONES * u64::from(*first);
+    let lasts = ONES * u64::from(*last);
     let word = |at: usize| haystack[at..].first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
     let mut at = 0;
     while let Some((starts, ends)) = word(at).zip(word(at + needle.len() - 1)) {
@@ -130,7 +131,9 @@ mod tests {
     #[test]
     fn text_is_found_at_every_position_and_in_any_ascii_case() {
         for needle in ["n", "Ne", "needle-É", "a needle that is longer than a word"] {
-            for (before, after) in (0..20).flat_map(|before| (0..20).map(move |it| (before, it))) {
+            for (before, after) in
+                (0..20).flat_map(|before| (0..20).map(move |after| (before, after)))
+            {
                 let around =
                     |middle: &str| format!("{}{middle}{}", "x".repeat(before), "y".repeat(after));
                 let found = |middle: &str| contains(around(middle).as_bytes(), needle.as_bytes());

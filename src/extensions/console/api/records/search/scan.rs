@@ -92,7 +92,8 @@ impl Scan {
             Some(code) => Some(Filter::start(code).await?),
             None => None,
         };
-        let (topic, isolation) = (query.topic.as_str(), query.isolation);
+        let topic = query.topic.as_str();
+        let isolation = query.isolation;
         let info = cluster.require_topic(topic).await?;
         let chosen: Vec<i32> = match (&query.after, query.partition) {
             (Some(after), _) => after.keys().copied().collect(),
@@ -100,7 +101,8 @@ impl Scan {
             (None, None) => (0..).take(info.partitions.len()).collect(),
         };
         let resumed = |partition: i32| query.after.as_ref().map_or(0, |after| after[&partition]);
-        let (mut tally, mut led) = (Tally::default(), Vec::new());
+        let mut tally = Tally::default();
+        let mut led = Vec::new();
         for partition in chosen {
             match info.partition(partition).map(|one| one.leader) {
                 Some(Some(_)) => led.push(partition),
@@ -152,7 +154,9 @@ impl Scan {
         let mut found =
             Found { tally, lines, limit: query.limit, decoding, stored: BTreeMap::new() };
         while let Some(batch) = self.consumer.next().await? {
-            let (partition, mut last, mut bytes) = (batch.place().1, None, 0);
+            let partition = batch.place().1;
+            let mut last = None;
+            let mut bytes = 0;
             for record in batch {
                 let record = record?;
                 last = Some(record.offset);
@@ -208,8 +212,8 @@ impl Found<'_> {
     ) -> Result<bool, Error> {
         let parts = self.decoding.fully(&record).await?;
         if let Some((part, cause)) = parts.failure() {
-            let (mut tally, ConsumerRecord { topic, partition, offset, .. }) =
-                (self.tally.borrow_mut(), &record);
+            let mut tally = self.tally.borrow_mut();
+            let ConsumerRecord { topic, partition, offset, .. } = &record;
             tally.undecoded += 1;
             tally.first_undecoded.get_or_insert_with(|| {
                 format!("the {} of {topic}-{partition} at offset {offset}: {cause}", part.name())

@@ -61,7 +61,8 @@ impl<'a> Evaluation<'a> {
     fn compare(&self, left: Value<'_>, right: Value<'_>, is_equality: bool) -> Option<Ordering> {
         use Value::{Declared, Float, Integer, Text};
         // Rounding keeps the order, but can make two numbers equal.
-        let as_numbers = || left.spelled()?.partial_cmp(&right.spelled()?).filter(|it| it.is_ne());
+        let as_numbers =
+            || left.spelled()?.partial_cmp(&right.spelled()?).filter(|ordering| ordering.is_ne());
         let may_warn = || self.wants_warning && left.spelled().and(right.spelled()).is_some();
         match (left, right) {
             (Text(one) | Declared(one), Text(other)) | (Text(one), Declared(other))
@@ -102,10 +103,10 @@ impl<'a> Evaluation<'a> {
         self.nested(input, || match expression {
             Expression::Path(steps) => self.walk(steps, input, emit),
             Expression::Pipe(both) => {
-                self.run(&both[0], input, &mut |it| self.run(&both[1], it, emit))
+                self.run(&both[0], input, &mut |value| self.run(&both[1], value, emit))
             }
             Expression::Sequence(terms) => {
-                terms.iter().try_for_each(|it| self.run(it, input, emit))
+                terms.iter().try_for_each(|term| self.run(term, input, emit))
             }
             Expression::If(parts) => self.run(&parts[0], input, &mut |test| {
                 self.run(&parts[if test.is_true() { 1 } else { 2 }], input, emit)
@@ -122,17 +123,17 @@ impl<'a> Evaluation<'a> {
             }),
             Expression::Alternative(both) => {
                 let mut has_result = false;
-                self.run(&both[0], input, &mut |it| {
-                    has_result |= it.is_true();
-                    if it.is_true() { emit(it) } else { Some(()) }
+                self.run(&both[0], input, &mut |value| {
+                    has_result |= value.is_true();
+                    if value.is_true() { emit(value) } else { Some(()) }
                 })?;
                 if has_result { Some(()) } else { self.run(&both[1], input, emit) }
             }
             Expression::Logic { stop, terms } => self.logic(*stop, terms, input, emit),
             Expression::Quantifier { stop, results } => {
                 let mut is_found = false;
-                self.run(results, input, &mut |it| {
-                    is_found |= it.is_true() == *stop;
+                self.run(results, input, &mut |value| {
+                    is_found |= value.is_true() == *stop;
                     Some(())
                 })?;
                 emit(Value::Bool(is_found == *stop))
@@ -151,7 +152,9 @@ impl<'a> Evaluation<'a> {
     ) -> Option<()> {
         for term in terms {
             let mut result = None;
-            self.run(term, input, &mut |it| result.replace(it.is_true()).is_none().then_some(()))?;
+            self.run(term, input, &mut |value| {
+                result.replace(value.is_true()).is_none().then_some(())
+            })?;
             match result {
                 None => return Some(()),
                 Some(result) if result == stop => return emit(Value::Bool(stop)),
@@ -238,7 +241,8 @@ impl<'a> Evaluation<'a> {
                 json::elements(text, |element| self.walk_json(rest, Some(element), emit))
             }
             (Step::Index(index), Value::Array(text)) => {
-                let (mut positions, mut found) = (0.., None);
+                let mut positions = 0..;
+                let mut found = None;
                 json::elements(text, |element| {
                     found = found.or((positions.next()? == *index).then_some(element));
                     Some(())

@@ -188,7 +188,8 @@ fn operands<'a, 's>(
     mut pending: Vec<&'a Term<&'s str>>,
     operator: &BinaryOp<&'s str>,
 ) -> Vec<&'a Term<&'s str>> {
-    let (mut all, operator) = (Vec::new(), std::mem::discriminant(operator));
+    let mut all = Vec::new();
+    let operator = std::mem::discriminant(operator);
     while let Some(term) = pending.pop() {
         match term {
             Term::BinOp(left, other, right) if std::mem::discriminant(other) == operator => {

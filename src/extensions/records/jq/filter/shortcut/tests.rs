@@ -58,7 +58,9 @@ fn term(random: &mut Seeded, depth: u64) -> String {
         return format!("({})", pick(random, LEAVES.split_whitespace()));
     }
     let shape = pick(random, SHAPES.split('~'));
-    let fill = |it: char| if it == '#' { term(random, depth - 1) } else { String::from(it) };
+    let fill = |character: char| {
+        if character == '#' { term(random, depth - 1) } else { String::from(character) }
+    };
     format!("({})", shape.chars().map(fill).collect::<String>())
 }
 
@@ -71,7 +73,8 @@ fn jq_neither_matches_nor_fails_on_a_rejected_record() {
         records.extend([record(value, Some(&object)), record(&object, Some(value))]);
     }
     let seed = purlin_base::testing::seed::get(1);
-    let (mut random, mut rejected) = (Seeded::new(seed), 0);
+    let mut random = Seeded::new(seed);
+    let mut rejected = 0;
     for round in 0..1_000 {
         let root = pick(&mut random, ROOTS.split(' '));
         let test = pick(&mut random, [".", "not", "false", ". != 7", ". > 1"].into_iter());

@@ -119,7 +119,8 @@ impl Value<'_> {
 
     pub(super) fn calculate(self, operator: Arithmetic, other: Self) -> Option<Self> {
         type Exact = fn(i64, i64) -> Option<i64>;
-        let (left, right) = (self.float()?, other.float()?);
+        let left = self.float()?;
+        let right = other.float()?;
         let (exact, rounded): (Exact, f64) = match operator {
             Arithmetic::Add => (i64::checked_add, left + right),
             Arithmetic::Subtract => (i64::checked_sub, left - right),

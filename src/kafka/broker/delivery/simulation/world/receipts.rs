@@ -44,7 +44,8 @@ impl World {
     }
 
     fn redeem(&mut self, id: usize, receipt: Receipt, verb: Verb) {
-        let (Receipt { holder, offset, .. }, now_ms) = (receipt, self.now_ms);
+        let Receipt { holder, offset, .. } = receipt;
+        let now_ms = self.now_ms;
         let offsets = Offset(offset)..Offset(offset + 1);
         let ack = ReceiptAck { holder: Holder(holder as u64), offsets, verb };
         let state = &mut self.leader(id).state;

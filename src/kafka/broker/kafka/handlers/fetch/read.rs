@@ -243,7 +243,7 @@ impl Reader<'_> {
         let state = topic.and_then(|topic| topic.partition(key.1));
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition);
         let partition =
-            match topic.and_then(|it| common::hosted_in(&self.broker.context, it, key.1)) {
+            match topic.and_then(|topic| common::hosted_in(&self.broker.context, topic, key.1)) {
                 Ok(partition) => partition,
                 Err(code) => return self.failed(image, key, &name, wanted, code),
             };

@@ -31,7 +31,10 @@ impl Parts {
     /// Leaves only batches holding `body`, from which `topics` were decoded.
     pub(super) fn of(body: Bytes, topics: &mut [TopicProduceData]) -> Self {
         topics.iter_mut().for_each(|topic| topic.name = topic.name.detach());
-        let sizes = topics.iter().flat_map(|it| &it.partition_data).flat_map(|it| &it.records);
+        let sizes = topics
+            .iter()
+            .flat_map(|topic| &topic.partition_data)
+            .flat_map(|partition| &partition.records);
         let sizes = sizes.map(Bytes::len);
         let unstored_bytes = body.len();
         // Only a batch that is most of a huge buffer may keep it in memory.
@@ -39,15 +42,16 @@ impl Parts {
         let parts_max = if is_huge { 2 } else { PRODUCE_PARTS_MAX };
         // A batch that stays in the write stage must not hold neighbours that leave it at once.
         let staged_max = WalBounds::ENTRY_BYTES_MAX as usize;
-        let has_unstaged = sizes.clone().any(|it| it > staged_max);
+        let has_unstaged = sizes.clone().any(|size| size > staged_max);
         let least = if has_unstaged { staged_max + 1 } else { PRODUCE_PART_BYTES_MIN };
         let part_bytes_min = (unstored_bytes / parts_max).max(least);
-        let large: usize = sizes.filter(|it| *it >= part_bytes_min).sum();
+        let large: usize = sizes.filter(|size| *size >= part_bytes_min).sum();
         if 2 * large <= unstored_bytes {
             return Self::default();
         }
-        let (mut batches, mut byte_ranges) = (VecDeque::new(), Vec::new());
-        for data in topics.iter_mut().flat_map(|it| &mut it.partition_data) {
+        let mut batches = VecDeque::new();
+        let mut byte_ranges = Vec::new();
+        for data in topics.iter_mut().flat_map(|topic| &mut topic.partition_data) {
             let mut batch = data.records.take().unwrap_or_default();
             if batch.len() >= part_bytes_min {
                 let start = batch.as_ptr().addr() - body.as_ptr().addr();
@@ -57,7 +61,8 @@ impl Parts {
             batches.push_back(Incoming::from(batch).detached());
         }
         // A copy only if a tagged field still holds it.
-        let (mut rest, mut passed) = (bytes::BytesMut::from(body), 0);
+        let mut rest = bytes::BytesMut::from(body);
+        let mut passed = 0;
         for (at, byte_range) in byte_ranges {
             rest.advance(byte_range.start - passed);
             batches[at] = Incoming::part(rest.split_to(byte_range.len()));
@@ -84,9 +89,9 @@ impl Parts {
 
 impl Drop for Parts {
     fn drop(&mut self) {
-        self.holder
-            .iter()
-            .for_each(|it| it.inspect_log(|log| log.home().charge_tail(self.unstored_bytes)));
+        self.holder.iter().for_each(|partition| {
+            partition.inspect_log(|log| log.home().charge_tail(self.unstored_bytes))
+        });
     }
 }
 
@@ -128,7 +133,8 @@ mod tests {
         let byte_ranges = [5..5 + LARGE, 0..0, LARGE + 9..LARGE + 99, 2 * LARGE..3 * LARGE];
         for is_shared in [false, true] {
             let body = Bytes::from(sent.clone());
-            let (start, _other) = (body.as_ptr().addr(), is_shared.then(|| body.clone()));
+            let start = body.as_ptr().addr();
+            let _other = is_shared.then(|| body.clone());
             let row =
                 |at| PartitionProduceData { records: Some(body.slice(at)), ..Default::default() };
             let partition_data = byte_ranges.clone().map(row).into();

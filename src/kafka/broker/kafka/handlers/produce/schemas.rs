@@ -30,7 +30,8 @@ fn failure(rejection: Rejection) -> ProduceFailure {
                 index: i32::try_from(index).unwrap_or(i32::MAX),
                 message,
             }));
-            let first = records.first().map(|it| format!("record {}: {}", it.index, it.message));
+            let first =
+                records.first().map(|error| format!("record {}: {}", error.index, error.message));
             let message = format!("schema validation failed at {}", first.unwrap_or_default());
             (ErrorCode::InvalidRecord, message)
         }

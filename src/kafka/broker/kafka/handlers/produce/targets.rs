@@ -82,7 +82,8 @@ impl Targets {
 
 impl Target {
     fn of(broker: &Broker, image: &Image, name: TopicName) -> Self {
-        let (topic, statics) = (image.topic_by_name(name.as_str()), broker.context.statics());
+        let topic = image.topic_by_name(name.as_str());
+        let statics = broker.context.statics();
         Self {
             validation: Validation::of(image.state(), &name),
             storing: Storing::of(&image.config_layers(topic, broker.context.node_id, &statics)),

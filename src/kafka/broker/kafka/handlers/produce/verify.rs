@@ -138,13 +138,13 @@ fn transactional_batches(
     for topic in &request.topic_data {
         // Only coordinators write transactions to internal topics.
         let target = call.targets.resolve(broker, call, image, topic).ok();
-        let Some(target) = target.filter(|it| !common::is_internal(it.name.as_str())) else {
+        let Some(target) = target.filter(|topic| !common::is_internal(topic.name.as_str())) else {
             continue;
         };
         for data in &topic.partition_data {
             let header = data.records.as_ref().and_then(|batch| BatchHeader::parse(batch).ok());
             let header = header.filter(BatchHeader::is_transactional);
-            batches.extend(header.map(|it| (Arc::clone(&target), data.index, it)));
+            batches.extend(header.map(|header| (Arc::clone(&target), data.index, header)));
         }
     }
     batches

@@ -18,8 +18,9 @@ pub(super) async fn author(
     [before, after]: [Option<DeadLetters>; 2],
 ) -> Result<Option<String>, Refused> {
     let Some(after) = after else { return Ok(None) };
-    let is_new = before
-        .is_none_or(|it| it.topic != after.topic || (after.copies_record && !it.copies_record));
+    let is_new = before.is_none_or(|before| {
+        before.topic != after.topic || (after.copies_record && !before.copies_record)
+    });
     let is_repeated = match change {
         ConfigChange::Incremental(ops) => ops.iter().any(|op| op.name == DEAD_LETTER_TOPIC.name),
         ConfigChange::Replace(_) => true,
@@ -39,13 +40,15 @@ async fn check(
     group: &str,
     letters: &DeadLetters,
 ) -> Result<Option<String>, Refused> {
-    let (image, shares) = (broker.context.metadata.image(), broker.context.coordinators.shares());
+    let image = broker.context.metadata.image();
+    let shares = broker.context.coordinators.shares();
     let mut sources = Vec::new();
     if call.access.is_restricted() && letters.copies_record {
         let rows = shares.progress(group, false).await;
-        let rows = rows.map_err(|it| Refused { code: it.code, message: it.message.to_string() })?;
+        let rows =
+            rows.map_err(|error| Refused { code: error.code, message: error.message.to_string() })?;
         sources.extend(
-            rows.iter().filter_map(|it| Some(image.topic_by_id(it.0.topic)?.name.as_str())),
+            rows.iter().filter_map(|row| Some(image.topic_by_id(row.0.topic)?.name.as_str())),
         );
     }
     let author = Author::of(&call.session);

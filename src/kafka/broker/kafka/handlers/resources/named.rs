@@ -86,7 +86,8 @@ pub(super) async fn alter(
         let image = context.metadata.image();
         let statics = context.statics();
         let broker = image.config_layers(None, context.node_id, &statics);
-        let (mut indexes, mut updates) = (Vec::new(), Vec::new());
+        let mut indexes = Vec::new();
+        let mut updates = Vec::new();
         let count = image.state().named_resources().count();
         for index in std::mem::take(&mut pending) {
             let (resource, change) = &changes[index];

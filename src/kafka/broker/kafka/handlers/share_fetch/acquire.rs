@@ -193,7 +193,7 @@ pub(super) async fn acquire(
         }
         let mut until = params.deadline;
         for slot in &slots {
-            if slot.needs_poll || slot.queue.as_ref().is_none_or(|(_, it)| !it.watch_log()) {
+            if slot.needs_poll || slot.queue.as_ref().is_none_or(|(_, queue)| !queue.watch_log()) {
                 until = until.min(Instant::now() + Duration::from_millis(RETRY_MS));
             }
         }

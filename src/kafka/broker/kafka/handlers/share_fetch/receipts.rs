@@ -24,7 +24,8 @@ pub(in crate::kafka::handlers) fn mode(tags: &TaggedFields) -> Result<Option<Fet
 }
 
 fn parse(batch: &AcknowledgementBatch) -> Option<ReceiptAck> {
-    let (first, last) = (batch.first_offset, batch.last_offset);
+    let first = batch.first_offset;
+    let last = batch.last_offset;
     let [number] = batch.acknowledge_types[..] else { return None };
     let verb = Verb::of_number(number)?;
     let holder = Holder::decode(batch.unknown_tagged_fields.get(RECEIPT_TAG)?)?;
@@ -60,7 +61,9 @@ async fn redeem_in(
     let stored = async { scope.queue(id).await?.redeem(&acks).await };
     let result = timeout(Duration::from_millis(STORE_WAIT_MS), stored).await;
     match result.unwrap_or(Err(Error::Unavailable)) {
-        Ok(results) => Ok(results.iter().map(|it| u8::from(*it == Redemption::Lost)).collect()),
+        Ok(results) => {
+            Ok(results.iter().map(|redemption| u8::from(*redemption == Redemption::Lost)).collect())
+        }
         // The group was deleted, and its locks with it.
         Err(Error::NoState) => Ok(vec![1; acks.len()].into()),
         Err(error) => Err(scope.refusal(id, error)),

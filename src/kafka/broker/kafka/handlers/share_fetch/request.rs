@@ -124,8 +124,9 @@ fn kind_of(number: i8, may_renew: bool) -> Result<AckKind, Refusal> {
 fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, Refusal> {
     let mut acks: Vec<Ack> = Vec::new();
     for batch in batches {
-        let (first, last, types) =
-            (batch.first_offset, batch.last_offset, &batch.acknowledge_types);
+        let first = batch.first_offset;
+        let last = batch.last_offset;
+        let types = &batch.acknowledge_types;
         let min_offset = acks.last().map_or(Offset::ZERO, |(offsets, _)| offsets.end);
         if first < min_offset || last < first || last.0 == i64::MAX {
             return Err(Refusal::invalid("acknowledged offsets must ascend, and must not overlap"));

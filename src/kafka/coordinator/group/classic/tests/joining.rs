@@ -156,7 +156,8 @@ fn trap_7_protocol_of_a_sync() {
 fn trap_7_rejoin_leader_versus_follower() {
     let mut fixture = GroupFixture::default();
     let joined = fixture.form(2);
-    let (leader, follower) = (joined[0].member_id.clone(), joined[1].member_id.clone());
+    let leader = joined[0].member_id.clone();
+    let follower = joined[1].member_id.clone();
     let same = fixture.join_now(9, consumer(&follower));
     assert_eq!((same.generation_id, same.error_code), (1, ErrorCode::None));
     assert!(same.members.is_empty());

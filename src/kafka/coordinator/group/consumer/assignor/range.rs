@@ -33,7 +33,8 @@ pub(in crate::group::consumer) fn range(problem: &Problem<'_>) -> Vec<Partitions
         }
         let (id, partition_count) = problem.topics[topic];
         let count = i32::try_from(subscribers.len()).unwrap_or(i32::MAX).max(1);
-        let (each, extra) = (partition_count / count, partition_count % count);
+        let each = partition_count / count;
+        let extra = partition_count % count;
         let mut next = 0;
         for (member_index, member) in (0..).zip(&subscribers) {
             let end = next + each + i32::from(member_index < extra);

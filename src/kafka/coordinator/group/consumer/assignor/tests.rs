@@ -159,7 +159,8 @@ proptest! {
             world.check();
             if is_uniform && is_homogeneous {
                 let sizes = world.sizes();
-                let (min, max) = (sizes.iter().min(), sizes.iter().max());
+                let min = sizes.iter().min();
+let max = sizes.iter().max();
                 prop_assert!(max.zip(min).is_some_and(|(max, min)| max - min <= 1), "{sizes:?}");
                 // Nobody both gives and takes.
                 for (id, (_, _, held)) in &world.members {

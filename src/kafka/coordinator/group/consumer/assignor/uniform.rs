@@ -120,7 +120,8 @@ impl Balance {
     /// twice. The larger shares go to those who have most.
     fn take_excess(&mut self) {
         let partitions: usize = self.owners.iter().map(Vec::len).sum();
-        let (share, larger) = (partitions / self.loads.len(), partitions % self.loads.len());
+        let share = partitions / self.loads.len();
+        let larger = partitions % self.loads.len();
         let by_load = self.by_load.iter().flatten().rev().map(|(_, member)| *member);
         let mut shares = vec![share; self.loads.len()];
         by_load.take(larger).for_each(|member| shares[member] += 1);

@@ -265,7 +265,8 @@ fn assign(script: &Script, response: &JoinGroupResponse) -> Vec<SyncGroupAssignm
             holders.insert(partition, member_index);
         }
     }
-    let topics: BTreeSet<&Str> = subscriptions.iter().flat_map(|(_, it)| &it.topics).collect();
+    let topics: BTreeSet<&Str> =
+        subscriptions.iter().flat_map(|(_, subscription)| &subscription.topics).collect();
     let mut shares = vec![BTreeSet::new(); subscriptions.len()];
     let mut next = 0;
     for name in topics {

@@ -211,7 +211,7 @@ fn trap_8_join_is_validated_as_in_kafka() {
         assert_eq!(script.refused(wrong.clone()), ErrorCode::InvalidRequest, "{wrong:?}");
     }
     let nothing = script.beat(join("a", &[]));
-    assert_eq!(nothing.assignment.map(|it| it.topic_partitions), Some(Vec::new()));
+    assert_eq!(nothing.assignment.map(|assignment| assignment.topic_partitions), Some(Vec::new()));
 }
 
 /// Section 8, response: the assignment always or never sent.

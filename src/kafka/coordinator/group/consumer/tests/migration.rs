@@ -16,7 +16,8 @@ fn type_of(script: &mut Script) -> String {
 
 /// Two classic members, as stable as they get.
 fn classic_pair(script: &mut Script) -> (Classic, Classic) {
-    let (mut a, mut b) = (Classic::new("a", true, &["t"]), Classic::new("b", true, &["t"]));
+    let mut a = Classic::new("a", true, &["t"]);
+    let mut b = Classic::new("b", true, &["t"]);
     for _ in 0..6 {
         a.turn(script);
         b.turn(script);
@@ -45,7 +46,7 @@ fn trap_8_migrate_there_and_back() {
         a.turn(&mut script);
         b.turn(&mut script);
         let response = script.beat(beat("n", joined.member_epoch));
-        given = response.assignment.as_ref().map_or(given, |it| numbers(it).len());
+        given = response.assignment.as_ref().map_or(given, |assignment| numbers(assignment).len());
         assert!(a.held.len() + b.held.len() + given <= 4);
     }
     assert_eq!(given, 1);
