@@ -210,40 +210,6 @@ impl Admin {
         })
     }
 
-    /// The values that would be in force for a new topic. Creates none, and is empty if the user may
-    /// not read them.
-    #[doc(hidden)]
-    pub async fn configs_if_created(&self, name: &str) -> Result<BTreeMap<String, String>, Error> {
-        let topic = NewTopic {
-            name: name.to_owned(),
-            partitions: None,
-            replication_factor: None,
-            configs: Vec::new(),
-        };
-        let response = self.create_topics(vec![topic.on_wire(Vec::new())], true).await?;
-        let what = format!("creating topic '{name}'");
-        let Some(result) = response.topics.first() else { return Err(left_out(what)) };
-        check(what, result.error_code, result.error_message.as_deref())?;
-        let mut values = BTreeMap::new();
-        for config in result.configs.iter().flatten() {
-            values.extend(
-                config.value.as_ref().map(|value| (config.name.to_string(), value.to_string())),
-            );
-        }
-        Ok(values)
-    }
-
-    /// Fails if creating all `topics` would exceed a limit of the cluster. Creates none, and
-    /// ignores their configs and other faults.
-    #[doc(hidden)]
-    pub async fn check_capacity(&self, topics: &[NewTopic]) -> Result<(), Error> {
-        let creatable = topics.iter().map(|topic| topic.on_wire(Vec::new())).collect();
-        let rows = self.create_topics(creatable, true).await?.topics;
-        let refused = rows.iter().find(|row| row.error_code == ErrorCode::PolicyViolation);
-        let what = format!("creating {} topics", topics.len());
-        refused.map_or(Ok(()), |row| check(what, row.error_code, row.error_message.as_deref()))
-    }
-
     async fn create_topics(
         &self,
         topics: Vec<CreatableTopic>,
@@ -491,10 +457,45 @@ impl Admin {
             .filter_map(|(number, start)| Some((number, (start, *latest.get(&number)?))))
             .collect_tree())
     }
+}
+
+// Only Purlin's own crates call these methods, so they are no part of the client's API.
+#[doc(hidden)]
+impl Admin {
+    /// The values that would be in force for a new topic. Creates none, and is empty if the user may
+    /// not read them.
+    pub async fn configs_if_created(&self, name: &str) -> Result<BTreeMap<String, String>, Error> {
+        let topic = NewTopic {
+            name: name.to_owned(),
+            partitions: None,
+            replication_factor: None,
+            configs: Vec::new(),
+        };
+        let response = self.create_topics(vec![topic.on_wire(Vec::new())], true).await?;
+        let what = format!("creating topic '{name}'");
+        let Some(result) = response.topics.first() else { return Err(left_out(what)) };
+        check(what, result.error_code, result.error_message.as_deref())?;
+        let mut values = BTreeMap::new();
+        for config in result.configs.iter().flatten() {
+            values.extend(
+                config.value.as_ref().map(|value| (config.name.to_string(), value.to_string())),
+            );
+        }
+        Ok(values)
+    }
+
+    /// Fails if creating all `topics` would exceed a limit of the cluster. Creates none, and
+    /// ignores their configs and other faults.
+    pub async fn check_capacity(&self, topics: &[NewTopic]) -> Result<(), Error> {
+        let creatable = topics.iter().map(|topic| topic.on_wire(Vec::new())).collect();
+        let rows = self.create_topics(creatable, true).await?.topics;
+        let refused = rows.iter().find(|row| row.error_code == ErrorCode::PolicyViolation);
+        let what = format!("creating {} topics", topics.len());
+        refused.map_or(Ok(()), |row| check(what, row.error_code, row.error_message.as_deref()))
+    }
 
     /// As [`Self::offsets`], but soon leaves out the partitions whose leaders cannot tell, as a new one
     /// without enough in-sync replicas cannot.
-    #[doc(hidden)]
     pub async fn known_offsets(
         &self,
         name: &str,

@@ -230,19 +230,6 @@ impl fmt::Display for Said<'_> {
 }
 
 impl Error {
-    /// An error code as the answer to `what`.
-    #[doc(hidden)]
-    pub fn refused(what: impl Into<String>, code: ErrorCode, message: Option<&str>) -> Self {
-        Self::Refused { what: what.into(), code, message: message.map(str::to_owned) }
-    }
-
-    /// Whether a change of the cluster that failed with this error may still be made.
-    #[doc(hidden)]
-    pub fn is_outcome_unknown(&self) -> bool {
-        matches!(self, Self::Timeout { .. } | Self::Disconnected { .. })
-            || self.code() == Some(ErrorCode::RequestTimedOut)
-    }
-
     /// Whether trying again, perhaps with fresh metadata, can help.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
@@ -265,6 +252,21 @@ impl Error {
             Self::Refused { code, .. } => Some(*code),
             _ => None,
         }
+    }
+}
+
+// Only Purlin's own crates call these methods, so they are no part of the client's API.
+#[doc(hidden)]
+impl Error {
+    /// An error code as the answer to `what`.
+    pub fn refused(what: impl Into<String>, code: ErrorCode, message: Option<&str>) -> Self {
+        Self::Refused { what: what.into(), code, message: message.map(str::to_owned) }
+    }
+
+    /// Whether a change of the cluster that failed with this error may still be made.
+    pub fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Self::Timeout { .. } | Self::Disconnected { .. })
+            || self.code() == Some(ErrorCode::RequestTimedOut)
     }
 }
 

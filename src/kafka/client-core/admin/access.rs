@@ -71,9 +71,9 @@ fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
     }
 }
 
+#[doc(hidden)]
 impl Admin {
     /// The ACLs that match, sorted.
-    #[doc(hidden)]
     pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
         const WHAT: &str = "listing ACLs";
         let filter = wire_filter(filter);
@@ -102,7 +102,6 @@ impl Admin {
         Ok(acls)
     }
 
-    #[doc(hidden)]
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), Error> {
         let creation = |acl: &Acl| AclCreation {
             resource_type: acl.resource_type as i8,
@@ -130,7 +129,6 @@ impl Admin {
     }
 
     /// Removes exactly these ACLs. One that does not exist is no error.
-    #[doc(hidden)]
     pub async fn delete_acls(&self, acls: &[Acl]) -> Result<(), Error> {
         for acls in acls.chunks(BATCH) {
             let filters = acls.iter().map(|acl| wire_filter(&acl.clone().into())).collect();
@@ -152,13 +150,11 @@ impl Admin {
     }
 
     /// Every user's mechanisms, sorted.
-    #[doc(hidden)]
     pub async fn users(&self) -> Result<Vec<UserCredential>, Error> {
         self.describe_users(&DescribeUserScramCredentialsRequest::default()).await
     }
 
     /// As [`Self::users`], with the stored credentials.
-    #[doc(hidden)]
     pub async fn export_users(&self) -> Result<Vec<UserCredential>, Error> {
         let mut request = DescribeUserScramCredentialsRequest::default();
         request.unknown_tagged_fields.push(CREDENTIAL_TAG, Bytes::new());
@@ -188,7 +184,6 @@ impl Admin {
     }
 
     /// Sets the password for every mechanism, so that no earlier one keeps working.
-    #[doc(hidden)]
     pub async fn set_password(
         &self,
         user: &str,
@@ -211,7 +206,6 @@ impl Admin {
     }
 
     /// Stores credentials from [`Self::export_users`].
-    #[doc(hidden)]
     pub async fn import_users(
         &self,
         credentials: &[(&str, ScramMechanism, ScramCredential)],
@@ -232,7 +226,6 @@ impl Admin {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub async fn delete_user(
         &self,
         user: &str,
@@ -286,7 +279,6 @@ impl Admin {
     }
 
     /// Every quota, sorted by entity.
-    #[doc(hidden)]
     pub async fn quotas(&self) -> Result<Vec<Quota>, Error> {
         const WHAT: &str = "listing quotas";
         let response =
@@ -310,7 +302,6 @@ impl Admin {
     }
 
     /// Each entity may appear once.
-    #[doc(hidden)]
     pub async fn alter_quotas(&self, changes: &[QuotaChange]) -> Result<(), Error> {
         let part = |(kind, name): (&str, Option<&str>)| EntityData {
             entity_type: kind.into(),

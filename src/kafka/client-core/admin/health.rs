@@ -159,9 +159,9 @@ pub struct Facts {
     pub healing: HealingStatus,
 }
 
+#[doc(hidden)]
 impl Admin {
     /// Asks every node, and assesses the cluster.
-    #[doc(hidden)]
     pub fn health(&self) -> BoxFuture<'_, Result<Health, Error>> {
         Box::pin(self.health_unboxed())
     }
@@ -180,7 +180,6 @@ impl Admin {
         Ok(evaluate(&facts))
     }
 
-    #[doc(hidden)]
     pub async fn health_facts(&self) -> Result<Facts, Error> {
         // First, because it moves the client from a read-only node to the majority, if there is one.
         let (topics, moves) = self.topics_and_moves().await?;
@@ -199,7 +198,6 @@ impl Admin {
     }
 
     /// Empty if no broker tells in time.
-    #[doc(hidden)]
     pub async fn healing(&self) -> HealingStatus {
         let status = tokio::time::timeout(RESPONSE_TIMEOUT, self.rebalance_status()).await;
         status.ok().and_then(Result::ok).map(|status| status.healing).unwrap_or_default()

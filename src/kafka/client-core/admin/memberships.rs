@@ -20,9 +20,9 @@ fn naming(group: &str) -> TaggedFields {
     fields
 }
 
+#[doc(hidden)]
 impl Admin {
     /// `None` if the cluster cannot store any: it is Kafka, or its metadata version is too old.
-    #[doc(hidden)]
     pub async fn memberships(&self) -> Result<Option<MembershipList>, Error> {
         const WHAT: &str = "listing memberships";
         let request = DescribeUserScramCredentialsRequest {
@@ -44,7 +44,6 @@ impl Admin {
     }
 
     /// One that exists already is no error.
-    #[doc(hidden)]
     pub async fn add_memberships(&self, memberships: &[Membership]) -> Result<(), Error> {
         let item = |membership: &Membership| ScramCredentialUpsertion {
             name: Str::from(&membership.user),
@@ -58,7 +57,6 @@ impl Admin {
     }
 
     /// One that does not exist is no error.
-    #[doc(hidden)]
     pub async fn remove_memberships(&self, memberships: &[Membership]) -> Result<(), Error> {
         let item = |membership: &Membership| ScramCredentialDeletion {
             name: Str::from(&membership.user),

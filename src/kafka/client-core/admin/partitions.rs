@@ -9,11 +9,11 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, Offset, PartitionIndex};
 use std::collections::BTreeMap;
 
+#[doc(hidden)]
 impl Admin {
     /// Elects the preferred replicas, or with `unclean` any live replica of a leaderless partition.
     /// Without `of` it covers all partitions, and omits those that needed no election. `what` names
     /// the request in an error.
-    #[doc(hidden)]
     pub async fn elect_leaders(
         &self,
         of: Option<&BTreeMap<String, Vec<i32>>>,
@@ -46,7 +46,6 @@ impl Admin {
 
     /// Deletes the records before each offset, and returns the new log start offsets. Repeating that
     /// is harmless, so retriable errors are retried until the request timeout.
-    #[doc(hidden)]
     pub async fn delete_records(
         &self,
         topic: &str,
@@ -57,7 +56,6 @@ impl Admin {
 
     /// Also returns what the bucket lacks of a tiered or saved topic. With `keeps_unsaved`, the
     /// leaders that found so refuse the deletion.
-    #[doc(hidden)]
     pub async fn delete_saved_records(
         &self,
         topic: &str,

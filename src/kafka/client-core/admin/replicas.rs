@@ -172,32 +172,6 @@ impl Admin {
         Ok(usage)
     }
 
-    /// The local bytes of a topic's replicas on one broker, and their tiers if it reports any.
-    #[doc(hidden)]
-    pub async fn topic_usage(
-        &self,
-        node: NodeId,
-        topic: &TopicInfo,
-    ) -> Result<Vec<(i32, i64, Option<TierUsage>)>, Error> {
-        let partitions = (0..).take(topic.partitions.len()).map(PartitionIndex).collect();
-        let topic = Str::from(topic.name.as_str());
-        let topics = Some(vec![DescribableLogDirTopic { topic, partitions, ..Default::default() }]);
-        let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
-        request.unknown_tagged_fields.push(TIER_USAGE_TAG, Default::default());
-        let response = self.cluster.broker(node).await?.call(&request).await?;
-        check(format!("the data directories of broker {node}"), response.error_code, None)?;
-        let topics = response.results.iter().flat_map(|directory| &directory.topics);
-        let usage = topics.flat_map(|topic| &topic.partitions).map(|one| {
-            let tiers = one.unknown_tagged_fields.get(TIER_USAGE_TAG);
-            (
-                one.partition_index.0,
-                one.partition_size,
-                tiers.and_then(|bytes| TierUsage::decode(bytes)),
-            )
-        });
-        Ok(usage.collect())
-    }
-
     /// The partitions of a topic with ELR and offline replicas.
     ///
     /// # Errors
@@ -229,12 +203,6 @@ impl Admin {
     /// [`Error::Refused`] when all are refused, and those of reaching a broker.
     pub async fn reassign(&self, moves: &[Move]) -> Result<Vec<Result<(), Error>>, Error> {
         self.send_moves(moves, None).await
-    }
-
-    /// As [`Self::reassign`], for replicas that Purlin chose. Pins stay as they are.
-    #[doc(hidden)]
-    pub async fn reassign_planned(&self, moves: &[Move]) -> Result<Vec<Result<(), Error>>, Error> {
-        self.send_moves(moves, Some(PLANNED_TAG)).await
     }
 
     async fn send_moves(
@@ -354,6 +322,40 @@ impl Admin {
             }
         };
         tokio::time::timeout(REMOVAL_WAIT, removed).await.is_ok()
+    }
+}
+
+// Only Purlin's own crates call these methods, so they are no part of the client's API.
+#[doc(hidden)]
+impl Admin {
+    /// The local bytes of a topic's replicas on one broker, and their tiers if it reports any.
+    pub async fn topic_usage(
+        &self,
+        node: NodeId,
+        topic: &TopicInfo,
+    ) -> Result<Vec<(i32, i64, Option<TierUsage>)>, Error> {
+        let partitions = (0..).take(topic.partitions.len()).map(PartitionIndex).collect();
+        let topic = Str::from(topic.name.as_str());
+        let topics = Some(vec![DescribableLogDirTopic { topic, partitions, ..Default::default() }]);
+        let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
+        request.unknown_tagged_fields.push(TIER_USAGE_TAG, Default::default());
+        let response = self.cluster.broker(node).await?.call(&request).await?;
+        check(format!("the data directories of broker {node}"), response.error_code, None)?;
+        let topics = response.results.iter().flat_map(|directory| &directory.topics);
+        let usage = topics.flat_map(|topic| &topic.partitions).map(|one| {
+            let tiers = one.unknown_tagged_fields.get(TIER_USAGE_TAG);
+            (
+                one.partition_index.0,
+                one.partition_size,
+                tiers.and_then(|bytes| TierUsage::decode(bytes)),
+            )
+        });
+        Ok(usage.collect())
+    }
+
+    /// As [`Self::reassign`], for replicas that Purlin chose. Pins stay as they are.
+    pub async fn reassign_planned(&self, moves: &[Move]) -> Result<Vec<Result<(), Error>>, Error> {
+        self.send_moves(moves, Some(PLANNED_TAG)).await
     }
 }
 

@@ -18,9 +18,9 @@ use std::time::Duration;
 /// How long one broker may take to report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+#[doc(hidden)]
 impl Admin {
     /// Whether the cluster has Purlin's metadata version, as every release but the first does.
-    #[doc(hidden)]
     pub async fn is_purlin(&self) -> Result<bool, Error> {
         let response = self.cluster.call_any(&requests::api_versions()).await?;
         super::check("the cluster's features".to_owned(), response.error_code, None)?;
@@ -28,7 +28,6 @@ impl Admin {
     }
 
     /// The finalised metadata version, as one broker knows it.
-    #[doc(hidden)]
     pub async fn metadata_version(&self) -> Result<MetadataVersion, Error> {
         let response = self.cluster.call_any(&requests::api_versions()).await?;
         super::check("the cluster's features".to_owned(), response.error_code, None)?;
@@ -41,7 +40,6 @@ impl Admin {
     }
 
     /// An entry for each broker that responds. Kafka and the first release respond without a report.
-    #[doc(hidden)]
     pub async fn reports(&self, brokers: &[ClusterBroker]) -> BTreeMap<NodeId, Option<Report>> {
         let all = brokers.iter().map(|broker| async {
             let report = tokio::time::timeout(REPORT_TIMEOUT, self.report(broker)).await;
@@ -72,7 +70,6 @@ impl Admin {
     }
 
     /// Raises the cluster's metadata version for good.
-    #[doc(hidden)]
     pub async fn finalize(&self, version: MetadataVersion, dry_run: bool) -> Result<(), Error> {
         let request = UpdateFeaturesRequest {
             timeout_ms: self.timeout_ms(),

@@ -99,48 +99,6 @@ impl Admin {
             .collect_tree())
     }
 
-    /// A share group's state as the broker describes it, with all finished ranges in `finished`.
-    #[doc(hidden)]
-    pub async fn share_partitions(
-        &self,
-        group: &str,
-        include_finished: bool,
-    ) -> Result<BTreeMap<TopicPartition, DescribedSharePartition>, Error> {
-        let coordinator = Coordinator::new(self.cluster.clone(), group);
-        let group_id = coordinator.group.clone();
-        let request = DescribeShareGroupOffsetsRequest {
-            groups: vec![DescribeShareOffsetsGroup {
-                group_id,
-                topics: None,
-                include_finished,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let response = coordinator
-            .call("the start offsets", &request, 0..=i16::MAX, |response| {
-                response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
-            })
-            .await?;
-        let what = format!("the start offsets of share group '{group}'");
-        let Some(found) = response.groups.into_iter().next() else { return Err(left_out(what)) };
-        check(what.clone(), found.error_code, found.error_message.as_deref())?;
-        let mut offsets = BTreeMap::new();
-        for topic in found.topics {
-            for mut one in topic.partitions {
-                // A partition whose leader is away must not hide the others.
-                if include_finished || !one.error_code.is_retriable() {
-                    check(what.clone(), one.error_code, one.error_message.as_deref())?;
-                }
-                // Further rows of a partition continue its ranges.
-                let topic_partition = (topic.topic_name.to_string(), one.partition_index.0);
-                let finished = std::mem::take(&mut one.finished);
-                offsets.entry(topic_partition).or_insert(one).finished.extend(finished);
-            }
-        }
-        Ok(offsets)
-    }
-
     /// Sets the start offsets of a share group without members, which forgets what it has finished
     /// beyond them. Creates the group if needed.
     ///
@@ -159,36 +117,6 @@ impl Admin {
             topics.entry(topic).or_default().push(one);
         }
         self.alter_share_offsets(group, topics).await
-    }
-
-    /// Sets the start offset in one partition, and the first and last offsets of finished ranges.
-    #[doc(hidden)]
-    pub async fn set_share_progress(
-        &self,
-        group: &str,
-        (topic, partition): (&str, i32),
-        start_offset: Offset,
-        finished: &[[Offset; 2]],
-        keeps_finished: bool,
-    ) -> Result<(), Error> {
-        let range = |&[first_offset, last_offset]: &[Offset; 2]| FinishedRange {
-            first_offset,
-            last_offset,
-            ..Default::default()
-        };
-        for from in (0..finished.len().max(1)).step_by(RANGES_PER_REQUEST_MAX) {
-            let mut one = AlterSharePartition {
-                partition_index: PartitionIndex(partition),
-                start_offset,
-                finished: finished[from..].iter().take(RANGES_PER_REQUEST_MAX).map(range).collect(),
-                ..Default::default()
-            };
-            if keeps_finished || from > 0 {
-                one.unknown_tagged_fields.push(KEEPS_FINISHED_TAG, bytes::Bytes::new());
-            }
-            self.alter_share_offsets(group, BTreeMap::of([(topic, vec![one])])).await?;
-        }
-        Ok(())
     }
 
     async fn alter_share_offsets(
@@ -242,6 +170,80 @@ impl Admin {
             let what = format!("{what} in topic '{}'", one.topic_name);
             check(what, one.error_code, one.error_message.as_deref())
         })
+    }
+}
+
+// Only Purlin's own crates call these methods, so they are no part of the client's API.
+#[doc(hidden)]
+impl Admin {
+    /// A share group's state as the broker describes it, with all finished ranges in `finished`.
+    pub async fn share_partitions(
+        &self,
+        group: &str,
+        include_finished: bool,
+    ) -> Result<BTreeMap<TopicPartition, DescribedSharePartition>, Error> {
+        let coordinator = Coordinator::new(self.cluster.clone(), group);
+        let group_id = coordinator.group.clone();
+        let request = DescribeShareGroupOffsetsRequest {
+            groups: vec![DescribeShareOffsetsGroup {
+                group_id,
+                topics: None,
+                include_finished,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = coordinator
+            .call("the start offsets", &request, 0..=i16::MAX, |response| {
+                response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+            })
+            .await?;
+        let what = format!("the start offsets of share group '{group}'");
+        let Some(found) = response.groups.into_iter().next() else { return Err(left_out(what)) };
+        check(what.clone(), found.error_code, found.error_message.as_deref())?;
+        let mut offsets = BTreeMap::new();
+        for topic in found.topics {
+            for mut one in topic.partitions {
+                // A partition whose leader is away must not hide the others.
+                if include_finished || !one.error_code.is_retriable() {
+                    check(what.clone(), one.error_code, one.error_message.as_deref())?;
+                }
+                // Further rows of a partition continue its ranges.
+                let topic_partition = (topic.topic_name.to_string(), one.partition_index.0);
+                let finished = std::mem::take(&mut one.finished);
+                offsets.entry(topic_partition).or_insert(one).finished.extend(finished);
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Sets the start offset in one partition, and the first and last offsets of finished ranges.
+    pub async fn set_share_progress(
+        &self,
+        group: &str,
+        (topic, partition): (&str, i32),
+        start_offset: Offset,
+        finished: &[[Offset; 2]],
+        keeps_finished: bool,
+    ) -> Result<(), Error> {
+        let range = |&[first_offset, last_offset]: &[Offset; 2]| FinishedRange {
+            first_offset,
+            last_offset,
+            ..Default::default()
+        };
+        for from in (0..finished.len().max(1)).step_by(RANGES_PER_REQUEST_MAX) {
+            let mut one = AlterSharePartition {
+                partition_index: PartitionIndex(partition),
+                start_offset,
+                finished: finished[from..].iter().take(RANGES_PER_REQUEST_MAX).map(range).collect(),
+                ..Default::default()
+            };
+            if keeps_finished || from > 0 {
+                one.unknown_tagged_fields.push(KEEPS_FINISHED_TAG, bytes::Bytes::new());
+            }
+            self.alter_share_offsets(group, BTreeMap::of([(topic, vec![one])])).await?;
+        }
+        Ok(())
     }
 }
 

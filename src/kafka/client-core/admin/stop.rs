@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 const TOPICS_PER_REQUEST: usize = 500;
 
+#[doc(hidden)]
 impl Admin {
     /// Sends a question as JSON, and returns the answer. Kafka and older releases give none.
-    #[doc(hidden)]
     pub async fn stop_check(
         &self,
         question: &(impl serde::Serialize + Sync),
@@ -26,7 +26,6 @@ impl Admin {
     }
 
     /// The `min.insync.replicas` of those topics that have one, of their own or from the cluster.
-    #[doc(hidden)]
     pub async fn configured_min_isr(
         &self,
         topics: &[&str],

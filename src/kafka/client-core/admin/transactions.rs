@@ -119,33 +119,6 @@ impl Admin {
         Ok(by_id.into_values().collect())
     }
 
-    #[doc(hidden)]
-    pub async fn transactions_of(
-        &self,
-        node: NodeId,
-        request: &ListTransactionsRequest,
-    ) -> Result<Vec<TransactionListing>, Error> {
-        let connection = self.cluster.broker(node).await?;
-        if request.duration_filter >= 0
-            && connection.version_of::<ListTransactionsRequest>(i16::MAX) == Some(0)
-        {
-            let address = connection.address().clone();
-            return Err(Error::Unsupported { address, what: "ListTransactions by duration" });
-        }
-        let response = connection.call(request).await?;
-        check(format!("listing the transactions of broker {node}"), response.error_code, None)?;
-        if let Some(state) = response.unknown_state_filters.first() {
-            return Err(Error::Settings(format!("there is no transaction state {:?}", &**state)));
-        }
-        let listings = response.transaction_states.iter().map(|one| TransactionListing {
-            transactional_id: one.transactional_id.to_string(),
-            producer_id: one.producer_id,
-            state: one.transaction_state.to_string(),
-            coordinator: node,
-        });
-        Ok(listings.collect())
-    }
-
     /// The state of one transactional id.
     ///
     /// # Errors
@@ -326,9 +299,38 @@ impl Admin {
             None => Err(left_out(what)),
         }
     }
+}
+
+// Only Purlin's own crates call these methods, so they are no part of the client's API.
+#[doc(hidden)]
+impl Admin {
+    pub async fn transactions_of(
+        &self,
+        node: NodeId,
+        request: &ListTransactionsRequest,
+    ) -> Result<Vec<TransactionListing>, Error> {
+        let connection = self.cluster.broker(node).await?;
+        if request.duration_filter >= 0
+            && connection.version_of::<ListTransactionsRequest>(i16::MAX) == Some(0)
+        {
+            let address = connection.address().clone();
+            return Err(Error::Unsupported { address, what: "ListTransactions by duration" });
+        }
+        let response = connection.call(request).await?;
+        check(format!("listing the transactions of broker {node}"), response.error_code, None)?;
+        if let Some(state) = response.unknown_state_filters.first() {
+            return Err(Error::Settings(format!("there is no transaction state {:?}", &**state)));
+        }
+        let listings = response.transaction_states.iter().map(|one| TransactionListing {
+            transactional_id: one.transactional_id.to_string(),
+            producer_id: one.producer_id,
+            state: one.transaction_state.to_string(),
+            coordinator: node,
+        });
+        Ok(listings.collect())
+    }
 
     /// A group's committed offset. With `stable`, waits while a transaction has one pending.
-    #[doc(hidden)]
     pub async fn committed_offset(
         &self,
         group: &str,

@@ -19,9 +19,9 @@ const LEADER_WAIT_MS: u64 = 15_000;
 
 const SUBJECT: &str = "verifying replicas";
 
+#[doc(hidden)]
 impl Admin {
     /// The partitions of one topic, or of all. Empty for an unknown topic.
-    #[doc(hidden)]
     pub async fn verify_targets(&self, topic: Option<&str>) -> Result<Vec<Target>, Error> {
         let request = request_for(&Request::List { topic: topic.map(str::to_owned) });
         match reply_of(SUBJECT, &self.cluster.call_any(&request).await?)? {
@@ -31,7 +31,6 @@ impl Admin {
     }
 
     /// Audits a partition, and follows its leadership. `progress` gets the bytes read so far.
-    #[doc(hidden)]
     pub async fn verify(
         &self,
         target: &Target,
@@ -74,7 +73,6 @@ impl Admin {
     }
 
     /// Clears one node's findings of loss in these partitions, or in all. Returns those that had any.
-    #[doc(hidden)]
     pub async fn acknowledge_loss(
         &self,
         node: NodeId,

@@ -8,9 +8,9 @@ use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+#[doc(hidden)]
 impl Admin {
     /// `None` if the broker is Kafka, or an older release.
-    #[doc(hidden)]
     pub async fn move_vote(
         &self,
         order: VoteMove,
@@ -20,7 +20,6 @@ impl Admin {
     }
 
     /// `None` if the broker is Kafka, or an older release.
-    #[doc(hidden)]
     pub async fn move_controller(
         &self,
         order: ControllerMove,

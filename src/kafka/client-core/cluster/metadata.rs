@@ -77,15 +77,14 @@ impl TopicInfo {
     }
 }
 
+#[doc(hidden)]
 impl Snapshot {
     /// The nodes that hold groups which have no coordinator now.
-    #[doc(hidden)]
     pub fn absent_group_coordinators(&self) -> BTreeSet<NodeId> {
         self.replicas_without_leader("__consumer_offsets")
     }
 
     /// The nodes that hold transactional ids which have no coordinator now.
-    #[doc(hidden)]
     pub fn absent_transaction_coordinators(&self) -> BTreeSet<NodeId> {
         self.replicas_without_leader("__transaction_state")
     }

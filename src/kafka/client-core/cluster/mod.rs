@@ -180,13 +180,6 @@ impl Cluster {
         Some((partition.leader?, partition.leader_epoch))
     }
 
-    /// Whether a partition is served by a read-only stand-in, as far as known.
-    #[doc(hidden)]
-    pub fn is_read_only(&self, topic: &str, partition: i32) -> bool {
-        self.topic(topic)
-            .is_some_and(|info| info.partition(partition).is_some_and(PartitionInfo::is_read_only))
-    }
-
     /// Takes a broker's word for who leads a partition by now (KIP-951). Gives whether there is
     /// somebody to go to by that, rather than by asking for metadata.
     pub(crate) fn learn_leader(
@@ -278,11 +271,43 @@ impl Cluster {
         Ok(response)
     }
 
+    /// An open connection to a broker, if there is one at this moment.
+    pub(crate) fn open_connection(&self, node: NodeId, purpose: Purpose) -> Option<Connection> {
+        let state = self.lock();
+        let connection = state.slots.get(&(node, purpose))?.get()?;
+        (!connection.is_closed()).then(|| connection.clone())
+    }
+
+    /// How long the busiest connection has been [taking in](Connection::taking_in_ns) what came.
+    pub(crate) fn taking_in_ns(&self) -> u64 {
+        let state = self.lock();
+        let open = state.slots.values().filter_map(|slot| slot.get());
+        open.map(Connection::taking_in_ns).max().unwrap_or(0)
+    }
+
+    /// Attempts for one request timeout.
+    pub(crate) fn retry(&self) -> Retry {
+        Retry::new(self.backoff(), Duration::from_millis(self.options.request_timeout_ms))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("invariant: nothing panics under this lock")
+    }
+}
+
+// Only Purlin's own crates call these methods, so they are no part of the client's API.
+#[doc(hidden)]
+impl Cluster {
+    /// Whether a partition is served by a read-only stand-in, as far as known.
+    pub fn is_read_only(&self, topic: &str, partition: i32) -> bool {
+        self.topic(topic)
+            .is_some_and(|info| info.partition(partition).is_some_and(PartitionInfo::is_read_only))
+    }
+
     /// Asks any broker a question that may be repeated, until one answers or time is up.
     ///
     /// # Errors
     /// [`Error::Unreachable`], and what asking again cannot help.
-    #[doc(hidden)]
     pub async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
         let mut last = None;
         for attempt in 0..3 {
@@ -307,7 +332,6 @@ impl Cluster {
     ///
     /// # Errors
     /// Those of opening a connection.
-    #[doc(hidden)]
     pub async fn controller(&self) -> Result<Connection, Error> {
         let controller = self.lock().snapshot.controller;
         match controller {
@@ -320,12 +344,10 @@ impl Cluster {
     ///
     /// # Errors
     /// Those of [`Connection::open`]; [`Error::Closed`] when the broker is not in the metadata.
-    #[doc(hidden)]
     pub async fn broker(&self, node: NodeId) -> Result<Connection, Error> {
         self.connection(node, Purpose::Control).await
     }
 
-    #[doc(hidden)]
     pub async fn connection(&self, node: NodeId, purpose: Purpose) -> Result<Connection, Error> {
         let (cell, address) = {
             let mut state = self.lock();
@@ -357,46 +379,20 @@ impl Cluster {
         (&mut task.0).await.ok().flatten().unwrap_or(Err(Error::Closed))
     }
 
-    /// An open connection to a broker, if there is one at this moment.
-    pub(crate) fn open_connection(&self, node: NodeId, purpose: Purpose) -> Option<Connection> {
-        let state = self.lock();
-        let connection = state.slots.get(&(node, purpose))?.get()?;
-        (!connection.is_closed()).then(|| connection.clone())
-    }
-
-    /// How long the busiest connection has been [taking in](Connection::taking_in_ns) what came.
-    pub(crate) fn taking_in_ns(&self) -> u64 {
-        let state = self.lock();
-        let open = state.slots.values().filter_map(|slot| slot.get());
-        open.map(Connection::taking_in_ns).max().unwrap_or(0)
-    }
-
-    #[doc(hidden)]
     pub fn backoff(&self) -> Backoff {
         Backoff::new(self.options.retry_backoff_ms)
     }
 
-    /// Attempts for one request timeout.
-    pub(crate) fn retry(&self) -> Retry {
-        Retry::new(self.backoff(), Duration::from_millis(self.options.request_timeout_ms))
-    }
-
     /// Lets the next metadata count even if its epochs are older, as after a rollback of the cluster.
-    #[doc(hidden)]
     pub fn forget_topics(&self) {
         self.lock().snapshot.topics.clear();
     }
 
-    #[doc(hidden)]
     pub fn connection_options(&self) -> ConnectionOptions {
         ConnectionOptions {
             client_id: self.options.client_id.clone(),
             connect_timeout_ms: self.options.connect_timeout_ms,
             request_timeout_ms: self.options.request_timeout_ms,
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("invariant: nothing panics under this lock")
     }
 }

@@ -22,10 +22,10 @@ pub(super) const HEAD_START: Duration = Duration::from_millis(500);
 /// Checks for a silent broker that follow the first in quick succession.
 const QUICK_CHECKS: usize = 10;
 
+#[doc(hidden)]
 impl Cluster {
     /// Some connection that works: the last one that did, or the first broker that answers, of
     /// those that are known and of the bootstrap list, over and over until `reach_timeout_ms`.
-    #[doc(hidden)]
     pub async fn any_connection(&self) -> Result<Connection, Error> {
         let last = self.lock().any.clone();
         match last {
@@ -94,7 +94,6 @@ impl Cluster {
     ///
     /// # Errors
     /// Those of the answer; [`Error::Disconnected`] when the broker was given up.
-    #[doc(hidden)]
     pub async fn unless_gone<'a, T>(
         &self,
         connection: &Connection,
@@ -149,7 +148,6 @@ impl Cluster {
     }
 
     /// A connection outside the pool, which also reaches brokers that metadata omits.
-    #[doc(hidden)]
     pub async fn open(&self, address: &Address) -> Result<Connection, Error> {
         super::detour::open(self, address).await
     }

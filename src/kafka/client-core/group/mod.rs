@@ -180,69 +180,6 @@ impl GroupConsumer {
         Self::join_as(cluster, options, &TopicId(rng::id_bytes()).to_string(), true).await
     }
 
-    /// Joins under a chosen member id. A dead member with that id is replaced at once, without its
-    /// session timeout. Unless `resets_gaps`, an offset that is out of range is an error, and
-    /// `reset` applies only where nothing was committed.
-    #[doc(hidden)]
-    pub async fn join_as(
-        cluster: Arc<Cluster>,
-        options: GroupOptions,
-        member_id: &str,
-        resets_gaps: bool,
-    ) -> Result<Self, Error> {
-        if options.group.is_empty() || (options.topics.is_empty() && options.pattern.is_none()) {
-            let what = "a group consumer needs the name of its group, and topics or a pattern";
-            return Err(Error::Settings(what.to_owned()));
-        }
-        let mut extent = BTreeMap::new();
-        if options.pattern.is_some() {
-            cluster.refresh(None).await?;
-            let all = cluster.snapshot();
-            extent.extend(all.topics.values().map(|topic| (topic.id, topic.partitions.len())));
-        }
-        for topic in &options.topics {
-            let info = cluster.require_topic(topic).await?;
-            extent.insert(info.id, info.partitions.len());
-        }
-        let ending = match options.exit_at_end {
-            true => Some(Ending::at_ends_of(&cluster, &options).await?),
-            false => None,
-        };
-        let config = MemberConfig {
-            group: Str::from(&options.group),
-            topics: options.topics.clone(),
-            pattern: options.pattern.clone(),
-            poll_interval_ms_max: options.poll_interval_ms_max,
-            patience_ms: options.consumer.patience_ms,
-        };
-        let id = Str::from(member_id);
-        let shared = Arc::new(Shared::new(Member::new(config, id, 0), options.commit_interval_ms));
-        let coordinator = Arc::new(Coordinator::new(cluster.clone(), &options.group));
-        let (stop, stopped) = shutdown::channel();
-        let heartbeats = tasks::heartbeats(shared.clone(), coordinator.clone(), stopped.clone());
-        // The tasks end by themselves; nobody has to join them.
-        drop(spawn::spawn("group-heartbeats", heartbeats));
-        let commits = tasks::commits(shared.clone(), coordinator.clone(), stopped);
-        drop(spawn::spawn("group-commits", commits));
-        let reset = options.consumer.reset.filter(|_| resets_gaps);
-        Ok(Self {
-            consumer: Consumer::new(cluster, ConsumerOptions { reset, ..options.consumer.clone() }),
-            coordinator,
-            shared,
-            held: BTreeMap::new(),
-            going: None,
-            warned: false,
-            starting: None,
-            troubled_since: None,
-            in_progress: BTreeMap::new(),
-            has_lost_progress: false,
-            ending,
-            extent: Arc::new(extent),
-            options,
-            _stop: stop,
-        })
-    }
-
     /// The next batch of the partitions that this member has, in order within each; waits until there
     /// is one. May be dropped and called again.
     ///
@@ -290,38 +227,6 @@ impl GroupConsumer {
     /// The application is done with every record that was handed out: their offsets may be committed.
     pub fn done(&mut self) {
         self.done_except(&BTreeMap::new());
-    }
-
-    /// As [`Self::done`], but in some partitions only below the offset of an unfinished record.
-    #[doc(hidden)]
-    pub fn done_except(&mut self, unfinished: &BTreeMap<(Arc<str>, i32), Offset>) {
-        self.in_progress.clone_from(unfinished);
-        self.has_lost_progress = false;
-        let mut state = self.shared.lock();
-        for (partition, topic) in &self.held {
-            if let Some((offset, leader_epoch)) = self.consumer.position(topic, partition.1) {
-                let offset = *unfinished.get(&(topic.clone(), partition.1)).unwrap_or(&offset);
-                let mark = Mark { topic: topic.clone(), offset, leader_epoch };
-                state.commits.mark(*partition, mark);
-            }
-        }
-        drop(state);
-        self.shared.commits_woken.notify_one();
-    }
-
-    /// Follows the group as [`Self::next`] does, for an application that can take no records now.
-    /// Returns true in place of [`Next::Revoking`].
-    #[doc(hidden)]
-    pub fn idle(&mut self) -> Result<bool, Error> {
-        let _waiting = Waiting::begin(&self.shared);
-        self.follow()
-    }
-
-    /// Whether a partition with unfinished records was given up.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_lost_progress(&self) -> bool {
-        self.has_lost_progress
     }
 
     /// The offsets after the records handed out since [`Self::done`], for a transaction. Call
@@ -379,12 +284,6 @@ impl GroupConsumer {
     /// Goes on at `offset` in a partition that this member has, whatever was read of it.
     pub fn seek(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
         self.consumer.seek(topic, partition, offset);
-    }
-
-    /// As [`Consumer::stop_at`], for as long as this member has the partition.
-    #[doc(hidden)]
-    pub fn stop_at(&mut self, topic: &str, partition: i32, end: Offset) {
-        self.consumer.stop_at(topic, partition, end);
     }
 
     /// Commits all that is done with, and waits until the coordinator has it.
@@ -619,5 +518,105 @@ impl GroupConsumer {
         self.shared.member_woken.notify_one();
         self.shared.commits_woken.notify_one();
         Ok(())
+    }
+}
+
+// Only Purlin's own crates call these methods, so they are no part of the client's API.
+#[doc(hidden)]
+impl GroupConsumer {
+    /// Joins under a chosen member id. A dead member with that id is replaced at once, without its
+    /// session timeout. Unless `resets_gaps`, an offset that is out of range is an error, and
+    /// `reset` applies only where nothing was committed.
+    pub async fn join_as(
+        cluster: Arc<Cluster>,
+        options: GroupOptions,
+        member_id: &str,
+        resets_gaps: bool,
+    ) -> Result<Self, Error> {
+        if options.group.is_empty() || (options.topics.is_empty() && options.pattern.is_none()) {
+            let what = "a group consumer needs the name of its group, and topics or a pattern";
+            return Err(Error::Settings(what.to_owned()));
+        }
+        let mut extent = BTreeMap::new();
+        if options.pattern.is_some() {
+            cluster.refresh(None).await?;
+            let all = cluster.snapshot();
+            extent.extend(all.topics.values().map(|topic| (topic.id, topic.partitions.len())));
+        }
+        for topic in &options.topics {
+            let info = cluster.require_topic(topic).await?;
+            extent.insert(info.id, info.partitions.len());
+        }
+        let ending = match options.exit_at_end {
+            true => Some(Ending::at_ends_of(&cluster, &options).await?),
+            false => None,
+        };
+        let config = MemberConfig {
+            group: Str::from(&options.group),
+            topics: options.topics.clone(),
+            pattern: options.pattern.clone(),
+            poll_interval_ms_max: options.poll_interval_ms_max,
+            patience_ms: options.consumer.patience_ms,
+        };
+        let id = Str::from(member_id);
+        let shared = Arc::new(Shared::new(Member::new(config, id, 0), options.commit_interval_ms));
+        let coordinator = Arc::new(Coordinator::new(cluster.clone(), &options.group));
+        let (stop, stopped) = shutdown::channel();
+        let heartbeats = tasks::heartbeats(shared.clone(), coordinator.clone(), stopped.clone());
+        // The tasks end by themselves; nobody has to join them.
+        drop(spawn::spawn("group-heartbeats", heartbeats));
+        let commits = tasks::commits(shared.clone(), coordinator.clone(), stopped);
+        drop(spawn::spawn("group-commits", commits));
+        let reset = options.consumer.reset.filter(|_| resets_gaps);
+        Ok(Self {
+            consumer: Consumer::new(cluster, ConsumerOptions { reset, ..options.consumer.clone() }),
+            coordinator,
+            shared,
+            held: BTreeMap::new(),
+            going: None,
+            warned: false,
+            starting: None,
+            troubled_since: None,
+            in_progress: BTreeMap::new(),
+            has_lost_progress: false,
+            ending,
+            extent: Arc::new(extent),
+            options,
+            _stop: stop,
+        })
+    }
+
+    /// As [`Self::done`], but in some partitions only below the offset of an unfinished record.
+    pub fn done_except(&mut self, unfinished: &BTreeMap<(Arc<str>, i32), Offset>) {
+        self.in_progress.clone_from(unfinished);
+        self.has_lost_progress = false;
+        let mut state = self.shared.lock();
+        for (partition, topic) in &self.held {
+            if let Some((offset, leader_epoch)) = self.consumer.position(topic, partition.1) {
+                let offset = *unfinished.get(&(topic.clone(), partition.1)).unwrap_or(&offset);
+                let mark = Mark { topic: topic.clone(), offset, leader_epoch };
+                state.commits.mark(*partition, mark);
+            }
+        }
+        drop(state);
+        self.shared.commits_woken.notify_one();
+    }
+
+    /// Follows the group as [`Self::next`] does, for an application that can take no records now.
+    /// Returns true in place of [`Next::Revoking`].
+    pub fn idle(&mut self) -> Result<bool, Error> {
+        let _waiting = Waiting::begin(&self.shared);
+        self.follow()
+    }
+
+    /// Whether a partition with unfinished records was given up.
+    #[must_use]
+    pub fn has_lost_progress(&self) -> bool {
+        self.has_lost_progress
+    }
+
+    /// As [`Consumer::stop_at`], for as long as this member has the partition.
+    pub fn stop_at(&mut self, topic: &str, partition: i32, end: Offset) {
+        self.consumer.stop_at(topic, partition, end);
     }
 }

@@ -82,14 +82,6 @@ impl Security {
         Self::build(Settings::expanding(), properties)
     }
 
-    /// As [`Self::from_properties`], for values from others: it replaces nothing.
-    #[doc(hidden)]
-    pub fn from_literals<K: AsRef<str>, V: AsRef<str>>(
-        properties: impl IntoIterator<Item = (K, V)>,
-    ) -> Result<Self, Error> {
-        Self::build(Settings::default(), properties)
-    }
-
     fn build<K: AsRef<str>, V: AsRef<str>>(
         mut settings: Settings,
         properties: impl IntoIterator<Item = (K, V)>,
@@ -106,24 +98,6 @@ impl Security {
         settings::is_key(key)
     }
 
-    /// librdkafka's keys that this client reads.
-    #[doc(hidden)]
-    pub fn keys() -> impl Iterator<Item = &'static str> {
-        settings::KEYS.into_iter()
-    }
-
-    /// The settings under librdkafka's keys, secrets included.
-    #[doc(hidden)]
-    pub fn properties(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        self.0.settings.iter()
-    }
-
-    /// The settings as lines of a Java client's properties file, secrets included.
-    #[doc(hidden)]
-    pub fn to_java(&self, others: &[(String, String)]) -> Result<String, String> {
-        java::render(&self.0, others)
-    }
-
     pub(super) fn dialer(&self) -> Option<&dyn Dialer> {
         self.0.dialer.as_deref()
     }
@@ -131,8 +105,33 @@ impl Security {
     pub(super) fn tls(&self) -> Option<&Arc<ClientConfig>> {
         self.0.tls.as_ref()
     }
+}
 
-    #[doc(hidden)]
+// Only Purlin's own crates call these methods, so they are no part of the client's API.
+#[doc(hidden)]
+impl Security {
+    /// As [`Self::from_properties`], for values from others: it replaces nothing.
+    pub fn from_literals<K: AsRef<str>, V: AsRef<str>>(
+        properties: impl IntoIterator<Item = (K, V)>,
+    ) -> Result<Self, Error> {
+        Self::build(Settings::default(), properties)
+    }
+
+    /// librdkafka's keys that this client reads.
+    pub fn keys() -> impl Iterator<Item = &'static str> {
+        settings::KEYS.into_iter()
+    }
+
+    /// The settings under librdkafka's keys, secrets included.
+    pub fn properties(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.0.settings.iter()
+    }
+
+    /// The settings as lines of a Java client's properties file, secrets included.
+    pub fn to_java(&self, others: &[(String, String)]) -> Result<String, String> {
+        java::render(&self.0, others)
+    }
+
     pub fn credentials(&self) -> Option<&Credentials> {
         self.0.credentials.as_ref()
     }

@@ -67,10 +67,10 @@ fn is_in_sync(topic: &TopicInfo) -> bool {
     topic.partitions.iter().all(|partition| partition.isr.len() == partition.replicas.len())
 }
 
+#[doc(hidden)]
 impl Admin {
     /// All topics, and the moves that explain replicas which are out of sync. If the broker does not
     /// list its moves, every such replica counts as missing.
-    #[doc(hidden)]
     pub async fn topics_and_moves(&self) -> Result<(Snapshot, Moves), Error> {
         let mut topics = self.all_topics().await?;
         let mut moves = Moves::default();
@@ -86,7 +86,6 @@ impl Admin {
     }
 
     /// The moves that explain one topic's replicas which are out of sync.
-    #[doc(hidden)]
     pub async fn moves_for(&self, topic: &TopicInfo) -> Moves {
         let mut moves = Moves::default();
         if !is_in_sync(topic) {

@@ -11,8 +11,8 @@ use purlin_base::protocol::{ErrorCode, TaggedFields};
 
 const SUBJECT: &str = "the request";
 
+#[doc(hidden)]
 impl Admin {
-    #[doc(hidden)]
     pub async fn rebalance_status(&self) -> Result<Status, Error> {
         match self.query(&Query::Status).await? {
             Reply::Status(status) => Ok(status),
@@ -20,7 +20,6 @@ impl Admin {
         }
     }
 
-    #[doc(hidden)]
     pub async fn rebalance_preview(&self) -> Result<Preview, Error> {
         match self.query(&Query::Plan).await? {
             Reply::Plan(preview) => Ok(preview),
@@ -29,7 +28,6 @@ impl Admin {
     }
 
     /// The partitions of a topic that a rebalance leaves alone.
-    #[doc(hidden)]
     pub async fn pins(&self, topic: &str) -> Result<Vec<i32>, Error> {
         match self.query(&Query::Pins { topic: topic.to_owned() }).await? {
             Reply::Pins(pins) => Ok(pins),
@@ -38,7 +36,6 @@ impl Admin {
     }
 
     /// Those of [`Self::pins`] whose replicas are still rebuilt and shed.
-    #[doc(hidden)]
     pub async fn soft_pins(&self, topic: &str) -> Result<Vec<i32>, Error> {
         match self.query(&Query::SoftPins { topic: topic.to_owned() }).await? {
             Reply::Pins(pins) => Ok(pins),
@@ -47,7 +44,6 @@ impl Admin {
     }
 
     /// Returns the status after the order took effect.
-    #[doc(hidden)]
     pub async fn rebalance(&self, order: &Order) -> Result<Status, Error> {
         let timeout_ms = self.timeout_ms();
         let mut request = AlterPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
