@@ -607,7 +607,7 @@ fn moved(code: ErrorCode) -> bool {
 }
 
 fn check(what: String, code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
-    super::bulk::check(code, message, || what)
+    super::error::check(code, message, || what)
 }
 
 fn left_out(what: String) -> Error {

@@ -270,6 +270,20 @@ impl Error {
     }
 }
 
+/// Turns an error code into an error.
+pub fn check(
+    code: ErrorCode,
+    message: Option<&str>,
+    what: impl FnOnce() -> String,
+) -> Result<(), Error> {
+    if code.is_ok() { Ok(()) } else { Err(Error::refused(what(), code, message)) }
+}
+
+/// Whether the cluster lacks the feature that was asked about.
+pub fn is_missing(error: &Error) -> bool {
+    matches!(error, Error::Unsupported { .. }) || error.code() == Some(ErrorCode::SecurityDisabled)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

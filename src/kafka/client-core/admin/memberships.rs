@@ -3,7 +3,7 @@
 use super::access::BATCH;
 use super::{Admin, check};
 use crate::Error;
-use crate::bulk::is_missing;
+use crate::error::is_missing;
 use bytes::Bytes;
 use purlin_admin_api::tags::MEMBERSHIP_TAG;
 use purlin_base::protocol::messages::alter_user_scram_credentials::{

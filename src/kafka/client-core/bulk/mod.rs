@@ -5,6 +5,7 @@ mod configs;
 mod groups;
 mod shares;
 
+pub use super::error::{check, is_missing};
 pub use configs::{Change, Configs, Described, Resource, ResourceConfigs, described};
 pub use groups::{Group, GroupOffset};
 pub use shares::{ShareGroup, SharePartition, is_share_group};
@@ -59,15 +60,6 @@ pub struct Bulk {
     has_waited: Cell<bool>,
 }
 
-/// Turns an error code into an error.
-pub fn check(
-    code: ErrorCode,
-    message: Option<&str>,
-    what: impl FnOnce() -> String,
-) -> Result<(), Error> {
-    if code.is_ok() { Ok(()) } else { Err(Error::refused(what(), code, message)) }
-}
-
 /// The error for a response that lacks what was asked for.
 pub fn omitted(what: String) -> Error {
     Error::refused(what, ErrorCode::UnknownServerError, Some("the response omits it"))
@@ -86,11 +78,6 @@ pub fn or_empty<T>(listed: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
         Err(error) if is_missing(&error) => Ok(Vec::new()),
         listed => listed,
     }
-}
-
-/// Whether the cluster lacks the feature that was asked about.
-pub fn is_missing(error: &Error) -> bool {
-    matches!(error, Error::Unsupported { .. }) || error.code() == Some(ErrorCode::SecurityDisabled)
 }
 
 impl Bulk {

@@ -1,9 +1,9 @@
 //! Offsets by place or time (ListOffsets), asked of the leaders.
 
 use super::{ConsumerOptions, Isolation, PartitionRequest, StartAt, fetch, tail};
+use crate::Error;
 use crate::cluster::{Cluster, Purpose};
 use crate::requests::{self, Led};
-use crate::{Error, bulk};
 use futures::future::join_all;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -288,7 +288,7 @@ async fn query_leader(
         .map(|result| {
             let partition = result.partition_index.0;
             let what = || format!("looking up offsets of {topic}-{partition}");
-            (partition, bulk::check(result.error_code, None, what).map(|()| result.offset))
+            (partition, crate::error::check(result.error_code, None, what).map(|()| result.offset))
         })
         .collect())
 }
