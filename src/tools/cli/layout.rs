@@ -12,10 +12,6 @@ use purlin_metadata::state::Reassignment;
 use purlin_metadata::state::configs::DRAIN;
 use purlin_metadata::state::plan::{Layout, LayoutBroker, LayoutPartition};
 use purlin_settings::broker::{CORDONED_LOG_DIRS, MAINTENANCE};
-use std::time::Duration;
-
-/// Between two looks at work that goes on in the cluster.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Asks for brokers, topics and moves.
 pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {

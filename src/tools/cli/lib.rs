@@ -1,6 +1,6 @@
 //! The command line: one file per command.
 //!
-//! Floor 6. Reads flags, calls the rooms below, prints what comes back.
+//! A command reads its flags, calls the other crates, and prints what they return.
 //!
 //! Invariants:
 //! - Exit codes: 0 done, 1 failed, 2 used wrongly.
@@ -37,7 +37,7 @@ mod torture;
 mod txn;
 mod user;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 use purlin_base::development;
 use purlin_record_commands::{bench, consume, log, produce};
 use purlin_terminal::{
@@ -184,7 +184,7 @@ fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
         Command::Cluster(command) => cluster::run(command),
         Command::Bench(args) => bench::run(&args),
         Command::Torture(args) => return torture::run(*args),
-        Command::Completion(args) => return completion::run(&args),
+        Command::Completion(args) => return completion::run(&args, Purlin::command()),
     };
     result.map(|()| 0)
 }

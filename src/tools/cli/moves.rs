@@ -1,7 +1,6 @@
 //! Follows the moves of replicas, and shows how far they are.
 
 use super::failure::Failure;
-use super::layout::LOOK_EVERY;
 use super::progress::{StatusLine, note};
 use super::text::bytes_for_people;
 use futures::future::join_all;
@@ -13,6 +12,9 @@ use purlin_client_core::admin::{Moving, ReplicaUsage, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
+
+/// The pause between two polls of work that goes on in the cluster.
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// How long a move may show no progress before the command says so.
 const STUCK_AFTER: Duration = Duration::from_secs(30);

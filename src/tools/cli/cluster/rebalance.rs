@@ -2,8 +2,7 @@
 
 use super::ClusterArgs;
 use crate::failure::Failure;
-use crate::layout::LOOK_EVERY;
-use crate::moves::{Copied, Reporter, progress_text, rate};
+use crate::moves::{Copied, LOOK_EVERY, Reporter, progress_text, rate};
 use crate::output::{Format, Output, printable, table};
 use crate::progress::note;
 use crate::text::{bytes_for_people, counted};

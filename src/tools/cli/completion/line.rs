@@ -179,8 +179,9 @@ impl Wanted {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Purlin, Typed};
+    use super::super::Typed;
     use super::*;
+    use crate::Purlin;
     use clap::CommandFactory as _;
 
     fn wanted(line: &str) -> Option<Wanted> {

@@ -3,7 +3,6 @@
 
 mod line;
 
-use super::Purlin;
 use super::connect::{Connect, block_on};
 use super::failure::Failure;
 use clap::CommandFactory as _;
@@ -75,11 +74,11 @@ struct Typed {
     connect: Connect,
 }
 
-/// Returns the exit code.
-pub(super) fn run(args: &CompletionArgs) -> Result<u8, Failure> {
+/// Completes the commands and flags of `purlin`, and returns the exit code.
+pub(super) fn run(args: &CompletionArgs, purlin: clap::Command) -> Result<u8, Failure> {
     let text = match &args.line {
-        None => script(args.shell),
-        Some(line) => match Wanted::at_end_of(line, Purlin::command(), &Typed::command()) {
+        None => script(args.shell, purlin),
+        Some(line) => match Wanted::at_end_of(line, purlin, &Typed::command()) {
             Some(wanted) => candidates(&wanted, args.shell),
             None => return Ok(NOT_A_NAME),
         },
@@ -88,9 +87,9 @@ pub(super) fn run(args: &CompletionArgs) -> Result<u8, Failure> {
     Ok(0)
 }
 
-fn script(shell: Shell) -> String {
+fn script(shell: Shell, mut purlin: clap::Command) -> String {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Purlin::command(), "purlin", &mut script);
+    clap_complete::generate(shell, &mut purlin, "purlin", &mut script);
     let script = String::from_utf8_lossy(&script).into_owned();
     match shell {
         Shell::Bash => script + BASH,
