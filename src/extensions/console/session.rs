@@ -5,20 +5,20 @@ use super::error::Error;
 use super::fan_out::{self, Disks};
 use super::{Local, login};
 use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX};
-use purlin_base::env::sync::Mutex;
 use purlin_client_core::admin::Moves;
 use purlin_client_core::admin::health::Facts;
 use purlin_client_core::cluster::Snapshot;
 use purlin_client_core::{Admin, Cluster};
+use purlin_http::{Eviction, SessionCache};
 use purlin_records::schema_client::Registry;
 use purlin_security::trust::{AdminCaller, AdminLogin};
 use std::convert::Infallible;
+use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::OnceCell;
 
-/// The same for replica sizes, which cost more to collect.
+/// How long replica sizes are reused. They cost more to collect than metadata.
 const SIZES_AGE_MS: u64 = 4_000;
 
 /// A user's client, and what it last learned.
@@ -61,24 +61,47 @@ impl Session {
     }
 }
 
-struct Entry {
+/// Requests share a session if they have the same address, user and password.
+struct Key {
     login: Option<AdminLogin>,
     address: IpAddr,
-    used: Instant,
-    session: Arc<OnceCell<Arc<Session>>>,
 }
 
-/// The open sessions, least recently used first.
-#[derive(Default)]
-pub(super) struct Sessions(Mutex<Vec<Entry>>);
+impl PartialEq for Key {
+    fn eq(&self, other: &Self) -> bool {
+        match (&self.login, &other.login) {
+            _ if self.address != other.address => false,
+            (Some(one), Some(other)) => one.user == other.user && one.password == other.password,
+            (one, other) => one.is_none() && other.is_none(),
+        }
+    }
+}
+
+impl Eq for Key {}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.address, self.login.as_ref().map(|login| &login.user)).hash(state);
+    }
+}
+
+/// The open sessions.
+pub(super) struct Sessions(SessionCache<Key, Session>);
 
 impl Sessions {
+    pub(super) fn new() -> Self {
+        let idle_max = Duration::from_millis(SESSION_IDLE_MS);
+        Self(SessionCache::new(SESSIONS_MAX, idle_max, Eviction::Always))
+    }
+
     pub(super) async fn open(
         &self,
         local: &Local,
         caller: &AdminCaller,
     ) -> Result<Arc<Session>, Error> {
-        let cell = self.cell_of(caller.login.as_ref(), caller.address.ip());
+        let key = Key { login: caller.login.clone(), address: caller.address.ip() };
+        // This cache refuses no caller, because any session may make way.
+        let slot = self.0.slot(key, Instant::now()).map_err(|_| Error::Internal)?;
         let connect = || async {
             let cluster = login::connect(local, caller).await?;
             Ok::<_, Error>(Arc::new(Session {
@@ -91,27 +114,10 @@ impl Sessions {
                 disks: Cached::default(),
             }))
         };
-        cell.get_or_try_init(connect).await.cloned()
-    }
-
-    fn cell_of(&self, login: Option<&AdminLogin>, address: IpAddr) -> Arc<OnceCell<Arc<Session>>> {
-        let is_same = |entry: &Entry| match (&entry.login, login) {
-            _ if entry.address != address => false,
-            (Some(one), Some(other)) => one.user == other.user && one.password == other.password,
-            (one, other) => one.is_none() && other.is_none(),
-        };
-        let mut entries = self.0.lock();
-        let known = entries.iter().position(is_same).map(|index| entries.remove(index).session);
-        if entries.len() == SESSIONS_MAX {
-            entries.remove(0);
-        }
-        let session = known.unwrap_or_default();
-        let login = login.cloned();
-        entries.push(Entry { login, address, used: Instant::now(), session: Arc::clone(&session) });
-        session
+        slot.get_or_try_init(connect).await.cloned()
     }
 
     pub(super) fn close_idle(&self) {
-        self.0.lock().retain(|entry| entry.used.elapsed() < Duration::from_millis(SESSION_IDLE_MS));
+        self.0.close_idle(Instant::now());
     }
 }

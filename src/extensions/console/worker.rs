@@ -1,45 +1,19 @@
 //! The thread that serves API requests. The first request starts it.
 
-use super::cached::Cached;
 use super::error::Error;
-use super::searches::Searches;
-use super::session::Sessions;
+use super::state::Console;
 use super::{Host, api};
-use crate::limits::console::{METADATA_AGE_MS, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS};
+use crate::limits::console::{REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS};
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{FutureExt as _, StreamExt as _};
-use purlin_admin_api::queues::ClusterQueues;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::env::turns::Turns;
-use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-
-/// Record requests served at once. One user may have all but one.
-const RECORD_READS_MAX: usize = 4;
-
-/// The state that requests share.
-pub(super) struct Console {
-    pub(super) host: Arc<dyn Host>,
-    pub(super) sessions: Sessions,
-    pub(super) record_reads: Turns,
-    pub(super) searches: Searches,
-    queues: Cached<ClusterQueues>,
-}
-
-impl Console {
-    /// The same for all users, so each request must apply the ACLs.
-    pub(super) async fn queues(&self) -> Arc<ClusterQueues> {
-        let load = async { Ok::<_, Infallible>(self.host.queues().await) };
-        let Ok(queues) = self.queues.get(METADATA_AGE_MS, load).await;
-        queues
-    }
-}
 
 struct Job {
     request: Request,
@@ -94,13 +68,7 @@ impl Worker {
 }
 
 async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown: Shutdown) {
-    let console = Console {
-        host,
-        sessions: Sessions::default(),
-        record_reads: Turns::new(RECORD_READS_MAX, RECORD_READS_MAX - 1),
-        searches: Searches::new(shutdown.clone()),
-        queues: Cached::default(),
-    };
+    let console = Console::new(host, shutdown.clone());
     let jobs = futures::stream::poll_fn(|context| jobs.poll_recv(context));
     let close_idle_sessions = async {
         let pause = Duration::from_millis(SESSION_IDLE_MS / 4);

@@ -127,10 +127,11 @@ impl Call {
         if self.is_forwarded() {
             return Err(Error::unavailable("the nodes disagree about which one serves this"));
         }
+        let is_tls = self.arrival.is_tls;
         // The other node takes the login on trust, so this one goes on checking it.
         let response = tokio::select! {
             biased;
-            response = Box::pin(forward::send(self, self.arrival.is_tls, node, body)) => response?,
+            response = Box::pin(forward::send(&self.caller, &self.head, is_tls, node, body)) => response?,
             error = self.caller.login_ended() => return Err(error),
         };
         self.caller.check(&[]).map(|()| response)

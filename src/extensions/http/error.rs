@@ -10,6 +10,9 @@ use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::time::Duration;
 
+/// The code of the error for a ticket that does not work.
+pub(crate) const BAD_TICKET: &str = "bad_ticket";
+
 /// An error response of the HTTP port or the console.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{}", .0.message)]
@@ -202,7 +205,7 @@ impl Error {
         if status == StatusCode::UNAUTHORIZED {
             // A browser would respond to `Basic` by asking its user for a password.
             let challenge = HeaderValue::from_static(match code {
-                crate::tickets::BAD_TICKET => "Ticket realm=\"purlin\"",
+                BAD_TICKET => "Ticket realm=\"purlin\"",
                 _ => LoginError::CHALLENGE,
             });
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);

@@ -3,11 +3,8 @@
 //! Each is a head in JSON and a body, and both parts follow their length as a big-endian `u32`. A last
 //! byte confirms that the forwarding node has delivered the response to its client.
 
-use crate::call::Arrival;
-use crate::memory::{Charge, SMALL_BYTES};
-use crate::{BODY_BYTES_MAX, Call, Caller, Error, Response, routes};
-use axum::body::{Body, to_bytes};
-use axum::extract::Request;
+use crate::{Caller, Error, Response};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
 use purlin_base::env::spawn;
@@ -17,24 +14,21 @@ use purlin_security::tls::{Pipe, PipeReader, PipeWriter};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 const HEAD_BYTES_MAX: usize = 256 * 1024;
-const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Longer than any wait that a request may ask for.
-const EXCHANGE_MAX: Duration = Duration::from_secs(90);
+pub(crate) const EXCHANGE_MAX: Duration = Duration::from_secs(90);
 
 /// A request's method, target and scheme, or a response's status; then the headers.
 type Head = (Vec<String>, Vec<(String, String)>);
 
-/// How long the forwarding node's client may take to read a response. After it, that counts as cut.
-const DELIVERY_MAX: Duration = Duration::from_secs(600);
-
 /// The header with the forwarding node's `purlin.http.advertised.url`, which may be its own.
 pub(crate) const ADVERTISED_URL: &str = "purlin-advertised-url";
 
-async fn write(
+pub(crate) async fn write(
     to: &mut PipeWriter,
     start: &[&str],
     headers: &HeaderMap,
@@ -53,18 +47,18 @@ async fn write(
     Ok(())
 }
 
-async fn read_length(from: &mut PipeReader, most: usize) -> io::Result<usize> {
+pub(crate) async fn read_length(from: &mut PipeReader, most: usize) -> io::Result<usize> {
     let length = from.read_u32().await? as usize;
     if length <= most { Ok(length) } else { Err(io::ErrorKind::InvalidData.into()) }
 }
 
-async fn read_bytes(from: &mut PipeReader, length: usize) -> io::Result<Bytes> {
+pub(crate) async fn read_bytes(from: &mut PipeReader, length: usize) -> io::Result<Bytes> {
     let mut bytes = vec![0; length];
     from.read_exact(&mut bytes).await?;
     Ok(bytes.into())
 }
 
-async fn read_head(from: &mut PipeReader) -> io::Result<(Vec<String>, HeaderMap)> {
+pub(crate) async fn read_head(from: &mut PipeReader) -> io::Result<(Vec<String>, HeaderMap)> {
     let length = read_length(from, HEAD_BYTES_MAX).await?;
     let (start, pairs): Head = serde_json::from_slice(&read_bytes(from, length).await?)?;
     let mut headers = HeaderMap::new();
@@ -77,21 +71,23 @@ async fn read_head(from: &mut PipeReader) -> io::Result<(Vec<String>, HeaderMap)
     Ok((start, headers))
 }
 
+/// Has `node` handle the request as `caller`, and returns its response.
 pub(crate) async fn send(
-    call: &Call,
+    caller: &Caller,
+    head: &Parts,
     is_tls: bool,
     node: NodeId,
     body: Bytes,
 ) -> Result<Response, Error> {
     let exchange = async {
         let Pipe { mut reader, mut writer } =
-            call.host().forward(node, call.caller().identity()).await?;
-        let target = call.uri().to_string();
+            caller.port().host().forward(node, caller.identity()).await?;
+        let target = head.uri.to_string();
         let scheme = if is_tls { "https" } else { "http" };
-        let start = [call.method().as_str(), &target, scheme];
-        let mut headers = call.headers().clone();
+        let start = [head.method.as_str(), &target, scheme];
+        let mut headers = head.headers.clone();
         headers.remove(ADVERTISED_URL);
-        if let Some(url) = call.host().advertised_url() {
+        if let Some(url) = caller.port().host().advertised_url() {
             let url = url.parse().map_err(io::Error::other)?;
             headers.try_insert(ADVERTISED_URL, url).map_err(io::Error::other)?;
         }
@@ -100,7 +96,7 @@ pub(crate) async fn send(
         drop(body);
         let (status, headers) = read_head(&mut reader).await?;
         let length = read_length(&mut reader, RESPONSE_BYTES_MAX).await?;
-        let memory = call.port().memory();
+        let memory = caller.port().memory();
         let lease = memory.responses().take(length).await;
         let body = memory.hold_output(lease, read_bytes(&mut reader, length).await?);
         let mut response = Response::new(body.into());
@@ -108,7 +104,7 @@ pub(crate) async fn send(
         *response.headers_mut() = headers;
         // Only these responses can have records.
         if response.status() == StatusCode::OK {
-            let stop = call.port().delay_stop();
+            let stop = caller.port().delay_stop();
             Delivery::attach(&mut response, move || {
                 drop(spawn::spawn("http confirmation", async move {
                     let _held = (reader, stop);
@@ -120,50 +116,4 @@ pub(crate) async fn send(
     };
     let response = timeout(EXCHANGE_MAX, exchange).await.unwrap_or_else(|late| Err(late.into()));
     response.map_err(|error| Error::unavailable(format!("node {node} did not respond: {error}")))
-}
-
-/// Serves one request. A failure closes the connection, which the sender reports.
-pub(crate) async fn serve(caller: Caller, pipe: Pipe) {
-    let Pipe { mut reader, mut writer } = pipe;
-    let responded = timeout(EXCHANGE_MAX, respond(caller, &mut reader, &mut writer)).await;
-    if let Ok(Some(delivery)) = responded
-        && let Ok(Ok(_)) = timeout(DELIVERY_MAX, reader.read_u8()).await
-    {
-        delivery.confirm();
-    }
-}
-
-/// Returns the delivery of a response that was sent, if it has one.
-async fn respond(
-    caller: Caller,
-    reader: &mut PipeReader,
-    writer: &mut PipeWriter,
-) -> Option<Delivery> {
-    let (start, headers) = read_head(reader).await.ok()?;
-    let [method, target, scheme] = &start[..] else { return None };
-    let length = read_length(reader, BODY_BYTES_MAX).await.ok()?;
-    // The handler pays for the body again when it takes it.
-    let mut charge = Charge::default();
-    if length > SMALL_BYTES {
-        let deadline = Instant::now() + EXCHANGE_MAX;
-        caller.port().memory().grow(&mut charge, length, length, deadline).await.ok()?;
-    }
-    let body = Body::from(read_bytes(reader, length).await.ok()?);
-    drop(charge);
-    let mut request: Request = Request::builder().method(&**method).uri(target).body(body).ok()?;
-    *request.headers_mut() = headers;
-    let form = routes::ErrorForm::of(&request);
-    let arrival = Arrival { is_tls: scheme == "https", is_forwarded: true };
-    let route = routes::find_forwarded(request.method(), request.uri().path())?;
-    let result = tokio::select! {
-        result = route.call(request, caller, arrival) => result,
-        // The client has left.
-        _ = reader.receive() => return None,
-    };
-    let mut response = result.unwrap_or_else(|error| form.render(error));
-    let delivery = Delivery::detach(&mut response);
-    let (head, body) = response.into_parts();
-    let body = to_bytes(body, RESPONSE_BYTES_MAX).await.ok()?;
-    write(writer, &[head.status.as_str()], &head.headers, &body).await.ok()?;
-    delivery
 }

@@ -1,6 +1,6 @@
 //! The position of a consumer group.
 
-use crate::response::{render, with_partitions};
+use crate::listing::{render, with_partitions};
 use crate::{Call, Error, Response, json};
 use futures::FutureExt as _;
 use purlin_admin_api::lag::GroupPosition;

@@ -3,14 +3,13 @@
 use crate::metrics::Metrics;
 use crate::session::Sessions;
 use crate::states::States;
-use crate::{Caller, Host, Memory, forward};
+use crate::{Host, Memory};
 use purlin_base::env::shutdown::{self, Shutdown, Trigger};
 use purlin_base::env::spawn;
 use purlin_base::env::turns::Turns;
 use purlin_base::metrics::Page;
-use purlin_http_server::{Login, Responses};
-use purlin_security::access::{self, Policy};
-use purlin_security::tls::Pipe;
+use purlin_http_server::Responses;
+use purlin_security::access::Policy;
 use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -64,7 +63,7 @@ impl Port {
             memory: Arc::new(Memory::new(budget)),
             responses: Responses::new(budget),
             listings: Turns::new(LISTINGS_MAX, LISTINGS_MAX - 2),
-            sessions: Sessions::new(sessions_max as usize),
+            sessions: Sessions::with_capacity(sessions_max as usize),
             states: States::default(),
             metrics: Arc::default(),
             trigger,
@@ -137,19 +136,6 @@ impl Port {
         let _ = timeout(DRAIN_MAX, self.delays.closed()).await;
         self.sessions.close_all();
         self.states.clear();
-    }
-
-    /// Serves the request that another node has forwarded for `caller`.
-    pub fn serve_forwarded(self: &Arc<Self>, caller: access::Session, pipe: Pipe) {
-        if self.is_stopping() {
-            return;
-        }
-        let caller = Caller::new(Arc::clone(self), Login::delegated(caller));
-        let delay = self.delay_stop();
-        spawn::spawn("forwarded request", async move {
-            forward::serve(caller, pipe).await;
-            drop(delay);
-        });
     }
 
     /// When a client last found the port full.

@@ -1,18 +1,15 @@
 //! One Kafka client for each principal, address and set of a token's groups, kept between requests.
 
+use crate::session_cache::{Eviction, SessionCache, Slot};
 use crate::states::States;
 use crate::{Error, Host};
-use purlin_base::env::sync::Mutex;
-use purlin_base::ordered::SortDyn as _;
 use purlin_client_core::{Cluster, ClusterOptions};
 use purlin_records::schema_client::Registry;
 use purlin_security::access::{self, Principal, TokenGroups};
 use std::any::Any;
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::OnceCell;
 
 /// The client id that quotas and logs see.
 const CLIENT_ID: &str = "purlin-http";
@@ -42,33 +39,12 @@ impl Session {
     }
 }
 
-type Slot = Arc<OnceCell<Arc<Session>>>;
-
-struct Entry {
-    slot: Slot,
-    used: Instant,
-}
-
-impl Entry {
-    fn is_held(&self) -> bool {
-        Arc::strong_count(&self.slot) > 1
-            || self.slot.get().is_some_and(|session| Arc::strong_count(session) > 1)
-    }
-}
-
 /// The sessions of a node.
-pub(crate) struct Sessions {
-    entries: Mutex<HashMap<(Principal, IpAddr, TokenGroups), Entry>>,
-    capacity: usize,
-}
+pub(crate) type Sessions = SessionCache<(Principal, IpAddr, TokenGroups), Session>;
 
 impl Sessions {
-    pub(crate) fn new(capacity: usize) -> Self {
-        Self { entries: Mutex::default(), capacity }
-    }
-
-    pub(crate) fn count(&self) -> usize {
-        self.entries.lock().len()
+    pub(crate) fn with_capacity(capacity: usize) -> Self {
+        Self::new(capacity, IDLE_MAX, Eviction::UnlessHeld)
     }
 
     pub(crate) async fn open(
@@ -83,34 +59,11 @@ impl Sessions {
             let groups = caller.groups.clone();
             Ok(Arc::new(Session { cluster, registry, groups, states: States::default() }))
         };
-        self.slot(caller, Instant::now())?.get_or_try_init(connect).await.cloned()
+        self.slot_of(caller, Instant::now())?.get_or_try_init(connect).await.cloned()
     }
 
-    fn slot(&self, caller: &access::Session, now: Instant) -> Result<Slot, Error> {
-        let key = (caller.principal.clone(), caller.address, caller.groups.clone());
-        let mut entries = self.entries.lock();
-        if entries.len() >= self.capacity && !entries.contains_key(&key) {
-            let idle = entries.values().filter(|entry| !entry.is_held());
-            let mut uses: Vec<Instant> = idle.map(|entry| entry.used).collect();
-            uses.sort_dyn();
-            // Closes several, so that the next new callers need no search.
-            let Some(newest) = uses.get(uses.len() / 16) else {
-                return Err(Error::busy(format!("this node serves {} callers", entries.len())));
-            };
-            entries.retain(|_, entry| entry.used > *newest || entry.is_held());
-        }
-        let entry =
-            entries.entry(key).or_insert_with(|| Entry { slot: Slot::default(), used: now });
-        entry.used = now;
-        Ok(Arc::clone(&entry.slot))
-    }
-
-    pub(crate) fn close_idle(&self, now: Instant) {
-        self.entries.lock().retain(|_, entry| entry.is_held() || now - entry.used < IDLE_MAX);
-    }
-
-    pub(crate) fn close_all(&self) {
-        self.entries.lock().clear();
+    fn slot_of(&self, caller: &access::Session, now: Instant) -> Result<Slot<Session>, Error> {
+        self.slot((caller.principal.clone(), caller.address, caller.groups.clone()), now)
     }
 }
 
@@ -120,12 +73,12 @@ mod tests {
 
     #[test]
     fn a_new_caller_replaces_only_sessions_that_nothing_holds() {
-        let sessions = Sessions::new(2);
+        let sessions = Sessions::with_capacity(2);
         let now = Instant::now();
         let slot = |host: u8| {
             let principal = Principal::anonymous();
             let address = [127, 0, 0, host].into();
-            sessions.slot(&access::Session::new(principal, address, "http".into()), now)
+            sessions.slot_of(&access::Session::new(principal, address, "http".into()), now)
         };
         let first = slot(1).expect("free");
         let second = slot(2).expect("free");

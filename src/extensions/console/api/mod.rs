@@ -18,7 +18,7 @@ use super::error::Error;
 use super::login::{self, Permissions};
 use super::params::Form;
 use super::session::Session;
-use super::worker::Console;
+use super::state::Console;
 use super::{Local, exposure, origin};
 use axum::body::Body;
 use axum::http::request::Parts;

@@ -1,8 +1,8 @@
 //! The topics, partitions and brokers of v2.
 
 use super::{MEDIA_TYPE, json};
+use crate::listing::{push_array, render, with_partitions};
 use crate::read::{find_positions, find_topic};
-use crate::response::{push_array, render, with_partitions};
 use crate::{Call, Error, Response, respond};
 use axum::http::StatusCode;
 use futures::FutureExt as _;

@@ -11,6 +11,7 @@
 mod book;
 
 use crate::call::Arrival;
+use crate::error::BAD_TICKET;
 use crate::{Call, Caller, Error, Params, Port, Response, json};
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -28,9 +29,6 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
-
-/// The code of the error for a ticket that does not work.
-pub(crate) const BAD_TICKET: &str = "bad_ticket";
 
 /// The route at which another node has a ticket redeemed. Clients cannot reach it.
 pub(crate) const REDEEM_PATH: &str = "/tickets/redeem";

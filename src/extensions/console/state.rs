@@ -1,0 +1,43 @@
+//! The sessions, turns and caches that all API requests of a node share.
+
+use super::Host;
+use super::cached::Cached;
+use super::searches::Searches;
+use super::session::Sessions;
+use crate::limits::console::METADATA_AGE_MS;
+use purlin_admin_api::queues::ClusterQueues;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_base::env::turns::Turns;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// Record requests served at once. One user may have all but one.
+const RECORD_READS_MAX: usize = 4;
+
+/// The state that requests share.
+pub(super) struct Console {
+    pub(super) host: Arc<dyn Host>,
+    pub(super) sessions: Sessions,
+    pub(super) record_reads: Turns,
+    pub(super) searches: Searches,
+    queues: Cached<ClusterQueues>,
+}
+
+impl Console {
+    pub(super) fn new(host: Arc<dyn Host>, shutdown: Shutdown) -> Self {
+        Self {
+            host,
+            sessions: Sessions::new(),
+            record_reads: Turns::new(RECORD_READS_MAX, RECORD_READS_MAX - 1),
+            searches: Searches::new(shutdown),
+            queues: Cached::default(),
+        }
+    }
+
+    /// The same for all users, so each request must apply the ACLs.
+    pub(super) async fn queues(&self) -> Arc<ClusterQueues> {
+        let load = async { Ok::<_, Infallible>(self.host.queues().await) };
+        let Ok(queues) = self.queues.get(METADATA_AGE_MS, load).await;
+        queues
+    }
+}

@@ -1,0 +1,80 @@
+//! Serves a request that another node has forwarded. [`crate::forward`] describes the format.
+
+use crate::call::Arrival;
+use crate::forward::{EXCHANGE_MAX, RESPONSE_BYTES_MAX, read_bytes, read_head, read_length, write};
+use crate::memory::{Charge, SMALL_BYTES};
+use crate::{BODY_BYTES_MAX, Caller, Port, routes};
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use purlin_base::env::spawn;
+use purlin_http_server::{Delivery, Login};
+use purlin_security::access;
+use purlin_security::tls::{Pipe, PipeReader, PipeWriter};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::time::{Instant, timeout};
+
+/// How long the forwarding node's client may take to read a response. After it, that counts as cut.
+const DELIVERY_MAX: Duration = Duration::from_secs(600);
+
+impl Port {
+    /// Serves the request that another node has forwarded for `caller`.
+    pub fn serve_forwarded(self: &Arc<Self>, caller: access::Session, pipe: Pipe) {
+        if self.is_stopping() {
+            return;
+        }
+        let caller = Caller::new(Arc::clone(self), Login::delegated(caller));
+        let delay = self.delay_stop();
+        spawn::spawn("forwarded request", async move {
+            serve(caller, pipe).await;
+            drop(delay);
+        });
+    }
+}
+
+/// Serves one request. A failure closes the connection, which the sender reports.
+async fn serve(caller: Caller, pipe: Pipe) {
+    let Pipe { mut reader, mut writer } = pipe;
+    let responded = timeout(EXCHANGE_MAX, respond(caller, &mut reader, &mut writer)).await;
+    if let Ok(Some(delivery)) = responded
+        && let Ok(Ok(_)) = timeout(DELIVERY_MAX, reader.read_u8()).await
+    {
+        delivery.confirm();
+    }
+}
+
+/// Returns the delivery of a response that was sent, if it has one.
+async fn respond(
+    caller: Caller,
+    reader: &mut PipeReader,
+    writer: &mut PipeWriter,
+) -> Option<Delivery> {
+    let (start, headers) = read_head(reader).await.ok()?;
+    let [method, target, scheme] = &start[..] else { return None };
+    let length = read_length(reader, BODY_BYTES_MAX).await.ok()?;
+    // The handler pays for the body again when it takes it.
+    let mut charge = Charge::default();
+    if length > SMALL_BYTES {
+        let deadline = Instant::now() + EXCHANGE_MAX;
+        caller.port().memory().grow(&mut charge, length, length, deadline).await.ok()?;
+    }
+    let body = Body::from(read_bytes(reader, length).await.ok()?);
+    drop(charge);
+    let mut request: Request = Request::builder().method(&**method).uri(target).body(body).ok()?;
+    *request.headers_mut() = headers;
+    let form = routes::ErrorForm::of(&request);
+    let arrival = Arrival { is_tls: scheme == "https", is_forwarded: true };
+    let route = routes::find_forwarded(request.method(), request.uri().path())?;
+    let result = tokio::select! {
+        result = route.call(request, caller, arrival) => result,
+        // The client has left.
+        _ = reader.receive() => return None,
+    };
+    let mut response = result.unwrap_or_else(|error| form.render(error));
+    let delivery = Delivery::detach(&mut response);
+    let (head, body) = response.into_parts();
+    let body = to_bytes(body, RESPONSE_BYTES_MAX).await.ok()?;
+    write(writer, &[head.status.as_str()], &head.headers, &body).await.ok()?;
+    delivery
+}
