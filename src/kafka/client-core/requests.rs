@@ -3,7 +3,8 @@
 
 use super::Error;
 use bytes::Bytes;
-use purlin_admin_api::tags::COPIER_TAG;
+use purlin_admin_api::lag::Detail;
+use purlin_admin_api::tags::{COPIER_TAG, POSITION_TAG};
 use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -18,7 +19,9 @@ use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchRequest};
+use purlin_base::protocol::messages::offset_fetch::{
+    OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchRequest,
+};
 use purlin_base::protocol::messages::produce::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
@@ -70,9 +73,26 @@ pub fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
 pub fn positions(groups: &[&str]) -> OffsetFetchRequest {
     let mut request = offset_fetch(groups);
     for group in &mut request.groups {
-        group.unknown_tagged_fields.push(purlin_admin_api::tags::POSITION_TAG, Default::default());
+        group.unknown_tagged_fields.push(POSITION_TAG, Default::default());
     }
     request
+}
+
+/// A topic and partition, a group's committed offset there, and what its coordinator adds.
+pub type CommittedPosition = ((String, i32), Offset, Option<Detail>);
+
+/// Reads one group of the response to [`positions`]. Partitions without a commit are left out.
+pub fn committed_positions(group: &OffsetFetchGroupResult) -> Vec<CommittedPosition> {
+    let mut found = Vec::new();
+    for topic in &group.topics {
+        for row in topic.partitions.iter().filter(|row| row.committed_offset >= Offset::ZERO) {
+            let topic_partition = (topic.name.to_string(), row.partition_index.0);
+            let detail =
+                row.unknown_tagged_fields.get(POSITION_TAG).and_then(|json| Detail::decode(json));
+            found.push((topic_partition, row.committed_offset, detail));
+        }
+    }
+    found
 }
 
 /// One partition of a [`fetch`].

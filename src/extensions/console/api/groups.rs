@@ -7,12 +7,12 @@ use crate::session::Session;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use purlin_admin_api::lag::{Detail, GroupPosition};
-use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, Offset};
+use purlin_client_core::admin::positions::owners;
 use purlin_client_core::admin::{GroupListing, GroupMember, TopicPartition};
 use purlin_client_core::cluster::Snapshot;
-use purlin_client_core::requests::{OFFSET_FETCH_BY_NAME, positions};
+use purlin_client_core::requests::{OFFSET_FETCH_BY_NAME, committed_positions, positions};
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -92,20 +92,11 @@ async fn committed(
     }
     let mut found = BTreeMap::new();
     let results = join_all(calls).await.into_iter().flatten().flat_map(|response| response.groups);
-    for group in results.filter(|group| group.error_code.is_ok()) {
+    for mut group in results.filter(|group| group.error_code.is_ok()) {
+        group.topics.retain(|topic| call.may.see_topic(&topic.name));
         let mut offsets = Offsets::new();
-        for topic in group.topics.iter().filter(|topic| call.may.see_topic(&topic.name)) {
-            for one in topic.partitions.iter().filter(|one| one.committed_offset.0 >= 0) {
-                offsets.insert(
-                    (topic.name.to_string(), one.partition_index.0),
-                    (
-                        one.committed_offset,
-                        one.unknown_tagged_fields
-                            .get(POSITION_TAG)
-                            .and_then(|json| Detail::decode(json)),
-                    ),
-                );
-            }
+        for (topic_partition, offset, detail) in committed_positions(&group) {
+            offsets.insert(topic_partition, (offset, detail));
         }
         found.insert(group.group_id.to_string(), offsets);
     }
@@ -250,10 +241,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     for member in &mut info.members {
         member.partitions.retain(|(topic, _)| call.may.see_topic(topic));
     }
-    let mut owners: BTreeMap<&TopicPartition, &GroupMember> = BTreeMap::new();
-    for member in &info.members {
-        owners.extend(member.partitions.iter().map(|topic_partition| (topic_partition, member)));
-    }
+    let owners = owners(&info.members);
     let assigned: Vec<TopicPartition> =
         owners.keys().map(|topic_partition| (*topic_partition).clone()).collect();
     let listed = [listed];

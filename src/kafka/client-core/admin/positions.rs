@@ -1,7 +1,9 @@
-//! The positions of consumer groups, for the commands and the HTTP port.
+//! The positions of consumer groups, and the rules for resetting them. The commands, the console
+//! and the HTTP port share these.
 
-use super::{Admin, TopicPartition};
+use super::{Admin, GroupMember, TopicPartition};
 use crate::Error;
+use crate::cluster::Snapshot;
 use crate::group::coordinator::Coordinator;
 use crate::group::offsets;
 use futures::lock::Mutex;
@@ -63,4 +65,33 @@ impl<'a> PositionReader<'a> {
         }
         Ok(found)
     }
+}
+
+/// The member to which each partition is assigned.
+pub fn owners(members: &[GroupMember]) -> BTreeMap<&TopicPartition, &GroupMember> {
+    let mut owners = BTreeMap::new();
+    for member in members {
+        owners.extend(member.partitions.iter().map(|partition| (partition, member)));
+    }
+    owners
+}
+
+/// The partitions that a reset moves by default, by topic: those of `committed` that still exist.
+/// A group's offsets outlive their topic for a while.
+pub fn partitions_to_reset<'a>(
+    existing: &Snapshot,
+    committed: impl Iterator<Item = &'a TopicPartition>,
+) -> BTreeMap<String, Vec<i32>> {
+    let mut chosen: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    for (topic, partition) in committed {
+        if existing.topics.get(topic).is_some_and(|info| info.partition(*partition).is_some()) {
+            chosen.entry(topic.clone()).or_default().push(*partition);
+        }
+    }
+    chosen
+}
+
+/// The offset `count` past `committed`, but within the log's start and end.
+pub fn skip_ahead(committed: Offset, count: i64, (start, end): (Offset, Offset)) -> Offset {
+    Offset(committed.0.saturating_add(count).max(start.0).min(end.0))
 }

@@ -2,8 +2,6 @@
 
 use super::coordinator::Coordinator;
 use crate::{Error, requests};
-use purlin_admin_api::lag::Detail;
-use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
@@ -112,24 +110,12 @@ pub(crate) async fn fetch_as(
 /// Every committed offset of the group, with what its coordinator adds about the position.
 pub(crate) async fn fetch_details(
     coordinator: &Coordinator,
-) -> Result<Vec<((String, i32), Offset, Option<Detail>)>, Error> {
+) -> Result<Vec<requests::CommittedPosition>, Error> {
     let request = requests::positions(&[&coordinator.group]);
     let what = "reading the offsets";
     let response = coordinator.call(what, &request, FETCH_BY_NAME, code_of_fetch).await?;
     coordinator.check(what, code_of_fetch(&response))?;
-    let topics = response.groups.iter().flat_map(|group| &group.topics);
-    let rows = topics.flat_map(|topic| {
-        let known = topic.partitions.iter().filter(|row| row.committed_offset >= Offset::ZERO);
-        known.map(|row| {
-            let topic_partition = (topic.name.to_string(), row.partition_index.0);
-            (
-                topic_partition,
-                row.committed_offset,
-                row.unknown_tagged_fields.get(POSITION_TAG).and_then(|json| Detail::decode(json)),
-            )
-        })
-    });
-    Ok(rows.collect())
+    Ok(response.groups.iter().flat_map(requests::committed_positions).collect())
 }
 
 /// The group's own error, or that of a partition whose offset is held back for a moment.

@@ -8,7 +8,7 @@ use crate::text::counted;
 use purlin_admin_api::lag::GroupPosition;
 use purlin_base::ordered::CollectTree as _;
 use purlin_client_core::Admin;
-use purlin_client_core::admin::positions::PositionReader;
+use purlin_client_core::admin::positions::{PositionReader, owners};
 use purlin_client_core::admin::streams::{self, MemberTasks, STREAMS};
 use purlin_client_core::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
 use serde::Serialize;
@@ -110,10 +110,7 @@ async fn committed_rows(
     info: &GroupInfo,
 ) -> Result<Vec<PartitionRow>, Failure> {
     let committed = positions.of(&info.group).await?;
-    let mut owners: BTreeMap<&TopicPartition, &GroupMember> = BTreeMap::new();
-    for member in &info.members {
-        owners.extend(member.partitions.iter().map(|partition| (partition, member)));
-    }
+    let owners = owners(&info.members);
     let all: BTreeSet<&TopicPartition> =
         committed.keys().chain(owners.keys().copied()).collect_tree();
     let mut partitions = Vec::new();

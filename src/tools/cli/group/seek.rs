@@ -11,7 +11,7 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::Offset;
 use purlin_base::types::text::shell_word;
-use purlin_client_core::admin::positions::PositionReader;
+use purlin_client_core::admin::positions::{PositionReader, partitions_to_reset, skip_ahead};
 use purlin_client_core::admin::{SHARE, TopicPartition};
 use purlin_client_core::{Admin, StartAt, requests};
 use serde::Serialize;
@@ -161,10 +161,10 @@ async fn skipped(
                 "an absolute offset, or --topic TOPIC:N for the partitions that have one",
             )
         })?;
-        let (start, end) = ranges.get(partition).ok_or_else(|| {
+        let range = ranges.get(partition).ok_or_else(|| {
             Failure::new(format!("{topic}:{partition} has no leader"), "purlin cluster health")
         })?;
-        Ok((topic_partition, Offset(from.0.saturating_add(count).max(start.0).min(end.0))))
+        Ok((topic_partition, skip_ahead(from, count, *range)))
     };
     partitions.iter().map(skip).collect()
 }
@@ -178,13 +178,6 @@ async fn chosen(
     if !topics.is_empty() {
         return selection::resolve(admin, topics).await;
     }
-    let mut chosen: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     let existing = admin.all_topics().await?;
-    for (topic, partition) in committed {
-        // Offsets outlive their topic for a while.
-        if existing.topics.get(topic).is_some_and(|info| info.partition(*partition).is_some()) {
-            chosen.entry(topic.clone()).or_default().push(*partition);
-        }
-    }
-    Ok(chosen)
+    Ok(partitions_to_reset(&existing, committed))
 }

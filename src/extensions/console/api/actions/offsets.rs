@@ -8,6 +8,7 @@ use crate::session::Session;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::StartAt;
 use purlin_client_core::admin::TopicPartition;
+use purlin_client_core::admin::positions::{partitions_to_reset, skip_ahead};
 use purlin_client_core::requests::or_no_group;
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
@@ -62,28 +63,23 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let session = call.session().await?;
     let members = member_count(&session, group).await?;
     let committed = session.admin.committed(group).await?;
-    let mut chosen: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    match (fields.text("topic")?, fields.list("partitions")?) {
+    let chosen = match (fields.text("topic")?, fields.list("partitions")?) {
         (Some(topic), given) => {
-            drop(chosen.insert(topic, partitions_of(call, topic, given).await?))
+            let partitions = partitions_of(call, topic, given).await?;
+            BTreeMap::from([(topic.to_owned(), partitions)])
         }
         (None, []) => {
-            // Offsets outlive their topic for a while.
             let existing = session.topics().await?;
-            for (topic, number) in committed.keys().filter(|(topic, _)| call.may.see_topic(topic)) {
-                if existing.topics.get(topic).is_some_and(|info| info.partition(*number).is_some())
-                {
-                    chosen.entry(topic).or_default().push(*number);
-                }
-            }
+            let visible = committed.keys().filter(|(topic, _)| call.may.see_topic(topic));
+            partitions_to_reset(&existing, visible)
         }
         (None, _) => return Err(Error::BadRequest("partitions need a topic".to_owned())),
-    }
+    };
     if chosen.is_empty() {
         return Err(Error::BadRequest("the group has no offsets yet; name a topic".to_owned()));
     }
     let topic_partitions =
-        chosen.iter().flat_map(|(topic, all)| all.iter().map(|number| (*topic, *number)));
+        chosen.iter().flat_map(|(topic, all)| all.iter().map(|number| (topic.as_str(), *number)));
     let bounds =
         fan_out::bounds(&session.cluster, &session.cluster.snapshot(), topic_partitions.collect())
             .await;
@@ -92,13 +88,13 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
         let start = if let Target::At(start) = target { start } else { StartAt::Latest };
         let found = session.admin.find_offsets(topic, partitions, start).await.map_err(failure)?;
         for (partition, Offset(mut offset)) in found {
-            let from = committed.get(&((*topic).to_owned(), partition)).map(|one| one.offset.0);
+            let from = committed.get(&(topic.clone(), partition)).map(|one| one.offset.0);
             let bounds = bounds.get(topic, partition).copied().unwrap_or_default();
             if let Target::Skip(count) = target {
                 let none =
                     || Error::BadRequest(format!("{topic}-{partition} has no committed offset"));
-                let skipped = from.ok_or_else(none)?.saturating_add(count);
-                offset = skipped.max(bounds.start.unwrap_or(0)).min(offset);
+                let range = (Offset(bounds.start.unwrap_or(0)), Offset(offset));
+                offset = skip_ahead(Offset(from.ok_or_else(none)?), count, range).0;
             }
             rows.push(json!({
                 "topic": topic,
