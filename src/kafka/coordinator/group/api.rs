@@ -1,7 +1,6 @@
 //! What a shard can be asked, and what it answers. One group to a request: requests that name
 //! several are taken apart and put together again by the client port.
 
-use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::consumer_group_describe::DescribedConsumerGroup;
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -16,6 +15,7 @@ use purlin_base::protocol::messages::offset_commit::{OffsetCommitRequest, Offset
 use purlin_base::protocol::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchGroupResult};
 use purlin_base::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use purlin_base::protocol::{ErrorCode, Str};
 
 /// Names a call whose answer may come in a later step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,4 +124,9 @@ pub enum Response {
     ListGroups(Vec<ListedGroup>),
     /// To [`Request::DeleteGroup`].
     DeleteGroup(DeletedGroup),
+}
+
+/// The answer to a call that no group was asked about.
+pub(super) fn no_group(group: &Str) -> ErrorCode {
+    if group.is_empty() { ErrorCode::InvalidGroupId } else { ErrorCode::GroupIdNotFound }
 }

@@ -9,7 +9,8 @@ use super::api::{Request, Response};
 use super::offsets::Offsets;
 use super::step::Step;
 use super::subscription::{Assignment, Partitions, Subscription};
-use super::{Group, GroupConfig, Groups, Topics};
+use super::table::Group;
+use super::{GroupConfig, Groups, Topics};
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
 };
@@ -122,16 +123,7 @@ impl Groups {
     /// Whether the members of a mirror's source may commit.
     pub(super) fn is_handed_over(&self, step: &Step<'_>, group: &Str) -> bool {
         self.handovers.0.get(group).is_some_and(|handover| handover.is_open(step.now.monotonic_ms))
-            && self.groups.get(group).is_some_and(Group::is_vacant)
-    }
-
-    /// Whether a member of a group that has none here may come from a mirror's source. It rejoins after
-    /// UNKNOWN_MEMBER_ID, but takes GROUP_ID_NOT_FOUND as fatal.
-    pub(super) fn may_be_arriving(&self, topics: &dyn Topics, group: &Str) -> bool {
-        self.groups
-            .get(group)
-            .is_none_or(|group| matches!(group, Group::Classic(group) if group.is_empty()))
-            && topics.has_mirrored()
+            && self.table.groups.get(group).is_some_and(Group::is_vacant)
     }
 }
 

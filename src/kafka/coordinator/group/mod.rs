@@ -22,20 +22,27 @@
 //! | `share` | the membership of share groups (KIP-932) |
 //! | `streams` | the groups of Kafka Streams (KIP-1071) |
 //! | `offsets` | committed offsets: kept, fetched, expired |
-//! | `manage` | listing and deleting groups of any kind |
+//! | `table` | the groups and offsets that the records describe |
+//! | `timers` | what becomes due when |
+//! | `dispatch` | requests that go to whichever protocol a group has |
+//!
+//! [`Groups`] owns the table and the timers. For one step it lends them to the rules of a protocol:
+//! `ClassicGroups`, `ConsumerGroups`, `ShareGroups` or `StreamsGroups`.
 
 mod api;
 mod classic;
 mod config;
 mod consumer;
+mod dispatch;
 mod handover;
-mod manage;
+mod memory;
 mod offsets;
 pub mod record;
 mod share;
 mod step;
 pub(super) mod streams;
 mod subscription;
+mod table;
 #[cfg(test)]
 mod testing;
 mod timers;
@@ -45,24 +52,25 @@ pub use config::GroupConfig;
 pub(super) use offsets::OF_DELETED_TOPIC;
 pub use offsets::{CopyMode, GroupType, TopicOffsets, Unread};
 pub use record::OffsetKey as WhoseOffset;
-pub use step::{Effects, Now, Topic, Topics};
+pub use step::{Effects, Now, Topic, Topics, TopicsChange};
 
 use super::admission::{Addition, Shortage};
 use super::sizes::Size;
-use classic::ClassicGroup;
-use consumer::ConsumerGroup;
+use classic::ClassicGroups;
+use consumer::ConsumerGroups;
 pub use consumer::Pattern;
 pub use consumer::Viewer;
-use offsets::Offsets;
+use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
-use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{Offset, ProducerId, TopicId};
+use purlin_base::types::{Offset, ProducerId};
 use record::Record;
-use share::ShareGroup;
+use record::share::ShareRecord;
+use share::ShareGroups;
 pub(super) use share::{MemberLimits, ShareRequest, ShareResponse};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use step::Step;
+use streams::StreamsGroups;
+use table::{Group, GroupTable};
 use timers::{Timer, Timers};
 
 /// Timers that one step of a shard handles; the next step goes on.
@@ -72,34 +80,9 @@ const GROUP_TIMERS_PER_STEP_MAX: usize = 256;
 #[derive(Debug)]
 pub struct Groups {
     config: Arc<GroupConfig>,
-    groups: BTreeMap<Str, Group>,
-    offsets: Offsets,
+    table: GroupTable,
     timers: Timers,
     handovers: handover::Handovers,
-    /// What the members of all groups bring along; for classic ones, also what they are assigned.
-    members_bytes: usize,
-}
-
-/// One group.
-#[derive(Debug)]
-enum Group {
-    /// Members assign among themselves. Also a group that only has offsets.
-    Classic(ClassicGroup),
-    /// The broker assigns (KIP-848).
-    Consumer(ConsumerGroup),
-    /// Members share partitions (KIP-932).
-    Share(ShareGroup),
-    Streams(Box<streams::StreamsGroup>),
-}
-
-/// Topics that were created, deleted, or got more partitions.
-#[derive(Debug, Clone, Default)]
-pub struct TopicsChange {
-    /// Names of the topics that are there and are new or changed.
-    pub changed: BTreeSet<Str>,
-    /// Topics that are gone, by name and id. A name may also be among `changed`: it was created
-    /// anew.
-    pub deleted: BTreeSet<(Str, TopicId)>,
 }
 
 impl Groups {
@@ -108,22 +91,22 @@ impl Groups {
     pub fn new(config: Arc<GroupConfig>) -> Self {
         Self {
             config,
-            groups: BTreeMap::new(),
-            offsets: Offsets::default(),
+            table: GroupTable::default(),
             timers: Timers::default(),
             handovers: handover::Handovers::default(),
-            members_bytes: 0,
         }
     }
 
     /// About the memory that the shard takes.
     pub(super) fn bytes(&self) -> usize {
-        self.groups.len() * super::admission::ITEM_BYTES + self.members_bytes + self.offsets.bytes()
+        self.table.groups.len() * super::admission::ITEM_BYTES
+            + self.table.members_bytes
+            + self.table.offsets.bytes()
     }
 
     /// About what a description of the group holds.
     pub(super) fn members_size(&self, group: &str) -> Option<Size> {
-        Some(match self.groups.get(group)? {
+        Some(match self.table.groups.get(group)? {
             Group::Classic(group) => Size { rows: 0, bytes: group.counted_bytes },
             Group::Consumer(group) => group.described_size(),
             Group::Share(group) => group.described_size(),
@@ -132,7 +115,11 @@ impl Groups {
     }
 
     pub(super) fn names_size(&self) -> Size {
-        self.groups.keys().map(|name| Size { rows: 1, bytes: name.as_shared_bytes().len() }).sum()
+        self.table
+            .groups
+            .keys()
+            .map(|name| Size { rows: 1, bytes: name.as_shared_bytes().len() })
+            .sum()
     }
 
     /// About the bytes that a request adds; `None` if too few to count.
@@ -146,11 +133,13 @@ impl Groups {
         /// Members come and go, so they count only beyond this in a shard.
         const MEMBERS_BYTES_FREE: usize = 256 * 1024;
         const UPDATE_BYTES_FREE: usize = 16 * 1024;
-        let has_members = self.groups.get(group).is_some_and(|group| !group.is_vacant());
+        let has_members = self.table.groups.get(group).is_some_and(|group| !group.is_vacant());
         let bytes = match addition {
-            Addition::Member(bytes) if self.members_bytes + bytes > MEMBERS_BYTES_FREE => bytes,
+            Addition::Member(bytes) if self.table.members_bytes + bytes > MEMBERS_BYTES_FREE => {
+                bytes
+            }
             Addition::Member(_) => 0,
-            Addition::Update(bytes) => match self.groups.get(group) {
+            Addition::Update(bytes) => match self.table.groups.get(group) {
                 Some(Group::Classic(it)) => {
                     bytes.saturating_sub(2 * it.counted_bytes + UPDATE_BYTES_FREE)
                 }
@@ -162,11 +151,17 @@ impl Groups {
                 .filter_map(|topic| {
                     let name =
                         if topic.name.is_empty() { &name_of(topic.topic_id)? } else { &topic.name };
-                    Some(self.offsets.growth(group, name, &topic.partitions, shortage, has_members))
+                    Some(self.table.offsets.growth(
+                        group,
+                        name,
+                        &topic.partitions,
+                        shortage,
+                        has_members,
+                    ))
                 })
                 .sum(),
         };
-        (bytes > 0 || !self.groups.contains_key(group)).then_some(bytes + group.len())
+        (bytes > 0 || !self.table.groups.contains_key(group)).then_some(bytes + group.len())
     }
 
     /// Whether the shard is nearly full.
@@ -175,9 +170,9 @@ impl Groups {
             GROUP_OFFSETS_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX,
         };
         let uses = [
-            (self.groups.len(), GROUPS_PER_SHARD_MAX),
-            (self.members_bytes, GROUP_SHARD_MEMBERS_BYTES_MAX),
-            (self.offsets.bytes(), GROUP_OFFSETS_BYTES_MAX),
+            (self.table.groups.len(), GROUPS_PER_SHARD_MAX),
+            (self.table.members_bytes, GROUP_SHARD_MEMBERS_BYTES_MAX),
+            (self.table.offsets.bytes(), GROUP_OFFSETS_BYTES_MAX),
         ];
         uses.iter().any(|(used, max)| *used > max / 4 * 3)
     }
@@ -199,9 +194,9 @@ impl Groups {
         let mut step = Step::new(now, topics);
         step.viewer = viewer;
         let Call { ticket, caller, request } = call;
-        let is_empty = |name: &Str| self.groups.get(name).is_some_and(Group::is_vacant);
+        let is_empty = |name: &Str| self.table.groups.get(name).is_some_and(Group::is_vacant);
         let early =
-            self.handovers.intercept(&step, &self.config, &self.offsets, &request, is_empty);
+            self.handovers.intercept(&step, &self.config, &self.table.offsets, &request, is_empty);
         let response = match request {
             _ if early.is_some() => early,
             Request::JoinGroup(request) => self.join_group(&mut step, ticket, &caller, request),
@@ -209,18 +204,20 @@ impl Groups {
             Request::Heartbeat(request) => Some(self.heartbeat(&mut step, &caller, &request)),
             Request::LeaveGroup(request) => Some(self.leave_group(&mut step, &caller, request)),
             Request::ConsumerGroupHeartbeat(request) => {
-                Some(self.consumer_group_heartbeat(&mut step, &caller, request))
+                Some(self.consumer().consumer_group_heartbeat(&mut step, &caller, request))
             }
             Request::OffsetCommit(request) => {
                 Some(self.commit_offsets(&mut step, caller.version, None, request))
             }
-            Request::OffsetFetch(request) => Some(self.fetch_offsets(&step, &caller, &request)),
-            Request::OffsetDelete(request) => Some(self.delete_offsets(&mut step, &request)),
-            Request::DescribeGroup(group) => Some(self.describe_group(&caller, &group)),
-            Request::DescribeConsumerGroup(group) => {
-                Some(self.describe_consumer_group(&step, &group))
+            Request::OffsetFetch(request) => {
+                Some(self.table.fetch_offsets(&step, &caller, &request))
             }
-            Request::ListGroups(request) => Some(self.list_groups(&request)),
+            Request::OffsetDelete(request) => Some(self.table.delete_offsets(&mut step, &request)),
+            Request::DescribeGroup(group) => Some(self.table.describe_group(&caller, &group)),
+            Request::DescribeConsumerGroup(group) => {
+                Some(self.consumer().describe_consumer_group(&step, &group))
+            }
+            Request::ListGroups(request) => Some(self.table.list_groups(&request)),
             Request::DeleteGroup(group) => Some(self.delete_group(&mut step, &group)),
         };
         if let Some(response) = response {
@@ -261,20 +258,26 @@ impl Groups {
 
     fn on_timer(&mut self, step: &mut Step<'_>, timer: Timer) {
         match timer {
-            Timer::Session { group, member } => match self.groups.get(&group) {
-                Some(Group::Classic(_)) => self.classic_session_ended(step, &group, &member),
-                Some(Group::Consumer(_)) => self.consumer_session_ended(step, &group, &member),
-                Some(Group::Streams(_)) => self.remove_streams_member(step, &group, &member),
-                Some(Group::Share(_)) => self.remove_share_member(step, &group, &member),
+            Timer::Session { group, member } => match self.table.groups.get(&group) {
+                Some(Group::Classic(_)) => {
+                    self.classic().classic_session_ended(step, &group, &member)
+                }
+                Some(Group::Consumer(_)) => {
+                    self.consumer().consumer_session_ended(step, &group, &member)
+                }
+                Some(Group::Streams(_)) => {
+                    self.streams().remove_streams_member(step, &group, &member)
+                }
+                Some(Group::Share(_)) => self.share().remove_share_member(step, &group, &member),
                 None => {}
             },
             Timer::Rebalance { group, member } => {
-                self.consumer_rebalance_timed_out(step, &group, &member);
-                self.remove_streams_member(step, &group, &member);
+                self.consumer().consumer_rebalance_timed_out(step, &group, &member);
+                self.streams().remove_streams_member(step, &group, &member);
             }
-            Timer::Join { group } => self.classic_join_due(step, &group),
-            Timer::Sync { group } => self.classic_sync_due(step, &group),
-            Timer::Patterns { group } => self.refresh_patterns(step, &group),
+            Timer::Join { group } => self.classic().classic_join_due(step, &group),
+            Timer::Sync { group } => self.classic().classic_sync_due(step, &group),
+            Timer::Patterns { group } => self.consumer().refresh_patterns(step, &group),
             Timer::OffsetExpiry => self.expire_offsets(step),
         }
     }
@@ -289,7 +292,7 @@ impl Groups {
     ) -> Effects {
         let mut step = Step::new(now, topics);
         self.forget_deleted_topics(&mut step, &change.deleted);
-        self.consumer_topics_changed(&mut step, change);
+        self.consumer().consumer_topics_changed(&mut step, change);
         step.into_effects()
     }
 
@@ -301,7 +304,7 @@ impl Groups {
 
     /// Every committed offset, for metrics.
     pub fn committed(&self) -> impl Iterator<Item = (WhoseOffset, Offset)> {
-        self.offsets.all()
+        self.table.offsets.all()
     }
 
     /// Puts off all that is due: for a time in which the shard could not write, nobody is to blame
@@ -310,59 +313,42 @@ impl Groups {
         self.timers.postpone(by_ms);
     }
 
-    /// Applies one record, just written or read back.
-    pub fn replay(&mut self, record: Record) {
-        match record {
-            Record::Offset { key, value } => self.replay_offset(key, value),
-            Record::ClassicGroup { group, value } => self.replay_classic_group(group, value),
-            Record::ConsumerGroup { group, value } => self.replay_consumer_group(group, value),
-            Record::Member { group, member, value } => {
-                self.replay_consumer_member(group, member, value);
-            }
-            Record::Target { group, value } => self.replay_target(group, value),
-            Record::TargetMember { group, member, value } => {
-                self.replay_target_member(group, member, value);
-            }
-            Record::CurrentMember { group, member, value } => {
-                self.replay_current_member(group, member, value);
-            }
-            Record::Pattern { group, pattern, value } => self.replay_pattern(group, pattern, value),
-        }
-    }
-
     /// Begins to serve, after every record was replayed: members that were there before the
     /// failover have a whole session from now on.
     pub fn loaded(&mut self, now: Now, topics: &dyn Topics) -> Effects {
         let mut step = Step::new(now, topics);
-        self.start_classic_timers(&step);
-        self.start_consumer_timers(&step);
-        self.start_share_timers(&step);
-        self.start_streams_groups(&mut step);
+        self.classic().start_classic_timers(&step);
+        self.consumer().start_consumer_timers(&step);
+        self.share().start_share_timers(&step);
+        self.streams().start_streams_groups(&mut step);
         self.start_offset_expiry(&step);
         self.forget_vanished_topics(&mut step);
         step.into_effects()
     }
 
-    /// Writes a record: encodes it, and replays what that gives.
-    ///
-    /// A record that does not decode is a mistake of ours; it would be one on every later load.
-    fn write(&mut self, step: &mut Step<'_>, record: &Record) {
-        let encoded = record.encode();
-        let replayed = Record::decode(encoded.key.clone(), encoded.value.clone());
-        let replayed = replayed.expect("invariant: a record decodes from its own encoding");
-        self.replay(replayed.expect("invariant: we write no kind of record that we do not know"));
-        step.record(encoded);
+    /// Applies one record, just written or read back.
+    pub fn replay(&mut self, record: Record) {
+        self.table.replay(record);
     }
-}
 
-/// An emptied map keeps a node for eleven entries, which would be most of an empty group's memory.
-fn free_if_empty<K, V>(map: &mut BTreeMap<K, V>) {
-    if map.is_empty() {
-        map.clear();
+    /// Applies one record of a share group.
+    pub(crate) fn replay_share(&mut self, name: &Str, record: ShareRecord) {
+        self.table.replay_share(name, record);
     }
-}
 
-/// The answer to a call that no group was asked about.
-fn no_group(group: &Str) -> ErrorCode {
-    if group.is_empty() { ErrorCode::InvalidGroupId } else { ErrorCode::GroupIdNotFound }
+    fn classic(&mut self) -> ClassicGroups<'_> {
+        ClassicGroups::new(&self.config, &mut self.table, &mut self.timers)
+    }
+
+    fn consumer(&mut self) -> ConsumerGroups<'_> {
+        ConsumerGroups::new(&self.config, &mut self.table, &mut self.timers)
+    }
+
+    fn share(&mut self) -> ShareGroups<'_> {
+        ShareGroups::new(&mut self.table, &mut self.timers)
+    }
+
+    fn streams(&mut self) -> StreamsGroups<'_> {
+        StreamsGroups::new(&mut self.table, &mut self.timers)
+    }
 }

@@ -5,6 +5,7 @@ use super::record::Encoded;
 use crate::limits::{GROUP_COMMIT_BYTES_MAX, GROUP_STEP_BYTES};
 use purlin_base::protocol::Str;
 use purlin_base::types::{PartitionIndex, TimestampMs, TopicId};
+use std::collections::BTreeSet;
 
 /// The time of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,16 @@ impl Topic {
     pub fn has(&self, partition: PartitionIndex) -> bool {
         (0..self.partition_count).contains(&partition.0)
     }
+}
+
+/// Topics that were created, deleted, or got more partitions.
+#[derive(Debug, Clone, Default)]
+pub struct TopicsChange {
+    /// Names of the topics that are there and are new or changed.
+    pub changed: BTreeSet<Str>,
+    /// Topics that are gone, by name and id. A name may also be among `changed`: it was created
+    /// anew.
+    pub deleted: BTreeSet<(Str, TopicId)>,
 }
 
 /// The topics of the cluster at the time of a step.

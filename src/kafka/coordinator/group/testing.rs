@@ -276,8 +276,8 @@ fn compact(log: &[Encoded]) -> Vec<Encoded> {
 impl Groups {
     /// All that has to survive a failover, as text.
     fn stored(&self) -> BTreeMap<String, String> {
-        let mut stored = self.offsets.stored();
-        for (name, group) in &self.groups {
+        let mut stored = self.table.offsets.stored();
+        for (name, group) in &self.table.groups {
             let text = match group {
                 Group::Classic(group) => group.stored(),
                 Group::Consumer(group) => group.stored(),

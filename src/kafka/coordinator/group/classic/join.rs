@@ -2,12 +2,12 @@
 
 use super::member::{Member, protocols, requested_bytes};
 use super::state::Returned;
-use super::{State, classic_group};
+use super::{ClassicGroups, State, classic_group};
 use crate::group::api::{Caller, Response, Ticket};
 use crate::group::record::{ClassicProtocol, Record};
 use crate::group::step::Step;
+use crate::group::table::Group;
 use crate::group::timers::Timer;
-use crate::group::{Group, Groups};
 use crate::limits::{
     GROUP_MEMBERS_BYTES_MAX, GROUP_MEMBERS_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX,
 };
@@ -47,38 +47,7 @@ pub(in crate::group) fn new_member_id(prefix: &str, fresh_id: &str) -> Str {
     format!("{}-{fresh_id}", &prefix[..end]).into()
 }
 
-impl Groups {
-    /// Answers JoinGroup; nothing when the answer has to wait for other members.
-    pub(in crate::group) fn join_group(
-        &mut self,
-        step: &mut Step<'_>,
-        ticket: Ticket,
-        caller: &Caller,
-        mut request: JoinGroupRequest,
-    ) -> Option<Response> {
-        if request.group_id.is_empty() {
-            return Some(refused(&request.member_id, ErrorCode::InvalidGroupId));
-        }
-        let timeouts = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
-        if !timeouts.contains(&request.session_timeout_ms) {
-            return Some(refused(&request.member_id, ErrorCode::InvalidSessionTimeout));
-        }
-        // Version 0 has none.
-        if caller.version == 0 || request.rebalance_timeout_ms < 0 {
-            request.rebalance_timeout_ms = request.session_timeout_ms;
-        }
-        if matches!(self.groups.get(&request.group_id), Some(Group::Streams(it)) if it.is_empty()) {
-            self.forget_streams_group(step, &request.group_id);
-        }
-        if self.refuses_classic_members(&request.group_id) {
-            return Some(refused(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
-        }
-        if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {
-            return self.join_consumer_group(step, ticket, caller, request);
-        }
-        self.join_classic_group(step, ticket, caller, &request)
-    }
-
+impl ClassicGroups<'_> {
     /// Answers JoinGroup for a group that is classic, or none yet. The request was checked.
     pub(in crate::group) fn join_classic_group(
         &mut self,
@@ -87,7 +56,7 @@ impl Groups {
         caller: &Caller,
         request: &JoinGroupRequest,
     ) -> Option<Response> {
-        let is_new_group = !self.groups.contains_key(&request.group_id);
+        let is_new_group = !self.table.groups.contains_key(&request.group_id);
         if is_new_group {
             if !request.member_id.is_empty() {
                 return Some(refused(&request.member_id, ErrorCode::UnknownMemberId));
@@ -95,12 +64,12 @@ impl Groups {
             if request.protocol_type.is_empty() || request.protocols.is_empty() {
                 return Some(refused(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
             }
-            if self.groups.len() >= GROUPS_PER_SHARD_MAX {
+            if self.table.groups.len() >= GROUPS_PER_SHARD_MAX {
                 return Some(refused(&Str::EMPTY, ErrorCode::GroupMaxSizeReached));
             }
-            self.groups.insert(request.group_id.detach(), Group::Classic(Default::default()));
+            self.table.groups.insert(request.group_id.detach(), Group::Classic(Default::default()));
         }
-        let (name, _) = self.groups.get_key_value(&request.group_id)?;
+        let (name, _) = self.table.groups.get_key_value(&request.group_id)?;
         let name = name.clone();
         let response = if !self.has_capacity(&name, request) {
             self.put_out_and_go_on(step, &name, &request.member_id);
@@ -110,9 +79,11 @@ impl Groups {
         } else {
             self.join_known_member(step, ticket, caller, &name, request)
         };
-        self.count_members(&name);
-        if is_new_group && classic_group(&mut self.groups, &name).is_some_and(|own| own.is_bare()) {
-            self.groups.remove(&name);
+        self.table.count_members(&name);
+        if is_new_group
+            && classic_group(&mut self.table.groups, &name).is_some_and(|own| own.is_bare())
+        {
+            self.table.groups.remove(&name);
         }
         response
     }
@@ -120,14 +91,14 @@ impl Groups {
     /// Whether the group can take the member, or keep it.
     fn has_capacity(&mut self, name: &Str, request: &JoinGroupRequest) -> bool {
         let size_max = self.config.size_max.min(GROUP_MEMBERS_MAX);
-        let Some(group) = classic_group(&mut self.groups, name) else { return false };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return false };
         let replaced = request.group_instance_id.as_ref().and_then(|name| group.instance(name));
         let own_id = if request.member_id.is_empty() { replaced } else { Some(&request.member_id) };
         let own = own_id.and_then(|id| group.members().get(id).map(|member| (id, member)));
 
         let more = requested_bytes(request);
         let own_bytes = own.map_or(0, |(id, member)| member.bytes(id));
-        let shard_bytes = self.members_bytes - group.counted_bytes + group.members_bytes;
+        let shard_bytes = self.table.members_bytes - group.counted_bytes + group.members_bytes;
         if group.members_bytes - own_bytes + more > GROUP_MEMBERS_BYTES_MAX
             || shard_bytes - own_bytes + more > GROUP_SHARD_MEMBERS_BYTES_MAX
         {
@@ -159,7 +130,7 @@ impl Groups {
         name: &Str,
         request: &JoinGroupRequest,
     ) -> Option<Response> {
-        let group = classic_group(&mut self.groups, name)?;
+        let group = classic_group(&mut self.table.groups, name)?;
         let protocols = protocols(&request.protocols);
         if !group.supports(&request.protocol_type, &protocols) {
             return Some(refused(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
@@ -199,7 +170,7 @@ impl Groups {
         member: Member,
         request: &JoinGroupRequest,
     ) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if let Some(first) = &mut group.first {
             first.has_grown = true;
         }
@@ -218,7 +189,7 @@ impl Groups {
         request: &JoinGroupRequest,
     ) -> Option<Response> {
         let id = &request.member_id;
-        let group = classic_group(&mut self.groups, name)?;
+        let group = classic_group(&mut self.table.groups, name)?;
         let protocols = protocols(&request.protocols);
         if !group.supports(&request.protocol_type, &protocols) {
             return Some(refused(id, ErrorCode::InconsistentGroupProtocol));
@@ -257,7 +228,7 @@ impl Groups {
         protocols: Vec<ClassicProtocol>,
         ticket: Ticket,
     ) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if let Some(abandoned) = group.take_join(id) {
             // The client asks again, and so no longer waits for this one.
             step.respond(abandoned, refused(id, ErrorCode::RebalanceInProgress));
@@ -275,7 +246,7 @@ impl Groups {
     ) {
         self.respond_to_waiting(step, name, old_id, ErrorCode::FencedInstanceId);
         self.timers.clear(&Timer::Session { group: name.clone(), member: old_id.clone() });
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         group.rename(old_id, id);
         group.update(id, rejoin);
         self.refresh_classic_session(step, name, id);
@@ -290,7 +261,7 @@ impl Groups {
         (old_id, id): (&Str, &Str),
         votes_alike: bool,
     ) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         match group.state {
             State::Stable if votes_alike || group.choose_protocol() == group.protocol => {
                 let may_skip = caller.version >= SKIP_ASSIGNMENT_FROM;
@@ -315,12 +286,12 @@ impl Groups {
 
     /// Stores the new ids of static members that came back, and tells them.
     pub(super) fn store_returned(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let returned = std::mem::take(&mut group.returned);
         group.returned_at_ms = step.now.monotonic_ms;
         let value = Some(group.to_value(step.now.time));
-        self.write(step, &Record::ClassicGroup { group: name.clone(), value });
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        self.table.write(step, &Record::ClassicGroup { group: name.clone(), value });
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         for Returned { id, old_id, may_skip } in returned {
             // It may have come back once more since.
             let Some(ticket) = group.take_join(&id) else { continue };

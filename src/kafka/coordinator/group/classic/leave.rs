@@ -1,65 +1,28 @@
 //! LeaveGroup: members go, or are sent away by an operator who knows their static names (KIP-345).
 
-use super::classic_group;
-use crate::group::api::{Caller, Response};
+use super::{ClassicGroups, classic_group};
 use crate::group::step::Step;
-use crate::group::{Group, Groups};
-use purlin_base::protocol::messages::leave_group::{
-    LeaveGroupRequest, LeaveGroupResponse, LeavingMember, LeftMember,
-};
+use crate::group::table::Group;
+use purlin_base::protocol::messages::leave_group::{LeaveGroupRequest, LeavingMember, LeftMember};
 use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
-/// From this version on several members can leave at once, each with its own error.
-const SEVERAL_FROM: i16 = 3;
-
-impl Groups {
-    /// Answers LeaveGroup.
-    pub(in crate::group) fn leave_group(
-        &mut self,
-        step: &mut Step<'_>,
-        caller: &Caller,
-        mut request: LeaveGroupRequest,
-    ) -> Response {
-        if request.group_id.is_empty() {
-            let error_code = ErrorCode::InvalidGroupId;
-            return Response::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() });
-        }
-        if caller.version < SEVERAL_FROM {
-            let member_id = std::mem::take(&mut request.member_id);
-            request.members = vec![LeavingMember { member_id, ..Default::default() }];
-        }
-
-        if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {
-            return self.leave_consumer_group(step, caller, request);
-        }
-        let members = self.leave_classic_group(step, &request);
-        Response::LeaveGroup(LeaveGroupResponse {
-            // Where there is room for one error only, it is that of the one member.
-            error_code: match members.first() {
-                Some(member) if caller.version < SEVERAL_FROM => member.error_code,
-                _ => ErrorCode::None,
-            },
-            members,
-            ..Default::default()
-        })
-    }
-
-    fn leave_classic_group(
+impl ClassicGroups<'_> {
+    pub(in crate::group) fn leave_classic_group(
         &mut self,
         step: &mut Step<'_>,
         request: &LeaveGroupRequest,
     ) -> Vec<LeftMember> {
-        let name = self.groups.get_key_value(&request.group_id).map(|(name, _)| name.clone());
+        let name = self.table.groups.get_key_value(&request.group_id).map(|(name, _)| name.clone());
         let members = |groups: &mut BTreeMap<Str, Group>, name: &Option<Str>| {
             let group = name.as_ref().and_then(|name| classic_group(groups, name));
             group.map_or(0, |group| group.members().len())
         };
-        let before = members(&mut self.groups, &name);
+        let before = members(&mut self.table.groups, &name);
         let mut left = Vec::with_capacity(request.members.len());
         for member in &request.members {
             let result = match &name {
-                Some(name) if !self.refuses_classic_members(name) => {
+                Some(name) if !self.table.refuses_classic_members(name) => {
                     self.leave_one(step, name, member)
                 }
                 _ => Err(ErrorCode::UnknownMemberId),
@@ -71,14 +34,14 @@ impl Groups {
                 ..Default::default()
             });
         }
-        let has_shrunk = members(&mut self.groups, &name) < before;
+        let has_shrunk = members(&mut self.table.groups, &name) < before;
         if let Some(name) = name {
             if has_shrunk {
                 self.rebalance_or_complete_join(step, &name);
             } else {
                 self.maybe_complete_join(step, &name);
             }
-            self.count_members(&name);
+            self.table.count_members(&name);
         }
         left
     }
@@ -89,7 +52,8 @@ impl Groups {
         name: &Str,
         leaving: &LeavingMember,
     ) -> Result<(), ErrorCode> {
-        let group = classic_group(&mut self.groups, name).ok_or(ErrorCode::UnknownMemberId)?;
+        let group =
+            classic_group(&mut self.table.groups, name).ok_or(ErrorCode::UnknownMemberId)?;
         let LeavingMember { member_id, group_instance_id, .. } = leaving;
         let id = if member_id.is_empty() {
             let instance = group_instance_id.as_ref().and_then(|name| group.instance(name));

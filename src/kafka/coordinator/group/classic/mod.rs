@@ -33,14 +33,17 @@ mod tests;
 pub(super) use join::{MEMBER_ID_REQUIRED_FROM, new_member_id, refused};
 pub(super) use member::Member;
 pub(super) use state::{ClassicGroup, State};
+pub(super) use sync::refused_sync;
 
+use super::GroupConfig;
 use super::api::{Caller, Response};
 use super::record::ClassicGroupValue;
 use super::step::Step;
 use super::subscription::CONSUMER;
-use super::{Group, Groups};
+use super::table::{Group, GroupTable};
+use super::timers::Timers;
 use purlin_base::protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
-use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use purlin_base::protocol::messages::heartbeat::HeartbeatRequest;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::TimestampMs;
 use std::collections::BTreeMap;
@@ -59,31 +62,39 @@ fn classic_group<'a>(
     }
 }
 
-impl Groups {
-    fn refuses_classic_members(&self, name: &str) -> bool {
-        matches!(self.groups.get(name), Some(Group::Share(_) | Group::Streams(_)))
+/// What the rules of classic groups borrow of a shard for one step.
+pub(super) struct ClassicGroups<'a> {
+    config: &'a GroupConfig,
+    table: &'a mut GroupTable,
+    timers: &'a mut Timers,
+}
+
+impl<'a> ClassicGroups<'a> {
+    pub(super) fn new(
+        config: &'a GroupConfig,
+        table: &'a mut GroupTable,
+        timers: &'a mut Timers,
+    ) -> Self {
+        Self { config, table, timers }
     }
 
-    /// Answers Heartbeat.
-    pub(super) fn heartbeat(
-        &mut self,
-        step: &mut Step<'_>,
-        caller: &Caller,
-        request: &HeartbeatRequest,
-    ) -> Response {
-        let result = match self.groups.get(&request.group_id) {
-            _ if request.group_id.is_empty() => Err(ErrorCode::InvalidGroupId),
-            Some(Group::Consumer(_)) => {
-                return self.heartbeat_consumer_group(step, caller, request);
+    /// Gives the members of all classic groups a new session.
+    pub(super) fn start_classic_timers(&mut self, step: &Step<'_>) {
+        let mut members = Vec::new();
+        for (name, group) in &self.table.groups {
+            if let Group::Classic(group) = group {
+                members.extend(group.members().keys().map(|id| (name.clone(), id.clone())));
             }
-            Some(Group::Classic(group)) => group.check_heartbeat(request),
-            Some(Group::Share(_) | Group::Streams(_)) | None => Err(ErrorCode::UnknownMemberId),
-        };
-        if matches!(result, Ok(()) | Err(ErrorCode::RebalanceInProgress)) {
-            self.refresh_classic_session(step, &request.group_id, &request.member_id);
         }
-        let error_code = result.err().unwrap_or(ErrorCode::None);
-        Response::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
+        for (name, id) in members {
+            self.refresh_classic_session(step, &name, &id);
+        }
+    }
+}
+
+impl GroupTable {
+    pub(super) fn refuses_classic_members(&self, name: &str) -> bool {
+        matches!(self.groups.get(name), Some(Group::Share(_) | Group::Streams(_)))
     }
 
     /// Answers DescribeGroups for one group.
@@ -127,22 +138,17 @@ impl Groups {
         self.count_members(&name);
     }
 
-    /// Gives the members of all classic groups a new session.
-    pub(super) fn start_classic_timers(&mut self, step: &Step<'_>) {
-        let mut members = Vec::new();
-        for (name, group) in &self.groups {
-            if let Group::Classic(group) = group {
-                members.extend(group.members().keys().map(|id| (name.clone(), id.clone())));
-            }
-        }
-        for (name, id) in members {
-            self.refresh_classic_session(step, &name, &id);
-        }
+    /// Adds what has changed in a group to what the shard counts.
+    fn count_members(&mut self, name: &Str) {
+        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let bytes = group.members_bytes + group.assignments_bytes;
+        self.members_bytes = self.members_bytes + bytes - group.counted_bytes;
+        group.counted_bytes = bytes;
     }
 }
 
 impl ClassicGroup {
-    fn check_heartbeat(&self, request: &HeartbeatRequest) -> Result<(), ErrorCode> {
+    pub(super) fn check_heartbeat(&self, request: &HeartbeatRequest) -> Result<(), ErrorCode> {
         self.check_member(&request.member_id, request.group_instance_id.as_deref())?;
         if request.generation_id != self.generation {
             return Err(ErrorCode::IllegalGeneration);
@@ -155,7 +161,7 @@ impl ClassicGroup {
     }
 
     /// Whether this member may commit offsets now. If it may, its session should begin anew
-    /// ([`Groups::refresh_classic_session`]).
+    /// ([`ClassicGroups::refresh_classic_session`]).
     pub(super) fn check_commit(
         &self,
         member: &str,

@@ -3,8 +3,7 @@
 use super::join::refused;
 use super::member::Member;
 use super::state::FirstRebalance;
-use super::{State, classic_group};
-use crate::group::Groups;
+use super::{ClassicGroups, State, classic_group};
 use crate::group::api::{Response, Ticket};
 use crate::group::record::Record;
 use crate::group::step::Step;
@@ -17,10 +16,10 @@ fn session(group: &Str, member: &Str) -> Timer {
     Timer::Session { group: group.clone(), member: member.clone() }
 }
 
-impl Groups {
+impl ClassicGroups<'_> {
     /// Begins a rebalance, or ends the first half of the one under way if nobody is missing.
     pub(super) fn rebalance_or_complete_join(&mut self, step: &mut Step<'_>, name: &Str) {
-        match classic_group(&mut self.groups, name).map(|group| group.state) {
+        match classic_group(&mut self.table.groups, name).map(|group| group.state) {
             Some(State::PreparingRebalance) => self.maybe_complete_join(step, name),
             Some(_) => self.prepare_rebalance(step, name),
             None => {}
@@ -29,14 +28,14 @@ impl Groups {
 
     /// Calls all members to join.
     pub(in crate::group) fn prepare_rebalance(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let waiting = group.take_syncs();
         let was_empty = group.state == State::Empty;
         group.prepare_rebalance(step.now.time);
         self.refuse_syncs(step, name, waiting, ErrorCode::RebalanceInProgress);
         self.timers.clear(&Timer::Sync { group: name.clone() });
 
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let timeout_ms = group.rebalance_timeout_ms();
         let mut wait_ms = if group.have_all_joined() { 0 } else { timeout_ms };
         if was_empty {
@@ -70,7 +69,7 @@ impl Groups {
     /// Ends the first half of a rebalance if nobody is missing. The first one of a group takes its
     /// time, as more members may be on their way.
     pub(super) fn maybe_complete_join(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let is_waiting = group.state == State::PreparingRebalance && group.first.is_none();
         if is_waiting && group.have_all_joined() {
             self.complete_join(step, name);
@@ -79,7 +78,7 @@ impl Groups {
 
     /// The time to join is over.
     pub(in crate::group) fn classic_join_due(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if group.state == State::Stable {
             return self.store_returned(step, name);
         }
@@ -94,12 +93,12 @@ impl Groups {
             return self.timers.set(timer, step.now.monotonic_ms + delay_ms);
         }
         self.complete_join(step, name);
-        self.count_members(name);
+        self.table.count_members(name);
     }
 
     /// Begins the next generation, with those who have joined and the static members.
-    pub(super) fn complete_join(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+    fn complete_join(&mut self, step: &mut Step<'_>, name: &Str) {
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if group.state != State::PreparingRebalance {
             return;
         }
@@ -110,7 +109,7 @@ impl Groups {
         let now_ms = step.now.monotonic_ms;
         if group.members().is_empty() {
             let value = Some(group.to_empty_value(step.now.time));
-            return self.write(step, &Record::ClassicGroup { group: name.clone(), value });
+            return self.table.write(step, &Record::ClassicGroup { group: name.clone(), value });
         }
         if !group.elect_leader() {
             // Static members alone, and none of them is there. Their sessions will end.
@@ -130,7 +129,7 @@ impl Groups {
 
     /// The time to sync is over. Whoever has not asked for its assignment is put out.
     pub(in crate::group) fn classic_sync_due(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let missing = std::mem::take(&mut group.unsynced);
         if missing.is_empty() {
             return;
@@ -139,7 +138,7 @@ impl Groups {
             self.put_out(step, name, id);
         }
         self.prepare_rebalance(step, name);
-        self.count_members(name);
+        self.table.count_members(name);
     }
 
     /// A member was silent for too long.
@@ -149,18 +148,18 @@ impl Groups {
         name: &Str,
         id: &Str,
     ) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         // Who waits for us cannot send heartbeats. A new member's JoinGroup has a time of its own.
         let is_excused = |member: &Member| member.is_waiting() && !member.is_new;
         if !group.members().get(id).is_some_and(is_excused) {
             self.put_out_and_go_on(step, name, id);
-            self.count_members(name);
+            self.table.count_members(name);
         }
     }
 
     /// Removes a member, or an id that was given out, and sees to it that the others go on.
     pub(super) fn put_out_and_go_on(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let is_member = group.members().contains_key(id);
         self.put_out(step, name, id);
         if is_member {
@@ -175,7 +174,7 @@ impl Groups {
     pub(super) fn put_out(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
         self.respond_to_waiting(step, name, id, ErrorCode::UnknownMemberId);
         self.timers.clear(&session(name, id));
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         group.remove_pending(id);
         group.remove(id);
     }
@@ -188,7 +187,7 @@ impl Groups {
         id: &Str,
         error_code: ErrorCode,
     ) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         if let Some(ticket) = group.take_join(id) {
             // Without an id the client begins anew.
             let is_unknown = error_code == ErrorCode::UnknownMemberId;
@@ -209,19 +208,11 @@ impl Groups {
         id: &str,
     ) {
         // The names as they are stored: no request hangs on them.
-        let Some((name, _)) = self.groups.get_key_value(name) else { return };
+        let Some((name, _)) = self.table.groups.get_key_value(name) else { return };
         let name = name.clone();
-        let Some(group) = classic_group(&mut self.groups, &name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, &name) else { return };
         let Some((id, member)) = group.members().get_key_value(id) else { return };
         let due_ms = step.now.monotonic_ms + i64::from(member.session_timeout_ms);
         self.timers.set(session(&name, id), due_ms);
-    }
-
-    /// Adds what has changed in a group to what the shard counts.
-    pub(super) fn count_members(&mut self, name: &Str) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
-        let bytes = group.members_bytes + group.assignments_bytes;
-        self.members_bytes = self.members_bytes + bytes - group.counted_bytes;
-        group.counted_bytes = bytes;
     }
 }

@@ -1,11 +1,10 @@
 //! SyncGroup: the leader says who gets what, and everybody fetches it.
 
-use super::{ClassicGroup, State, classic_group};
-use crate::group::api::{Caller, Response, Ticket};
+use super::{ClassicGroup, ClassicGroups, State, classic_group};
+use crate::group::api::{Response, Ticket};
 use crate::group::record::Record;
 use crate::group::step::Step;
 use crate::group::timers::Timer;
-use crate::group::{Group, Groups};
 use crate::limits::{GROUP_ASSIGNMENTS_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX};
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
@@ -15,10 +14,7 @@ use purlin_base::protocol::messages::sync_group::{
 use purlin_base::protocol::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
-/// From this version on a member has to name the protocol that it goes by (KIP-559).
-const PROTOCOL_REQUIRED_FROM: i16 = 5;
-
-fn refused(error_code: ErrorCode) -> Response {
+pub(in crate::group) fn refused_sync(error_code: ErrorCode) -> Response {
     Response::SyncGroup(SyncGroupResponse { error_code, ..Default::default() })
 }
 
@@ -58,50 +54,21 @@ impl ClassicGroup {
     }
 }
 
-impl Groups {
-    /// Answers SyncGroup; nothing when the answer has to wait for the leader.
-    pub(in crate::group) fn sync_group(
-        &mut self,
-        step: &mut Step<'_>,
-        ticket: Ticket,
-        caller: &Caller,
-        request: SyncGroupRequest,
-    ) -> Option<Response> {
-        if caller.version >= PROTOCOL_REQUIRED_FROM
-            && (request.protocol_type.is_none() || request.protocol_name.is_none())
-        {
-            return Some(refused(ErrorCode::InconsistentGroupProtocol));
-        }
-        if request.group_id.is_empty() {
-            return Some(refused(ErrorCode::InvalidGroupId));
-        }
-        if self.refuses_classic_members(&request.group_id) {
-            return Some(refused(ErrorCode::UnknownMemberId));
-        }
-        if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {
-            return self.sync_consumer_group(step, ticket, caller, request);
-        }
-        let Some((name, _)) = self.groups.get_key_value(&request.group_id) else {
-            return Some(refused(ErrorCode::UnknownMemberId));
-        };
-        let name = name.clone();
-        self.sync_classic_group(step, ticket, &name, &request)
-    }
-
-    fn sync_classic_group(
+impl ClassicGroups<'_> {
+    pub(in crate::group) fn sync_classic_group(
         &mut self,
         step: &mut Step<'_>,
         ticket: Ticket,
         name: &Str,
         request: &SyncGroupRequest,
     ) -> Option<Response> {
-        let group = classic_group(&mut self.groups, name)?;
+        let group = classic_group(&mut self.table.groups, name)?;
         let id = &request.member_id;
         if let Err(error) = group.check_sync(request) {
-            return Some(refused(error));
+            return Some(refused_sync(error));
         }
         if matches!(group.state, State::Empty | State::PreparingRebalance) {
-            return Some(refused(ErrorCode::RebalanceInProgress));
+            return Some(refused_sync(ErrorCode::RebalanceInProgress));
         }
         group.unsynced.remove(id);
         let state = group.state;
@@ -114,7 +81,7 @@ impl Groups {
         }
         if let Some(abandoned) = group.member_mut(id)?.sync.replace(ticket) {
             // The client asks again, and so no longer waits for this one.
-            step.respond(abandoned, refused(ErrorCode::RebalanceInProgress));
+            step.respond(abandoned, refused_sync(ErrorCode::RebalanceInProgress));
         }
         if is_leader {
             self.assign(step, name, &request.assignments);
@@ -124,7 +91,7 @@ impl Groups {
 
     /// Stores what the leader has decided, and tells those who wait for it.
     fn assign(&mut self, step: &mut Step<'_>, name: &Str, assignments: &[SyncGroupAssignment]) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let assignments: BTreeMap<&Str, &Bytes> =
             assignments.iter().map(|one| (&one.member_id, &one.assignment)).collect_tree();
         let mut value = group.to_value(step.now.time);
@@ -136,13 +103,13 @@ impl Groups {
             bytes += member.assignment.len();
         }
         if bytes > GROUP_ASSIGNMENTS_BYTES_MAX
-            || self.members_bytes + bytes > GROUP_SHARD_MEMBERS_BYTES_MAX
+            || self.table.members_bytes + bytes > GROUP_SHARD_MEMBERS_BYTES_MAX
         {
             return self.refuse_assignment(step, name);
         }
-        self.write(step, &Record::ClassicGroup { group: name.clone(), value: Some(value) });
+        self.table.write(step, &Record::ClassicGroup { group: name.clone(), value: Some(value) });
 
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let waiting = group.take_syncs();
         for (id, ticket) in &waiting {
             step.respond(*ticket, group.synced(id));
@@ -155,10 +122,10 @@ impl Groups {
 
     /// An assignment that is too large is as good as none: all are to join again.
     fn refuse_assignment(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = classic_group(&mut self.groups, name) else { return };
+        let Some(group) = classic_group(&mut self.table.groups, name) else { return };
         let waiting = group.take_syncs();
         self.refuse_syncs(step, name, waiting, ErrorCode::UnknownServerError);
         self.prepare_rebalance(step, name);
-        self.count_members(name);
+        self.table.count_members(name);
     }
 }

@@ -4,6 +4,7 @@
 //! Their epoch is their generation. What they have in their hands they say in the subscription that
 //! comes with a join; what they get they read in the answer to a sync.
 
+use super::ConsumerGroups;
 use super::heartbeat::Entry;
 use super::member::{Member, State};
 use super::partitions::{Partition, Partitions};
@@ -15,8 +16,8 @@ use crate::group::record::{
 };
 use crate::group::step::{Step, Topics};
 use crate::group::subscription::{self, Assignment, CONSUMER, Subscription};
+use crate::group::table::Group;
 use crate::group::timers::Timer;
-use crate::group::{Group, Groups};
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
@@ -39,7 +40,7 @@ struct Join {
     owned: Partitions,
 }
 
-impl Groups {
+impl ConsumerGroups<'_> {
     /// Answers JoinGroup for a group in which the broker assigns. The request was checked as far as
     /// that goes without the group.
     pub(in crate::group) fn join_consumer_group(
@@ -50,7 +51,7 @@ impl Groups {
         request: JoinGroupRequest,
     ) -> Option<Response> {
         let name = request.group_id.detach();
-        let epoch = match self.groups.get(&name) {
+        let epoch = match self.table.groups.get(&name) {
             Some(Group::Consumer(group)) if group.is_empty() => Some(group.epoch),
             _ => None,
         };
@@ -63,8 +64,8 @@ impl Groups {
                 state_time: step.now.time,
                 ..Default::default()
             });
-            self.write(step, &Record::ClassicGroup { group: name.clone(), value });
-            return self.join_classic_group(step, ticket, caller, &request);
+            self.table.write(step, &Record::ClassicGroup { group: name.clone(), value });
+            return self.classic().join_classic_group(step, ticket, caller, &request);
         }
         let refused = |(error_code, member_id)| {
             Response::JoinGroup(JoinGroupResponse { error_code, member_id, ..Default::default() })
@@ -74,16 +75,16 @@ impl Groups {
             Err(refusal) => return Some(refused(refusal)),
         };
         let Join { id, entry, metadata, owned } = join;
-        let replaces_modern = matches!(&entry, Entry::Replaces(other) if self.consumer_member(&name, other).is_some_and(|member| !member.is_classic()));
+        let replaces_modern = matches!(&entry, Entry::Replaces(other) if self.table.consumer_member(&name, other).is_some_and(|member| !member.is_classic()));
         if let Entry::Replaces(other) = &entry {
             self.replace_member(step, &name, other, &id);
         }
-        let old = self.consumer_member(&name, &id).filter(|member| member.is_known);
+        let old = self.table.consumer_member(&name, &id).filter(|member| member.is_known);
         let metadata =
             Some(metadata).filter(|metadata| old.is_none_or(|old| old.metadata != *metadata));
         self.update_member(step, &name, &id, metadata, Some(&owned));
 
-        let generation_id = self.consumer_member(&name, &id).map_or(0, Member::epoch);
+        let generation_id = self.table.consumer_member(&name, &id).map_or(0, Member::epoch);
         // It has to ask for its assignment in time.
         self.start_session(step, &name, &id, request.session_timeout_ms);
         let timer = Timer::Rebalance { group: name.clone(), member: id.clone() };
@@ -92,7 +93,7 @@ impl Groups {
         let mut protocol_name = request.protocols.first().map(|protocol| protocol.name.clone());
         if replaces_modern
             && self.make_classic(step, &name, None)
-            && let Some(Group::Classic(group)) = self.groups.get(&name)
+            && let Some(Group::Classic(group)) = self.table.groups.get(&name)
         {
             protocol_name.clone_from(&group.protocol);
         }
@@ -114,7 +115,7 @@ impl Groups {
     ) -> Result<Join, (ErrorCode, Str)> {
         let fail = |code| (code, Str::EMPTY);
         let name = request.group_id.detach();
-        let Some(Group::Consumer(group)) = self.groups.get(&name) else {
+        let Some(Group::Consumer(group)) = self.table.groups.get(&name) else {
             return Err(fail(ErrorCode::UnknownMemberId));
         };
         if !self.config.may_upgrade && !self.config.may_downgrade {
@@ -246,7 +247,7 @@ impl Groups {
         let session_ms =
             member.metadata.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
         let timeout_ms = member.metadata.rebalance_timeout_ms;
-        let may_go_on = match self.groups.get(&name) {
+        let may_go_on = match self.table.groups.get(&name) {
             Some(Group::Consumer(group)) => group.may_go_on(member),
             _ => false,
         };
@@ -286,8 +287,9 @@ impl Groups {
             members.push(row);
         }
         // A member of the new protocol goes last, so that the group can then become classic.
-        let is_new =
-            |id: &&Str| self.consumer_member(&name, id).is_some_and(|member| !member.is_classic());
+        let is_new = |id: &&Str| {
+            self.table.consumer_member(&name, id).is_some_and(|member| !member.is_classic())
+        };
         if let Some(last) = left.iter().find(is_new).or(left.first()).cloned() {
             for id in left.iter().filter(|id| **id != last) {
                 self.forget_member(step, &name, id);
@@ -310,7 +312,7 @@ impl Groups {
         id: &Str,
         instance: Option<&Str>,
     ) -> Result<Str, ErrorCode> {
-        let Some(Group::Consumer(group)) = self.groups.get(name) else {
+        let Some(Group::Consumer(group)) = self.table.groups.get(name) else {
             return Err(ErrorCode::UnknownMemberId);
         };
         let holder = instance.and_then(|instance| group.statics.get(instance));
@@ -325,7 +327,7 @@ impl Groups {
         id: &str,
         instance: Option<&str>,
     ) -> Result<(i32, &Member), ErrorCode> {
-        let Some(Group::Consumer(group)) = self.groups.get(group) else {
+        let Some(Group::Consumer(group)) = self.table.groups.get(group) else {
             return Err(ErrorCode::UnknownMemberId);
         };
         group.check_member(id, instance)?;

@@ -1,10 +1,11 @@
 //! ConsumerGroupDescribe, and what else is told of a group.
 
+use super::ConsumerGroups;
 use super::member::Member;
 use super::partitions::{Partitions, by_topic};
-use crate::group::api::Response;
+use crate::group::api::{Response, no_group};
 use crate::group::step::{Step, Topics};
-use crate::group::{Group, Groups, no_group};
+use crate::group::table::Group;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::consumer_group_describe::{
@@ -12,7 +13,7 @@ use purlin_base::protocol::messages::consumer_group_describe::{
     DescribedTopicPartitions,
 };
 
-impl Groups {
+impl ConsumerGroups<'_> {
     /// Answers ConsumerGroupDescribe for one group.
     pub(in crate::group) fn describe_consumer_group(
         &self,
@@ -20,8 +21,8 @@ impl Groups {
         name: &Str,
     ) -> Response {
         let group_id = name.clone();
-        let Some(Group::Consumer(group)) = self.groups.get(name) else {
-            let is_known = self.groups.contains_key(name);
+        let Some(Group::Consumer(group)) = self.table.groups.get(name) else {
+            let is_known = self.table.groups.contains_key(name);
             let why = if is_known { "is not a consumer group" } else { "not found" };
             return Response::DescribeConsumerGroup(DescribedConsumerGroup {
                 error_code: no_group(name),
@@ -36,7 +37,7 @@ impl Groups {
             group_state: Str::from_static(group.state_name()),
             group_epoch: group.epoch,
             assignment_epoch: group.target_epoch,
-            assignor_name: group.assignor(&self.config).into(),
+            assignor_name: group.assignor(self.config).into(),
             members: members.map(|(id, member)| describe(id, member, step.topics)).collect(),
             ..Default::default()
         })

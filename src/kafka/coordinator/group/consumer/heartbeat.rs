@@ -2,15 +2,17 @@
 //!
 //! Invariant: all that can refuse a request is looked at before its first record is written.
 
+use super::ConsumerGroups;
 use super::member::{EPOCH_AWAY, Member, State, metadata_bytes};
 use super::partitions::{Partitions, from_wire, to_wire};
 use super::pattern::Pattern;
 use super::reminders::Evidence;
 use super::state::ConsumerGroup;
+use crate::group::GroupConfig;
 use crate::group::api::{Caller, Response};
 use crate::group::record::MemberValue;
 use crate::group::step::Step;
-use crate::group::{Group, GroupConfig, Groups};
+use crate::group::table::Group;
 use crate::limits::{CONSUMER_BYTES_MAX, CONSUMER_GROUP_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
@@ -47,7 +49,7 @@ pub(super) enum Entry {
     Replaces(Str),
 }
 
-impl Groups {
+impl ConsumerGroups<'_> {
     /// Answers ConsumerGroupHeartbeat.
     pub(in crate::group) fn consumer_group_heartbeat(
         &mut self,
@@ -55,7 +57,7 @@ impl Groups {
         caller: &Caller,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Response {
-        let response = check(caller.version, &request, &self.config).and_then(|()| {
+        let response = check(caller.version, &request, self.config).and_then(|()| {
             if request.member_epoch < 0 {
                 self.leave(step, &request)
             } else {
@@ -88,9 +90,9 @@ impl Groups {
             self.open_to_consumers(step, &name)?;
         }
         let nobody = ConsumerGroup::default();
-        let group = match self.groups.get(&name) {
+        let group = match self.table.groups.get(&name) {
             Some(Group::Consumer(group)) => group,
-            _ if !joins && self.may_be_arriving(step.topics, &name) => {
+            _ if !joins && self.table.may_be_arriving(step.topics, &name) => {
                 return Err(ErrorCode::UnknownMemberId.into());
             }
             Some(Group::Share(_) | Group::Streams(_)) => {
@@ -126,7 +128,7 @@ impl Groups {
                 && request.topic_partitions.is_some());
         let heartbeat_interval_ms = self.config.consumer_heartbeat_ms(step.topics, &name);
         let is_sent = is_full || is_reassigned;
-        let is_due = self.consumer_group_mut(&name).is_some_and(|group| {
+        let is_due = self.table.consumer_group_mut(&name).is_some_and(|group| {
             let current = group.members.get(&id).and_then(|member| member.current.as_ref());
             let evidence = match current {
                 Some(current) if owned.as_ref() == Some(&current.assigned) => Evidence::Confirmed,
@@ -137,7 +139,7 @@ impl Groups {
             let pause_ms = i64::from(heartbeat_interval_ms) / 2;
             group.reminders.is_due(&id, evidence, step.now.monotonic_ms, pause_ms)
         });
-        let member = self.consumer_member(&name, &id);
+        let member = self.table.consumer_member(&name, &id);
         let current = member.and_then(|member| member.current.as_ref());
         let assignment = current.filter(|_| is_sent || is_due).map(|current| {
             let topic_partitions = to_wire(&current.assigned);
@@ -159,7 +161,7 @@ impl Groups {
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
         let name = request.group_id.detach();
         let id = request.member_id.detach();
-        let Some(Group::Consumer(group)) = self.groups.get(&name) else {
+        let Some(Group::Consumer(group)) = self.table.groups.get(&name) else {
             return Err(ErrorCode::GroupIdNotFound.into());
         };
         group.check_member(&id, request.instance_id.as_deref())?;
@@ -177,7 +179,7 @@ impl Groups {
 
     fn check_pattern(&self, group: &str, pattern: Option<&Str>) -> Result<(), Refusal> {
         let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else { return Ok(()) };
-        if let Some(Group::Consumer(group)) = self.groups.get(group) {
+        if let Some(Group::Consumer(group)) = self.table.groups.get(group) {
             if group.patterns.contains_key(pattern) {
                 return Ok(());
             }
@@ -210,7 +212,8 @@ impl Groups {
         let is_heavy = new_bytes > old_bytes
             && (new_bytes > CONSUMER_BYTES_MAX
                 || group.bytes - old_bytes + new_bytes > CONSUMER_GROUP_BYTES_MAX
-                || self.members_bytes - old_bytes + new_bytes > GROUP_SHARD_MEMBERS_BYTES_MAX);
+                || self.table.members_bytes - old_bytes + new_bytes
+                    > GROUP_SHARD_MEMBERS_BYTES_MAX);
         if is_full || is_heavy { Err(ErrorCode::GroupMaxSizeReached) } else { Ok(()) }
     }
 }

@@ -1,37 +1,21 @@
 //! Changes of one member: what it wants, what it has, whether it is there at all. Members of both
 //! protocols go through here.
 
-use super::member::{Current, EPOCH_AWAY, Member, State};
+use super::ConsumerGroups;
+use super::member::{Current, EPOCH_AWAY, State};
 use super::partitions::Partitions;
 use super::reconcile::reconcile;
-use super::state::ConsumerGroup;
 use crate::group::offsets::Claim;
 use crate::group::record::{MemberValue, Record};
 use crate::group::step::Step;
+use crate::group::table::Group;
 use crate::group::timers::Timer;
-use crate::group::{Group, Groups};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use purlin_base::types::TopicId;
 use std::collections::BTreeSet;
 
-impl Groups {
-    /// The group, if the broker assigns in it.
-    pub(super) fn consumer_group_mut(&mut self, name: &str) -> Option<&mut ConsumerGroup> {
-        match self.groups.get_mut(name) {
-            Some(Group::Consumer(group)) => Some(group),
-            _ => None,
-        }
-    }
-
-    /// A member of a group in which the broker assigns.
-    pub(super) fn consumer_member(&self, group: &str, member: &str) -> Option<&Member> {
-        match self.groups.get(group) {
-            Some(Group::Consumer(group)) => group.members.get(member),
-            _ => None,
-        }
-    }
-
+impl ConsumerGroups<'_> {
     /// Takes note of what a member wants, if that is new, and of what it has; then brings the group
     /// and the member as far as possible. Gives whether the member has been given other partitions.
     pub(super) fn update_member(
@@ -44,7 +28,7 @@ impl Groups {
     ) -> bool {
         let mut is_resubscribed = false;
         if let Some(metadata) = metadata {
-            let old = self.consumer_member(group, id).filter(|member| member.is_known);
+            let old = self.table.consumer_member(group, id).filter(|member| member.is_known);
             let had_pattern = old.is_some_and(|old| old.metadata.pattern.is_some());
             let is_other_pattern = old.is_none_or(|old| old.metadata.pattern != metadata.pattern);
             let is_other =
@@ -54,7 +38,7 @@ impl Groups {
             let assignor = self.assignor_of(group);
             let name = group.clone();
             let member = id.clone();
-            self.write(step, &Record::Member { group: name, member, value: Some(metadata) });
+            self.table.write(step, &Record::Member { group: name, member, value: Some(metadata) });
             if is_other_pattern && had_pattern {
                 self.drop_unused_patterns(step, group);
             }
@@ -77,7 +61,7 @@ impl Groups {
     /// A member that is giving up partitions gets no new assignment until it is done, but loses the
     /// topics that it no longer subscribes to at once. `None` if that changes nothing.
     fn revoke_unsubscribed(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) -> Option<()> {
-        let Some(Group::Consumer(group)) = self.groups.get(name) else { return None };
+        let Some(Group::Consumer(group)) = self.table.groups.get(name) else { return None };
         let member = group.members.get(id).filter(|member| member.is_revoking())?;
         let pattern =
             member.metadata.pattern.as_ref().and_then(|pattern| group.patterns.get(pattern));
@@ -101,8 +85,8 @@ impl Groups {
     }
 
     fn assignor_of(&self, group: &str) -> Option<String> {
-        let Group::Consumer(group) = self.groups.get(group)? else { return None };
-        Some(group.assignor(&self.config).to_owned())
+        let Group::Consumer(group) = self.table.groups.get(group)? else { return None };
+        Some(group.assignor(self.config).to_owned())
     }
 
     fn reconcile_member(
@@ -112,7 +96,7 @@ impl Groups {
         id: &Str,
         owned: Option<&Partitions>,
     ) -> Option<bool> {
-        let group = self.consumer_group_mut(name)?;
+        let group = self.table.consumer_group_mut(name)?;
         let member = group.members.get(id)?;
         if member.is_reconciled(group.target_epoch) {
             return None;
@@ -149,7 +133,7 @@ impl Groups {
         let group = group.clone();
         let member = member.clone();
         let value = Some(current.to_record());
-        self.write(step, &Record::CurrentMember { group, member, value });
+        self.table.write(step, &Record::CurrentMember { group, member, value });
     }
 
     /// Keeps commits of older epochs from undoing the rewinds of this one.
@@ -160,7 +144,8 @@ impl Groups {
         id: &Str,
         claim: &Claim<'_>,
     ) {
-        let Some(old) = self.consumer_member(group, id).and_then(|member| member.current.as_ref())
+        let Some(old) =
+            self.table.consumer_member(group, id).and_then(|member| member.current.as_ref())
         else {
             return;
         };
@@ -185,12 +170,12 @@ impl Groups {
         old: &Str,
         new: &Str,
     ) {
-        let Some(member) = self.consumer_member(group, old).cloned() else { return };
+        let Some(member) = self.table.consumer_member(group, old).cloned() else { return };
         self.forget_member(step, group, old);
         let value = Some(member.metadata);
         let name = group.clone();
         let id = new.clone();
-        self.write(step, &Record::Member { group: name, member: id, value });
+        self.table.write(step, &Record::Member { group: name, member: id, value });
         self.write_target(step, group, new.clone(), &member.target.unwrap_or_default());
         let current = Current { epoch: 0, previous_epoch: 0, ..member.current.unwrap_or_default() };
         self.write_current(step, group, new, &current);
@@ -198,7 +183,7 @@ impl Groups {
 
     /// A static member goes away for a while: it keeps what it has, until its session ends.
     pub(super) fn set_away(&mut self, step: &mut Step<'_>, group: &Str, id: &Str) {
-        let Some(member) = self.consumer_member(group, id) else { return };
+        let Some(member) = self.table.consumer_member(group, id) else { return };
         let current = Current {
             epoch: EPOCH_AWAY,
             state: State::Stable,
@@ -219,9 +204,9 @@ impl Groups {
     }
 
     /// Lets the others have what members had that are gone.
-    pub(super) fn after_members_left(&mut self, step: &mut Step<'_>, name: &Str) {
+    fn after_members_left(&mut self, step: &mut Step<'_>, name: &Str) {
         self.drop_unused_patterns(step, name);
-        let Some(group) = self.consumer_group_mut(name) else { return };
+        let Some(group) = self.table.consumer_group_mut(name) else { return };
         // The topics are looked at with the next heartbeat, once for all that leave until then.
         group.is_stale = true;
         let emptied = group.is_empty();
@@ -239,17 +224,17 @@ impl Groups {
     pub(super) fn forget_member(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
         let group = name.clone();
         let member = id.clone();
-        self.write(step, &Record::CurrentMember { group, member, value: None });
+        self.table.write(step, &Record::CurrentMember { group, member, value: None });
         let group = name.clone();
         let member = id.clone();
-        self.write(step, &Record::TargetMember { group, member, value: None });
+        self.table.write(step, &Record::TargetMember { group, member, value: None });
         let group = name.clone();
         let member = id.clone();
-        self.write(step, &Record::Member { group, member, value: None });
+        self.table.write(step, &Record::Member { group, member, value: None });
         self.clear_timers(name, id);
     }
 
-    pub(super) fn clear_timers(&mut self, group: &Str, member: &Str) {
+    fn clear_timers(&mut self, group: &Str, member: &Str) {
         let group = group.clone();
         let member = member.clone();
         self.timers.clear(&Timer::Rebalance { group: group.clone(), member: member.clone() });
@@ -275,7 +260,7 @@ impl Groups {
         group: &Str,
         member: &Str,
     ) {
-        if self.consumer_member(group, member).is_some() {
+        if self.table.consumer_member(group, member).is_some() {
             self.fence_member(step, group, member);
         }
     }
@@ -288,7 +273,7 @@ impl Groups {
         group: &Str,
         member: &Str,
     ) {
-        let found = self.consumer_member(group, member);
+        let found = self.table.consumer_member(group, member);
         if found.is_some_and(|member| member.is_classic() || member.is_revoking()) {
             self.fence_member(step, group, member);
         }
@@ -297,7 +282,7 @@ impl Groups {
     /// Gives the members of all consumer groups a new session.
     pub(in crate::group) fn start_consumer_timers(&mut self, step: &Step<'_>) {
         let now_ms = step.now.monotonic_ms;
-        for (name, group) in &self.groups {
+        for (name, group) in &self.table.groups {
             let Group::Consumer(group) = group else { continue };
             let default_ms = self.config.consumer_session_ms(step.topics, name);
             for (id, member) in &group.members {

@@ -6,19 +6,21 @@
 //! generations were, and the reverse, even while nobody is in the group: a late commit of a member that
 //! was put out must not pass for one of its successor.
 
+use super::ConsumerGroups;
 use super::classic::{to_assignment, to_partitions};
 use super::heartbeat::Refusal;
 use super::member::{Current, Member, State, metadata_bytes};
 use super::partitions::Partitions;
 use super::state::ConsumerGroup;
+use crate::group::Response;
 use crate::group::classic::{ClassicGroup, Member as ClassicMember};
 use crate::group::record::{
     ClassicGroupValue, ClassicMemberMetadata, ClassicMemberValue, MemberValue, Record, TargetValue,
 };
 use crate::group::step::{Step, Topics};
 use crate::group::subscription::{Assignment, CONSUMER, Subscription};
+use crate::group::table::Group;
 use crate::group::timers::Timer;
-use crate::group::{Group, Groups, Response};
 use crate::limits::{CONSUMER_BYTES_MAX, CONSUMER_GROUP_BYTES_MAX};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::join_group::JoinGroupResponse;
@@ -33,7 +35,7 @@ struct Migrant {
     current: Current,
 }
 
-impl Groups {
+impl ConsumerGroups<'_> {
     /// Lets members of the new protocol into a group, whatever it has been. Nothing happens if it
     /// does not exist.
     pub(super) fn open_to_consumers(
@@ -41,7 +43,7 @@ impl Groups {
         step: &mut Step<'_>,
         name: &Str,
     ) -> Result<(), Refusal> {
-        let Some(Group::Classic(group)) = self.groups.get(name) else { return Ok(()) };
+        let Some(Group::Classic(group)) = self.table.groups.get(name) else { return Ok(()) };
         let refuse = |why| Err(Refusal(ErrorCode::GroupIdNotFound, why));
         let generation = group.generation;
         let mut migrants = Vec::new();
@@ -70,7 +72,7 @@ impl Groups {
             migrants = found;
         }
         self.dismiss_classic_members(step, name);
-        self.write(step, &Record::ClassicGroup { group: name.clone(), value: None });
+        self.table.write(step, &Record::ClassicGroup { group: name.clone(), value: None });
         if has_members || generation > 0 {
             self.take_in(step, name, generation, migrants);
         }
@@ -80,7 +82,7 @@ impl Groups {
     /// Tells members of a classic group that wait for an answer to join again, and ends the group's
     /// timers.
     fn dismiss_classic_members(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(Group::Classic(group)) = self.groups.get(name) else { return };
+        let Some(Group::Classic(group)) = self.table.groups.get(name) else { return };
         let error_code = ErrorCode::RebalanceInProgress;
         for (id, member) in group.members() {
             if let Some(ticket) = member.join {
@@ -112,13 +114,13 @@ impl Groups {
                 metadata.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
             let group = name.clone();
             let member = id.clone();
-            self.write(step, &Record::Member { group, member, value: Some(metadata) });
+            self.table.write(step, &Record::Member { group, member, value: Some(metadata) });
             self.write_target(step, name, id.clone(), &current.assigned);
             self.write_current(step, name, &id, &current);
             self.start_session(step, name, &id, session_ms);
         }
         let value = Some(TargetValue { epoch: generation, ..Default::default() });
-        self.write(step, &Record::Target { group: name.clone(), value });
+        self.table.write(step, &Record::Target { group: name.clone(), value });
         // The member that opened the group counts the epoch up: everybody will be assigned anew.
         self.write_epoch(step, name, generation, 0);
     }
@@ -130,7 +132,7 @@ impl Groups {
         name: &Str,
         leaving: Option<&Str>,
     ) -> bool {
-        let Some(Group::Consumer(group)) = self.groups.get(name) else { return false };
+        let Some(Group::Consumer(group)) = self.table.groups.get(name) else { return false };
         let is_last = group
             .members
             .iter()
@@ -143,30 +145,30 @@ impl Groups {
         let is_stable = leaving.is_none()
             && group.members.values().all(|member| member.is_reconciled(group.epoch));
         self.forget_consumer_group(step, name);
-        self.write(step, &Record::ClassicGroup { group: name.clone(), value: Some(value) });
-        if let Some(Group::Classic(group)) = self.groups.get(name) {
+        self.table.write(step, &Record::ClassicGroup { group: name.clone(), value: Some(value) });
+        if let Some(Group::Classic(group)) = self.table.groups.get(name) {
             let members: Vec<Str> = group.members().keys().cloned().collect();
-            members.iter().for_each(|id| self.refresh_classic_session(step, name, id));
+            members.iter().for_each(|id| self.classic().refresh_classic_session(step, name, id));
         }
         if !is_stable {
-            self.prepare_rebalance(step, name);
+            self.classic().prepare_rebalance(step, name);
         }
         true
     }
 
     /// Takes back all records of a consumer group, and its timers.
     pub(in crate::group) fn forget_consumer_group(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = self.consumer_group_mut(name) else { return };
+        let Some(group) = self.table.consumer_group_mut(name) else { return };
         let members: Vec<Str> = group.members.keys().cloned().collect();
         let patterns: Vec<Str> = group.patterns.keys().cloned().collect();
         for id in members {
             self.forget_member(step, name, &id);
         }
         for pattern in patterns {
-            self.write(step, &Record::Pattern { group: name.clone(), pattern, value: None });
+            self.table.write(step, &Record::Pattern { group: name.clone(), pattern, value: None });
         }
-        self.write(step, &Record::Target { group: name.clone(), value: None });
-        self.write(step, &Record::ConsumerGroup { group: name.clone(), value: None });
+        self.table.write(step, &Record::Target { group: name.clone(), value: None });
+        self.table.write(step, &Record::ConsumerGroup { group: name.clone(), value: None });
         self.timers.clear(&Timer::Patterns { group: name.clone() });
     }
 }

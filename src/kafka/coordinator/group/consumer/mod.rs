@@ -15,10 +15,10 @@
 //! | `membership` | what becomes of a member and its group |
 //! | `reconcile` | one member's next step towards its target |
 //! | `target`, `assignor` | who should have what |
-//! | `pattern`, `patterns`, `re2`, `viewer` | subscriptions by regular expression |
+//! | `pattern`, `patterns`, `re2`, `scan`, `viewer` | subscriptions by regular expression |
 //! | `classic` | members that speak the classic protocol |
 //! | `migrate` | groups that change their protocol |
-//! | `state` | what is stored |
+//! | `state`, `replay` | what is stored |
 
 mod assignor;
 mod classic;
@@ -33,6 +33,8 @@ mod patterns;
 mod re2;
 mod reconcile;
 mod reminders;
+mod replay;
+mod scan;
 mod state;
 mod target;
 #[cfg(test)]
@@ -42,3 +44,30 @@ mod viewer;
 pub use pattern::Pattern;
 pub(super) use state::ConsumerGroup;
 pub use viewer::Viewer;
+
+use super::GroupConfig;
+use super::classic::ClassicGroups;
+use super::table::GroupTable;
+use super::timers::Timers;
+
+/// What the rules of consumer groups borrow of a shard for one step.
+pub(super) struct ConsumerGroups<'a> {
+    config: &'a GroupConfig,
+    table: &'a mut GroupTable,
+    timers: &'a mut Timers,
+}
+
+impl<'a> ConsumerGroups<'a> {
+    pub(super) fn new(
+        config: &'a GroupConfig,
+        table: &'a mut GroupTable,
+        timers: &'a mut Timers,
+    ) -> Self {
+        Self { config, table, timers }
+    }
+
+    /// A group may turn classic within a step, and then follows the classic rules.
+    fn classic(&mut self) -> ClassicGroups<'_> {
+        ClassicGroups::new(self.config, self.table, self.timers)
+    }
+}

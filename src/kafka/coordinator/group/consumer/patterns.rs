@@ -1,107 +1,21 @@
 //! Looks up what the patterns of a group stand for, some names at a time.
 
-use super::Viewer;
-use super::pattern::Pattern;
+use super::ConsumerGroups;
+use super::scan::{Scan, Search};
 use super::state::ConsumerGroup;
+use crate::group::TopicsChange;
 use crate::group::record::{PatternValue, Record};
-use crate::group::step::{Step, Topics};
+use crate::group::step::Step;
+use crate::group::table::Group;
 use crate::group::timers::Timer;
-use crate::group::{Group, Groups, TopicsChange};
-use crate::limits::GROUP_PATTERN_WORK_PER_STEP;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use std::collections::BTreeSet;
 
-/// Bytes of the names that the patterns of a group stand for; names beyond are left out.
-const GROUP_PATTERN_NAMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Milliseconds between two such steps: nobody else in the shard is served during one.
 const GROUP_PATTERN_PAUSE_MS: i64 = 10;
 /// Milliseconds that changes of topics are gathered for before patterns are looked up again.
 const GROUP_PATTERN_DELAY_MS: i64 = 500;
-
-/// The work of compiling a pattern, for each byte of its text and each of its states.
-const COMPILING_WORK: usize = 20;
-
-/// A look at the names of all topics, under way. It takes the patterns in turn, so that neither its
-/// memory nor the work for one name grows with their number.
-#[derive(Debug)]
-pub(super) struct Scan {
-    searches: Vec<Search>,
-    /// How many of the searches are complete.
-    completed: usize,
-    /// The pattern of the search that was interrupted, and the last name that it looked at.
-    interrupted: Option<(Box<Pattern>, Str)>,
-    /// Bytes of the names that were found, for all patterns together.
-    bytes: usize,
-    /// Whether topics came since it began.
-    is_outdated: bool,
-}
-
-/// One pattern, and what was found for it.
-#[derive(Debug)]
-struct Search {
-    text: Str,
-    viewer: Option<Viewer>,
-    topics: Vec<Str>,
-}
-
-impl Scan {
-    fn new(patterns: impl Iterator<Item = Str>, group: &ConsumerGroup) -> Self {
-        let searches = patterns.map(|text| {
-            let viewer = group.viewers.get(&text).map(|(_, viewer)| viewer.clone());
-            Search { text, viewer, topics: Vec::new() }
-        });
-        let searches = searches.collect();
-        Self { searches, completed: 0, interrupted: None, bytes: 0, is_outdated: false }
-    }
-
-    /// Looks at some more names. Gives whether these were the last.
-    fn go_on(&mut self, topics: &dyn Topics) -> bool {
-        let mut work = 0;
-        while let Some(search) = self.searches.get_mut(self.completed) {
-            if work > GROUP_PATTERN_WORK_PER_STEP {
-                return false;
-            }
-            let (pattern, after) = self.interrupted.take().unzip();
-            let Some(mut pattern) = pattern.or_else(|| Pattern::new(&search.text).map(Box::new))
-            else {
-                // A newer release may have let in a text that is no pattern to us.
-                self.completed += 1;
-                continue;
-            };
-            if after.is_none() {
-                work += COMPILING_WORK * (search.text.len() + pattern.work_per_byte());
-            }
-            let mut last: Option<Str> = None;
-            let mut has_more = false;
-            topics.each_name(&mut |name| {
-                if after.as_ref().is_some_and(|after| name <= after.as_str()) {
-                    return;
-                }
-                if last.is_some() {
-                    has_more = true;
-                    return;
-                }
-                if self.bytes + name.len() <= GROUP_PATTERN_NAMES_BYTES_MAX
-                    && pattern.matches(name)
-                    && search.viewer.as_ref().is_none_or(|viewer| viewer.sees(name))
-                {
-                    self.bytes += name.len();
-                    search.topics.push(Str::from(name));
-                }
-                work += (name.len() + 1) * (pattern.work_per_byte() + 1);
-                if work > GROUP_PATTERN_WORK_PER_STEP {
-                    last = Some(Str::from(name));
-                }
-            });
-            match last.filter(|_| has_more) {
-                Some(last) => self.interrupted = Some((pattern, last)),
-                None => self.completed += 1,
-            }
-        }
-        true
-    }
-}
 
 impl ConsumerGroup {
     /// The patterns that members have.
@@ -110,7 +24,7 @@ impl ConsumerGroup {
     }
 }
 
-impl Groups {
+impl ConsumerGroups<'_> {
     /// Looks up again what the group's patterns stand for: a part of it, when there are many topics.
     pub(in crate::group) fn refresh_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
         if self.look_up_patterns(step, name) {
@@ -121,7 +35,7 @@ impl Groups {
     /// Begins to look up patterns that are new to the group, which mostly ends right away. The caller
     /// counts the group's epoch up.
     pub(super) fn look_up_new_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = self.consumer_group_mut(name) else { return };
+        let Some(group) = self.table.consumer_group_mut(name) else { return };
         if !group.wanted_patterns().iter().all(|pattern| group.patterns.contains_key(pattern)) {
             self.look_up_patterns(step, name);
         }
@@ -129,7 +43,7 @@ impl Groups {
 
     /// Looks at some names, or all. Gives whether some pattern stands for other topics than before.
     fn look_up_patterns(&mut self, step: &mut Step<'_>, name: &Str) -> bool {
-        let Some(group) = self.consumer_group_mut(name) else { return false };
+        let Some(group) = self.table.consumer_group_mut(name) else { return false };
         let scan = match group.scan.take() {
             Some(scan) => scan,
             None => {
@@ -169,20 +83,20 @@ impl Groups {
         } else if scan.is_outdated {
             self.timers.set(timer, step.now.monotonic_ms + GROUP_PATTERN_DELAY_MS);
         }
-        changed.iter().for_each(|record| self.write(step, record));
+        changed.iter().for_each(|record| self.table.write(step, record));
         !changed.is_empty()
     }
 
     /// Takes back what patterns stand for that no member has any more.
     pub(super) fn drop_unused_patterns(&mut self, step: &mut Step<'_>, name: &Str) {
-        let Some(group) = self.consumer_group_mut(name) else { return };
+        let Some(group) = self.table.consumer_group_mut(name) else { return };
         if group.patterns.is_empty() {
             return;
         }
         let wanted = group.wanted_patterns();
         let unused = group.patterns.keys().filter(|pattern| !wanted.contains(*pattern));
         for pattern in unused.cloned().collect::<Vec<_>>() {
-            self.write(step, &Record::Pattern { group: name.clone(), pattern, value: None });
+            self.table.write(step, &Record::Pattern { group: name.clone(), pattern, value: None });
         }
     }
 
@@ -202,7 +116,7 @@ impl Groups {
             return;
         }
         let soon_ms = step.now.monotonic_ms + GROUP_PATTERN_DELAY_MS;
-        for (name, group) in &mut self.groups {
+        for (name, group) in &mut self.table.groups {
             let Group::Consumer(group) = group else { continue };
             if names.len() > NAMES_MAX || names.iter().any(|name| group.is_subscribed(name)) {
                 group.is_stale = true;
@@ -216,5 +130,30 @@ impl Groups {
                 }
             }
         }
+    }
+
+    /// Makes the step's caller the viewer of its pattern, unless another member is, and matches the
+    /// pattern again if its viewer changed.
+    pub(super) fn note_viewer(&mut self, step: &Step<'_>, name: &Str, id: &Str) {
+        let Some(group) = self.table.consumer_group_mut(name) else { return };
+        let members = &group.members;
+        let pattern_of =
+            |id: &Str| members.get(id).and_then(|member| member.metadata.pattern.as_ref());
+        let Some(pattern) = pattern_of(id) else { return };
+        let current = group.viewers.get(pattern);
+        if current.is_some_and(|(other, _)| other != id && pattern_of(other) == Some(pattern)) {
+            return;
+        }
+        let before = current.map(|(member, viewer)| (member, viewer.revision));
+        if before == step.viewer.as_ref().map(|viewer| (id, viewer.revision)) {
+            return;
+        }
+        group.viewers.retain(|pattern, (member, _)| pattern_of(member) == Some(pattern));
+        match step.viewer.clone() {
+            Some(viewer) => group.viewers.insert(pattern.clone(), (id.clone(), viewer)),
+            None => group.viewers.remove(pattern),
+        };
+        group.scan = None;
+        self.timers.set(Timer::Patterns { group: name.clone() }, step.now.monotonic_ms);
     }
 }

@@ -3,7 +3,7 @@
 //! The protocol expects a full heartbeat after a lost response. But librdkafka sends a heartbeat that
 //! timed out again as it was, also to a new coordinator, and would then never learn of the change.
 
-use crate::group::free_if_empty;
+use crate::group::memory::free_if_empty;
 use purlin_base::protocol::Str;
 use std::collections::BTreeMap;
 

@@ -6,17 +6,14 @@
 //!   what follows from several is counted anew with each.
 
 use super::member::{Current, Member, State, metadata_bytes};
-use super::partitions::{Partition, Partitions, from_record};
-use super::patterns::Scan;
+use super::partitions::{Partition, Partitions};
 use super::reminders::Reminders;
+use super::scan::Scan;
+use crate::group::memory::free_if_empty;
 use crate::group::offsets::Claim;
-use crate::group::record::{
-    ConsumerGroupValue, CurrentMemberValue, MemberValue, PatternValue, TargetMemberValue,
-    TargetValue,
-};
-use crate::group::{Group, Groups, Topic, free_if_empty, record};
+use crate::group::record::MemberValue;
+use crate::group::{Topic, record};
 use crate::sizes::Size;
-use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::TimestampMs;
 use purlin_base::types::mutant::Mutant;
@@ -185,7 +182,7 @@ impl ConsumerGroup {
         self.topics.keys()
     }
 
-    fn set_metadata(&mut self, id: &Str, metadata: Option<MemberValue>) {
+    pub(super) fn set_metadata(&mut self, id: &Str, metadata: Option<MemberValue>) {
         let member = self.members.entry(id.clone()).or_default();
         let is_known = metadata.is_some();
         let old = std::mem::replace(&mut member.metadata, metadata.unwrap_or_default());
@@ -209,12 +206,12 @@ impl ConsumerGroup {
         self.drop_if_gone(id);
     }
 
-    fn set_target(&mut self, id: &Str, target: Option<Partitions>) {
+    pub(super) fn set_target(&mut self, id: &Str, target: Option<Partitions>) {
         self.members.entry(id.clone()).or_default().target = target;
         self.drop_if_gone(id);
     }
 
-    fn set_current(&mut self, id: &Str, current: Option<Current>) {
+    pub(super) fn set_current(&mut self, id: &Str, current: Option<Current>) {
         let member = self.members.entry(id.clone()).or_default();
         let old = std::mem::replace(&mut member.current, current);
         let new = member.current.as_ref();
@@ -263,104 +260,5 @@ impl Member {
     /// Whether it was told to give up partitions and has not said that it did.
     pub(super) fn is_revoking(&self) -> bool {
         self.current.as_ref().is_some_and(|current| current.state == State::Revoking)
-    }
-}
-
-impl Groups {
-    /// The consumer group that a record is about. A record that takes something back needs no group; any
-    /// other one makes it: what was there of another kind was taken back before, or only held offsets.
-    fn replayed_group(&mut self, group: &Str, has_value: bool) -> Option<&mut ConsumerGroup> {
-        if has_value && !matches!(self.groups.get(group), Some(Group::Consumer(_))) {
-            self.replay_classic_group(group.clone(), None);
-            self.groups.insert(group.clone(), Group::Consumer(ConsumerGroup::default()));
-        }
-        match self.groups.get_mut(group) {
-            Some(Group::Consumer(group)) => Some(group),
-            _ => None,
-        }
-    }
-
-    /// Applies a record of a group's epoch.
-    pub(in crate::group) fn replay_consumer_group(
-        &mut self,
-        name: Str,
-        value: Option<ConsumerGroupValue>,
-    ) {
-        let Some(group) = self.replayed_group(&name, value.is_some()) else { return };
-        match value {
-            Some(value) => {
-                group.epoch = value.epoch;
-                group.metadata_hash = value.metadata_hash;
-            }
-            None => {
-                self.members_bytes -= group.bytes;
-                self.drop_group(&name);
-            }
-        }
-    }
-
-    /// Applies a record of a member.
-    pub(in crate::group) fn replay_consumer_member(
-        &mut self,
-        group: Str,
-        member: Str,
-        value: Option<MemberValue>,
-    ) {
-        if let Some(group) = self.replayed_group(&group, value.is_some()) {
-            let before = group.bytes;
-            group.set_metadata(&member, value);
-            let after = group.bytes;
-            self.members_bytes = self.members_bytes + after - before;
-        }
-    }
-
-    /// Applies a record of a target's epoch.
-    pub(in crate::group) fn replay_target(&mut self, group: Str, value: Option<TargetValue>) {
-        if let Some(group) = self.replayed_group(&group, value.is_some()) {
-            let value = value.unwrap_or_default();
-            group.target_epoch = value.epoch;
-            group.target_time = value.time;
-        }
-    }
-
-    /// Applies a record of what a member should have.
-    pub(in crate::group) fn replay_target_member(
-        &mut self,
-        group: Str,
-        member: Str,
-        value: Option<TargetMemberValue>,
-    ) {
-        if let Some(group) = self.replayed_group(&group, value.is_some()) {
-            group.set_target(&member, value.map(|value| from_record(&value.partitions)));
-        }
-    }
-
-    /// Applies a record of what a member has.
-    pub(in crate::group) fn replay_current_member(
-        &mut self,
-        group: Str,
-        member: Str,
-        value: Option<CurrentMemberValue>,
-    ) {
-        if let Some(group) = self.replayed_group(&group, value.is_some()) {
-            group.set_current(&member, value.map(|value| Current::from_record(&value)));
-        }
-    }
-
-    /// Applies a record of a pattern.
-    pub(in crate::group) fn replay_pattern(
-        &mut self,
-        group: Str,
-        pattern: Str,
-        value: Option<PatternValue>,
-    ) {
-        let Some(group) = self.replayed_group(&group, value.is_some()) else { return };
-        match value {
-            Some(mut value) => {
-                value.topics.sort_dyn();
-                group.patterns.insert(pattern, value)
-            }
-            None => group.patterns.remove(&pattern),
-        };
     }
 }

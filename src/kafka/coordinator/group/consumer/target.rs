@@ -1,13 +1,14 @@
 //! The target assignment: made anew whenever the group epoch is ahead of it.
 
+use super::ConsumerGroups;
 use super::assignor::{Candidate, Problem, range, uniform};
 use super::partitions::{Partitions, to_record};
 use super::state::ConsumerGroup;
+use crate::group::GroupConfig;
 use crate::group::record::{
     ConsumerGroupValue, MemberValue, Record, TargetMemberValue, TargetValue,
 };
 use crate::group::step::{Step, Topic, Topics};
-use crate::group::{GroupConfig, Groups};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use purlin_base::types::hash::fnv1a;
@@ -96,11 +97,11 @@ impl ConsumerGroup {
     }
 }
 
-impl Groups {
+impl ConsumerGroups<'_> {
     /// Counts the group's epoch up, and takes note of its topics as they are.
     pub(super) fn bump_epoch(&mut self, step: &mut Step<'_>, name: &Str) {
         let topics = step.topics;
-        let Some(group) = self.consumer_group_mut(name) else { return };
+        let Some(group) = self.table.consumer_group_mut(name) else { return };
         group.is_stale = false;
         let epoch = group.epoch.saturating_add(1);
         let metadata_hash = group.hash_topics(topics);
@@ -109,13 +110,13 @@ impl Groups {
 
     pub(super) fn write_epoch(&mut self, step: &mut Step<'_>, name: &Str, epoch: i32, hash: i64) {
         let value = ConsumerGroupValue { epoch, metadata_hash: hash, ..Default::default() };
-        self.write(step, &Record::ConsumerGroup { group: name.clone(), value: Some(value) });
+        self.table.write(step, &Record::ConsumerGroup { group: name.clone(), value: Some(value) });
     }
 
     /// Takes note of topics that changed since the last look, if any may have.
     pub(super) fn refresh_topics(&mut self, step: &mut Step<'_>, name: &Str) {
         let topics = step.topics;
-        let Some(group) = self.consumer_group_mut(name) else { return };
+        let Some(group) = self.table.consumer_group_mut(name) else { return };
         if !std::mem::take(&mut group.is_stale) {
             return;
         }
@@ -129,13 +130,13 @@ impl Groups {
 
     /// Makes a new target, if there is none for the group's epoch.
     pub(super) fn refresh_target(&mut self, step: &mut Step<'_>, name: &Str) {
-        let config = std::sync::Arc::clone(&self.config);
-        let Some(group) = self.consumer_group_mut(name) else { return };
+        let config = self.config;
+        let Some(group) = self.table.consumer_group_mut(name) else { return };
         if group.epoch <= group.target_epoch {
             return;
         }
         let epoch = group.epoch;
-        let assigned = group.assign(&config, step.topics);
+        let assigned = group.assign(config, step.topics);
         let changed: Vec<(Str, Partitions)> = group
             .members
             .iter()
@@ -151,7 +152,7 @@ impl Groups {
 
     pub(super) fn write_target_epoch(&mut self, step: &mut Step<'_>, name: &Str, epoch: i32) {
         let value = TargetValue { epoch, time: step.now.time, ..Default::default() };
-        self.write(step, &Record::Target { group: name.clone(), value: Some(value) });
+        self.table.write(step, &Record::Target { group: name.clone(), value: Some(value) });
     }
 
     pub(super) fn write_target(
@@ -162,7 +163,7 @@ impl Groups {
         target: &Partitions,
     ) {
         let value = TargetMemberValue { partitions: to_record(target), ..Default::default() };
-        self.write(
+        self.table.write(
             step,
             &Record::TargetMember { group: group.clone(), member, value: Some(value) },
         );

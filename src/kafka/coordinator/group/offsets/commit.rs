@@ -4,10 +4,11 @@ use super::mirrored::{Author, arriving_offset};
 use super::recreated::Committer;
 use super::store::OFFSET_BYTES;
 use super::{Claim, OffsetKey, OffsetValue, may_be_same, no_topic};
+use crate::group::Groups;
 use crate::group::api::Response;
 use crate::group::record::Record;
 use crate::group::step::{Step, Topic};
-use crate::group::{Group, Groups};
+use crate::group::table::Group;
 use crate::limits::{GROUP_COMMIT_BYTES_MAX, GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitPartitionResult, OffsetCommitRequest, OffsetCommitResponse,
@@ -63,7 +64,8 @@ impl Groups {
             && request.generation_id_or_member_epoch > 0
             && self.is_handed_over(step, &request.group_id);
         let committer =
-            match (request.generation_id_or_member_epoch, self.groups.get(&request.group_id)) {
+            match (request.generation_id_or_member_epoch, self.table.groups.get(&request.group_id))
+            {
                 _ if transaction.is_some() => Committer::Transaction,
                 (..0, _) => Committer::Outsider,
                 (_, Some(Group::Consumer(_) | Group::Streams(_))) => Committer::Member,
@@ -80,7 +82,12 @@ impl Groups {
                     }
                     (Some(topic), _)
                         if is_arrival
-                            && self.offsets.awaits(step.topics, &commit.group, topic, row) =>
+                            && self.table.offsets.awaits(
+                                step.topics,
+                                &commit.group,
+                                topic,
+                                row,
+                            ) =>
                     {
                         self.commit_offset(step, &commit, topic, row)
                     }
@@ -111,23 +118,23 @@ impl Groups {
     ) -> Result<(), ErrorCode> {
         let OffsetCommitRequest { member_id, generation_id_or_member_epoch: epoch, .. } = request;
         let instance = request.group_instance_id.as_deref();
-        let has_capacity = self.groups.len() < GROUPS_PER_SHARD_MAX;
-        match self.groups.get_mut(&request.group_id) {
+        let has_capacity = self.table.groups.len() < GROUPS_PER_SHARD_MAX;
+        match self.table.groups.get_mut(&request.group_id) {
             Some(Group::Classic(group)) => {
                 group.check_commit(member_id, instance, *epoch)?;
                 // Who commits is alive.
-                self.refresh_classic_session(step, &request.group_id, member_id);
+                self.classic().refresh_classic_session(step, &request.group_id, member_id);
                 Ok(())
             }
             Some(Group::Consumer(group)) => {
-                let claim = Claim::new(&self.offsets, request, topics, false);
+                let claim = Claim::new(&self.table.offsets, request, topics, false);
                 group.check_commit_version(version, member_id)?;
                 group.check_commit(member_id, &claim)?;
-                self.note_consumer_rewinds(step, &request.group_id, member_id, &claim);
+                self.consumer().note_consumer_rewinds(step, &request.group_id, member_id, &claim);
                 Ok(())
             }
             Some(Group::Streams(group)) => {
-                let claim = Claim::new(&self.offsets, request, topics, false);
+                let claim = Claim::new(&self.table.offsets, request, topics, false);
                 match group.check_commit(member_id, &claim) {
                     Ok(()) | Err(ErrorCode::StaleMemberEpoch)
                         if version < GROUP_NOT_FOUND_FROM && !group.is_empty() =>
@@ -136,7 +143,7 @@ impl Groups {
                     }
                     checked => checked?,
                 }
-                self.note_streams_rewinds(step, &request.group_id, member_id, &claim);
+                self.streams().note_streams_rewinds(step, &request.group_id, member_id, &claim);
                 Ok(())
             }
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
@@ -160,9 +167,9 @@ impl Groups {
         let epoch = request.generation_id_or_member_epoch;
         let instance = request.group_instance_id.as_deref();
         let is_anonymous = epoch < 0 && member.is_empty() && instance.is_none();
-        let has_capacity = self.groups.len() < GROUPS_PER_SHARD_MAX;
-        let claim = || Claim::new(&self.offsets, request, topics, true);
-        let checked = match self.groups.get_mut(&request.group_id) {
+        let has_capacity = self.table.groups.len() < GROUPS_PER_SHARD_MAX;
+        let claim = || Claim::new(&self.table.offsets, request, topics, true);
+        let checked = match self.table.groups.get_mut(&request.group_id) {
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             Some(_) if is_anonymous => Ok(()),
             Some(Group::Streams(group)) => group.check_commit(member, &claim()),
@@ -198,9 +205,11 @@ impl Groups {
         let group = commit.group.clone();
         let partition = row.partition_index;
         let key = OffsetKey { group, topic: topic.name.clone(), partition };
-        let store = &self.offsets.store;
+        let store = &self.table.offsets.store;
         let is_full = store.bytes() + OFFSET_BYTES + metadata.len() > GROUP_OFFSETS_BYTES_MAX;
-        if commit.transaction.is_some() && self.offsets.pending.bytes() > GROUP_OFFSETS_BYTES_MAX {
+        if commit.transaction.is_some()
+            && self.table.offsets.pending.bytes() > GROUP_OFFSETS_BYTES_MAX
+        {
             return ErrorCode::InvalidCommitOffsetSize;
         }
         // Who has a place already may go on as long as it does not ask for more.
@@ -224,16 +233,16 @@ impl Groups {
             value.offset = arriving_offset(step.topics, topic, row);
         }
         if value.leader_epoch.is_known() && value.leader_epoch < step.topics.first_epoch(topic.id) {
-            if self.offsets.is_of_deleted_topic(step, commit.committer, &key, &value) {
+            if self.table.offsets.is_of_deleted_topic(step, commit.committer, &key, &value) {
                 if commit.transaction.is_none() {
-                    self.start_at_zero(step, key, topic.id);
+                    self.table.start_at_zero(step, key, topic.id);
                 }
                 return commit.committer.refusal();
             }
             // A consumer that fetched this epoch would take the whole log for rewritten.
             value.leader_epoch = LeaderEpoch::NONE;
         }
-        if let Some(old) = self.offsets.store.get(&key.group, &key.topic, partition)
+        if let Some(old) = self.table.offsets.store.get(&key.group, &key.topic, partition)
             && may_be_same(old.topic_id(), topic.id)
         {
             old.unread().carry(old.offset, step.topics.log_start(topic.id, partition), &mut value);
@@ -246,7 +255,7 @@ impl Groups {
                 step.record(record.encode());
                 self.replay_pending_offset(producer_id, key, value);
             }
-            None => self.write(step, &record),
+            None => self.table.write(step, &record),
         }
         if is_beyond_fork { ErrorCode::UnknownMemberId } else { ErrorCode::None }
     }

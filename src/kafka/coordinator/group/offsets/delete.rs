@@ -1,10 +1,10 @@
 //! OffsetDelete, and the offsets of a group that is deleted.
 
-use super::{OffsetKey, no_topic};
-use crate::group::api::Response;
+use super::{OffsetKey, Offsets, no_topic};
+use crate::group::api::{Response, no_group};
 use crate::group::record::Record;
 use crate::group::step::Step;
-use crate::group::{Group, Groups, no_group};
+use crate::group::table::{Group, GroupTable};
 use crate::limits::GROUP_COMMIT_BYTES_MAX;
 use purlin_base::protocol::messages::offset_delete::{
     OffsetDeletePartition, OffsetDeletePartitionResult, OffsetDeleteRequest, OffsetDeleteResponse,
@@ -16,7 +16,7 @@ use purlin_base::types::PartitionIndex;
 /// Bytes of a record that takes an offset back, at most, besides its names.
 const RECORD_BYTES: usize = 32;
 
-impl Groups {
+impl GroupTable {
     /// Answers OffsetDelete.
     pub(in crate::group) fn delete_offsets(
         &mut self,
@@ -76,17 +76,10 @@ impl Groups {
     /// the rest is left to another step.
     pub(in crate::group) fn forget_offsets(&mut self, step: &mut Step<'_>, group: &Str) -> bool {
         while !step.is_full() {
-            let Some((topic, partition)) = self.first_offset(group) else { return true };
+            let Some((topic, partition)) = self.offsets.first_offset(group) else { return true };
             self.forget_offset(step, group, &topic, partition);
         }
-        self.first_offset(group).is_none()
-    }
-
-    /// A partition for which the group has a committed or pending offset.
-    pub(super) fn first_offset(&self, group: &Str) -> Option<(Str, PartitionIndex)> {
-        let committed = self.offsets.store.of_group(group, None).next();
-        let committed = committed.map(|(topic, partition, _)| (topic.clone(), partition));
-        committed.or_else(|| self.offsets.pending.first_of(group))
+        self.offsets.first_offset(group).is_none()
     }
 
     /// Takes back one offset, if it is there.
@@ -103,5 +96,14 @@ impl Groups {
             let key = OffsetKey { group: group.clone(), topic: topic.clone(), partition };
             self.write(step, &Record::Offset { key, value: None });
         }
+    }
+}
+
+impl Offsets {
+    /// A partition for which the group has a committed or pending offset.
+    pub(super) fn first_offset(&self, group: &Str) -> Option<(Str, PartitionIndex)> {
+        let committed = self.store.of_group(group, None).next();
+        let committed = committed.map(|(topic, partition, _)| (topic.clone(), partition));
+        committed.or_else(|| self.pending.first_of(group))
     }
 }

@@ -1,14 +1,16 @@
-//! OffsetFetch, for one group.
+//! Reads offsets: OffsetFetch for one group, and the export of a whole shard in pages.
 //!
 //! An offset that was never committed is no error: it is -1.
 
-use super::store::Committed;
-use super::{may_be_same, no_topic};
+use super::store::{Committed, OFFSET_BYTES};
+use super::{Offsets, may_be_same, no_topic};
+use crate::group::Groups;
 use crate::group::api::{Caller, FetchOffsets, Response};
 use crate::group::step::Step;
-use crate::group::{Group, Groups};
+use crate::group::table::{Group, GroupTable};
 use crate::sizes::Size;
 use purlin_admin_api::lag::Detail;
+use purlin_admin_api::positions::{CommittedOffset, OffsetsCursor, OffsetsPage};
 use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::limits::PARTITIONS_MAX;
 use purlin_base::protocol::messages::offset_fetch::{
@@ -21,42 +23,16 @@ use purlin_base::types::{Offset, PartitionIndex, TopicId};
 /// Bytes that clients left with their offsets, in one answer to OffsetFetch for one group.
 const GROUP_FETCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Bytes of offsets that an export reads under a shard's lock at a time.
+const CATALOG_PAGE_BYTES: usize = 256 * 1024;
+
 /// The first version whose topics are named by id.
 const BY_ID_FROM: i16 = 10;
 
 impl Groups {
-    /// Answers OffsetFetch for one group.
-    pub(in crate::group) fn fetch_offsets(
-        &self,
-        step: &Step<'_>,
-        caller: &Caller,
-        request: &FetchOffsets,
-    ) -> Response {
-        let group = &request.group;
-        let is_by_id = caller.version >= BY_ID_FROM;
-        let found = self.check_fetch(group).and_then(|()| match &group.topics {
-            Some(topics) => self.fetch_some(step, is_by_id, request, topics),
-            None => self.fetch_all(step, is_by_id, request),
-        });
-        let (mut topics, error_code) = match found {
-            Ok(topics) => (topics, ErrorCode::None),
-            Err(error) => (Vec::new(), error),
-        };
-        if group.unknown_tagged_fields.get(POSITION_TAG).is_some() {
-            topics.iter_mut().for_each(|topic| self.add_details(step, &group.group_id, topic));
-        }
-        let group_id = group.group_id.clone();
-        Response::OffsetFetch(OffsetFetchGroupResult {
-            group_id,
-            topics,
-            error_code,
-            ..Default::default()
-        })
-    }
-
     /// About what a response with all offsets of the group holds.
     pub(crate) fn offsets_size(&self, group: &str) -> Size {
-        let offsets = self.offsets.store.of_group(group, None);
+        let offsets = self.table.offsets.store.of_group(group, None);
         offsets.map(|(_, _, committed)| Size { rows: 1, bytes: committed.metadata_bytes() }).sum()
     }
 
@@ -67,22 +43,81 @@ impl Groups {
         topic: &str,
         partitions: &[PartitionIndex],
     ) -> usize {
-        let stored =
-            partitions.iter().filter_map(|index| self.offsets.store.get(group, topic, *index));
+        let stored = partitions
+            .iter()
+            .filter_map(|index| self.table.offsets.store.get(group, topic, *index));
         stored.map(Committed::metadata_bytes).sum()
     }
 
-    /// Says of each partition what was deleted unread. Only its leader knows the age.
-    fn add_details(&self, step: &Step<'_>, group: &str, topic: &mut OffsetFetchGroupTopicResult) {
-        let Some(id) = step.topics.by_name(&topic.name).map(|known| known.id) else { return };
-        for row in topic.partitions.iter_mut().filter(|row| row.committed_offset >= Offset::ZERO) {
-            if let Some(stored) = self.offsets.store.get(group, &topic.name, row.partition_index) {
-                let start = step.topics.log_start(id, row.partition_index);
-                let deleted_unread = stored.unread().total(stored.offset, start);
-                let detail = Detail { age_ms: None, deleted_unread };
-                row.unknown_tagged_fields.push(POSITION_TAG, detail.encode().into());
+    /// Returns one page of all offsets, without those of open transactions. Pages keep the time under
+    /// the shard's lock short.
+    pub(crate) fn export(&self, from: &OffsetsCursor) -> OffsetsPage {
+        let mut page = OffsetsPage::default();
+        let mut bytes = 0;
+        let resume = from.after.as_ref().map(|(topic, partition)| (Str::from(topic), *partition));
+        for (name, state) in self.table.groups.range::<Str, _>(Str::from(&from.group)..) {
+            let group = name.to_string();
+            if bytes >= CATALOG_PAGE_BYTES {
+                page.next = Some(OffsetsCursor { group, after: None });
+                break;
+            }
+            bytes += OFFSET_BYTES + group.len();
+            if matches!(state, Group::Share(_)) {
+                page.share_groups.push(group);
+                continue;
+            }
+            let after = resume.as_ref().filter(|_| group == from.group);
+            let rows = page.offsets.entry(group.clone()).or_default();
+            for (topic, partition, committed) in self.table.offsets.store.of_group(name, after) {
+                let topic_id = committed.topic_id();
+                let offset = committed.offset;
+                let topic = topic.to_string();
+                let metadata = committed.metadata().to_string();
+                bytes += OFFSET_BYTES + topic.len() + metadata.len();
+                let after = (bytes >= CATALOG_PAGE_BYTES).then(|| (topic.clone(), partition));
+                if offset.0 >= 0 {
+                    rows.push(CommittedOffset { topic, topic_id, partition, offset, metadata });
+                }
+                if after.is_some() {
+                    page.next = Some(OffsetsCursor { group, after });
+                    return page;
+                }
             }
         }
+        page
+    }
+}
+
+impl GroupTable {
+    /// Answers OffsetFetch for one group.
+    pub(in crate::group) fn fetch_offsets(
+        &self,
+        step: &Step<'_>,
+        caller: &Caller,
+        request: &FetchOffsets,
+    ) -> Response {
+        let group = &request.group;
+        let is_by_id = caller.version >= BY_ID_FROM;
+        let found = self.check_fetch(group).and_then(|()| match &group.topics {
+            Some(topics) => self.offsets.fetch_some(step, is_by_id, request, topics),
+            None => self.offsets.fetch_all(step, is_by_id, request),
+        });
+        let (mut topics, error_code) = match found {
+            Ok(topics) => (topics, ErrorCode::None),
+            Err(error) => (Vec::new(), error),
+        };
+        if group.unknown_tagged_fields.get(POSITION_TAG).is_some() {
+            topics
+                .iter_mut()
+                .for_each(|topic| self.offsets.add_details(step, &group.group_id, topic));
+        }
+        let group_id = group.group_id.clone();
+        Response::OffsetFetch(OffsetFetchGroupResult {
+            group_id,
+            topics,
+            error_code,
+            ..Default::default()
+        })
     }
 
     /// Whether the caller is what it says it is. Only members of consumer and streams groups say so.
@@ -96,6 +131,21 @@ impl Groups {
                 consumer.check_fetch(member.as_deref().unwrap_or_default(), group.member_epoch)
             }
             _ => Ok(()),
+        }
+    }
+}
+
+impl Offsets {
+    /// Says of each partition what was deleted unread. Only its leader knows the age.
+    fn add_details(&self, step: &Step<'_>, group: &str, topic: &mut OffsetFetchGroupTopicResult) {
+        let Some(id) = step.topics.by_name(&topic.name).map(|known| known.id) else { return };
+        for row in topic.partitions.iter_mut().filter(|row| row.committed_offset >= Offset::ZERO) {
+            if let Some(stored) = self.store.get(group, &topic.name, row.partition_index) {
+                let start = step.topics.log_start(id, row.partition_index);
+                let deleted_unread = stored.unread().total(stored.offset, start);
+                let detail = Detail { age_ms: None, deleted_unread };
+                row.unknown_tagged_fields.push(POSITION_TAG, detail.encode().into());
+            }
         }
     }
 
@@ -129,11 +179,11 @@ impl Groups {
                     partitions.push(no_offset(*partition, no_topic(is_by_id)));
                     continue;
                 }
-                if request.require_stable && self.offsets.pending.has(group, name, *partition) {
+                if request.require_stable && self.pending.has(group, name, *partition) {
                     partitions.push(no_offset(*partition, ErrorCode::UnstableOffsetCommit));
                     continue;
                 }
-                let committed = self.offsets.store.get(group, name, *partition);
+                let committed = self.store.get(group, name, *partition);
                 partitions.push(
                     match committed.filter(|commit| may_be_same(commit.topic_id(), id)) {
                         Some(committed) => budget.row(*partition, committed)?,
@@ -161,7 +211,7 @@ impl Groups {
         let mut budget = MetadataBudget::default();
         let mut results: Vec<OffsetFetchGroupTopicResult> = Vec::new();
         let mut last: Option<&Str> = None;
-        for (name, partition, committed) in self.offsets.store.of_group(group, None) {
+        for (name, partition, committed) in self.store.of_group(group, None) {
             if last != Some(name) {
                 last = Some(name);
                 let topic_id = step.topics.by_name(name).map_or(TopicId::ZERO, |topic| topic.id);
@@ -169,7 +219,7 @@ impl Groups {
                 results.push(OffsetFetchGroupTopicResult { name, topic_id, ..Default::default() });
             }
             let topic = results.last_mut().expect("invariant: pushed with the first partition");
-            if request.require_stable && self.offsets.pending.has(group, name, partition) {
+            if request.require_stable && self.pending.has(group, name, partition) {
                 topic.partitions.push(no_offset(partition, ErrorCode::UnstableOffsetCommit));
             } else if may_be_same(committed.topic_id(), topic.topic_id) {
                 topic.partitions.push(budget.row(partition, committed)?);

@@ -155,7 +155,7 @@ impl Life {
             }
         }
         // What has expired and is gone must not come back.
-        let store = &self.script.groups.offsets.store;
+        let store = &self.script.groups.table.offsets.store;
         self.model.retain(|(group, topic, partition), _| {
             store.get(GROUPS[*group], TOPICS[*topic], PartitionIndex(*partition)).is_some()
         });
@@ -183,7 +183,11 @@ fn acknowledged_commits_never_regress() {
         }
         // In the end nobody comes back, and nothing is left: neither offsets nor groups.
         life.script.advance(2 * RETENTION_MS + 3 * CHECK_MS);
-        assert!(life.script.groups.groups.is_empty(), "{:?}", life.script.groups.groups);
-        assert_eq!(life.script.groups.offsets.store.bytes(), 0);
+        assert!(
+            life.script.groups.table.groups.is_empty(),
+            "{:?}",
+            life.script.groups.table.groups
+        );
+        assert_eq!(life.script.groups.table.offsets.store.bytes(), 0);
     }
 }

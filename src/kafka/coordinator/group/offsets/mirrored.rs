@@ -2,8 +2,9 @@
 
 use super::super::record::{OffsetKey, OffsetValue, Record};
 use super::super::step::{Step, Topic};
-use super::super::{Effects, Group, Groups, Now, Topics};
+use super::super::{Effects, Groups, Now, Topics};
 use crate::group::handover::{Origin, RECENT_MS};
+use crate::group::table::Group;
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
 use purlin_admin_api::positions::CommittedOffset;
 use purlin_admin_api::tags::MIRROR_TAG;
@@ -129,22 +130,24 @@ impl Groups {
     ) -> (Effects, ErrorCode) {
         let overrides = mode == CopyMode::Override;
         let mut step = Step::new(now, topics);
-        let store = &self.offsets.store;
-        let code = match self.groups.get(group) {
+        let store = &self.table.offsets.store;
+        let code = match self.table.groups.get(group) {
             Some(Group::Share(_)) => ErrorCode::InconsistentGroupProtocol,
             _ if mode != CopyMode::Follow => ErrorCode::None,
-            None if self.groups.len() >= GROUPS_PER_SHARD_MAX => ErrorCode::InvalidCommitOffsetSize,
+            None if self.table.groups.len() >= GROUPS_PER_SHARD_MAX => {
+                ErrorCode::InvalidCommitOffsetSize
+            }
             _ if store.bytes() >= GROUP_OFFSETS_BYTES_MAX => ErrorCode::InvalidCommitOffsetSize,
             _ => ErrorCode::None,
         };
-        let is_idle = overrides || self.groups.get(group).is_some_and(Group::is_vacant);
+        let is_idle = overrides || self.table.groups.get(group).is_some_and(Group::is_vacant);
         let moved: BTreeSet<_> = store
             .of_group(group, None)
             .filter(|entry| !overrides && entry.2.author() != Author::Mirror)
             .map(|entry| entry.2.topic_id())
             .collect_tree();
         for CommittedOffset { topic, topic_id, partition, offset, metadata } in offsets {
-            let stored = self.offsets.store.get(group, &topic, partition);
+            let stored = self.table.offsets.store.get(group, &topic, partition);
             // Written again in time, so that it does not expire while the source keeps it.
             let is_current = stored.is_some_and(|commit| {
                 commit.author() == Author::Mirror
@@ -156,7 +159,7 @@ impl Groups {
                 || is_current
                 || (mode == CopyMode::Refresh && stored.is_none())
                 || moved.contains(&topic_id)
-                || (!is_idle && self.is_subscribed(group, &topic))
+                || (!is_idle && self.table.is_subscribed(group, &topic))
                 || topics.by_id(topic_id).is_none()
             {
                 continue;
@@ -170,7 +173,7 @@ impl Groups {
             };
             Author::Mirror.sign(&mut value);
             let key = OffsetKey { group: group.clone(), topic: topic.into(), partition };
-            self.write(&mut step, &Record::Offset { key, value: Some(value) });
+            self.table.write(&mut step, &Record::Offset { key, value: Some(value) });
         }
         if let Some(group_type) = group_type.filter(|_| moved.is_empty()) {
             self.retype(&mut step, group, group_type);
@@ -180,13 +183,13 @@ impl Groups {
 
     /// Gives a group without members the type that it has at the source, so that its tools find it.
     fn retype(&mut self, step: &mut Step<'_>, name: &Str, wanted: GroupType) {
-        let present = match self.groups.get(name).filter(|group| group.is_vacant()) {
+        let present = match self.table.groups.get(name).filter(|group| group.is_vacant()) {
             Some(Group::Classic(_)) => GroupType::Classic,
             Some(Group::Consumer(_)) => GroupType::Consumer,
             Some(Group::Streams(_)) => GroupType::Streams,
             Some(Group::Share(_)) | None => return,
         };
-        if present == wanted || !self.offsets.has_any(name) {
+        if present == wanted || !self.table.offsets.has_any(name) {
             return;
         }
         self.forget_group(step, name);
@@ -194,9 +197,9 @@ impl Groups {
             GroupType::Classic => {}
             GroupType::Consumer => {
                 let value = Some(Default::default());
-                self.write(step, &Record::ConsumerGroup { group: name.clone(), value });
+                self.table.write(step, &Record::ConsumerGroup { group: name.clone(), value });
             }
-            GroupType::Streams => self.add_empty_streams_group(step, name),
+            GroupType::Streams => self.streams().add_empty_streams_group(step, name),
         }
     }
 }

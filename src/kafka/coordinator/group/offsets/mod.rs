@@ -14,8 +14,7 @@
 //! | `pending` | offsets of open transactions |
 //! | `commit` | OffsetCommit and TxnOffsetCommit |
 //! | `claim` | the commits that a member's epoch allows |
-//! | `fetch` | OffsetFetch |
-//! | `export` | all offsets, for the catalog of tiered storage |
+//! | `fetch` | OffsetFetch, and all offsets for the catalog of tiered storage |
 //! | `mirrored` | offsets from another cluster |
 //! | `recreated` | commits that are meant for a deleted topic of the same name |
 //! | `unread` | offsets that were deleted before their commit |
@@ -25,7 +24,6 @@
 mod claim;
 mod commit;
 mod delete;
-mod export;
 mod fetch;
 #[cfg(test)]
 mod life;
@@ -43,8 +41,9 @@ pub use mirrored::{CopyMode, GroupType};
 pub(crate) use recreated::OF_DELETED_TOPIC;
 pub use unread::{TopicOffsets, Unread};
 
+use super::Groups;
 use super::record::{OffsetKey, OffsetValue};
-use super::{Group, Groups};
+use super::table::{Group, GroupTable};
 use crate::admission::Shortage;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitPartition;
 use purlin_base::protocol::{ErrorCode, Str};
@@ -109,6 +108,28 @@ impl Offsets {
 }
 
 impl Groups {
+    /// Applies an offset record that is part of a transaction.
+    pub(crate) fn replay_pending_offset(
+        &mut self,
+        producer_id: ProducerId,
+        key: OffsetKey,
+        value: OffsetValue,
+    ) {
+        self.table.ensure_group(&key.group);
+        self.table.offsets.pending.add(producer_id, key, value);
+    }
+
+    /// Applies a transaction marker.
+    pub(crate) fn replay_marker(&mut self, producer_id: ProducerId, commit: bool) {
+        let commit = commit || Mutant::AbortedOffsetsApplied.is_active();
+        for (key, value) in self.table.offsets.pending.complete(producer_id, commit) {
+            self.table.offsets.store.set(&key, &value);
+            self.table.ensure_group(&key.group);
+        }
+    }
+}
+
+impl GroupTable {
     /// Applies a record of an offset. The first one makes the group, if there is none.
     pub(super) fn replay_offset(&mut self, key: OffsetKey, value: Option<OffsetValue>) {
         let Some(value) = value else {
@@ -118,26 +139,6 @@ impl Groups {
         self.offsets.pending.supersede(&key);
         self.offsets.store.set(&key, &value);
         self.ensure_group(&key.group);
-    }
-
-    /// Applies an offset record that is part of a transaction.
-    pub(crate) fn replay_pending_offset(
-        &mut self,
-        producer_id: ProducerId,
-        key: OffsetKey,
-        value: OffsetValue,
-    ) {
-        self.ensure_group(&key.group);
-        self.offsets.pending.add(producer_id, key, value);
-    }
-
-    /// Applies a transaction marker.
-    pub(crate) fn replay_marker(&mut self, producer_id: ProducerId, commit: bool) {
-        let commit = commit || Mutant::AbortedOffsetsApplied.is_active();
-        for (key, value) in self.offsets.pending.complete(producer_id, commit) {
-            self.offsets.store.set(&key, &value);
-            self.ensure_group(&key.group);
-        }
     }
 
     fn ensure_group(&mut self, group: &Str) {

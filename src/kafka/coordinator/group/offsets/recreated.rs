@@ -11,6 +11,7 @@ use super::store::Committed;
 use super::{OffsetKey, OffsetValue, Offsets, may_be_same};
 use crate::group::record::Record;
 use crate::group::step::{Now, Step};
+use crate::group::table::GroupTable;
 use crate::group::{Effects, Groups, Topics};
 use purlin_base::protocol::messages::offset_commit::OffsetCommitTopicResult;
 use purlin_base::protocol::{ErrorCode, Str};
@@ -138,20 +139,7 @@ impl Offsets {
 }
 
 impl Groups {
-    /// Stores offset 0, unless the group has an offset in this topic, or one is pending.
-    pub(super) fn start_at_zero(&mut self, step: &mut Step<'_>, key: OffsetKey, topic_id: TopicId) {
-        let stored = self.offsets.store.get(&key.group, &key.topic, key.partition);
-        let pending = self.offsets.pending.values(&key).map(|value| value.topic_id);
-        if pending.chain(stored.map(Committed::topic_id)).any(|id| may_be_same(id, topic_id)) {
-            return;
-        }
-        let commit_time = step.now.time;
-        let value =
-            OffsetValue { offset: Offset::ZERO, commit_time, topic_id, ..Default::default() };
-        self.write(step, &Record::Offset { key, value: Some(value) });
-    }
-
-    /// Does [`Self::start_at_zero`] for the rows of a transaction that got [`OF_DELETED_TOPIC`].
+    /// Does `GroupTable::start_at_zero` for the rows of a transaction that got [`OF_DELETED_TOPIC`].
     pub(crate) fn start_refused(
         &mut self,
         now: Now,
@@ -166,10 +154,25 @@ impl Groups {
             for row in result.partitions.iter().filter(|row| row.error_code == OF_DELETED_TOPIC) {
                 let partition = row.partition_index;
                 let key = OffsetKey { group: group.detach(), topic: topic.name.clone(), partition };
-                self.start_at_zero(&mut step, key, topic.id);
+                self.table.start_at_zero(&mut step, key, topic.id);
             }
         }
         step.into_effects()
+    }
+}
+
+impl GroupTable {
+    /// Stores offset 0, unless the group has an offset in this topic, or one is pending.
+    pub(super) fn start_at_zero(&mut self, step: &mut Step<'_>, key: OffsetKey, topic_id: TopicId) {
+        let stored = self.offsets.store.get(&key.group, &key.topic, key.partition);
+        let pending = self.offsets.pending.values(&key).map(|value| value.topic_id);
+        if pending.chain(stored.map(Committed::topic_id)).any(|id| may_be_same(id, topic_id)) {
+            return;
+        }
+        let commit_time = step.now.time;
+        let value =
+            OffsetValue { offset: Offset::ZERO, commit_time, topic_id, ..Default::default() };
+        self.write(step, &Record::Offset { key, value: Some(value) });
     }
 }
 

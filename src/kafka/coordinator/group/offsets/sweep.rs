@@ -10,9 +10,10 @@
 
 use super::may_be_same;
 use super::store::Committed;
+use crate::group::Groups;
 use crate::group::step::Step;
+use crate::group::table::{Group, GroupTable};
 use crate::group::timers::Timer;
-use crate::group::{Group, Groups};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
 use purlin_base::types::point::PIPELINE_GROUP_PREFIX;
@@ -54,15 +55,15 @@ struct Sweep {
 impl Groups {
     /// Keeps offsets for at least `retention_ms_min`, or indefinitely while `is_suspended`.
     pub(crate) fn limit_offset_expiry(&mut self, retention_ms_min: i64, is_suspended: bool) {
-        self.offsets.sweeps.retention_ms_min = retention_ms_min;
-        self.offsets.sweeps.is_expiry_suspended = is_suspended;
+        self.table.offsets.sweeps.retention_ms_min = retention_ms_min;
+        self.table.offsets.sweeps.is_expiry_suspended = is_suspended;
     }
 
     /// Looks for expired offsets from now on: not at once, as members need time to come back to a
     /// cluster that was down.
     pub(in crate::group) fn start_offset_expiry(&mut self, step: &Step<'_>) {
         let due_ms = step.now.monotonic_ms.saturating_add(self.config.offsets_retention_check_ms);
-        self.offsets.sweeps.expiry_due_ms = due_ms;
+        self.table.offsets.sweeps.expiry_due_ms = due_ms;
         self.timers.set(Timer::OffsetExpiry, due_ms);
     }
 
@@ -72,7 +73,7 @@ impl Groups {
         step: &mut Step<'_>,
         deleted: &BTreeSet<(Str, TopicId)>,
     ) {
-        let known = deleted.iter().filter(|(name, _)| self.offsets.store.knows(name));
+        let known = deleted.iter().filter(|(name, _)| self.table.offsets.store.knows(name));
         let names: BTreeSet<Str> = known.map(|(name, _)| name.detach()).collect_tree();
         if !names.is_empty() {
             self.want_sweep(step, names);
@@ -85,7 +86,7 @@ impl Groups {
     }
 
     fn want_sweep(&mut self, step: &mut Step<'_>, deleted: BTreeSet<Str>) {
-        self.offsets.sweeps.deleted.get_or_insert_default().extend(deleted);
+        self.table.offsets.sweeps.deleted.get_or_insert_default().extend(deleted);
         // Not in this step: it must not write, because nobody asked whether that is possible now.
         self.timers.set(Timer::OffsetExpiry, step.now.monotonic_ms);
     }
@@ -94,7 +95,7 @@ impl Groups {
     pub(in crate::group) fn expire_offsets(&mut self, step: &mut Step<'_>) {
         let now_ms = step.now.monotonic_ms;
         let check_ms = self.config.offsets_retention_check_ms;
-        let sweeps = &mut self.offsets.sweeps;
+        let sweeps = &mut self.table.offsets.sweeps;
         let mut sweep = sweeps.current.take().unwrap_or_else(|| {
             let expires = now_ms >= sweeps.expiry_due_ms;
             if expires {
@@ -104,9 +105,9 @@ impl Groups {
             Sweep { expires, deleted, ..Default::default() }
         });
         sweep.expires &= !sweeps.is_expiry_suspended;
-        self.offsets.recreated.expire(step.now);
+        self.table.offsets.recreated.expire(step.now);
         let is_done = self.sweep(step, &mut sweep);
-        let sweeps = &mut self.offsets.sweeps;
+        let sweeps = &mut self.table.offsets.sweeps;
         let due_ms = if is_done && sweeps.deleted.is_none() {
             sweeps.expiry_due_ms
         } else {
@@ -122,7 +123,9 @@ impl Groups {
         let mut left = GROUP_SWEEP_OFFSETS_PER_STEP;
         while left > 0 && !step.is_large() {
             let from = (Bound::Included(sweep.group.as_str()), Bound::Unbounded);
-            let Some((name, _)) = self.groups.range::<str, _>(from).next() else { return true };
+            let Some((name, _)) = self.table.groups.range::<str, _>(from).next() else {
+                return true;
+            };
             let name = name.clone();
             if name != sweep.group {
                 sweep.group = name.clone();
@@ -131,7 +134,7 @@ impl Groups {
             left -= 1;
             let is_whole = self.sweep_group(step, sweep, &mut left);
             if is_whole {
-                if sweep.expires && self.has_nothing_left(&name) {
+                if sweep.expires && self.table.has_nothing_left(&name) {
                     self.forget_group(step, &name);
                 }
                 // The next text after a name is the same with a zero behind it.
@@ -145,15 +148,16 @@ impl Groups {
     /// Looks at offsets of the group at which the sweep is, and gives whether it came to their end.
     fn sweep_group(&mut self, step: &mut Step<'_>, sweep: &mut Sweep, left: &mut usize) -> bool {
         let name = sweep.group.clone();
-        let Some(group) = self.groups.get(&name) else { return true };
+        let Some(group) = self.table.groups.get(&name) else { return true };
         let expires = sweep.expires && !name.starts_with(PIPELINE_GROUP_PREFIX);
         let unread_since = if expires { group.unread_since() } else { None };
         let retention_ms =
-            self.config.offsets_retention_ms.max(self.offsets.sweeps.retention_ms_min);
+            self.config.offsets_retention_ms.max(self.table.offsets.sweeps.retention_ms_min);
         let mut doomed = Vec::new();
         let mut topic: Option<TopicState> = None;
         let mut is_whole = true;
-        for (name, partition, committed) in self.offsets.store.of_group(&name, sweep.after.as_ref())
+        for (name, partition, committed) in
+            self.table.offsets.store.of_group(&name, sweep.after.as_ref())
         {
             if *left == 0 {
                 is_whole = false;
@@ -172,7 +176,13 @@ impl Groups {
                     is_expired(committed, since, step.now.time, retention_ms, counted_ms)
                 });
             if state.is_gone(committed) && state.is_subscribed && !group.is_vacant() {
-                self.offsets.recreated.note(step.now, &sweep.group, name, partition, committed);
+                self.table.offsets.recreated.note(
+                    step.now,
+                    &sweep.group,
+                    name,
+                    partition,
+                    committed,
+                );
             }
             if is_expired || state.is_gone(committed) {
                 doomed.push((name.clone(), partition));
@@ -182,16 +192,19 @@ impl Groups {
         }
         for (topic, partition) in doomed {
             // The tombstone would also delete the offset that a transaction is about to commit.
-            if !self.offsets.pending.has(&name, &topic, partition) {
-                self.forget_offset(step, &name, &topic, partition);
+            if !self.table.offsets.pending.has(&name, &topic, partition) {
+                self.table.forget_offset(step, &name, &topic, partition);
             }
         }
         is_whole
     }
+}
 
+impl GroupTable {
     /// Whether a group has neither members nor offsets.
     fn has_nothing_left(&self, name: &Str) -> bool {
-        self.groups.get(name).is_some_and(Group::is_vacant) && self.first_offset(name).is_none()
+        self.groups.get(name).is_some_and(Group::is_vacant)
+            && self.offsets.first_offset(name).is_none()
     }
 }
 

@@ -104,7 +104,7 @@ fn fetch(script: &mut Script, topic: &str, partition: i32) -> (i64, i32, Option<
 const NO_OFFSET: (i64, i32, Option<Str>, ErrorCode) = (-1, -1, Some(Str::EMPTY), ErrorCode::None);
 
 fn groups(script: &mut Script) -> Vec<String> {
-    script.groups.groups.keys().map(Str::to_string).collect()
+    script.groups.table.groups.keys().map(Str::to_string).collect()
 }
 
 /// Section 7, commit, "Simple consumers": the first commit of a consumer without a group's protocol

@@ -3,9 +3,10 @@
 //! The gap between a commit and the log start vanishes when the consumer resets. So each commit adds
 //! the gap of its predecessor to a count, which is stored with the offset.
 
+use super::super::Groups;
 use super::super::record::OffsetValue;
-use super::super::{Group, Groups};
 use super::mirrored::Author;
+use crate::group::table::Group;
 use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::protocol::Str;
 use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
@@ -90,7 +91,7 @@ pub struct TopicOffsets {
 impl Groups {
     /// Appends whole topics to `all`, and takes their partitions off `budget`, while that lasts.
     pub(crate) fn list_offsets(&self, all: &mut Vec<TopicOffsets>, budget: &mut usize) {
-        for (group, topic, partition, committed) in self.offsets.store.rows() {
+        for (group, topic, partition, committed) in self.table.offsets.store.rows() {
             if committed.offset < Offset::ZERO {
                 continue;
             }
@@ -103,7 +104,7 @@ impl Groups {
                     group: group.clone(),
                     topic: topic.clone(),
                     topic_id: committed.topic_id(),
-                    has_members: self.groups.get(group).is_some_and(reads),
+                    has_members: self.table.groups.get(group).is_some_and(reads),
                     committed_at: TimestampMs::NONE,
                     partitions: Vec::new(),
                 });

@@ -2,14 +2,14 @@
 
 use super::assignor::{Assignment, Subscribed, assign};
 use super::state::{ShareGroup, by_topic, member_bytes, to_stored};
-use super::{MemberLimits, Refusal, ShareResponse};
+use super::{MemberLimits, Refusal, ShareGroups, ShareResponse};
 use crate::group::record::share::{
     ShareCurrentValue, ShareGroupValue, ShareMemberValue, ShareRecord,
 };
 use crate::group::record::{TargetMemberValue, TargetValue};
 use crate::group::step::Step;
 use crate::group::timers::Timer;
-use crate::group::{Caller, Groups, Topics};
+use crate::group::{Caller, Topics};
 use crate::limits::GROUP_SHARD_MEMBERS_BYTES_MAX;
 use crate::limits::share::{GROUP_BYTES_MAX, MEMBER_BYTES_MAX, MEMBER_ID_CHARS_MAX};
 use purlin_admin_api::receipts::MEMBER_SESSION_MS;
@@ -35,7 +35,7 @@ const HELPER_HEARTBEAT_MS: i32 = 1_000;
 const EPOCH_JOIN: i32 = 0;
 const EPOCH_LEAVE: i32 = -1;
 
-impl Groups {
+impl ShareGroups<'_> {
     pub(super) fn share_heartbeat(
         &mut self,
         step: &mut Step<'_>,
@@ -49,10 +49,12 @@ impl Groups {
         let id = request.member_id.detach();
         if request.member_epoch == EPOCH_JOIN {
             self.ensure_share_group(step, &name)?;
-        } else if !self.groups.contains_key(&name) && self.may_be_arriving(step.topics, &name) {
+        } else if !self.table.groups.contains_key(&name)
+            && self.table.may_be_arriving(step.topics, &name)
+        {
             return Err((ErrorCode::UnknownMemberId, format!("Group {name} has no members here.")));
         }
-        let group = self.find_share_group(&name)?;
+        let group = self.table.find_share_group(&name)?;
         group.admit(&id, request.member_epoch, step.now.monotonic_ms)?;
         if request.member_epoch == EPOCH_LEAVE {
             self.remove_share_member(step, &name, &id);
@@ -73,7 +75,7 @@ impl Groups {
         let is_resubscribed = old.is_none_or(|old| old.topics != new.topics);
         if old != Some(&new) {
             self.check_share_capacity(group, old, &new, limits)?;
-            self.write_share(step, &name, &ShareRecord::Member(id.clone(), Some(new)));
+            self.table.write_share(step, &name, &ShareRecord::Member(id.clone(), Some(new)));
         }
         let timer = Timer::Session { group: name.clone(), member: id.clone() };
         self.timers.set(timer, step.now.monotonic_ms + session_ms);
@@ -102,7 +104,7 @@ impl Groups {
             )
         } else if member_bytes(new) > MEMBER_BYTES_MAX
             || (growth > 0 && group.bytes + growth > GROUP_BYTES_MAX)
-            || (growth > 0 && self.members_bytes + growth > GROUP_SHARD_MEMBERS_BYTES_MAX)
+            || (growth > 0 && self.table.members_bytes + growth > GROUP_SHARD_MEMBERS_BYTES_MAX)
         {
             "the members' subscriptions are too large; subscribe to fewer topics".to_owned()
         } else {
@@ -119,32 +121,36 @@ impl Groups {
         id: &Str,
     ) {
         self.timers.clear(&Timer::Session { group: name.clone(), member: id.clone() });
-        self.write_share(step, name, &ShareRecord::CurrentMember(id.clone(), None));
-        self.write_share(step, name, &ShareRecord::TargetMember(id.clone(), None));
-        self.write_share(step, name, &ShareRecord::Member(id.clone(), None));
+        self.table.write_share(step, name, &ShareRecord::CurrentMember(id.clone(), None));
+        self.table.write_share(step, name, &ShareRecord::TargetMember(id.clone(), None));
+        self.table.write_share(step, name, &ShareRecord::Member(id.clone(), None));
         self.raise_share_epoch(step, name, true);
-        if let Some(group) = self.share_group_mut(name).filter(|group| group.members.is_empty()) {
+        if let Some(group) =
+            self.table.share_group_mut(name).filter(|group| group.members.is_empty())
+        {
             group.assigned_at_ms = None;
             let value = TargetValue { epoch: group.epoch, ..Default::default() };
-            self.write_share(step, name, &ShareRecord::Target(Some(value)));
+            self.table.write_share(step, name, &ShareRecord::Target(Some(value)));
         }
     }
 
     /// Raises the group epoch if the members or their topics have changed.
     fn raise_share_epoch(&mut self, step: &mut Step<'_>, name: &Str, members_changed: bool) {
-        let Some(group) = self.share_group(name) else { return };
+        let Some(group) = self.table.share_group(name) else { return };
         let topics_hash = group.hash_topics(step.topics);
         if members_changed || topics_hash != group.topics_hash {
             let epoch = group.epoch.saturating_add(1);
             let value = ShareGroupValue { epoch, topics_hash, ..Default::default() };
-            self.write_share(step, name, &ShareRecord::Group(Some(value)));
+            self.table.write_share(step, name, &ShareRecord::Group(Some(value)));
         }
     }
 
     /// Computes new targets if they are outdated. Returns the delay, if it is too early for that.
     fn reassign(&mut self, step: &mut Step<'_>, name: &Str, limits: MemberLimits) -> Option<i32> {
-        let group =
-            self.share_group_mut(name).filter(|group| group.assignment_epoch != group.epoch)?;
+        let group = self
+            .table
+            .share_group_mut(name)
+            .filter(|group| group.assignment_epoch != group.epoch)?;
         let now_ms = step.now.monotonic_ms;
         let interval_ms = i64::from(limits.assignment_interval_ms);
         let wait_ms = group.assigned_at_ms.map_or(0, |at_ms| at_ms + interval_ms - now_ms);
@@ -163,7 +169,7 @@ impl Groups {
         let value = TargetValue { epoch: group.epoch, ..Default::default() };
         records.push(ShareRecord::Target(Some(value)));
         for record in &records {
-            self.write_share(step, name, record);
+            self.table.write_share(step, name, record);
         }
         None
     }
@@ -177,7 +183,7 @@ impl Groups {
         request: &ShareGroupHeartbeatRequest,
         backlogs: &Assignment,
     ) -> (ShareGroupHeartbeatResponse, Vec<TopicId>) {
-        let Some(group) = self.share_group_mut(name) else { return Default::default() };
+        let Some(group) = self.table.share_group_mut(name) else { return Default::default() };
         let epoch = group.assignment_epoch;
         let Some(member) = group.members.get_mut(id) else { return Default::default() };
         // While the assignment is deferred, the target may name topics that the member has dropped.
@@ -223,7 +229,11 @@ impl Groups {
                 assigned: to_stored(&assigned),
                 ..Default::default()
             };
-            self.write_share(step, name, &ShareRecord::CurrentMember(id.clone(), Some(value)));
+            self.table.write_share(
+                step,
+                name,
+                &ShareRecord::CurrentMember(id.clone(), Some(value)),
+            );
         }
         let row = |(topic_id, partitions)| AssignedTopicPartitions {
             topic_id,

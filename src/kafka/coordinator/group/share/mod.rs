@@ -6,6 +6,7 @@
 mod assignor;
 mod heartbeat;
 mod helpers;
+mod replay;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -14,8 +15,9 @@ pub(super) use state::ShareGroup;
 
 use super::record::share::{ShareGroupValue, ShareRecord};
 use super::step::Step;
-use super::timers::Timer;
-use super::{Caller, Effects, Group, Groups, Now, Topics};
+use super::table::{Group, GroupTable};
+use super::timers::{Timer, Timers};
+use super::{Caller, Effects, Groups, Now, Topics};
 use crate::limits::GROUPS_PER_SHARD_MAX;
 use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareGroup, DescribedShareMember, ShareAssignedTopic, ShareAssignment,
@@ -74,64 +76,29 @@ pub(crate) enum ShareResponse {
 
 type Refusal = (ErrorCode, String);
 
-impl Groups {
-    pub(crate) fn handle_share(
-        &mut self,
-        now: Now,
-        topics: &dyn Topics,
-        request: ShareRequest,
-    ) -> (Effects, ShareResponse) {
-        let mut step = Step::new(now, topics);
-        let response = match request {
-            ShareRequest::Heartbeat { caller, request, limits, backlogs } => {
-                self.share_heartbeat(&mut step, &caller, &request, limits, &backlogs)
-            }
-            ShareRequest::Describe(name) => self.describe_share_group(&step, &name),
-            ShareRequest::Hold { group, creates } => self.hold(&mut step, &group, creates),
-            ShareRequest::Release(name) => {
-                if let Some(group) = self.share_group_mut(&name) {
-                    let others = group.holds.filter(|(count, _)| *count > 1);
-                    group.holds = others.map(|(count, until_ms)| (count - 1, until_ms));
-                }
-                Ok(ShareResponse::Done)
-            }
-            ShareRequest::Delete(name) => self.delete_share_group(&mut step, &name),
-        };
-        let refused = |(code, message): Refusal| ShareResponse::Refused(code, message.into());
-        (step.into_effects(), response.unwrap_or_else(refused))
-    }
+/// What the rules of share groups borrow of a shard for one step.
+pub(super) struct ShareGroups<'a> {
+    table: &'a mut GroupTable,
+    timers: &'a mut Timers,
+}
 
-    pub(crate) fn is_share_group(&self, name: &str) -> bool {
-        self.share_group(name).is_some()
-    }
-
-    fn find_share_group(&self, name: &str) -> Result<&ShareGroup, Refusal> {
-        self.share_group(name).ok_or_else(|| {
-            let is_known = self.groups.contains_key(name);
-            let why = if is_known { "is not a share group" } else { "not found" };
-            (ErrorCode::GroupIdNotFound, format!("Group {name} {why}."))
-        })
+impl<'a> ShareGroups<'a> {
+    pub(super) fn new(table: &'a mut GroupTable, timers: &'a mut Timers) -> Self {
+        Self { table, timers }
     }
 
     /// Creates the group unless the name is in use, by a group of any kind.
     fn ensure_share_group(&mut self, step: &mut Step<'_>, name: &Str) -> Result<(), Refusal> {
-        if self.groups.contains_key(name) {
+        if self.table.groups.contains_key(name) {
             return Ok(());
         }
-        if self.groups.len() >= GROUPS_PER_SHARD_MAX {
+        if self.table.groups.len() >= GROUPS_PER_SHARD_MAX {
             let message = "the coordinator has too many groups; delete unused ones";
             return Err((ErrorCode::GroupMaxSizeReached, message.to_owned()));
         }
         let value = ShareGroupValue { epoch: 1, ..Default::default() };
-        self.write_share(step, name, &ShareRecord::Group(Some(value)));
+        self.table.write_share(step, name, &ShareRecord::Group(Some(value)));
         Ok(())
-    }
-
-    fn check_no_members(&self, name: &str) -> Result<(), Refusal> {
-        if self.find_share_group(name)?.members.is_empty() {
-            return Ok(());
-        }
-        Err((ErrorCode::NonEmptyGroup, format!("share group {name} has members; stop them first")))
     }
 
     fn hold(
@@ -143,9 +110,9 @@ impl Groups {
         if creates {
             self.ensure_share_group(step, name)?;
         }
-        self.check_no_members(name)?;
+        self.table.check_no_members(name)?;
         let now_ms = step.now.monotonic_ms;
-        if let Some(group) = self.share_group_mut(name) {
+        if let Some(group) = self.table.share_group_mut(name) {
             let others = group.holds.filter(|(_, until_ms)| now_ms < *until_ms);
             group.holds = Some((others.map_or(1, |(count, _)| count + 1), now_ms + HOLD_MS_MAX));
         }
@@ -157,14 +124,76 @@ impl Groups {
         step: &mut Step<'_>,
         name: &Str,
     ) -> Result<ShareResponse, Refusal> {
-        self.check_no_members(name)?;
+        self.table.check_no_members(name)?;
         // A transaction that began before the group existed may have committed offsets since.
-        if !self.forget_offsets(step, name) {
+        if !self.table.forget_offsets(step, name) {
             return Err((ErrorCode::CoordinatorLoadInProgress, "try again".to_owned()));
         }
-        self.write_share(step, name, &ShareRecord::Target(None));
-        self.write_share(step, name, &ShareRecord::Group(None));
+        self.table.write_share(step, name, &ShareRecord::Target(None));
+        self.table.write_share(step, name, &ShareRecord::Group(None));
         Ok(ShareResponse::Done)
+    }
+
+    /// Gives every member a whole session after a failover.
+    pub(super) fn start_share_timers(&mut self, step: &Step<'_>) {
+        for (name, group) in &self.table.groups {
+            let Group::Share(group) = group else { continue };
+            for (id, member) in &group.members {
+                let session_ms =
+                    member.metadata.as_ref().map_or(0, |metadata| metadata.session_timeout_ms);
+                let timer = Timer::Session { group: name.clone(), member: id.clone() };
+                self.timers.set(timer, step.now.monotonic_ms + i64::from(session_ms));
+            }
+        }
+    }
+}
+
+impl Groups {
+    pub(crate) fn handle_share(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        request: ShareRequest,
+    ) -> (Effects, ShareResponse) {
+        let mut step = Step::new(now, topics);
+        let response = match request {
+            ShareRequest::Heartbeat { caller, request, limits, backlogs } => {
+                self.share().share_heartbeat(&mut step, &caller, &request, limits, &backlogs)
+            }
+            ShareRequest::Describe(name) => self.table.describe_share_group(&step, &name),
+            ShareRequest::Hold { group, creates } => self.share().hold(&mut step, &group, creates),
+            ShareRequest::Release(name) => {
+                if let Some(group) = self.table.share_group_mut(&name) {
+                    let others = group.holds.filter(|(count, _)| *count > 1);
+                    group.holds = others.map(|(count, until_ms)| (count - 1, until_ms));
+                }
+                Ok(ShareResponse::Done)
+            }
+            ShareRequest::Delete(name) => self.share().delete_share_group(&mut step, &name),
+        };
+        let refused = |(code, message): Refusal| ShareResponse::Refused(code, message.into());
+        (step.into_effects(), response.unwrap_or_else(refused))
+    }
+
+    pub(crate) fn is_share_group(&self, name: &str) -> bool {
+        self.table.share_group(name).is_some()
+    }
+}
+
+impl GroupTable {
+    fn find_share_group(&self, name: &str) -> Result<&ShareGroup, Refusal> {
+        self.share_group(name).ok_or_else(|| {
+            let is_known = self.groups.contains_key(name);
+            let why = if is_known { "is not a share group" } else { "not found" };
+            (ErrorCode::GroupIdNotFound, format!("Group {name} {why}."))
+        })
+    }
+
+    fn check_no_members(&self, name: &str) -> Result<(), Refusal> {
+        if self.find_share_group(name)?.members.is_empty() {
+            return Ok(());
+        }
+        Err((ErrorCode::NonEmptyGroup, format!("share group {name} has members; stop them first")))
     }
 
     fn describe_share_group(&self, step: &Step<'_>, name: &Str) -> Result<ShareResponse, Refusal> {
@@ -179,19 +208,6 @@ impl Groups {
             members: members.collect(),
             ..Default::default()
         }))
-    }
-
-    /// Gives every member a whole session after a failover.
-    pub(super) fn start_share_timers(&mut self, step: &Step<'_>) {
-        for (name, group) in &self.groups {
-            let Group::Share(group) = group else { continue };
-            for (id, member) in &group.members {
-                let session_ms =
-                    member.metadata.as_ref().map_or(0, |metadata| metadata.session_timeout_ms);
-                let timer = Timer::Session { group: name.clone(), member: id.clone() };
-                self.timers.set(timer, step.now.monotonic_ms + i64::from(session_ms));
-            }
-        }
     }
 }
 

@@ -1,10 +1,9 @@
-//! A share group's stored membership, and the replay that alone changes it.
+//! A share group's stored membership, which only replayed records change.
 
 use super::assignor::Assignment;
+use crate::group::memory::free_if_empty;
 use crate::group::record::TopicPartitions;
-use crate::group::record::share::{ShareMemberValue, ShareRecord};
-use crate::group::step::Step;
-use crate::group::{Group, Groups, free_if_empty};
+use crate::group::record::share::ShareMemberValue;
 use crate::sizes::Size;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::Str;
@@ -63,7 +62,7 @@ pub(super) fn to_stored(assignment: &Assignment) -> Vec<TopicPartitions> {
     by_topic(assignment).into_iter().map(row).collect()
 }
 
-fn from_stored(topics: &[TopicPartitions]) -> Assignment {
+pub(super) fn from_stored(topics: &[TopicPartitions]) -> Assignment {
     topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic, *index)))
@@ -86,7 +85,7 @@ impl ShareGroup {
         if self.members.is_empty() { "Empty" } else { "Stable" }
     }
 
-    fn set_metadata(&mut self, id: Str, metadata: Option<ShareMemberValue>) {
+    pub(super) fn set_metadata(&mut self, id: Str, metadata: Option<ShareMemberValue>) {
         let mut member = self.members.remove(&id).unwrap_or_default();
         if let Some(old) = member.metadata.take() {
             self.bytes -= member_bytes(&old);
@@ -106,70 +105,5 @@ impl ShareGroup {
         }
         free_if_empty(&mut self.members);
         free_if_empty(&mut self.subscribers);
-    }
-}
-
-impl Groups {
-    pub(super) fn share_group(&self, name: &str) -> Option<&ShareGroup> {
-        match self.groups.get(name) {
-            Some(Group::Share(group)) => Some(group),
-            _ => None,
-        }
-    }
-
-    pub(super) fn share_group_mut(&mut self, name: &str) -> Option<&mut ShareGroup> {
-        match self.groups.get_mut(name) {
-            Some(Group::Share(group)) => Some(group),
-            _ => None,
-        }
-    }
-
-    /// Writes a record: encodes it, and replays what that gives.
-    pub(super) fn write_share(&mut self, step: &mut Step<'_>, group: &Str, record: &ShareRecord) {
-        let encoded = record.encode(group);
-        let replayed = ShareRecord::decode(encoded.key.clone(), encoded.value.clone());
-        let (group, record) =
-            replayed.ok().flatten().expect("invariant: a record decodes from its own encoding");
-        self.replay_share(&group, record);
-        step.record(encoded);
-    }
-
-    /// Applies a record. After compaction they come in any order, so each value creates its group
-    /// and its member. Any tombstone of a member removes it.
-    pub(crate) fn replay_share(&mut self, name: &Str, record: ShareRecord) {
-        if record.has_value() && self.share_group(name).is_none() {
-            self.replay_classic_group(name.clone(), None);
-            self.groups.insert(name.detach(), Group::Share(ShareGroup::default()));
-        }
-        let Some(group) = self.share_group_mut(name) else { return };
-        let before = group.bytes;
-        match record {
-            ShareRecord::Group(None) => {
-                self.members_bytes -= before;
-                return self.drop_group(name);
-            }
-            ShareRecord::Group(Some(value)) => {
-                (group.epoch, group.topics_hash) = (value.epoch, value.topics_hash);
-            }
-            ShareRecord::Target(value) => {
-                group.assignment_epoch = value.map_or(0, |target| target.epoch)
-            }
-            ShareRecord::Member(id, value) => group.set_metadata(id.detach(), value),
-            ShareRecord::TargetMember(id, Some(value)) => {
-                group.members.entry(id.detach()).or_default().target =
-                    from_stored(&value.partitions);
-            }
-            ShareRecord::CurrentMember(id, Some(value)) => {
-                let member = group.members.entry(id.detach()).or_default();
-                (member.epoch, member.previous_epoch) = (value.epoch, value.previous_epoch);
-                member.assigned = from_stored(&value.assigned);
-            }
-            ShareRecord::TargetMember(id, None) | ShareRecord::CurrentMember(id, None) => {
-                // A member's three tombstones share a batch, but compaction drops one if it rejoined.
-                group.set_metadata(id, None);
-            }
-        }
-        let after = group.bytes;
-        self.members_bytes = self.members_bytes - before + after;
     }
 }

@@ -4,10 +4,11 @@ use super::limits::OFFSETS_MAX;
 use super::member::{Current, Member};
 use super::tasks::{Role, Task, from_stored};
 use super::topology::Layout;
+use crate::group::memory::free_if_empty;
 use crate::group::offsets::Claim;
 use crate::group::record::TargetValue;
 use crate::group::record::streams::{GroupValue, StreamsRecord};
-use crate::group::{Topic, Topics, free_if_empty};
+use crate::group::{Topic, Topics};
 use bytes::Bytes;
 use purlin_base::protocol::messages::streams_group_heartbeat::{
     EndpointPartitions, Subtopology, TaskOffset, Topology,

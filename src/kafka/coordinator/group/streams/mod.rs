@@ -28,7 +28,9 @@ pub use limits::QUICK_HEARTBEAT_MS;
 use super::offsets::Claim;
 use super::record::streams::StreamsRecord;
 use super::step::Step;
-use super::{Effects, Group, Groups, Now, Topics};
+use super::table::{Group, GroupTable};
+use super::timers::Timers;
+use super::{Effects, Groups, Now, Topics};
 use crate::limits::{GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
 use crate::share::Refusal;
 use bytes::Bytes;
@@ -54,84 +56,20 @@ pub(crate) enum StreamsResponse {
     Done,
 }
 
-impl Groups {
-    pub(crate) fn handle_streams(
-        &mut self,
-        now: Now,
-        topics: &dyn Topics,
-        name: &Str,
-        request: StreamsRequest,
-    ) -> (Effects, Result<StreamsResponse, Refusal>) {
-        let mut step = Step::new(now, topics);
-        let is_full = self.members_bytes >= GROUP_SHARD_MEMBERS_BYTES_MAX;
-        // An empty classic group may only hold offsets, as after a restore.
-        let is_free = self
-            .groups
-            .get(name)
-            .is_none_or(|group| matches!(group, Group::Classic(group) if group.is_empty()));
-        if let StreamsRequest::Heartbeat(heartbeat) = &request
-            && heartbeat.joins()
-            && is_free
-        {
-            if is_full
-                || (self.groups.len() >= GROUPS_PER_SHARD_MAX && !self.groups.contains_key(name))
-            {
-                return (
-                    step.into_effects(),
-                    Err(Refusal::new(
-                        ErrorCode::GroupMaxSizeReached,
-                        "the coordinator is full; delete unused groups",
-                    )),
-                );
-            }
-            self.forget_group(&mut step, name);
-            self.groups.insert(name.detach(), Group::Streams(Box::default()));
-            self.edit_streams(&mut step, name, |editor| heartbeat.create(editor));
-        }
-        let is_heartbeat = matches!(request, StreamsRequest::Heartbeat(_));
-        let response = self.edit_streams(&mut step, name, |editor| match request {
-            StreamsRequest::Heartbeat(heartbeat) => heartbeat.apply(editor, is_full),
-            StreamsRequest::Describe { with_graph } => {
-                Ok(StreamsResponse::Described(describe::describe(name, editor.group, with_graph)))
-            }
-            StreamsRequest::SetGraph { member, topology_epoch, graph } => {
-                if !editor.group.members.contains_key(&member) {
-                    return Err(ErrorCode::UnknownMemberId.into());
-                }
-                if topology_epoch != editor.group.topology.epoch
-                    || is_full
-                    || graph.len() > limits::TOPOLOGY_BYTES_MAX
-                {
-                    return Err(Refusal::new(
-                        ErrorCode::InvalidRequest,
-                        "the description is of another topology, or too large",
-                    ));
-                }
-                if editor.group.graph.as_ref() != Some(&graph) {
-                    editor.write(&StreamsRecord::Graph(Some(graph)));
-                }
-                Ok(StreamsResponse::Done)
-            }
-        });
-        let response = response.unwrap_or_else(|| {
-            if is_heartbeat && self.may_be_arriving(topics, name) {
-                return Err(ErrorCode::UnknownMemberId.into());
-            }
-            let why = match self.groups.get(name) {
-                Some(Group::Classic(_)) if is_heartbeat && !is_free => {
-                    "is not a streams group; wait until its classic members have left"
-                }
-                Some(_) => "is not a streams group",
-                None => "not found",
-            };
-            Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {name} {why}.")))
-        });
-        (step.into_effects(), response)
+/// What the rules of streams groups borrow of a shard for one step.
+pub(super) struct StreamsGroups<'a> {
+    table: &'a mut GroupTable,
+    timers: &'a mut Timers,
+}
+
+impl<'a> StreamsGroups<'a> {
+    pub(super) fn new(table: &'a mut GroupTable, timers: &'a mut Timers) -> Self {
+        Self { table, timers }
     }
 
     /// Its first member brings the topology.
     pub(super) fn add_empty_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
-        self.groups.insert(name.detach(), Group::Streams(Box::default()));
+        self.table.groups.insert(name.detach(), Group::Streams(Box::default()));
         self.edit_streams(step, name, |editor| {
             editor.write_head(|head| head.epoch = 1);
             editor.write_target_epoch();
@@ -144,10 +82,10 @@ impl Groups {
         name: &Str,
         edit: impl FnOnce(&mut Editor<'_, '_>) -> T,
     ) -> Option<T> {
-        let Group::Streams(group) = self.groups.get_mut(name)? else { return None };
-        self.members_bytes -= group.bytes();
-        let result = edit(&mut Editor::new(name, group, step, &mut self.timers));
-        self.members_bytes += group.bytes();
+        let Group::Streams(group) = self.table.groups.get_mut(name)? else { return None };
+        self.table.members_bytes -= group.bytes();
+        let result = edit(&mut Editor::new(name, group, step, self.timers));
+        self.table.members_bytes += group.bytes();
         Some(result)
     }
 
@@ -176,7 +114,100 @@ impl Groups {
         self.edit_streams(step, name, |editor| {
             tombstones.iter().for_each(|tombstone| editor.write(tombstone))
         });
-        self.drop_group(name);
+        self.table.drop_group(name);
+    }
+
+    /// Gives every member a whole session after a failover.
+    pub(super) fn start_streams_groups(&mut self, step: &mut Step<'_>) {
+        for (name, group) in &mut self.table.groups {
+            let Group::Streams(group) = group else { continue };
+            group.refresh(step.topics);
+            group.review_at_ms = Some(step.now.monotonic_ms + limits::REVIEW_DELAY_MS);
+            let ids: Vec<Str> = group.members.keys().cloned().collect();
+            let mut editor = Editor::new(name, group, step, self.timers);
+            for id in &ids {
+                editor.time_session(id);
+                editor.time_revocation(id);
+            }
+        }
+    }
+}
+
+impl Groups {
+    pub(crate) fn handle_streams(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        name: &Str,
+        request: StreamsRequest,
+    ) -> (Effects, Result<StreamsResponse, Refusal>) {
+        let mut step = Step::new(now, topics);
+        let is_full = self.table.members_bytes >= GROUP_SHARD_MEMBERS_BYTES_MAX;
+        // An empty classic group may only hold offsets, as after a restore.
+        let is_free = self
+            .table
+            .groups
+            .get(name)
+            .is_none_or(|group| matches!(group, Group::Classic(group) if group.is_empty()));
+        if let StreamsRequest::Heartbeat(heartbeat) = &request
+            && heartbeat.joins()
+            && is_free
+        {
+            if is_full
+                || (self.table.groups.len() >= GROUPS_PER_SHARD_MAX
+                    && !self.table.groups.contains_key(name))
+            {
+                return (
+                    step.into_effects(),
+                    Err(Refusal::new(
+                        ErrorCode::GroupMaxSizeReached,
+                        "the coordinator is full; delete unused groups",
+                    )),
+                );
+            }
+            self.forget_group(&mut step, name);
+            self.table.groups.insert(name.detach(), Group::Streams(Box::default()));
+            self.streams().edit_streams(&mut step, name, |editor| heartbeat.create(editor));
+        }
+        let is_heartbeat = matches!(request, StreamsRequest::Heartbeat(_));
+        let response = self.streams().edit_streams(&mut step, name, |editor| match request {
+            StreamsRequest::Heartbeat(heartbeat) => heartbeat.apply(editor, is_full),
+            StreamsRequest::Describe { with_graph } => {
+                Ok(StreamsResponse::Described(describe::describe(name, editor.group, with_graph)))
+            }
+            StreamsRequest::SetGraph { member, topology_epoch, graph } => {
+                if !editor.group.members.contains_key(&member) {
+                    return Err(ErrorCode::UnknownMemberId.into());
+                }
+                if topology_epoch != editor.group.topology.epoch
+                    || is_full
+                    || graph.len() > limits::TOPOLOGY_BYTES_MAX
+                {
+                    return Err(Refusal::new(
+                        ErrorCode::InvalidRequest,
+                        "the description is of another topology, or too large",
+                    ));
+                }
+                if editor.group.graph.as_ref() != Some(&graph) {
+                    editor.write(&StreamsRecord::Graph(Some(graph)));
+                }
+                Ok(StreamsResponse::Done)
+            }
+        });
+        let response = response.unwrap_or_else(|| {
+            if is_heartbeat && self.table.may_be_arriving(topics, name) {
+                return Err(ErrorCode::UnknownMemberId.into());
+            }
+            let why = match self.table.groups.get(name) {
+                Some(Group::Classic(_)) if is_heartbeat && !is_free => {
+                    "is not a streams group; wait until its classic members have left"
+                }
+                Some(_) => "is not a streams group",
+                None => "not found",
+            };
+            Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {name} {why}.")))
+        });
+        (step.into_effects(), response)
     }
 
     /// Skips records of other kinds.
@@ -187,34 +218,19 @@ impl Groups {
     ) -> Result<(), DecodeError> {
         let bytes = value.as_ref().map(Bytes::len);
         let Some((name, record)) = StreamsRecord::decode(key, value)? else { return Ok(()) };
-        if bytes.is_some() && !matches!(self.groups.get(&name), Some(Group::Streams(_))) {
-            self.replay_classic_group(name.clone(), None);
-            self.groups.insert(name.detach(), Group::Streams(Box::default()));
+        if bytes.is_some() && !matches!(self.table.groups.get(&name), Some(Group::Streams(_))) {
+            self.table.replay_classic_group(name.clone(), None);
+            self.table.groups.insert(name.detach(), Group::Streams(Box::default()));
         }
-        if let Some(Group::Streams(group)) = self.groups.get_mut(&name) {
-            self.members_bytes -= group.bytes();
+        if let Some(Group::Streams(group)) = self.table.groups.get_mut(&name) {
+            self.table.members_bytes -= group.bytes();
             if matches!(record, StreamsRecord::Group(None)) {
-                self.drop_group(&name);
+                self.table.drop_group(&name);
             } else {
                 group.replay(record, bytes.unwrap_or(0));
-                self.members_bytes += group.bytes();
+                self.table.members_bytes += group.bytes();
             }
         }
         Ok(())
-    }
-
-    /// Gives every member a whole session after a failover.
-    pub(super) fn start_streams_groups(&mut self, step: &mut Step<'_>) {
-        for (name, group) in &mut self.groups {
-            let Group::Streams(group) = group else { continue };
-            group.refresh(step.topics);
-            group.review_at_ms = Some(step.now.monotonic_ms + limits::REVIEW_DELAY_MS);
-            let ids: Vec<Str> = group.members.keys().cloned().collect();
-            let mut editor = Editor::new(name, group, step, &mut self.timers);
-            for id in &ids {
-                editor.time_session(id);
-                editor.time_revocation(id);
-            }
-        }
     }
 }

@@ -169,7 +169,7 @@ fn no_task_is_held_twice_through_restarts_lost_responses_and_failovers() {
             "seed {seed}"
         );
         script.advance(700_000);
-        assert_eq!((script.groups.groups.len(), script.groups.members_bytes), (0, 0));
+        assert_eq!((script.groups.table.groups.len(), script.groups.table.members_bytes), (0, 0));
     }
 }
 

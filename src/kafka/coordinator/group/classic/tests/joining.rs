@@ -84,7 +84,7 @@ fn trap_7_limits_join_argument_checks() {
     }
     let unknown = fixture.join_now(9, consumer(&"nobody".into()));
     assert_eq!(unknown.error_code, ErrorCode::UnknownMemberId);
-    assert!(fixture.script.groups.groups.is_empty(), "refusals make no groups");
+    assert!(fixture.script.groups.table.groups.is_empty(), "refusals make no groups");
     let joined = fixture.form(2);
     let full = fixture.join_now(9, consumer(&Str::EMPTY));
     assert_eq!(full.error_code, ErrorCode::GroupMaxSizeReached);
@@ -248,7 +248,7 @@ fn what_a_group_may_bring_along_is_bounded() {
 
     // All is given back when nobody is left.
     fixture.leave(5, &[(&joined.member_id, None)]);
-    assert_eq!(fixture.script.groups.members_bytes, 0);
+    assert_eq!(fixture.script.groups.table.members_bytes, 0);
 }
 
 #[test]

@@ -86,10 +86,10 @@ fn live(seed: u64, steps: usize) -> usize {
     let pending =
         life.waiting.iter().find(|ticket| life.fixture.script.response(**ticket).is_none());
     assert_eq!(pending, None);
-    if let Some(Group::Classic(group)) = life.fixture.script.groups.groups.get("g") {
+    if let Some(Group::Classic(group)) = life.fixture.script.groups.table.groups.get("g") {
         assert_eq!((group.state.name(), group.size()), ("Empty", 0));
     }
-    assert_eq!(life.fixture.script.groups.members_bytes, 0);
+    assert_eq!(life.fixture.script.groups.table.members_bytes, 0);
     life.assigned
 }
 
@@ -235,7 +235,7 @@ impl Life {
 
     fn check(&mut self) {
         let groups = &self.fixture.script.groups;
-        let Some(Group::Classic(group)) = groups.groups.get("g") else { return };
+        let Some(Group::Classic(group)) = groups.table.groups.get("g") else { return };
         group.assert_sound();
         let is_set = |timer: Timer| groups.timers.due_ms(&timer).is_some();
         let session = |id: &Str| is_set(Timer::Session { group: "g".into(), member: id.clone() });
@@ -247,7 +247,7 @@ impl Life {
             is_set(Timer::Join { group: "g".into() })
         );
         assert_eq!(!group.unsynced.is_empty(), is_set(Timer::Sync { group: "g".into() }));
-        assert_eq!(groups.members_bytes, group.members_bytes + group.assignments_bytes);
+        assert_eq!(groups.table.members_bytes, group.members_bytes + group.assignments_bytes);
     }
 }
 

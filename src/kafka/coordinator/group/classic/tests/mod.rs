@@ -83,7 +83,7 @@ impl GroupFixture {
     }
 
     fn group(&self) -> &ClassicGroup {
-        match self.script.groups.groups.get("g") {
+        match self.script.groups.table.groups.get("g") {
             Some(Group::Classic(group)) => group,
             other => panic!("no classic group: {other:?}"),
         }

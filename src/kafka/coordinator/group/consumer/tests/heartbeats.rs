@@ -253,7 +253,7 @@ fn trap_8_commit_checks_the_epoch() {
     let mut script = Script::default();
     script.create_topic("t", 2);
     script.beat(join("a", &["t"]));
-    let Some(Group::Consumer(group)) = script.groups.groups.get("g") else {
+    let Some(Group::Consumer(group)) = script.groups.table.groups.get("g") else {
         panic!("a consumer group");
     };
     assert!(group.is_subscribed("t") && !group.is_subscribed("u") && !group.is_empty());

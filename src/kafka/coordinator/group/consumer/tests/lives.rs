@@ -99,7 +99,7 @@ struct World {
 impl World {
     /// Who is in the group, as the broker has it.
     fn members(&self) -> BTreeSet<String> {
-        let group = self.script.groups.groups.get("g");
+        let group = self.script.groups.table.groups.get("g");
         match group {
             Some(Group::Consumer(group)) => group.members.keys().map(Str::to_string).collect(),
             Some(Group::Classic(group)) => group.members().keys().map(Str::to_string).collect(),
@@ -126,7 +126,7 @@ impl World {
                 assert_eq!(other, None, "{partition:?} is also in the hands of {owner}");
             }
         }
-        self.epoch = match self.script.groups.groups.get("g") {
+        self.epoch = match self.script.groups.table.groups.get("g") {
             Some(Group::Consumer(group)) => {
                 assert!(group.epoch >= self.epoch, "the epoch went back from {}", self.epoch);
                 group.epoch

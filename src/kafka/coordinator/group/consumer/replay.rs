@@ -1,0 +1,127 @@
+//! Finds consumer groups in the table, and applies their records to it.
+
+use super::member::{Current, Member};
+use super::partitions::from_record;
+use super::state::ConsumerGroup;
+use crate::group::record::{
+    ConsumerGroupValue, CurrentMemberValue, MemberValue, PatternValue, TargetMemberValue,
+    TargetValue,
+};
+use crate::group::table::{Group, GroupTable};
+use purlin_base::ordered::SortDyn as _;
+use purlin_base::protocol::Str;
+
+impl GroupTable {
+    /// The group, if the broker assigns in it.
+    pub(super) fn consumer_group_mut(&mut self, name: &str) -> Option<&mut ConsumerGroup> {
+        match self.groups.get_mut(name) {
+            Some(Group::Consumer(group)) => Some(group),
+            _ => None,
+        }
+    }
+
+    /// A member of a group in which the broker assigns.
+    pub(super) fn consumer_member(&self, group: &str, member: &str) -> Option<&Member> {
+        match self.groups.get(group) {
+            Some(Group::Consumer(group)) => group.members.get(member),
+            _ => None,
+        }
+    }
+
+    /// The consumer group that a record is about. A record that takes something back needs no group; any
+    /// other one makes it: what was there of another kind was taken back before, or only held offsets.
+    fn replayed_group(&mut self, group: &Str, has_value: bool) -> Option<&mut ConsumerGroup> {
+        if has_value && !matches!(self.groups.get(group), Some(Group::Consumer(_))) {
+            self.replay_classic_group(group.clone(), None);
+            self.groups.insert(group.clone(), Group::Consumer(ConsumerGroup::default()));
+        }
+        match self.groups.get_mut(group) {
+            Some(Group::Consumer(group)) => Some(group),
+            _ => None,
+        }
+    }
+
+    /// Applies a record of a group's epoch.
+    pub(in crate::group) fn replay_consumer_group(
+        &mut self,
+        name: Str,
+        value: Option<ConsumerGroupValue>,
+    ) {
+        let Some(group) = self.replayed_group(&name, value.is_some()) else { return };
+        match value {
+            Some(value) => {
+                group.epoch = value.epoch;
+                group.metadata_hash = value.metadata_hash;
+            }
+            None => {
+                self.members_bytes -= group.bytes;
+                self.drop_group(&name);
+            }
+        }
+    }
+
+    /// Applies a record of a member.
+    pub(in crate::group) fn replay_consumer_member(
+        &mut self,
+        group: Str,
+        member: Str,
+        value: Option<MemberValue>,
+    ) {
+        if let Some(group) = self.replayed_group(&group, value.is_some()) {
+            let before = group.bytes;
+            group.set_metadata(&member, value);
+            let after = group.bytes;
+            self.members_bytes = self.members_bytes + after - before;
+        }
+    }
+
+    /// Applies a record of a target's epoch.
+    pub(in crate::group) fn replay_target(&mut self, group: Str, value: Option<TargetValue>) {
+        if let Some(group) = self.replayed_group(&group, value.is_some()) {
+            let value = value.unwrap_or_default();
+            group.target_epoch = value.epoch;
+            group.target_time = value.time;
+        }
+    }
+
+    /// Applies a record of what a member should have.
+    pub(in crate::group) fn replay_target_member(
+        &mut self,
+        group: Str,
+        member: Str,
+        value: Option<TargetMemberValue>,
+    ) {
+        if let Some(group) = self.replayed_group(&group, value.is_some()) {
+            group.set_target(&member, value.map(|value| from_record(&value.partitions)));
+        }
+    }
+
+    /// Applies a record of what a member has.
+    pub(in crate::group) fn replay_current_member(
+        &mut self,
+        group: Str,
+        member: Str,
+        value: Option<CurrentMemberValue>,
+    ) {
+        if let Some(group) = self.replayed_group(&group, value.is_some()) {
+            group.set_current(&member, value.map(|value| Current::from_record(&value)));
+        }
+    }
+
+    /// Applies a record of a pattern.
+    pub(in crate::group) fn replay_pattern(
+        &mut self,
+        group: Str,
+        pattern: Str,
+        value: Option<PatternValue>,
+    ) {
+        let Some(group) = self.replayed_group(&group, value.is_some()) else { return };
+        match value {
+            Some(mut value) => {
+                value.topics.sort_dyn();
+                group.patterns.insert(pattern, value)
+            }
+            None => group.patterns.remove(&pattern),
+        };
+    }
+}

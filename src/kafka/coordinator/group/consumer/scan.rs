@@ -1,0 +1,95 @@
+//! Matches patterns against the names of all topics, with bounded work in each step.
+
+use super::Viewer;
+use super::pattern::Pattern;
+use super::state::ConsumerGroup;
+use crate::group::step::Topics;
+use crate::limits::GROUP_PATTERN_WORK_PER_STEP;
+use purlin_base::protocol::Str;
+
+/// Bytes of the names that the patterns of a group stand for; names beyond are left out.
+const GROUP_PATTERN_NAMES_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The work of compiling a pattern, for each byte of its text and each of its states.
+const COMPILING_WORK: usize = 20;
+
+/// A look at the names of all topics, under way. It takes the patterns in turn, so that neither its
+/// memory nor the work for one name grows with their number.
+#[derive(Debug)]
+pub(super) struct Scan {
+    pub(super) searches: Vec<Search>,
+    /// How many of the searches are complete.
+    completed: usize,
+    /// The pattern of the search that was interrupted, and the last name that it looked at.
+    interrupted: Option<(Box<Pattern>, Str)>,
+    /// Bytes of the names that were found, for all patterns together.
+    bytes: usize,
+    /// Whether topics came since it began.
+    pub(super) is_outdated: bool,
+}
+
+/// One pattern, and what was found for it.
+#[derive(Debug)]
+pub(super) struct Search {
+    pub(super) text: Str,
+    viewer: Option<Viewer>,
+    pub(super) topics: Vec<Str>,
+}
+
+impl Scan {
+    pub(super) fn new(patterns: impl Iterator<Item = Str>, group: &ConsumerGroup) -> Self {
+        let searches = patterns.map(|text| {
+            let viewer = group.viewers.get(&text).map(|(_, viewer)| viewer.clone());
+            Search { text, viewer, topics: Vec::new() }
+        });
+        let searches = searches.collect();
+        Self { searches, completed: 0, interrupted: None, bytes: 0, is_outdated: false }
+    }
+
+    /// Looks at some more names. Gives whether these were the last.
+    pub(super) fn go_on(&mut self, topics: &dyn Topics) -> bool {
+        let mut work = 0;
+        while let Some(search) = self.searches.get_mut(self.completed) {
+            if work > GROUP_PATTERN_WORK_PER_STEP {
+                return false;
+            }
+            let (pattern, after) = self.interrupted.take().unzip();
+            let Some(mut pattern) = pattern.or_else(|| Pattern::new(&search.text).map(Box::new))
+            else {
+                // A newer release may have let in a text that is no pattern to us.
+                self.completed += 1;
+                continue;
+            };
+            if after.is_none() {
+                work += COMPILING_WORK * (search.text.len() + pattern.work_per_byte());
+            }
+            let mut last: Option<Str> = None;
+            let mut has_more = false;
+            topics.each_name(&mut |name| {
+                if after.as_ref().is_some_and(|after| name <= after.as_str()) {
+                    return;
+                }
+                if last.is_some() {
+                    has_more = true;
+                    return;
+                }
+                if self.bytes + name.len() <= GROUP_PATTERN_NAMES_BYTES_MAX
+                    && pattern.matches(name)
+                    && search.viewer.as_ref().is_none_or(|viewer| viewer.sees(name))
+                {
+                    self.bytes += name.len();
+                    search.topics.push(Str::from(name));
+                }
+                work += (name.len() + 1) * (pattern.work_per_byte() + 1);
+                if work > GROUP_PATTERN_WORK_PER_STEP {
+                    last = Some(Str::from(name));
+                }
+            });
+            match last.filter(|_| has_more) {
+                Some(last) => self.interrupted = Some((pattern, last)),
+                None => self.completed += 1,
+            }
+        }
+        true
+    }
+}

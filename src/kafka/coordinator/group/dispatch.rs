@@ -1,0 +1,178 @@
+//! Requests that go to whichever protocol a group has.
+//!
+//! A member of the classic protocol may be in a classic group or in a consumer group, and a group
+//! of any kind can be deleted.
+
+use super::Groups;
+use super::api::{Caller, Response, Ticket};
+use super::classic::{refused, refused_sync};
+use super::record::Record;
+use super::step::Step;
+use super::table::Group;
+use purlin_base::protocol::messages::delete_groups::DeletedGroup;
+use purlin_base::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use purlin_base::protocol::messages::join_group::JoinGroupRequest;
+use purlin_base::protocol::messages::leave_group::{
+    LeaveGroupRequest, LeaveGroupResponse, LeavingMember,
+};
+use purlin_base::protocol::messages::sync_group::SyncGroupRequest;
+use purlin_base::protocol::{ErrorCode, Str};
+
+/// From this version on a member has to name the protocol that it goes by (KIP-559).
+const PROTOCOL_REQUIRED_FROM: i16 = 5;
+
+/// From this version on several members can leave at once, each with its own error.
+const SEVERAL_FROM: i16 = 3;
+
+impl Groups {
+    /// Answers JoinGroup; nothing when the answer has to wait for other members.
+    pub(super) fn join_group(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: Ticket,
+        caller: &Caller,
+        mut request: JoinGroupRequest,
+    ) -> Option<Response> {
+        if request.group_id.is_empty() {
+            return Some(refused(&request.member_id, ErrorCode::InvalidGroupId));
+        }
+        let timeouts = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
+        if !timeouts.contains(&request.session_timeout_ms) {
+            return Some(refused(&request.member_id, ErrorCode::InvalidSessionTimeout));
+        }
+        // Version 0 has none.
+        if caller.version == 0 || request.rebalance_timeout_ms < 0 {
+            request.rebalance_timeout_ms = request.session_timeout_ms;
+        }
+        if matches!(self.table.groups.get(&request.group_id), Some(Group::Streams(group)) if group.is_empty())
+        {
+            self.streams().forget_streams_group(step, &request.group_id);
+        }
+        if self.table.refuses_classic_members(&request.group_id) {
+            return Some(refused(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
+        }
+        if matches!(self.table.groups.get(&request.group_id), Some(Group::Consumer(_))) {
+            return self.consumer().join_consumer_group(step, ticket, caller, request);
+        }
+        self.classic().join_classic_group(step, ticket, caller, &request)
+    }
+
+    /// Answers LeaveGroup.
+    pub(super) fn leave_group(
+        &mut self,
+        step: &mut Step<'_>,
+        caller: &Caller,
+        mut request: LeaveGroupRequest,
+    ) -> Response {
+        if request.group_id.is_empty() {
+            let error_code = ErrorCode::InvalidGroupId;
+            return Response::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() });
+        }
+        if caller.version < SEVERAL_FROM {
+            let member_id = std::mem::take(&mut request.member_id);
+            request.members = vec![LeavingMember { member_id, ..Default::default() }];
+        }
+
+        if matches!(self.table.groups.get(&request.group_id), Some(Group::Consumer(_))) {
+            return self.consumer().leave_consumer_group(step, caller, request);
+        }
+        let members = self.classic().leave_classic_group(step, &request);
+        Response::LeaveGroup(LeaveGroupResponse {
+            // Where there is room for one error only, it is that of the one member.
+            error_code: match members.first() {
+                Some(member) if caller.version < SEVERAL_FROM => member.error_code,
+                _ => ErrorCode::None,
+            },
+            members,
+            ..Default::default()
+        })
+    }
+
+    /// Answers Heartbeat.
+    pub(super) fn heartbeat(
+        &mut self,
+        step: &mut Step<'_>,
+        caller: &Caller,
+        request: &HeartbeatRequest,
+    ) -> Response {
+        let result = match self.table.groups.get(&request.group_id) {
+            _ if request.group_id.is_empty() => Err(ErrorCode::InvalidGroupId),
+            Some(Group::Consumer(_)) => {
+                return self.consumer().heartbeat_consumer_group(step, caller, request);
+            }
+            Some(Group::Classic(group)) => group.check_heartbeat(request),
+            Some(Group::Share(_) | Group::Streams(_)) | None => Err(ErrorCode::UnknownMemberId),
+        };
+        if matches!(result, Ok(()) | Err(ErrorCode::RebalanceInProgress)) {
+            self.classic().refresh_classic_session(step, &request.group_id, &request.member_id);
+        }
+        let error_code = result.err().unwrap_or(ErrorCode::None);
+        Response::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
+    }
+
+    /// Answers SyncGroup; nothing when the answer has to wait for the leader.
+    pub(super) fn sync_group(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: Ticket,
+        caller: &Caller,
+        request: SyncGroupRequest,
+    ) -> Option<Response> {
+        if caller.version >= PROTOCOL_REQUIRED_FROM
+            && (request.protocol_type.is_none() || request.protocol_name.is_none())
+        {
+            return Some(refused_sync(ErrorCode::InconsistentGroupProtocol));
+        }
+        if request.group_id.is_empty() {
+            return Some(refused_sync(ErrorCode::InvalidGroupId));
+        }
+        if self.table.refuses_classic_members(&request.group_id) {
+            return Some(refused_sync(ErrorCode::UnknownMemberId));
+        }
+        if matches!(self.table.groups.get(&request.group_id), Some(Group::Consumer(_))) {
+            return self.consumer().sync_consumer_group(step, ticket, caller, request);
+        }
+        let Some((name, _)) = self.table.groups.get_key_value(&request.group_id) else {
+            return Some(refused_sync(ErrorCode::UnknownMemberId));
+        };
+        let name = name.clone();
+        self.classic().sync_classic_group(step, ticket, &name, &request)
+    }
+
+    /// Answers DeleteGroups for one group.
+    pub(super) fn delete_group(&mut self, step: &mut Step<'_>, name: &Str) -> Response {
+        let error_code = self.try_delete(step, name).err().unwrap_or(ErrorCode::None);
+        let group_id = name.clone();
+        Response::DeleteGroup(DeletedGroup::new(group_id, error_code))
+    }
+
+    fn try_delete(&mut self, step: &mut Step<'_>, name: &Str) -> Result<(), ErrorCode> {
+        let is_empty = match self.table.groups.get(name) {
+            // It has become a share group since the shell looked, which must delete its state too.
+            Some(Group::Share(_)) => return Err(ErrorCode::CoordinatorLoadInProgress),
+            Some(group) => group.is_vacant(),
+            None => return Err(ErrorCode::GroupIdNotFound),
+        };
+        if !is_empty {
+            return Err(ErrorCode::NonEmptyGroup);
+        }
+        // More offsets than fit one step: the client asks again, and the rest follows.
+        if !self.table.forget_offsets(step, name) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+        self.forget_group(step, name);
+        Ok(())
+    }
+
+    /// Takes back all that is stored of a group without members, but for its offsets.
+    pub(super) fn forget_group(&mut self, step: &mut Step<'_>, group: &Str) {
+        match self.table.groups.get(group) {
+            Some(Group::Classic(_)) => {
+                self.table.write(step, &Record::ClassicGroup { group: group.clone(), value: None });
+            }
+            Some(Group::Consumer(_)) => self.consumer().forget_consumer_group(step, group),
+            Some(Group::Streams(_)) => self.streams().forget_streams_group(step, group),
+            Some(Group::Share(_)) | None => {}
+        }
+    }
+}
