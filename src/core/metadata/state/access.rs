@@ -17,7 +17,8 @@ impl State {
         &self.access
     }
 
-    /// For a snapshot that replaces the state `earlier` of a running node, whose users may have sessions.
+    /// Carries the accounts over from `earlier`, when a snapshot replaces that state on a running
+    /// node whose users may have sessions.
     pub(crate) fn continue_accounts(&mut self, earlier: &Self) {
         Arc::make_mut(&mut self.access).continue_from(&earlier.access);
     }

@@ -1,5 +1,8 @@
 //! The command that advances log starts, compaction horizons (decision 050) and remote tiers
-//! (decision 080). It is stored in the Raft log, so the order of fields is a format.
+//! (decision 080).
+//!
+//! Invariant: a decision counts only in the leader epoch in which it was made, so a deposed leader
+//! moves no bound. The command is stored in the Raft log, so the order of fields is a format.
 
 use super::delta::Delta;
 use super::migration::OldRule;
@@ -29,11 +32,12 @@ pub struct Advance {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Bound {
-    /// Of both tiers.
+    /// The start of the whole log, local and remote.
     LogStart(Offset),
-    /// With the partition state in which every replica had flushed up to it.
+    /// The compaction horizon, with the partition epoch in which every replica had flushed up to
+    /// it.
     Horizon(Offset, PartitionEpoch),
-    /// With a timestamp that no record before it exceeds.
+    /// The start of the local log, with a timestamp that no record before it exceeds.
     LocalStart(Offset, TimestampMs),
     /// Replaces the manifest of this generation, or gives up the remote tier.
     Pointer(u64, Option<Pointer>),
@@ -112,7 +116,7 @@ impl Topic {
         self.bounds.values().filter_map(LogBounds::pointer)
     }
 
-    /// Zero until a leader advances them.
+    /// The partition's bounds, which are zero until a leader advances them.
     pub fn bounds(&self, index: PartitionIndex) -> LogBounds {
         self.bounds.get(&index).copied().unwrap_or_default()
     }

@@ -1,4 +1,7 @@
-//! Registrations of brokers, and who of them may lead.
+//! Broker registration and fencing, and the elections that follow from them.
+//!
+//! Invariant: a new incarnation starts fenced and outside every ISR. Its broker epoch is the Raft
+//! index of its registration, so the requests of an earlier incarnation can be refused.
 
 use super::command::{ChangeFencing, FencingChange, RegisterBroker};
 use super::delta::Delta;
@@ -12,7 +15,7 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::sync::Arc;
 
-/// Registers a broker, fenced: it may lead once it says that it is ready.
+/// Registers a broker as fenced, so that it leads nothing until it reports that it is ready.
 pub(super) fn register(
     state: &mut State,
     index: u64,
@@ -25,7 +28,7 @@ pub(super) fn register(
     check_features(state, &command)?;
     let known = state.broker(id).filter(|before| before.incarnation == command.incarnation);
     if let Some(before) = known {
-        // A retry whose first answer got lost.
+        // This is a retry whose first response was lost.
         return Ok(before.epoch);
     }
     nodes::reached_at(state, id, &command.rpc, delta);
@@ -50,10 +53,10 @@ pub(super) fn register(
     Ok(epoch)
 }
 
-/// Whatever a broker's last incarnation led or held in sync, this one has yet to prove itself.
-/// After an unclean stop it may have lost what it had not synced: it is not eligible any more where
-/// acknowledgements did not wait for the disk. Storage that had failed is trusted again as far as
-/// the new incarnation could open it; it reports anew what it could not.
+/// Takes a new incarnation out of the ISRs, because it has yet to show what it holds. After an
+/// unclean stop it may have lost unsynced records, so it also leaves the ELR of topics with
+/// `write.caching`. Its offline replicas count as online again; it reports those that it still
+/// cannot open.
 fn start_over(state: &mut State, id: NodeId, unclean: bool, delta: &mut Delta) {
     let statuses = BrokerStatuses::of(state);
     let concerned = |partition: &Partition| {
@@ -112,7 +115,7 @@ pub(super) fn change_fencing(
     results.into_iter().map(|result| result.map(|_| ())).collect()
 }
 
-/// Whether anything changed.
+/// Applies one broker's change, and returns whether anything changed.
 fn change_one(
     state: &mut State,
     change: &FencingChange,

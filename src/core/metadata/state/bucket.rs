@@ -1,5 +1,8 @@
-//! What the cluster has decided about its bucket (decision 081). It is stored, so the order of
-//! fields and variants is a format.
+//! What the cluster has decided about its bucket in the object store (decision 081).
+//!
+//! The bucket can be ahead of metadata that was rolled back. So claims and restore points are
+//! recorded here before they are written there. The state is stored, so the order of fields and
+//! variants is a format.
 
 use super::configs::{ConfigResource, tier};
 use super::delta::Delta;
@@ -16,9 +19,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Claims of the bucket that count as this cluster's. A delayed write can bring back an earlier one.
+/// How many claims of the bucket count as this cluster's. A delayed write can bring back an earlier
+/// one.
 const BUCKET_CLAIMS_KEPT: usize = 512;
-/// Deleted topics whose objects wait for their removal. Those of any further topic stay.
+/// How many deleted topics can wait for the removal of their objects. The objects of any further
+/// topic stay in the bucket.
 const DELETED_TIERS_MAX: usize = 10_000;
 
 /// The decisions that outlast a controller.
@@ -28,7 +33,7 @@ pub struct BucketState {
     pub(super) has_grace_by_default: bool,
     /// Stands in for the cluster id in the bucket, after this copy has left its original.
     prefix: Option<ClusterId>,
-    /// Unlike `prefix`, it outlasts a forced recovery.
+    /// Whether this copy has left its original. Unlike `prefix`, it outlasts a forced recovery.
     has_left: bool,
     /// The latest claims that this history may have written, oldest first.
     claims: Vec<u64>,
@@ -48,7 +53,7 @@ pub struct DeletedTier {
     pub since: Option<TimestampMs>,
 }
 
-/// A head that is newer than the metadata.
+/// A partition's head in the bucket that is newer than the metadata, and is to be taken over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adoption {
     topic: TopicId,
@@ -57,7 +62,7 @@ pub struct Adoption {
     start: Offset,
 }
 
-/// Repeating one changes nothing.
+/// A command that concerns the bucket. Repeating one changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Precedes the write of `new` over `found`. Until that succeeds, both must count.
@@ -73,7 +78,7 @@ pub enum Change {
     /// Precedes the write of a restore point.
     Point(u64),
     CutOff(NodeId, bool),
-    /// Precedes these deletions.
+    /// Records what the bucket holds of these topics, before their records are deleted.
     Receipts(Receipts),
     /// The grace period of the deletions up to this time is over.
     ForgetReceipts(TimestampMs),
@@ -134,7 +139,7 @@ pub struct Comparison {
     pub effects: Effects,
     /// The topics that this history lacks, by id.
     pub unknown: BTreeMap<TopicId, String>,
-    /// Those that are not tiered here, or have too few partitions.
+    /// The topics that are not tiered here, or have too few partitions.
     pub unfit: BTreeMap<TopicId, String>,
 }
 
@@ -195,7 +200,7 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
         Change::CutOff(node, is_cut_off) => {
             bucket.cut_off.retain(|other| *other != node && state.nodes.contains_key(other));
             bucket.cut_off.extend(is_cut_off.then_some(node));
-            // Wakes the controller, which moves the leaders.
+            // The delta wakes the controller, which moves the leaders.
             delta.brokers.extend(state.broker(node).map(|broker| broker.id));
         }
         Change::BeginGrace(topics, now) => {
@@ -249,7 +254,7 @@ fn adopt(state: &mut State, one: Adoption, local_start: Offset, delta: &mut Delt
     Some(())
 }
 
-/// Call before a topic's configs are removed.
+/// Records a deleted topic that may have objects. Call it before the topic's configs are removed.
 pub(super) fn note_deleted(state: &mut State, topic: &Topic) {
     let may_have_objects = topic.has_tier() || tier::is_tiered(state, &topic.name);
     let is_listed = may_have_objects && !state.old_rules().has(OldRule::DeletedTiersUnlisted);

@@ -13,14 +13,15 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, TopicId};
 use std::collections::BTreeMap;
 
-/// Replicas on one node. Applying a reassignment checks it, so a change needs a metadata version.
+/// The most replicas on one node. Applying a reassignment checks it, so a change needs a metadata
+/// version.
 pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
 
 pub const INTERNAL_TOPICS: [&str; 4] =
     ["__consumer_offsets", "__purlin_schemas", "__share_group_state", "__transaction_state"];
 
-/// Up to this many new partitions, each topic of a request succeeds or fails by itself. Kafka refuses
-/// every larger CreateTopics as a whole.
+/// Up to this many new partitions, each topic of a request succeeds or fails by itself. Kafka
+/// refuses every larger CreateTopics as a whole.
 const SEPARATE_PARTITIONS_MAX: usize = 10_000;
 
 /// The replicas on each node, during one command. They are counted only near the limit.
@@ -28,7 +29,8 @@ const SEPARATE_PARTITIONS_MAX: usize = 10_000;
 pub(super) struct Load(Option<BTreeMap<NodeId, usize>>);
 
 impl Load {
-    /// `None` if no node can pass the limit when `topic` gets `more` partitions.
+    /// The replicas on each node, or `None` if no node can pass the limit when `topic` gets `more`
+    /// partitions.
     fn counts(
         &mut self,
         state: &State,
@@ -42,7 +44,8 @@ impl Load {
         applies.then(|| &*self.0.get_or_insert_with(|| count(all())))
     }
 
-    /// The nodes that new partitions of `topic` would take above the limit, with the refusal for each.
+    /// The nodes that new partitions of `topic` would take above the limit, with the refusal for
+    /// each.
     pub(super) fn overloaded(
         &mut self,
         state: &State,
@@ -130,7 +133,8 @@ struct Demand {
 }
 
 impl Demand {
-    /// `None` if the topic is exempt, or is refused for a fault of its own before it is placed.
+    /// Returns `None` if the topic is exempt, or is refused for a fault of its own before it is
+    /// placed.
     fn new(state: &State, topic: &str, partitions: usize, factor: usize) -> Option<Self> {
         let counts = !INTERNAL_TOPICS.contains(&topic)
             && partitions <= PARTITIONS_PER_TOPIC_MAX
@@ -168,9 +172,10 @@ impl Demand {
 }
 
 /// The response to a large request whose topics cannot fit together. It only counts, so the
-/// controller never places more partitions for one request than the cluster has room for.
+/// controller never places more partitions for one request than the cluster has capacity for.
 ///
-/// Only validation may ask this: entries of older logs have created some topics of such requests.
+/// Only validation may call this, because entries of older logs have created some topics of such
+/// requests.
 pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Response> {
     fn refused<T>(name: &str, refusal: &Refusal) -> TopicResult<T> {
         TopicResult { name: name.to_owned(), outcome: Err(refusal.clone()) }

@@ -1,4 +1,4 @@
-//! Values as bytes: one version byte, then bincode.
+//! The encoding of stored metadata values: one version byte, then bincode.
 //!
 //! Integers are variable-length, little-endian; the order of fields and variants is the format.
 //! A reader that meets a version it does not know says so, and never guesses.
@@ -10,20 +10,20 @@ use serde::de::DeserializeOwned;
 /// Why bytes are not a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// Written by a newer version of this program, or damaged.
+    /// The value was written by a newer release, or is corrupt.
     #[error("format version {found} is not known; this program reads up to {known}")]
     Version {
-        /// What the bytes say.
+        /// The version in the bytes.
         found: u8,
-        /// What this program knows.
+        /// The version that this release reads.
         known: u8,
     },
-    /// Damaged.
+    /// The bytes are corrupt.
     #[error("malformed: {0}")]
     Malformed(String),
 }
 
-/// The value behind its version byte.
+/// Encodes a value after its version byte.
 ///
 /// # Panics
 /// Never for the types of this module: they hold nothing that bincode refuses.
@@ -43,7 +43,7 @@ pub fn encoded_bytes<T: Serialize>(value: &T) -> usize {
 /// Reads what [`encode`] wrote with this version.
 ///
 /// # Errors
-/// [`CodecError`], also for bytes left over.
+/// Fails for another version, for malformed bytes, and for bytes that are left over.
 pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, CodecError> {
     let Some((found, body)) = bytes.split_first() else {
         return Err(CodecError::Malformed("no bytes at all".to_owned()));

@@ -1,9 +1,9 @@
-//! What can be proposed to the metadata group.
+//! The commands that can be proposed to the metadata quorum.
 //!
 //! Commands are stored in the Raft log and travel between nodes, so the order of variants and of
 //! fields is part of the format (docs/contributing/FORMAT.md): new ones go to the end, behind a new
-//! version of the entry. Everything that is time, chance or a node's own setting is put in by the
-//! proposer, so that every node that applies a command comes to the same state.
+//! version of the entry. The proposer fills in every time, random value and setting of its own, so
+//! that every node that applies a command comes to the same state.
 
 use super::configs::ConfigResource;
 use purlin_base::types::{
@@ -12,16 +12,16 @@ use purlin_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// One change to the metadata. Applied as a whole, with a result per item inside.
+/// One change to the metadata. It is applied as one entry, with a result for each of its items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A broker announces itself, or comes back as a new incarnation.
+    /// A broker registers, for the first time or as a new incarnation.
     RegisterBroker(RegisterBroker),
-    /// Brokers become able, or unable, to lead partitions.
+    /// Brokers are fenced or unfenced, or enter controlled shutdown.
     ChangeFencing(ChangeFencing),
-    /// New topics, each on its own: one that is refused does not hold back the others.
+    /// Topics are created. One that is refused does not hold back the others.
     CreateTopics(CreateTopics),
-    /// Topics go, with their partitions and configs.
+    /// Topics are deleted, with their partitions and configs.
     DeleteTopics(DeleteTopics),
     /// Topics get more partitions.
     CreatePartitions(CreatePartitions),
@@ -58,12 +58,12 @@ pub struct Endpoint {
     pub security_protocol: i16,
 }
 
-/// See [`Command::RegisterBroker`]. The answer is the broker's epoch: the Raft index of the
+/// See [`Command::RegisterBroker`]. The response is the broker's epoch: the Raft index of the
 /// registration. The node must have been admitted with one of these directories
 /// ([`AdmitNode`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterBroker {
-    /// Who.
+    /// The broker that registers.
     pub node_id: NodeId,
     /// This start of the process. The same incarnation may register again (a retry) and gets the
     /// same epoch.
@@ -72,33 +72,32 @@ pub struct RegisterBroker {
     pub endpoints: Vec<Endpoint>,
     /// Where other nodes connect, as `host:port`.
     pub rpc: String,
-    /// The rack, for placement and for followers' reads.
+    /// The rack, for placement and for fetching from followers.
     pub rack: Option<String>,
     /// The data directories.
     pub directories: Vec<DirectoryId>,
     /// Whether the previous incarnation stopped cleanly. If not, what it held unsynced may be
-    /// lost, so it leaves the ISR and ELR of topics with `write.caching` (where another replica
-    /// can take over).
+    /// lost, so it also leaves the ELR of replicated topics with `write.caching`.
     pub clean_shutdown: bool,
     /// Highest feature level that this binary understands, by feature name.
     pub features: Vec<(String, i16)>,
-    /// When.
+    /// The proposer's clock.
     pub now: TimestampMs,
 }
 
 /// See [`Command::ChangeFencing`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeFencing {
-    /// Who, and how. Applied in this order, then all elections are held at once.
+    /// The changes. They are applied in this order, and then all elections are held at once.
     pub changes: Vec<FencingChange>,
 }
 
 /// One broker of a [`ChangeFencing`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FencingChange {
-    /// Who.
+    /// The broker to change.
     pub node_id: NodeId,
-    /// The registration that is meant; refused when another one has taken its place.
+    /// The broker's epoch. The change is refused if the broker has registered again since.
     pub broker_epoch: BrokerEpoch,
     /// Whether the broker is to be fenced.
     pub fenced: bool,
@@ -116,9 +115,9 @@ pub struct CreateTopics {
     /// Replicas of a topic that asks for -1 (the proposer's `default.replication.factor`); -1
     /// where that is not set: one per registered broker, up to 3.
     pub replication_factor_default: i16,
-    /// Checks everything, changes nothing.
+    /// Whether to check the request without changing anything.
     pub validate_only: bool,
-    /// When.
+    /// The proposer's clock.
     pub now: TimestampMs,
 }
 
@@ -127,7 +126,7 @@ pub struct CreateTopics {
 pub struct NewTopic {
     /// The name, not checked yet.
     pub name: String,
-    /// A random id, put in by the proposer; also seeds the placement.
+    /// A random id from the proposer. It also seeds the placement.
     pub id: TopicId,
     /// How many partitions; -1 for the default, or when `assignments` are given.
     pub partitions: i32,
@@ -135,16 +134,16 @@ pub struct NewTopic {
     pub replication_factor: i16,
     /// Replicas by partition, chosen by hand; empty to have them placed.
     pub assignments: Vec<(PartitionIndex, Vec<NodeId>)>,
-    /// Topic configs. `None` as a value is an error that Kafka reports.
+    /// The topic's configs. A value of `None` is refused, as in Kafka.
     pub configs: Vec<(String, Option<String>)>,
 }
 
 /// A topic by name or by id.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TopicSelector {
-    /// Whatever has this name now.
+    /// The topic that has this name when the command is applied.
     Name(String),
-    /// Exactly this incarnation.
+    /// The topic with this id, and no later one of its name.
     Id(TopicId),
 }
 
@@ -160,7 +159,7 @@ pub struct DeleteTopics {
 pub struct CreatePartitions {
     /// The topics, each once.
     pub topics: Vec<MorePartitions>,
-    /// Checks everything, changes nothing.
+    /// Whether to check the request without changing anything.
     pub validate_only: bool,
 }
 
@@ -180,14 +179,14 @@ pub struct MorePartitions {
 pub struct AlterConfigs {
     /// The resources, each once. One that is refused stays as it is, whole.
     pub resources: Vec<ConfigAlteration>,
-    /// Checks everything, changes nothing.
+    /// Whether to check the request without changing anything.
     pub validate_only: bool,
 }
 
 /// One resource of an [`AlterConfigs`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigAlteration {
-    /// Whose configs.
+    /// The resource whose configs change.
     pub resource: ConfigResource,
     /// How they change.
     pub change: ConfigChange,
@@ -198,18 +197,19 @@ pub struct ConfigAlteration {
 pub enum ConfigChange {
     /// IncrementalAlterConfigs (KIP-339): only the named keys change.
     Incremental(Vec<ConfigOp>),
-    /// AlterConfigs: these are all; keys that are not named fall back to their defaults.
+    /// AlterConfigs: these replace all configs, so keys that are not named return to their
+    /// defaults.
     Replace(Vec<(String, Option<String>)>),
 }
 
 /// One key of a [`ConfigChange::Incremental`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigOp {
-    /// Which config.
+    /// The config's name.
     pub name: String,
-    /// What to do.
+    /// The operation.
     pub kind: ConfigOpKind,
-    /// With what; ignored by [`ConfigOpKind::Delete`], needed by all others.
+    /// The operand, which every operation but [`ConfigOpKind::Delete`] needs.
     pub value: Option<String>,
 }
 
@@ -229,9 +229,9 @@ pub enum ConfigOpKind {
 /// See [`Command::AllocateProducerIds`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllocateProducerIds {
-    /// For whom.
+    /// The broker that gets the block.
     pub node_id: NodeId,
-    /// Its registration.
+    /// Its broker epoch.
     pub broker_epoch: BrokerEpoch,
 }
 
@@ -240,22 +240,22 @@ pub struct AllocateProducerIds {
 pub struct UpdateFeatures {
     /// New level by feature; 0 takes the feature away.
     pub levels: Vec<(String, i16)>,
-    /// Checks everything, changes nothing.
+    /// Whether to check the request without changing anything.
     pub validate_only: bool,
 }
 
-/// See [`Command::AdmitNode`]. The answer is the node id. The same directory gets the same id
+/// See [`Command::AdmitNode`]. The response is the node id. The same directory gets the same id
 /// again, so that a retry is harmless; no other directory ever gets it, not even after the node
 /// was removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitNode {
-    /// The data directory: what makes a node that node.
+    /// The id of the data directory, which is the node's identity.
     pub directory: DirectoryId,
-    /// The id that it asks for; `None` for the next free one.
+    /// The requested node id, or `None` for the next free one.
     pub wanted: Option<NodeId>,
     /// Where other nodes connect, as `host:port`.
     pub rpc: String,
-    /// When.
+    /// The proposer's clock.
     pub now: TimestampMs,
 }
 
@@ -263,19 +263,19 @@ pub struct AdmitNode {
 /// active. Its directory cannot come back, and its id is not given out again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnregisterBroker {
-    /// Who. It need not have registered: an id that was only admitted goes too.
+    /// The node to remove. It need not have registered: one that was only admitted is removed too.
     pub node_id: NodeId,
 }
 
-/// See [`Command::AlterPartitions`]. The answer has one result per change, in their order. When the
-/// broker's epoch is not the current one, each is refused.
+/// See [`Command::AlterPartitions`]. The response has one result per change, in their order. When
+/// the broker's epoch is not the current one, each is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterPartitions {
-    /// The leader that asks.
+    /// The leader that sends the request.
     pub node_id: NodeId,
-    /// Its registration.
+    /// Its broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// What it asks for, partition by partition.
+    /// The requested ISR of each partition.
     pub changes: Vec<IsrChange>,
 }
 
@@ -286,11 +286,11 @@ pub struct IsrChange {
     pub topic_id: TopicId,
     /// Its partition.
     pub partition: PartitionIndex,
-    /// The epoch that the leader leads in.
+    /// The leader epoch in which the request was made.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the leader last saw; anything may have changed in a later one.
     pub partition_epoch: PartitionEpoch,
-    /// The whole new ISR, the leader included, each member with the registration that the leader
+    /// The whole new ISR, the leader included, each member with the broker epoch that the leader
     /// knows it under (KIP-903).
     pub isr: Vec<(NodeId, BrokerEpoch)>,
     /// Replicas outside of the new ISR that the leader knows to lack what was committed: they may
@@ -305,9 +305,9 @@ pub struct IsrChange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(i8)]
 pub enum LeaderRecoveryState {
-    /// It was elected from ISR or ELR, or has dealt with what it may lack.
+    /// The leader was elected from the ISR or the ELR, or has finished its recovery.
     Recovered = 0,
-    /// It was elected uncleanly. Until it says otherwise the ISR is itself alone.
+    /// The leader was elected uncleanly. It is the ISR's only member until it reports its recovery.
     Recovering = 1,
 }
 
@@ -317,24 +317,25 @@ pub struct ElectLeaders {
     /// Which kind of election.
     pub kind: ElectionKind,
     /// The partitions, by topic name; `None` for all. With `None`, those that need no election are
-    /// left out of the answer.
+    /// left out of the response.
     pub partitions: Option<Vec<(String, PartitionIndex)>>,
 }
 
-/// The kinds of elections that can be asked for. The numbers are Kafka's.
+/// The kinds of election that can be requested. The numbers are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(i8)]
 pub enum ElectionKind {
     /// The first replica leads, if it is in sync.
     Preferred = 0,
-    /// Where nobody leads, any active replica may, whatever the topic allows: records may be lost.
+    /// Any active replica may lead a leaderless partition, whatever its topic allows. Records may
+    /// be lost.
     Unclean = 1,
 }
 
-/// See [`Command::AlterReassignments`]. The answer has one result per item, in their order.
+/// See [`Command::AlterReassignments`]. The response has one result per item, in their order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterReassignments {
-    /// What is to move.
+    /// The partitions to move.
     pub partitions: Vec<Reassignment>,
     /// Whether the number of replicas may change with it.
     pub allow_replication_factor_change: bool,
@@ -347,22 +348,22 @@ pub struct Reassignment {
     pub topic: String,
     /// Its partition.
     pub partition: PartitionIndex,
-    /// The replicas in the end, the preferred leader first; `None` to go back to what was before
-    /// the reassignment that is under way.
+    /// The target replicas, with the preferred leader first. `None` cancels the reassignment that
+    /// is under way.
     pub replicas: Option<Vec<NodeId>>,
 }
 
-/// See [`Command::ReplicasFailed`]. The answer has one result per partition, in their order.
+/// See [`Command::ReplicasFailed`]. The response has one result per partition, in their order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicasFailed {
-    /// Whose replicas.
+    /// The broker that holds the replicas.
     pub node_id: NodeId,
-    /// Its registration.
+    /// Its broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// Which.
+    /// The partitions whose replicas failed.
     pub partitions: Vec<(TopicId, PartitionIndex)>,
-    /// Whether only records are lost, and the replicas can copy them from others: they are not
-    /// eligible any more until they are in sync again. Else they count as offline until this is said of
-    /// them, or the broker registers anew.
+    /// Whether the storage works and only records were lost. Such replicas are ineligible until
+    /// they are in sync again. Otherwise they are offline until they are reported as usable, or the
+    /// broker registers again.
     pub usable: bool,
 }

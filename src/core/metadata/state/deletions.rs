@@ -13,10 +13,10 @@ use std::sync::Arc;
 /// The first byte of the records' keys.
 pub(super) const KEY: u8 = b'd';
 
-/// Ids kept while all brokers are active, for one whose failure has not been noticed yet.
+/// How many ids are kept while all brokers are active, in case one has failed unnoticed.
 const KEPT_MIN: usize = 1_024;
 
-/// Ids kept while a broker is away.
+/// How many ids are kept while a broker is not active.
 const KEPT_MAX: usize = 16_384;
 
 /// Each id with its number in the order of deletion.

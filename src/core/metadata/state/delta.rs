@@ -1,4 +1,7 @@
-//! What changed between two states.
+//! What changed between two states, so that readers and the state store visit only that.
+//!
+//! A delta names topics, configs, nodes and brokers, and the later state has their values. It does
+//! not name ACLs or group configs, for example; `record::changes` compares those itself.
 
 use super::configs::ConfigResource;
 use super::model::State;
@@ -6,8 +9,8 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, PartitionIndex, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Names everything that differs between two states, not how: the later state says that. Two
-/// deltas in a row merge into one, so that a reader who falls behind loses nothing.
+/// Names what differs between two states. Consecutive deltas merge into one, so that a reader that
+/// falls behind misses nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Delta {
     /// By topic id. A topic that was deleted and created again appears under both ids.
@@ -29,11 +32,11 @@ pub struct Delta {
 /// What happened to one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TopicChange {
-    /// It is new to the reader.
+    /// The topic is new to the reader.
     Created,
     /// These of its partitions are new or changed.
     Changed(BTreeSet<PartitionIndex>),
-    /// It is gone; the later state doesn't know its name any more.
+    /// The topic was deleted. Its name is here because the later state no longer has it.
     Deleted(TopicName),
 }
 
@@ -58,7 +61,7 @@ impl Delta {
     pub fn merge(&mut self, later: Self) {
         for (id, change) in later.topics {
             match (self.topics.remove(&id), change) {
-                // Still new to whoever has not seen it yet.
+                // The topic is still new to a reader that has seen neither delta.
                 (Some(TopicChange::Created), TopicChange::Changed(_)) => {
                     self.topics.insert(id, TopicChange::Created);
                 }
@@ -80,7 +83,7 @@ impl Delta {
     }
 
     /// The delta between two states that did not follow from each other command by command, as
-    /// when a snapshot from the controller is installed. Looks at everything.
+    /// when a snapshot from the controller is installed. It compares every partition.
     #[must_use]
     pub fn between(before: &State, after: &State) -> Self {
         let mut delta = Self {

@@ -7,7 +7,7 @@ use super::model::State;
 use super::response::{Refusal, RefusalKind};
 use purlin_base::types::NodeId;
 
-/// Records a member's own report.
+/// Records a node's own report that it has diverged.
 pub(super) fn note(state: &mut State, id: NodeId) {
     if state.node(id).is_some_and(|node| !node.removed) {
         state.diverged.insert(id);

@@ -1,25 +1,40 @@
-//! Who is in sync and who leads. Pure functions on one [`Partition`]: callers put the result back.
+//! The rules for one partition's ISR, ELR (eligible leader replicas, KIP-966), leader and epochs.
 //!
-//! Everything that happens to a partition ends in [`Election::settle`], which brings ISR, ELR,
-//! leader and epochs in line with who is there.
+//! The functions are pure, and callers store the result. A registration, a fencing, an ISR change
+//! or a reassignment ends in [`Election::settle`], which fits the partition to the brokers'
+//! statuses. A replica moves between these sets:
 //!
-//! Rules (KIP-966, design section 4): a leader comes from the ISR; when that is empty, from the
-//! ELR; when that is empty too, it is who led last, once it is back, or, where the topic allows
-//! unclean election, anybody. Every change counts the partition epoch up. The leader epoch counts
-//! changes of the leader, and replicas that are taken away: a leader must forget what it knew of
-//! them, should they come back (case 14).
+//! ```text
+//!            leaves, and the ISR is then below its minimum
+//!    ISR ------------------------------------------------------> ELR
+//!    | ^ <------------------------------------------------------  |
+//!    | |             is added by the leader, or is elected        |
+//!    | |                                                          | the ISR regains its minimum,
+//!    | +--- is added by the leader, or is elected ---+            | or the replica may have lost
+//!    |                                               |            | committed records
+//!    +--- leaves, and the ISR keeps its minimum --> neither <-----+
+//! ```
 //!
-//! A replicated partition with an empty ISR stays leaderless here, and [`super::recovery`] compares
-//! its replicas' logs. So the ELR and the last leader decide only for a single replica, and in old logs.
+//! The leader comes from the ISR. A replicated partition with an empty ISR stays leaderless here,
+//! because a restarted replica may have lost records; [`super::recovery`] compares the logs first.
+//! For a single replica, in an operator's unclean election and in entries of old metadata versions,
+//! the leader comes from the ELR instead. If that is empty too, the last leader leads once it is
+//! back. If unclean election is allowed, any active replica is the last resort.
 //!
-//! Invariants: ISR and ELR are disjoint parts of the replicas, in their order, without offline
-//! ones; the leader is in the ISR; nobody fenced is in the ISR; the ELR is empty while the ISR has
-//! `min.insync.replicas` members, and below that takes in everybody who leaves it, so that what was
-//! committed stays with someone who may lead.
+//! Every change raises the partition epoch. The leader epoch rises when the leader changes, and
+//! also when a replica is removed: the leader must forget that replica's progress, in case it is
+//! added again.
 //!
-//! There is one exception. An ISR that has its minimum but no majority of the replicas *retains* in
-//! the ELR those that stop by plan. Its leader commits nothing without them until it has released
-//! them, so they can lead after a stop of the whole cluster.
+//! Invariants:
+//! - The ISR and the ELR are disjoint subsets of the replicas, in replica order. Neither has an
+//!   offline replica, except that a partition's only replica stays in the ELR.
+//! - The leader is in the ISR, and no fenced broker is.
+//! - The ELR is empty while the ISR has `min.insync.replicas` members. Below that it takes in the
+//!   replicas that leave the ISR, so that the committed records stay on a replica that may lead.
+//!
+//! The last rule has one exception. An ISR that has its minimum but no majority of the replicas
+//! *retains* in the ELR those that leave by a controlled shutdown. Its leader commits nothing
+//! without them until it has released them, so they can lead after a stop of the whole cluster.
 
 use super::command::LeaderRecoveryState;
 use super::configs::condition::Condition;
@@ -32,27 +47,27 @@ use purlin_base::types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, To
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What a broker may do now. One that is not registered may do nothing.
+/// What a broker may do now. The default allows nothing, and stands for an unregistered broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct BrokerStatus {
-    /// Registered and not fenced.
+    /// The broker is registered and not fenced.
     pub(super) unfenced: bool,
-    /// About to stop.
+    /// The broker is in controlled shutdown.
     pub(super) stopping: bool,
-    /// To lead only where nobody else can.
+    /// The broker leads only where no other can, because it is drained or its storage is unfit.
     pub(super) draining: bool,
-    /// To be in sync only where the minimum needs it.
+    /// The broker's disk is slow, so it stays only in the ISRs that need it for their minimum.
     pub(super) slow: bool,
 }
 
 impl BrokerStatus {
-    /// Whether it may be elected and join ISRs.
+    /// Whether the broker may be elected and join ISRs.
     pub(super) fn is_active(self) -> bool {
         self.unfenced && !self.stopping
     }
 }
 
-/// The standing of every broker.
+/// The status of every broker, and the election rules that apply to the current entry.
 #[derive(Debug, Clone, Default)]
 pub(super) struct BrokerStatuses {
     brokers: BTreeMap<NodeId, BrokerStatus>,
@@ -60,7 +75,7 @@ pub(super) struct BrokerStatuses {
     pub(super) need_reports: bool,
     /// Whether leaders know to wait for retained replicas.
     retains_stopped: bool,
-    /// With one, an active leader is replaced only by a successor that it names.
+    /// If this is set, an active leader is replaced only by a successor that it names.
     pub(super) approved_transfers: Option<Arc<ApprovedTransfers>>,
 }
 
@@ -91,16 +106,16 @@ impl BrokerStatuses {
         self.get(id).is_active()
     }
 
-    /// The one to lead among these: the first that is active, those last that are being drained.
+    /// The candidate that should lead: the first active one, with drained brokers last.
     fn best(&self, candidates: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         let active = candidates.filter(|id| self.is_active(*id));
-        // The first of several least ones.
+        // `min_by_key` returns the first of equal ones, which keeps the replica order.
         active.min_by_key(|id| self.get(*id).draining)
     }
 }
 
-/// A new partition: every active replica is in sync (there is nothing to lack), the first of them
-/// leads. `None` when no replica is active.
+/// A new partition, or `None` if no replica is active. Every active replica is in sync, because
+/// there are no records to lack yet.
 pub(super) fn new_partition(replicas: Vec<NodeId>, statuses: &BrokerStatuses) -> Option<Partition> {
     let isr: Vec<NodeId> = replicas.iter().copied().filter(|id| statuses.is_active(*id)).collect();
     let leader = statuses.best(isr.iter().copied())?;
@@ -119,28 +134,29 @@ pub(super) fn new_partition(replicas: Vec<NodeId>, statuses: &BrokerStatuses) ->
     })
 }
 
-/// What decides about the partitions of one topic.
+/// The inputs of an election, other than the partition itself.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Election<'a> {
-    /// Who may do what.
+    /// The status of each broker.
     pub(super) statuses: &'a BrokerStatuses,
     /// `min.insync.replicas`, where it is set.
     pub(super) insync_min: Option<i32>,
-    /// Whether anybody may lead before nobody does.
+    /// Whether a replica outside the ISR and the ELR may be elected as a last resort.
     pub(super) unclean: bool,
-    /// The partition, for a look-up in the clearance.
+    /// The partition's id, by which the approved transfers name it.
     pub(super) partition_id: Option<(TopicId, PartitionIndex)>,
 }
 
 impl Election<'_> {
-    /// In-sync replicas that an acknowledgement needs.
+    /// How many in-sync replicas an acknowledgement needs.
     pub(super) fn insync_min(&self, partition: &Partition) -> usize {
         insync_min(self.insync_min, partition)
     }
 
-    /// Brings a partition in line after a change: `before` is what it was, `excluded` are replicas
-    /// that may lack what was committed, and so are not eligible. Returns whether anything changed
-    /// in all.
+    /// Restores the module's invariants after a change, and raises the epochs. Returns whether the
+    /// partition differs from `before`, its value before that change.
+    ///
+    /// The `excluded` replicas may lack committed records, so they do not enter or stay in the ELR.
     pub(super) fn settle(
         &self,
         partition: &mut Partition,
@@ -151,7 +167,8 @@ impl Election<'_> {
         self.settle_under(required, partition, before, excluded)
     }
 
-    /// As [`Self::settle`]. A `required` leader also stays where it is drained, slow or being removed.
+    /// As [`Self::settle`], but a `required` leader in the ISR leads even if it is drained, slow or
+    /// being removed.
     pub(super) fn settle_under(
         &self,
         required: Option<NodeId>,
@@ -175,7 +192,7 @@ impl Election<'_> {
         }
         let enough = partition.isr.len() >= self.insync_min(partition);
         if enough && !had_isr && !Mutant::ElrNotCleared.is_active() {
-            // One elected from the ELR may be enough.
+            // A leader that was elected from the ELR can meet the minimum alone.
             partition.elr.clear();
         }
         if partition.leader.is_some() {
@@ -201,8 +218,8 @@ impl Election<'_> {
         true
     }
 
-    /// Whoever is fenced or without storage leaves. So does who is about to stop, unless it leads
-    /// and nobody else could: then it leads to its end.
+    /// Removes the replicas that are fenced, offline or in controlled shutdown. A stopping leader
+    /// stays if no other member could lead, so that the partition is served until it stops.
     fn settle_isr(&self, partition: &mut Partition, before: &Partition) {
         let offline = &partition.offline;
         let isr = in_order_of(&partition.replicas, &partition.isr);
@@ -216,7 +233,7 @@ impl Election<'_> {
     }
 
     fn drop_slow(&self, partition: &mut Partition, required: Option<NodeId>) {
-        // A reassignment waits for the replicas that it keeps.
+        // A reassignment waits for its target replicas to be in sync, so those must stay.
         let may_go = |partition: &Partition, id: &NodeId| {
             self.statuses.get(*id).slow
                 && required != Some(*id)
@@ -229,9 +246,9 @@ impl Election<'_> {
         }
     }
 
-    /// A reassignment is over once all that it adds is in sync, and what it removes is not needed:
-    /// the rest has enough in-sync replicas, and no fewer than there would be without it, unless
-    /// the target asks for fewer. One that stays and is down holds nothing up.
+    /// Completes a reassignment once the added replicas are in sync and the removed ones are not
+    /// needed. The target must have its minimum in sync, and as many as the original replicas have,
+    /// as far as its size allows. Beyond that, a replica that stays and is down delays nothing.
     pub(super) fn complete_reassignment(&self, partition: &mut Partition) {
         if !partition.is_reassigning() {
             return;
@@ -256,11 +273,11 @@ impl Election<'_> {
         let enough =
             partition.isr.len() >= self.insync_min(partition) && !Mutant::ElrNotCleared.is_active();
         if (enough && !self.retains(partition, before)) || Mutant::ElrNotKept.is_active() {
-            // Enough replicas hold everything: those that fell behind are no longer needed.
+            // Enough in-sync replicas hold every committed record, so the ELR is not needed.
             partition.elr.clear();
             return;
         }
-        // Of the only replica there is, nobody could know better.
+        // A partition's only replica stays eligible, because no better copy exists.
         let only = matches!(partition.replicas[..], [_]);
         let eligible = |id: &NodeId| {
             (before.isr.contains(id) || before.elr.contains(id))
@@ -271,12 +288,12 @@ impl Election<'_> {
         partition.elr = partition.replicas.iter().copied().filter(eligible).collect();
     }
 
-    /// Whether an ISR that has its minimum keeps stopped replicas eligible. One with a majority need
-    /// not, because any majority that starts again includes one of its members.
+    /// Whether an ISR that has its minimum keeps stopped replicas eligible. One with a majority
+    /// need not, because any majority that starts again includes one of its members.
     fn retains(&self, partition: &Partition, before: &Partition) -> bool {
         self.statuses.retains_stopped
             && 2 * partition.isr.len() <= partition.replicas.len()
-            // The ELR of an ISR that was too small ends as usual.
+            // An ELR that formed below the minimum is cleared as usual.
             && before.isr.len() >= self.insync_min(partition)
             && before.replicas.len() == partition.replicas.len()
             && !partition.is_reassigning()
@@ -300,10 +317,10 @@ impl Election<'_> {
             return;
         }
         let online = |id: &NodeId| !partition.offline.contains(id);
-        // Only an empty ISR lets the ELR lead: those in sync hold more.
+        // The ELR leads only when the ISR is empty, because in-sync replicas may hold more.
         let eligible = self.statuses.best(partition.elr.iter().copied().filter(online));
-        // Nobody is known to hold everything: next best is who led last. Not while the ELR has
-        // members that may come back.
+        // If no replica is known to hold every committed record, the last leader is the next best.
+        // It must wait while the ELR has members, because those may come back.
         let last = || {
             let last = before.leader.or(partition.leader_last_known);
             let last = last.filter(|id| partition.elr.is_empty() && online(id));
@@ -329,7 +346,7 @@ impl Partition {
         self.isr = vec![leader];
     }
 
-    /// This one leads, whatever it lacks: what the others have beyond it is given up.
+    /// Elects `leader` whatever it lacks. Records that only other replicas have are given up.
     pub(super) fn lead_uncleanly(&mut self, leader: NodeId) {
         self.lead_alone(leader);
         self.elr.clear();
@@ -341,17 +358,17 @@ pub(super) fn in_order_of(replicas: &[NodeId], members: &[NodeId]) -> Vec<NodeId
     replicas.iter().copied().filter(|id| members.contains(id)).collect()
 }
 
-/// The in-sync replicas that an acknowledgement needs: `min.insync.replicas`, but never more than
-/// there are replicas (KIP-966). Where it is not set, 2 of 3 and more replicas, else 1. A
-/// reassignment counts with the smaller of what was and what will be: replicas that are only being
-/// added can't be asked to be in sync yet.
+/// How many in-sync replicas an acknowledgement needs: `min.insync.replicas`, but never more than
+/// there are replicas (KIP-966). The default is 2 for three or more replicas, and otherwise 1. A
+/// reassignment counts with the smaller of the original and the target replicas, because those that
+/// are being added cannot be in sync yet.
 pub(super) fn insync_min(configured: Option<i32>, partition: &Partition) -> usize {
     let all = partition.replicas.len();
     let replicas = all.saturating_sub(partition.adding.len().max(partition.removing.len()));
     insync_min_of(configured, replicas)
 }
 
-/// The same for a partition with this many replicas.
+/// As [`insync_min`], for a partition with this many replicas.
 pub(super) fn insync_min_of(configured: Option<i32>, replicas: usize) -> usize {
     let requested = match configured {
         Some(configured) => usize::try_from(configured).unwrap_or(1),

@@ -1,4 +1,8 @@
-//! Elections that are asked for (KIP-460).
+//! ElectLeaders: the preferred and unclean elections that are requested by a command (KIP-460).
+//!
+//! Each partition succeeds or fails by itself. An unclean election here compares no logs, so for a
+//! replicated partition it is recorded as a risk. [`super::election`] has the rules that choose the
+//! leader.
 
 use super::command::{ElectLeaders, ElectionKind};
 use super::delta::Delta;
@@ -10,14 +14,15 @@ use super::response::{ElectionResult, Refusal, RefusalKind};
 use super::sweep;
 use purlin_base::types::PartitionIndex;
 
-/// Holds elections, each on its own.
+/// Holds the requested elections, with one result for each partition.
 pub(super) fn elect(
     state: &mut State,
     command: &ElectLeaders,
     delta: &mut Delta,
 ) -> Vec<ElectionResult> {
     let mut statuses = BrokerStatuses::of(state);
-    // The controller has already elected wherever a replica had reported.
+    // An unclean election cannot wait for log reports: the controller has already elected a leader
+    // wherever a replica had reported.
     statuses.need_reports &= command.kind != ElectionKind::Unclean;
     let mut elect = |topic: &str, partition| ElectionResult {
         topic: topic.to_owned(),
@@ -97,7 +102,7 @@ fn elect_one(
 }
 
 impl State {
-    /// Keeps the partitions whose preferred election lacks nothing but a clearance.
+    /// Keeps the partitions whose preferred election would succeed if the transfer were approved.
     pub(crate) fn retain_electable(&self, partitions: &mut Vec<(String, PartitionIndex)>) {
         let statuses = BrokerStatuses::of(self);
         partitions.retain(|(topic, index)| {

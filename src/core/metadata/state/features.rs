@@ -1,4 +1,7 @@
-//! Feature levels: what every node of the cluster understands, so that all may use it (KIP-584).
+//! Finalised feature levels (KIP-584), among them the metadata version.
+//!
+//! Invariant: UpdateFeatures finalises a level only if every registered broker supports it, so that
+//! all may use it. The controller also refuses to lower the metadata version.
 
 use super::command::UpdateFeatures;
 use super::delta::Delta;
@@ -8,7 +11,7 @@ use purlin_base::types::NodeId;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 use std::ops::RangeInclusive;
 
-/// Finalized features.
+/// The most features that can be finalised.
 pub const FEATURES_MAX: usize = 1_000;
 
 /// A registration holds one level per name, so the low end of the range has a name of its own.
@@ -70,7 +73,7 @@ pub(crate) fn check_upgrade(state: &State, command: &UpdateFeatures) -> Result<(
     Ok(())
 }
 
-/// Moves feature levels, each on its own.
+/// Sets feature levels. Each feature succeeds or fails by itself.
 pub(super) fn update(
     state: &mut State,
     command: &UpdateFeatures,

@@ -25,7 +25,7 @@ const NAMES_MAX: usize = 512;
 pub(super) struct FirstEpochs(Arc<BTreeMap<String, LeaderEpoch>>);
 
 impl FirstEpochs {
-    /// Where a new topic of this name starts.
+    /// The leader epoch at which a new topic of this name starts.
     pub(super) fn of(&self, name: &str) -> LeaderEpoch {
         self.0.get(name).or(self.0.get(ANY_NAME)).copied().unwrap_or(LeaderEpoch::ZERO)
     }

@@ -1,4 +1,7 @@
-//! Forced recovery: the state that a new cluster generation starts with.
+//! Forced recovery: the state with which the survivors start again after the quorum is lost.
+//!
+//! The lost majority may have committed more than the survivors know. So leader epochs, partition
+//! epochs and producer ids skip ahead, to avoid reusing any that it issued.
 
 use super::configs::{self, ConfigResource, defaults};
 use super::election::in_order_of;
@@ -12,13 +15,13 @@ use std::sync::Arc;
 /// A forced recovery skips this many leader and partition epochs, which the lost majority may have
 /// issued. It leaves space for 20,000 recoveries.
 pub(crate) const FORCED_EPOCH_GAP: i32 = 100_000;
-/// The same for producer ids.
+/// A forced recovery skips this many producer ids, for the same reason.
 const FORCED_PRODUCER_ID_GAP: i64 = 1 << 32;
 
 /// What remains of a partition's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
-    /// A replica survives that was in sync, or eligible to lead.
+    /// A member of the ISR or the ELR survives.
     Kept,
     /// Only replicas survive that had fallen behind.
     Stale,
@@ -63,7 +66,7 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
         let shrunk = |(_, partition)| Arc::new(shrink(partition, own, survivors));
         let mut next = Topic {
             partitions: topic.partitions().map(shrunk).collect(),
-            // An earlier recovery may not have been made up for yet.
+            // The topic may not have regained the replicas that an earlier recovery removed.
             replenish_to: topic.replenish_to.max(Some(topic.replication_factor())),
             ..topic.clone()
         };

@@ -1,4 +1,4 @@
-//! When partitions were added to a topic.
+//! Records when partitions were added to a topic, in a config of that topic.
 //!
 //! The retry of an HTTP write must go to the partitions of its first attempt, from any node.
 

@@ -1,4 +1,7 @@
-//! In-sync replicas: changes that leaders ask for, and replicas that lost their storage.
+//! Changes of the ISR: a leader's AlterPartition requests, and replicas whose storage failed.
+//!
+//! Invariant: an ISR change is accepted only from the current leader, at the current leader and
+//! partition epochs, and only if each member is named with its current broker epoch.
 
 use super::brokers::registered;
 use super::command::{AlterPartitions, IsrChange, LeaderRecoveryState, ReplicasFailed};
@@ -12,8 +15,7 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
-/// Changes ISRs as their leader asks, each on its own, as far as the leader is up to date
-/// (KIP-497).
+/// Applies a leader's ISR changes (KIP-497). Each partition succeeds or fails by itself.
 pub(super) fn alter(
     state: &mut State,
     command: &AlterPartitions,
@@ -61,7 +63,7 @@ fn alter_one(
     Ok(next)
 }
 
-/// A leader that has not heard of a change may not build on what was before it.
+/// Refuses a change that is based on an outdated leader epoch or partition epoch.
 fn check_epochs(
     partition: &Partition,
     requester: NodeId,
@@ -126,9 +128,9 @@ fn check_members(
     }
 }
 
-/// Only who is alive, stays, and is the very process that the leader means can be in sync: any
-/// other may have lost what the leader saw it fetch (KIP-841, KIP-903). A leader that is about to
-/// stop may go on with itself.
+/// A member must be unfenced, online, not stopping, and in the broker epoch that the leader names.
+/// Otherwise it may have lost what the leader saw it fetch (KIP-841, KIP-903). A stopping leader
+/// may keep itself in the ISR.
 fn check_eligible(
     state: &State,
     statuses: &BrokerStatuses,
@@ -155,7 +157,8 @@ fn check_eligible(
     Ok(())
 }
 
-/// Takes replicas without storage out of ISR and ELR; others lead where they can (KIP-858).
+/// Takes failed replicas out of the ISR and the ELR, and elects other leaders where it can
+/// (KIP-858).
 pub(super) fn replicas_failed(
     state: &mut State,
     command: &ReplicasFailed,

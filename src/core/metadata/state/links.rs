@@ -1,5 +1,6 @@
 //! Moves leadership away from broken links, also those to the bucket. Links between nodes are the
-//! controller's knowledge, and not stored. The moves are logged, so their fields' order is a format.
+//! controller's knowledge, and not stored. The moves are logged, so their fields' order is a
+//! format.
 
 use super::configs::tier;
 use super::delta::Delta;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// The state of the links between nodes, as one node knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Links {
-    /// Pairs that talk through a relay: sorted, the lower id first.
+    /// The pairs that talk through a relay. They are sorted, and each has the lower id first.
     relayed: Vec<(NodeId, NodeId)>,
     /// The nodes that this one cannot reach in any way.
     pub unreachable: Vec<NodeId>,
@@ -59,12 +60,13 @@ impl Links {
         self.relayed.binary_search(&(one.min(other), one.max(other))).is_ok()
     }
 
-    /// The in-sync replicas that `node` reaches directly, itself included.
+    /// How many in-sync replicas `node` reaches directly, itself included.
     fn reach(&self, node: NodeId, partition: &Partition) -> usize {
         partition.isr.iter().filter(|other| !self.is_cut(node, **other)).count()
     }
 
-    /// The in-sync replica that should lead in place of `leader`. Writes come before uploads.
+    /// The in-sync replica that should lead in place of `leader`. Links to followers matter more
+    /// than the link to the bucket.
     pub(crate) fn better_leader(
         &self,
         state: &State,
@@ -81,7 +83,8 @@ impl Links {
         })
     }
 
-    /// One that could commit without a relay, if `leader` could not. It is never moved from in turn.
+    /// An in-sync replica that could commit without a relay, if `leader` could not. That replica
+    /// never has a better one in turn, so leadership does not move back and forth.
     fn better_linked(
         &self,
         state: &State,
@@ -96,7 +99,7 @@ impl Links {
         let needed = state.insync_replicas_min(&topic.name, partition).max(2);
         let able = candidates(state, partition)
             .filter(|node| reach < needed && self.reach(*node, partition) >= needed);
-        // The first of the best, which spreads the leaders as the replica order does.
+        // The first of the best wins, which spreads the leaders as the replica order does.
         able.min_by_key(|node| std::cmp::Reverse(self.reach(*node, partition)))
     }
 

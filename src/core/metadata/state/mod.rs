@@ -1,15 +1,35 @@
-//! The metadata state machine: [`apply`] and what it decides.
+//! The metadata state machine: what every node computes from the committed Raft log.
 //!
-//! Pure. One file per kind of record; `apply` is total (every command has an answer in every
-//! state) and deterministic (two nodes that apply the same commands at the same indexes hold equal
-//! states and gave equal answers).
+//! It holds what a KRaft controller and a broker's metadata image hold: brokers, topics, partitions
+//! and configs. Unlike in KRaft, the log carries commands, not the records that result from them.
+//! So each node derives the same ISRs and leaders itself, while it applies an entry.
 //!
-//! Invariants: a topic's name and id map to each other; every partition has replicas, its ISR and
-//! ELR are disjoint parts of them, its leader is in its ISR; epochs only grow; a producer id is
-//! handed out once.
+//! ```text
+//! committed entry               +--> Response, for the proposer
+//!        |                      |
+//!        v                      |
+//!     Proposal ----> apply -----+--> Delta: what changed --------+
+//!                    ^   |                                       v
+//!                    |   v                              changed records, for
+//!                    State ---------------------------> the state store
+//!                      |
+//!                      +--> all records, for a snapshot
+//! ```
 //!
-//! Must never: touch a clock, randomness, a file or a task, iterate a hash map, or panic on any
-//! command.
+//! Start with `model` (the state) and `command` (its inputs). `brokers` and `isr` lead into
+//! `election`, which keeps each partition's ISR, ELR and leader. [`recovery`] elects a leader once
+//! an ISR is empty, and [`handover`] prepares a planned change of leader. Commands that depend on a
+//! release's limits or placement pass through `validated` before they are proposed.
+//!
+//! Invariants:
+//! - [`apply`] is total: every command has a response in every state, and none panics.
+//! - It is deterministic: nodes that apply the same commands at the same indexes hold equal states
+//!   and give equal responses. So it never uses a clock, randomness, a file or a task, and never
+//!   iterates a hash map.
+//! - A topic's name and id map to each other.
+//! - Every partition has replicas. Its ISR and ELR (eligible leader replicas, KIP-966) are disjoint
+//!   subsets of them, and its leader is in its ISR.
+//! - Epochs only grow, and a producer id is handed out only once.
 
 mod access;
 pub mod bounds;
@@ -69,7 +89,7 @@ pub use response::{
     TopicResult,
 };
 
-/// Applies the command at a Raft index. Returns the answer for whoever proposed it, and adds what
+/// Applies the command at a Raft index. Returns the response for its proposer, and adds what
 /// changed to `delta`.
 pub fn apply(state: &mut State, index: u64, command: Command, delta: &mut Delta) -> Response {
     match command {

@@ -1,4 +1,4 @@
-//! The applied metadata, as values.
+//! The applied metadata: nodes, brokers, topics and partitions, like KRaft's metadata image.
 //!
 //! Maps are persistent (`rpds`) and ordered: a clone costs one reference count per map, and
 //! iteration is the same on every node.
@@ -26,19 +26,19 @@ use std::sync::Arc;
 /// The configs of one resource: only what was set, by name.
 pub type ConfigMap = BTreeMap<String, String>;
 
-/// Everything that the metadata group has agreed on.
+/// Everything that the metadata quorum has agreed on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct State {
     /// Every node that was ever admitted, removed ones included.
     pub(super) nodes: RedBlackTreeMapSync<NodeId, Arc<Node>>,
-    /// Who has a directory. Follows from `nodes`.
+    /// The node of each data directory. It is derived from `nodes`.
     pub(super) directories: RedBlackTreeMapSync<DirectoryId, NodeId>,
     pub(super) brokers: RedBlackTreeMapSync<NodeId, Arc<Broker>>,
     /// Each broker's latest registration that was unfenced.
     pub(super) served: RedBlackTreeMapSync<NodeId, BrokerEpoch>,
     pub(super) topics: RedBlackTreeMapSync<TopicName, Topic>,
     pub(super) topic_names: RedBlackTreeMapSync<TopicId, TopicName>,
-    /// Which topic owns a name with `.` and `_` made alike. Follows from `topics`.
+    /// The topic that owns each name when `.` and `_` count as equal. It is derived from `topics`.
     pub(super) collision_keys: RedBlackTreeMapSync<String, TopicName>,
     pub(super) configs: RedBlackTreeMapSync<ConfigResource, Arc<ConfigMap>>,
     pub(super) named_configs: RedBlackTreeMapSync<Named, Arc<ConfigMap>>,
@@ -55,9 +55,10 @@ pub struct State {
     pub(super) receipts: Arc<super::receipts::Receipts>,
     pub(super) access: Arc<Rules>,
     pub(super) mirrors: super::mirror::Mirrors,
-    /// Partitions of all topics together. Follows from `topics`.
+    /// The number of partitions of all topics. It is derived from `topics`.
     pub(super) partition_count: usize,
-    /// Set only while an entry with a clearance is being applied, and never stored.
+    /// The approved transfers of the entry that is being applied, if it has any. They are never
+    /// stored.
     pub(super) approved_transfers: Option<Arc<super::handover::ApprovedTransfers>>,
 }
 
@@ -98,7 +99,7 @@ pub struct Broker {
     pub id: NodeId,
     /// The process that registered.
     pub incarnation: IncarnationId,
-    /// The registration: the Raft index that it was applied at.
+    /// The broker epoch: the Raft index of its registration.
     pub epoch: BrokerEpoch,
     /// Where clients connect.
     pub endpoints: Vec<Endpoint>,
@@ -108,11 +109,11 @@ pub struct Broker {
     pub rack: Option<String>,
     /// Its data directories.
     pub directories: Vec<DirectoryId>,
-    /// Highest feature levels it understands.
+    /// The highest level of each feature that it supports.
     pub features: Vec<(String, i16)>,
-    /// Whether it is kept from leading: not heard of, or not caught up yet.
+    /// Whether it is kept from leading, because its heartbeats stopped or it has not caught up yet.
     pub fenced: bool,
-    /// Whether it is about to stop, and hands its partitions over.
+    /// Whether it is in controlled shutdown, and hands its partitions over.
     pub in_controlled_shutdown: bool,
     /// When it registered.
     pub registered_at: TimestampMs,
@@ -137,7 +138,7 @@ impl Broker {
 pub struct Topic {
     /// Its name.
     pub name: TopicName,
-    /// This incarnation of the name.
+    /// Its id, which differs from that of an earlier topic of the same name.
     pub id: TopicId,
     /// When it was created.
     pub created_at: TimestampMs,
@@ -173,8 +174,8 @@ impl Topic {
         self.risky_elections.contains_key(&index)
     }
 
-    /// Replicas of partition 0, without those that a reassignment removes: what tools show as the
-    /// topic's replication factor.
+    /// The number of replicas of partition 0, without those that a reassignment removes. Tools show
+    /// this as the topic's replication factor.
     #[must_use]
     pub fn replication_factor(&self) -> i16 {
         let count = self.partitions.first().map_or(0, |first| first.target().len());
@@ -182,7 +183,7 @@ impl Topic {
     }
 }
 
-/// Who holds and who leads one partition.
+/// One partition's replicas, leader and epochs.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Partition {
     /// All replicas; the first is the preferred leader.
@@ -192,22 +193,24 @@ pub struct Partition {
     /// Eligible leader replicas: not in sync now, but known to hold everything committed
     /// (KIP-966). In the order of `replicas`.
     pub elr: Vec<NodeId>,
-    /// The leader, or nobody while no eligible replica is active.
+    /// The leader, or `None` while the ISR is empty.
     pub leader: Option<NodeId>,
-    /// Counts the leaders.
+    /// The leader epoch, which rises with each change of leader and each removal of a replica,
+    /// among other events.
     pub leader_epoch: LeaderEpoch,
-    /// Counts all changes to this value.
+    /// The partition epoch, which rises with every change, so that outdated requests can be
+    /// refused.
     pub partition_epoch: PartitionEpoch,
     /// Replicas that a reassignment is adding.
     pub adding: Vec<NodeId>,
     /// Replicas that a reassignment is removing.
     pub removing: Vec<NodeId>,
-    /// Replicas whose storage failed: they lead nothing and are out of ISR and ELR until their
-    /// broker registers anew. The only replica of a partition stays in the ELR: it comes back as
-    /// what there is.
+    /// Replicas whose storage failed. They are out of the ISR and the ELR until their broker
+    /// registers again or reports them usable. A partition's only replica stays in the ELR, because
+    /// no better copy exists.
     pub offline: Vec<NodeId>,
-    /// Who led last, while nobody leads (the last known leader of KIP-966): the next best once the
-    /// ELR has nobody either.
+    /// The last known leader (KIP-966), which is set only while the partition has none. It is the
+    /// next best candidate once the ELR is empty.
     pub leader_last_known: Option<NodeId>,
     /// Whether the leader may lack committed records (KIP-704).
     pub recovery: LeaderRecoveryState,
@@ -239,8 +242,7 @@ pub struct Node {
     pub id: NodeId,
     /// The directory. No other one ever gets the id.
     pub directory: DirectoryId,
-    /// Where other nodes reach it, as `host:port`: what it said last, when it was admitted or
-    /// registered.
+    /// Where other nodes reach it, as `host:port`, from its latest admission or registration.
     pub rpc: String,
     /// When it was admitted.
     pub admitted_at: TimestampMs,
@@ -273,12 +275,14 @@ impl State {
         self.has_flag(id, DRAIN) || self.is_in_maintenance(id)
     }
 
-    /// Whether the broker leads and gets replicas only as a last resort: it is drained, or its storage is unfit.
+    /// Whether the broker leads and gets replicas only as a last resort: it is drained, or its
+    /// storage is unfit.
     pub fn is_avoided(&self, id: NodeId) -> bool {
         self.is_draining(id) || super::configs::condition::Condition::of(self, id).is_some()
     }
 
-    /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading its own.
+    /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading its
+    /// own.
     pub fn is_cordoned(&self, id: NodeId) -> bool {
         purlin_settings::broker::CORDONED_LOG_DIRS
             .has(&Only(self.configs(&ConfigResource::Broker(id))), "*")
@@ -292,9 +296,8 @@ impl State {
         flag.given(&Only(self.configs(&ConfigResource::Broker(id)))) == Some(true)
     }
 
-    /// How many in-sync replicas an acknowledgement of this topic's partition needs: what the whole
-    /// group agrees on, and what the ELR is kept by. A leader must count with this number and no
-    /// setting of its own (KIP-966).
+    /// How many in-sync replicas an acknowledgement of this partition needs. The ELR is kept by
+    /// this number, so a leader must use it too, and no setting of its own (KIP-966).
     #[must_use]
     pub fn insync_replicas_min(&self, topic: &TopicName, partition: &Partition) -> usize {
         let config = super::sweep::shared_config(self, topic);
@@ -307,13 +310,13 @@ impl State {
     pub fn node_id_next(&self) -> NodeId {
         let last = self.nodes.last().map_or(0, |(id, _)| id.0);
         let free = |id: &NodeId| !self.nodes.contains_key(id);
-        // Beyond the largest number the first gap is as good; the bound on nodes leaves some.
+        // After `i32::MAX`, the first unused id will do. The limit on nodes leaves some unused.
         let next = last.checked_add(1).map(NodeId);
         next.or_else(|| (1..=i32::MAX).map(NodeId).find(free)).unwrap_or(NodeId::NONE)
     }
 
-    /// Replicas of a topic whose creator named no number, where nothing else is set: one per
-    /// registered broker, up to 3.
+    /// The replication factor of a new topic if neither the request nor a config sets one: one
+    /// replica per registered broker, up to 3.
     #[must_use]
     pub fn replication_factor_derived(&self) -> i16 {
         i16::try_from(self.brokers.size())
@@ -381,7 +384,7 @@ impl State {
         self.topics.get(self.topic_names.get(&id)?)
     }
 
-    /// What was set for a resource; nothing where nothing was.
+    /// The configs that are set for a resource, or `None` if it has none.
     #[must_use]
     pub fn configs(&self, resource: &ConfigResource) -> Option<&ConfigMap> {
         self.configs.get(resource).map(Arc::as_ref)

@@ -1,7 +1,7 @@
-//! Which data directory is which node, and nodes that leave for good.
+//! Node identity: admitting a data directory as a node, and removing a node for good.
 //!
-//! A node is its data directory: the id belongs to it from its admission on, and to no other ever
-//! after. So whoever comes with an empty disk is somebody else, and two processes can't be the same
+//! Invariant: a node id belongs to one data directory from its admission on, and never to another.
+//! So a machine that returns with an empty disk is a new node. Two processes cannot be the same
 //! node unless they share a directory, which its lock forbids.
 
 use super::command::{AdmitNode, UnregisterBroker};
@@ -14,7 +14,7 @@ use purlin_base::limits::METADATA_BROKERS_MAX;
 use purlin_base::types::{DirectoryId, NodeId};
 use std::sync::Arc;
 
-/// Gives a directory its id: the one it has, the one it wants, or the next.
+/// Gives a directory its node id: the one that it has, the one that it requests, or the next.
 pub(super) fn admit(
     state: &mut State,
     command: AdmitNode,
@@ -53,8 +53,7 @@ pub(super) fn admit(
     Ok(id)
 }
 
-/// Notes where a node is reached now: the newest word of it counts, be it a repeated admission or a
-/// registration.
+/// Records a node's rpc address. The latest admission or registration decides it.
 pub(super) fn reached_at(state: &mut State, id: NodeId, rpc: &str, delta: &mut Delta) {
     let Some(node) = state.node(id).filter(|node| node.rpc != rpc) else { return };
     let moved = Node { rpc: rpc.to_owned(), ..Node::clone(node) };
@@ -108,7 +107,8 @@ fn check_wanted(state: &State, id: NodeId) -> Result<NodeId, Refusal> {
     }
 }
 
-/// On the wire, this refusal shares its kind with that of an unknown node. Every release words it alike.
+/// The text that marks a removal. On the wire this refusal has the same kind as that of an unknown
+/// node, so every release must keep these words.
 const REMOVED: &str = "was removed from this cluster";
 
 impl Refusal {
@@ -128,7 +128,7 @@ fn removed(id: NodeId) -> Refusal {
     )
 }
 
-/// Whether a node with these directories may register under this id.
+/// Checks that a node with these directories may register under this id.
 pub(super) fn check_admitted(
     state: &State,
     id: NodeId,
@@ -152,7 +152,7 @@ pub(super) fn check_admitted(
     }
 }
 
-/// Takes a node out for good.
+/// Removes a node for good. It must hold no replicas, and must not be the last active broker.
 pub(super) fn unregister(
     state: &mut State,
     command: &UnregisterBroker,

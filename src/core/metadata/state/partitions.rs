@@ -1,4 +1,7 @@
-//! Adding partitions to topics.
+//! CreatePartitions, and the choice and checks of replicas for any new partition.
+//!
+//! A topic's partition count only grows. Every new partition needs a replica on an active broker,
+//! so that it starts with a leader.
 
 use super::capacity::Load;
 use super::command::{CreatePartitions, MorePartitions};
@@ -273,7 +276,7 @@ pub(super) fn check_assignment(
     }
 }
 
-/// Where a topic's placement starts: part of its random id.
+/// The seed of a topic's placement, which is part of its random id.
 fn seed(id: TopicId) -> u64 {
     // The first bytes of a version 4 id carry fixed bits; the last eight are random but for two.
     id.0[8..].iter().fold(0, |seed, byte| (seed << 8) | u64::from(*byte))

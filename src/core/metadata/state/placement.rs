@@ -1,4 +1,4 @@
-//! Where new replicas go.
+//! Chooses the brokers for the replicas of new partitions.
 //!
 //! Racks are laid out in turn, and within each rack its brokers; a partition takes as many in a
 //! row as it needs, and each next partition starts one further. So leaders and replicas spread
@@ -6,10 +6,10 @@
 //! Where the first partition starts is decided by the topic's id, which is random, so that topics
 //! with one partition do not all land on the same broker.
 //!
-//! If the disks differ in size, or one has passed its threshold, [`Weighted`] chooses instead. Otherwise
-//! [`Even`] does in a cluster with several racks, from metadata version 12 on.
+//! If the disks differ in size, or one has passed its threshold, [`Weighted`] chooses instead.
+//! Otherwise [`Even`] does in a cluster with several racks, from metadata version 12 on.
 //!
-//! Pure: the same brokers, counts and seed give the same placement on every node.
+//! Invariant: the same brokers, counts and seed give the same placement on every node.
 
 mod even;
 
@@ -49,8 +49,8 @@ impl Candidate {
 }
 
 /// The replicas of partitions `first .. first + count` of a topic. The first replica of each is an
-/// active broker, because it is to lead. `earlier` are the replicas of the partitions before `first`,
-/// and are absent where the released rotation must decide.
+/// active broker, because it is to lead. `earlier` are the replicas of the partitions before
+/// `first`, or `None` if the rotation of earlier releases must decide.
 pub(super) fn place(
     candidates: &[Candidate],
     seed: u64,
@@ -71,8 +71,8 @@ pub(super) fn place(
     if replication_factor > candidates.len() {
         return Err(refuse(format!("the cluster has {} brokers", candidates.len())));
     }
-    // Those that are being drained shall not lead, and come after the others. Fenced ones are a
-    // last resort: they can hold nothing now.
+    // Drained brokers should not lead, so they come after the others. Brokers that are not active
+    // come last, because they cannot copy anything now.
     let ring = |active: bool, draining: bool| {
         let of = |c: &&Candidate| c.active == active && c.draining == draining;
         interleave(candidates.iter().filter(of))
@@ -132,7 +132,7 @@ impl Turn<'_> {
 }
 
 impl<'a> Weighted<'a> {
-    /// `None` if the brokers' disks are all alike.
+    /// Returns `None` if the disks are all alike, so that weights would change nothing.
     fn new(ring: &[&'a Candidate], seed: u64) -> Option<Self> {
         let shares = shares(ring.iter().map(|candidate| (candidate.id, candidate.disk_bytes)));
         if shares.is_empty() && ring.windows(2).all(|pair| pair[0].crowded == pair[1].crowded) {

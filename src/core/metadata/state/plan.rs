@@ -1,8 +1,8 @@
-//! Plans: which commands bring the cluster to a wanted shape. They only read; the controller or a
-//! tool proposes what comes out.
+//! Plans the reassignments and elections that bring a cluster to a wanted layout.
 //!
-//! All work on a [`Layout`], which the controller takes from its state and a tool from what any
-//! broker answers to Metadata.
+//! Plans change nothing: the controller or a tool proposes the result. Those for reassignments work
+//! on a [`Layout`], which the controller takes from its state, and a tool from any broker's
+//! Metadata response.
 
 pub mod removal;
 
@@ -52,7 +52,7 @@ pub struct LayoutPartition {
     pub replicas: Vec<NodeId>,
     /// The in-sync ones.
     pub isr: Vec<NodeId>,
-    /// Who leads.
+    /// The leader, if there is one.
     pub leader: Option<NodeId>,
     /// Whether a reassignment is under way.
     pub reassigning: bool,
@@ -68,7 +68,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// What a state says.
+    /// The layout of a state.
     #[must_use]
     pub fn of(state: &State) -> Self {
         let partitions = state.topics().flat_map(|topic| {
@@ -154,7 +154,7 @@ impl Counts {
     }
 }
 
-/// How well a broker suits for one more replica beside these: the least is the best.
+/// Ranks a broker for one more replica beside these. The lowest rank is the best.
 fn rank(
     broker: &LayoutBroker,
     topic: &str,
@@ -175,17 +175,17 @@ fn rank(
     (!broker.active, broker.draining, same_rack, is_crowded, held, broker.id)
 }
 
-/// The partitions whose preferred replica should lead again: those of the brokers that lead less
-/// than `100 - imbalance_percent_max` percent of what they are preferred for. At most `count_max`;
-/// ask again for the rest. What comes out goes into a preferred
-/// [`ElectLeaders`](super::ElectLeaders).
+/// The partitions that need a preferred [`ElectLeaders`](super::ElectLeaders): those of the brokers
+/// that lead less than `100 - imbalance_percent_max` percent of what they are preferred for.
+/// Returns at most `count_max`; call again for the rest.
 #[must_use]
 pub fn plan_preferred_leaders(
     state: &State,
     imbalance_percent_max: u32,
     count_max: usize,
 ) -> Vec<(String, PartitionIndex)> {
-    // Per preferred broker: how many partitions, and how many of them others lead.
+    // For each broker, this counts the partitions that prefer it, and those of them that others
+    // lead.
     let mut counts: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
     for (_, partition) in state.topics().flat_map(Topic::partitions) {
         if let Some(preferred) = partition.replicas.first() {
@@ -329,7 +329,8 @@ fn resized<'a>(
             let suits =
                 layout.broker(**id).map(|broker| rank(broker, topic, &others, layout, load));
             let leads = partition.leader == Some(**id);
-            // Greatest first: one that is not in sync, one that is not registered, the worst.
+            // The greatest is dropped: a follower, first one out of sync, then an unregistered one,
+            // then the one with the worst rank.
             (!leads, !partition.isr.contains(id), suits.is_none(), suits)
         };
         let Some(worst) = replicas.iter().max_by_key(worst).copied() else { break };
@@ -354,11 +355,12 @@ fn resized<'a>(
 }
 
 /// Reassignments that take every replica off a node, so that it can be removed. Each goes to the
-/// broker that suits best, and takes the place of the one that goes, so that leaders stay spread.
+/// broker that suits best, and takes the old replica's position in the list, so that leaders stay
+/// spread.
 ///
 /// # Errors
-/// One refusal for each reason not to, by topic: too few other brokers, a partition that nobody
-/// could be copied from, no other active broker. Nothing is planned then.
+/// Returns one refusal for each obstacle and topic: too few other brokers, a partition without a
+/// leader to copy from, or no other active broker. Nothing is planned then.
 pub fn plan_removal(layout: &Layout, node: NodeId) -> Result<Vec<Reassignment>, Vec<Refusal>> {
     removal::plan(layout, &[], node, &|_| false)
         .map_err(|obstacles| obstacles.iter().map(|obstacle| obstacle.refusal(node)).collect())

@@ -1,4 +1,6 @@
-//! Producer ids, handed out in blocks.
+//! Producer ids, which brokers take in blocks so that InitProducerId rarely needs a Raft entry.
+//!
+//! Invariant: no id is handed out twice. Blocks need not be consecutive.
 
 use super::brokers::registered;
 use super::command::AllocateProducerIds;
@@ -9,11 +11,11 @@ use super::record::fingerprint;
 use super::response::{ProducerIdBlock, Refusal, RefusalKind};
 use purlin_base::types::{IncarnationId, ProducerId};
 
-/// Producer ids that a broker takes at a time (Kafka's own block).
+/// How many producer ids a broker takes at a time, as in Kafka.
 const PRODUCER_ID_BLOCK: i32 = 1_000;
 
-/// Takes the next block. What a broker does not use of it is lost, which never matters: there are
-/// enough.
+/// Allocates the next block. Ids that a broker does not use are lost, which is harmless because
+/// there are enough.
 pub(super) fn allocate(
     state: &mut State,
     command: &AllocateProducerIds,
@@ -29,8 +31,9 @@ pub(super) fn allocate(
     Ok(ProducerIdBlock { first, count: PRODUCER_ID_BLOCK })
 }
 
-/// Ids to skip. A producer that outlives its cluster must not share its id with a new one, whose
-/// batches would be taken for its duplicates. Only the process differs after a snapshot is restored.
+/// How many ids to skip. A producer that outlives its cluster must not share its id with a new one,
+/// whose batches would be taken for its duplicates. The gap depends on the incarnation, because
+/// only that differs after a snapshot is restored.
 fn gap(state: &State, process: IncarnationId) -> i64 {
     if state.old_rules().has(OldRule::ProducerIdsConsecutive) {
         return 0;

@@ -1,7 +1,7 @@
 //! The payload of a Raft entry: a released [`Command`], or an [`Extension`] of a later version.
 //!
-//! Stored entries fix both encodings: a `Proposal` encodes a `Command` byte for byte as that type does,
-//! and puts extensions under one variant index that `Command` does not use.
+//! Stored entries fix both encodings: a `Proposal` encodes a `Command` byte for byte as that type
+//! does, and puts extensions under one variant index that `Command` does not use.
 
 use super::bounds::{self, AdvanceBounds};
 use super::configs::named::{self, NamedUpdate};
@@ -48,13 +48,13 @@ pub(crate) enum Extension {
     Diverged(NodeId),
     AddPartitionsAt(TimestampMs, WithPins<AddedPartitions>),
     Cleared(ApprovedTransfers, Box<Proposal>),
-    /// With the target of each topic's replication factor.
+    /// New topics, with the target of each one's replication factor.
     AddTopicsThatGrow(WithPins<AddedTopic>, Vec<Option<i16>>),
-    /// Raises a cluster that is too old to run. See [`super::migration`].
+    /// Raises a metadata version that is too old to run. See [`super::migration`].
     Migrate,
 }
 
-/// For openraft's logs, which must not show the secrets in a command.
+/// openraft logs this text, so it must not show the secrets in a command.
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a change of the metadata")

@@ -1,7 +1,7 @@
 //! Partitions that move to other replicas (KIP-455).
 //!
 //! While one moves, its replicas are those of the target, in the target's order, and behind them
-//! those that are to go. Each election asks whether it is over
+//! those that are being removed. Each election checks whether the move is complete
 //! ([`Election::settle`](super::election::Election::settle)).
 //!
 //! Invariant: no phase leaves fewer replicas that hold what was committed than an acknowledgement
@@ -18,7 +18,7 @@ use super::sweep;
 use crate::limits::REASSIGNMENTS_MAX;
 use purlin_base::types::NodeId;
 
-/// Starts, replaces and cancels reassignments, each on its own.
+/// Starts, replaces and cancels reassignments. Each partition succeeds or fails by itself.
 pub(super) fn alter(
     state: &mut State,
     command: AlterReassignments,
@@ -65,7 +65,7 @@ pub(super) fn alter(
 }
 
 impl Partition {
-    /// Whether it lacks an original replica, or has fewer in sync than a move is to leave it with.
+    /// Whether an original replica is out of sync, or the ISR is smaller than the target replicas.
     #[must_use]
     pub fn is_under_replicated(&self) -> bool {
         self.lacks_original_replica() || self.isr.len() + self.removing.len() < self.replicas.len()
@@ -95,8 +95,8 @@ fn cancelled(before: &Partition) -> Result<Partition, Refusal> {
     Ok(with_replicas(before, replicas, Vec::new(), Vec::new()))
 }
 
-/// The partition on its way to `target`. A reassignment that is under way is replaced: what it had
-/// added and the new one does not want goes at once.
+/// The partition on its way to `target`. A reassignment that is under way is replaced: the replicas
+/// that it added and that `target` lacks are dropped at once.
 fn started(before: &Partition, target: &[NodeId], allow: bool) -> Result<Partition, Refusal> {
     let original = original(before);
     if !allow && original.len() != target.len() {
@@ -129,7 +129,7 @@ fn with_replicas(
     Partition { replicas, adding, removing, isr, elr, ..before.clone() }
 }
 
-/// What goes at once must not be what the committed records depend on.
+/// Refuses a change that at once drops replicas on which the committed records depend.
 fn check_enough(
     election: &Election<'_>,
     next: &Partition,

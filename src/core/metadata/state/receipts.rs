@@ -14,11 +14,12 @@ const TOPICS_MAX: usize = 10_000;
 /// The latest receipt of each topic.
 pub type Receipts = BTreeMap<TopicId, Receipt>;
 
-/// It precedes its deletion, which can still fail.
+/// What the bucket held of a topic at a deletion. It is written first, so the deletion can still
+/// fail.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Receipt {
     pub name: TopicName,
-    /// Tells topics of one name apart in time.
+    /// When the topic was created, which tells topics of one name apart.
     pub created: TimestampMs,
     pub coverage: Coverage,
     pub deletes_topic: bool,
@@ -29,7 +30,7 @@ pub struct Receipt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Coverage {
     Saved,
-    /// With the first partition that was not saved.
+    /// Some records are not in the bucket. This names the first such partition, and the cause.
     Unsaved(PartitionIndex, Obstacle),
     /// The configs asked for no upload. Earlier records may still be in the bucket.
     Skipped,
@@ -54,7 +55,7 @@ impl Obstacle {
 }
 
 impl Receipt {
-    /// What to tell the user, if an upload has failed.
+    /// The warning for the user, if an upload has failed.
     pub fn lack(&self) -> Option<String> {
         let Self { name, coverage: Coverage::Unsaved(index, obstacle), .. } = self else {
             return None;
@@ -72,7 +73,7 @@ impl Receipt {
 }
 
 impl State {
-    /// Those within their grace period.
+    /// The receipts of the deletions that are within their grace period.
     pub fn receipts(&self) -> &Receipts {
         &self.receipts
     }

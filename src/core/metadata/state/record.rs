@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! key                                value
-//! 'G' topic id 16                    when partitions were added, and to how many
+//! 'N' sheet, name                    a mirror's notes
 //! 'T' topic id 16, partition u32     tombstone horizon
 //! 'Y' topic id 16                    fence after a mirror's failover
 //! 'a' topic id 16                    partitions with a hard pin, if there are any
@@ -10,7 +10,7 @@
 //! 'b' node id u32                    broker
 //! 'c' 0 name | 1 node id u32 | 2     configs of a topic, of a broker, of all brokers
 //! 'd' topic id 16                    a deleted topic's number in the order of deletion
-//! 'e' name                           first leader epoch of the next such topic; any, without a name
+//! 'e' name                           first leader epoch of the next such topic; no name means any
 //! 'f' name                           level of a feature
 //! 'g' 0 name | 1 name                configs of a group, of a client metrics subscription
 //! 'h'                                nodes that are down, and disks, unless it is all defaults
@@ -31,7 +31,7 @@
 //! 'u' 0                              the receipts of deletions, if there are any
 //! 'v' name                           mirror
 //! 'w' topic id 16                    replication factor to restore after a forced recovery
-//! 'x' item                           an ACL, a SCRAM credential or a quota
+//! 'x' item                           an ACL, a SCRAM credential, a membership or a quota
 //! 'y' topic id 16                    link to another cluster
 //! 'z'                                nodes that hold a lost history, if there are any
 //! ```
@@ -72,7 +72,7 @@ pub enum RecordError {
     /// The key has none of the known forms.
     #[error("record key {0:02x?} is not known")]
     Key(Vec<u8>),
-    /// The value under the key is damaged, or too new.
+    /// The value under the key is corrupt, or too new.
     #[error("record {key:02x?}: {error}")]
     Value {
         /// The key.
@@ -80,7 +80,7 @@ pub enum RecordError {
         /// What is wrong.
         error: CodecError,
     },
-    /// Records that contradict each other, or lack each other.
+    /// Records contradict each other, or some are missing.
     #[error("records do not fit together: {0}")]
     Mismatch(String),
 }
@@ -238,7 +238,7 @@ fn replenish_key(topic: TopicId) -> Vec<u8> {
     [&b"w"[..], &topic.0].concat()
 }
 
-/// Shows every record of a state, always in the same order.
+/// Passes every record of a state to `each`, always in the same order.
 pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     for broker in state.brokers() {
         each(broker_key(broker.id), codec::encode(VERSION, &**broker));
@@ -447,8 +447,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     out
 }
 
-/// A number that sums up one record. The sum over all records tells whether any is missing,
-/// changed, or too much, and can be kept up to date record by record.
+/// A hash of one record. The sum over all records shows whether any is missing, changed or extra,
+/// and can be kept up to date record by record.
 #[must_use]
 pub fn fingerprint(key: &[u8], value: &[u8]) -> u64 {
     let low = crc32c::crc32c_append(crc32c::crc32c(key), value);

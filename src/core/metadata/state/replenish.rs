@@ -1,8 +1,9 @@
 //! Replication factors that grow as nodes join.
 //!
-//! A topic has a *target* if its creator chose no factor, and after a forced recovery. The target ends
-//! when an operator chooses a factor. It outlasts the removal of a node, so the next one gets a replica
-//! again. Before `Feature::GrowingReplication`, it also ends when every partition has reached it.
+//! A topic has a *target* if its creator chose no factor, and after a forced recovery. The target
+//! ends when an operator chooses a factor. It outlasts the removal of a node, so the next one gets
+//! a replica again. Before `Feature::GrowingReplication`, it also ends when every partition has
+//! reached it.
 
 use super::command::{NewTopic, Reassignment};
 use super::delta::Delta;
@@ -50,7 +51,8 @@ impl Topic {
         }
     }
 
-    /// The pipelines' state follows the cluster for good, as the coordinators' topics do.
+    /// The factor to grow to. The pipelines' topic always grows with the cluster, as the
+    /// coordinators' topics do.
     fn factor_wanted(&self) -> Option<i16> {
         self.replenish_to.max((self.name.as_str() == PIPELINES_TOPIC).then_some(FACTOR_DEFAULT))
     }

@@ -1,64 +1,67 @@
-//! What applying a command answers.
+//! The responses to commands, and the reasons for which an item is refused.
+//!
+//! A refusal is a result like any other: its entry is committed, and the refused item changes
+//! nothing.
 
 use super::model::Partition;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 
-/// The answer to one [`Command`](super::Command), variant by variant.
+/// The response to one [`Command`](super::Command). Results are in the order of the command's
+/// items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// To entries of the Raft group's own.
+    /// The response to Raft's own entries, which carry no command.
     Nothing,
-    /// To [`RegisterBroker`](super::RegisterBroker).
+    /// The broker epoch that [`RegisterBroker`](super::RegisterBroker) assigned.
     RegisterBroker(Result<BrokerEpoch, Refusal>),
-    /// To [`ChangeFencing`](super::ChangeFencing), in the order asked.
+    /// One result for each broker of [`ChangeFencing`](super::ChangeFencing).
     ChangeFencing(Vec<Result<(), Refusal>>),
-    /// To [`CreateTopics`](super::CreateTopics), in the order asked.
+    /// One result for each topic of [`CreateTopics`](super::CreateTopics).
     CreateTopics(Vec<TopicResult<CreatedTopic>>),
-    /// To [`DeleteTopics`](super::DeleteTopics), in the order asked.
+    /// One result for each topic of [`DeleteTopics`](super::DeleteTopics).
     DeleteTopics(Vec<DeletedTopic>),
-    /// To [`CreatePartitions`](super::CreatePartitions), in the order asked.
+    /// One result for each topic of [`CreatePartitions`](super::CreatePartitions).
     CreatePartitions(Vec<TopicResult<()>>),
-    /// To [`AlterConfigs`](super::AlterConfigs), in the order asked.
+    /// One result for each resource of [`AlterConfigs`](super::AlterConfigs).
     AlterConfigs(Vec<Result<(), Refusal>>),
-    /// To [`AllocateProducerIds`](super::AllocateProducerIds).
+    /// The block that [`AllocateProducerIds`](super::AllocateProducerIds) allocated.
     AllocateProducerIds(Result<ProducerIdBlock, Refusal>),
-    /// To [`UpdateFeatures`](super::UpdateFeatures), in the order asked.
+    /// One result for each feature of [`UpdateFeatures`](super::UpdateFeatures).
     UpdateFeatures(Vec<Result<(), Refusal>>),
-    /// To [`AdmitNode`](super::AdmitNode): its id.
+    /// The node id that [`AdmitNode`](super::AdmitNode) assigned.
     AdmitNode(Result<NodeId, Refusal>),
-    /// To [`UnregisterBroker`](super::UnregisterBroker).
+    /// The result of [`UnregisterBroker`](super::UnregisterBroker).
     UnregisterBroker(Result<(), Refusal>),
-    /// To [`AlterPartitions`](super::AlterPartitions), in the order asked: the partition as it is
-    /// now, which need not name the asker as its leader any more (a reassignment that completes
-    /// may take it away).
+    /// Each partition of [`AlterPartitions`](super::AlterPartitions) as it is now. The requester
+    /// may no longer lead it, because a reassignment that completes can remove the leader.
     AlterPartitions(Vec<Result<Partition, Refusal>>),
-    /// To [`ElectLeaders`](super::ElectLeaders), in the order asked.
+    /// One result for each partition of [`ElectLeaders`](super::ElectLeaders).
     ElectLeaders(Vec<ElectionResult>),
-    /// To [`AlterReassignments`](super::AlterReassignments), in the order asked.
+    /// One result for each partition of [`AlterReassignments`](super::AlterReassignments).
     AlterReassignments(Vec<Result<(), Refusal>>),
-    /// To [`ReplicasFailed`](super::ReplicasFailed), in the order asked.
+    /// One result for each partition of [`ReplicasFailed`](super::ReplicasFailed).
     ReplicasFailed(Vec<Result<(), Refusal>>),
 }
 
 /// The outcome for one partition of an [`ElectLeaders`](super::ElectLeaders).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectionResult {
-    /// The topic, as asked.
+    /// The topic, as the request named it.
     pub topic: String,
     /// Its partition.
     pub partition: PartitionIndex,
-    /// What came of it.
+    /// Whether the election succeeded.
     pub outcome: Result<(), Refusal>,
 }
 
-/// The outcome for one topic, by the name that was asked for.
+/// The outcome for one topic, under the name in the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicResult<T> {
-    /// The name as asked, which need not be a valid one.
+    /// The name in the request, which need not be a valid one.
     pub name: String,
-    /// What came of it.
+    /// The topic's result, or why it was refused.
     pub outcome: Result<T, Refusal>,
 }
 
@@ -67,9 +70,9 @@ pub struct TopicResult<T> {
 pub struct CreatedTopic {
     /// Its id; [`TopicId::ZERO`] when only validating.
     pub id: TopicId,
-    /// Partitions.
+    /// The number of partitions.
     pub partitions: i32,
-    /// Replicas of each.
+    /// The number of replicas of each partition.
     pub replication_factor: i16,
     /// The configs that were set with it.
     pub configs: Vec<(String, String)>,
@@ -78,11 +81,11 @@ pub struct CreatedTopic {
 /// The outcome for one topic of a deletion: name and id as far as they are known.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTopic {
-    /// The name, or `None` when an unknown id was asked for.
+    /// The name, or `None` if the request had an unknown id.
     pub name: Option<String>,
-    /// The id, or [`TopicId::ZERO`] when an unknown name was asked for.
+    /// The id, or [`TopicId::ZERO`] if the request had an unknown name.
     pub id: TopicId,
-    /// What came of it.
+    /// Whether the topic was deleted.
     pub outcome: Result<(), Refusal>,
 }
 
@@ -91,7 +94,7 @@ pub struct DeletedTopic {
 pub struct ProducerIdBlock {
     /// The first of them.
     pub first: ProducerId,
-    /// How many.
+    /// The number of ids.
     pub count: i32,
 }
 
@@ -99,9 +102,9 @@ pub struct ProducerIdBlock {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
-    /// For the caller's code.
+    /// The reason, for code that branches on it.
     pub kind: RefusalKind,
-    /// For people.
+    /// The reason, as a message for the user.
     pub message: String,
 }
 
@@ -113,8 +116,8 @@ impl Refusal {
     }
 }
 
-/// What a [`Refusal`] means. Each has exactly one Kafka error code (named in its line), which the
-/// client port puts in.
+/// What a [`Refusal`] means. Each has exactly one Kafka error code (named in its line), to which
+/// the client port translates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RefusalKind {
     /// UNKNOWN_TOPIC_OR_PARTITION (3).
@@ -139,7 +142,7 @@ pub enum RefusalKind {
     PolicyViolation,
     /// STALE_BROKER_EPOCH (77).
     StaleBrokerEpoch,
-    /// DUPLICATE_BROKER_REGISTRATION (101): another live process has this node id.
+    /// DUPLICATE_BROKER_REGISTRATION (101): the node id belongs to another data directory.
     DuplicateBroker,
     /// BROKER_ID_NOT_REGISTERED (102).
     BrokerNotRegistered,
@@ -147,9 +150,10 @@ pub enum RefusalKind {
     FeatureUpdateFailed,
     /// UNSUPPORTED_VERSION (35): the broker doesn't understand a feature level in use.
     UnsupportedVersion,
-    /// FENCED_LEADER_EPOCH (74): somebody else leads by now, or the asker leads in a later epoch.
+    /// FENCED_LEADER_EPOCH (74): the requester is not the leader, or named another leader epoch.
     FencedLeaderEpoch,
-    /// INVALID_UPDATE_VERSION (95): the partition has changed since the asker looked.
+    /// INVALID_UPDATE_VERSION (95): the partition epoch is outdated, or the metadata version cannot
+    /// be finalised.
     InvalidUpdateVersion,
     /// INELIGIBLE_REPLICA (107): a broker that is fenced, stopping, of another registration or
     /// without storage can't be in sync (KIP-841, KIP-903).
@@ -169,11 +173,12 @@ pub enum RefusalKind {
 }
 
 impl RefusalKind {
-    /// Whether a leader may forget an ISR change that was refused so, and count with the decided ISR
-    /// alone again. Only where the change can have had no effect, now or earlier: a refusal for an
-    /// old epoch may answer the second copy of a change whose first copy was applied, its answer
-    /// lost. The leader then counts with the union until the metadata tells it more (KIP-497,
-    /// scenario 9).
+    /// Whether a leader may forget an ISR change that got this refusal, and use the committed ISR
+    /// alone again.
+    ///
+    /// That is safe only if the change can have had no effect, now or earlier. A refusal for an old
+    /// epoch may be the response to a retry whose first attempt was applied. The leader then uses
+    /// the union of both ISRs until the metadata shows the outcome (KIP-497).
     #[must_use]
     pub fn settles_isr_change(self) -> bool {
         self == Self::IneligibleReplica || Mutant::AnyRefusalSettles.is_active()

@@ -1,11 +1,11 @@
-//! What stopping a set of nodes would cost. The commands, the admin port, the chart and the findings
-//! about racks all ask here.
+//! What stopping a set of nodes would cost. The commands, the admin port, the chart and the
+//! findings about racks all use this module.
 //!
-//! Each harm is judged twice: in the cluster as it is, and in the cluster as it will be once every
-//! other node is back and every move has ended. Waiting helps if only the first has the harm.
+//! Each harm is evaluated twice: in the cluster as it is, and in the cluster as it will be once
+//! every other node is back and every move has ended. Waiting helps if only the first has the harm.
 //!
 //! Only what the stop changes counts, so a node that is down costs nothing. Other nodes that are
-//! stopping or in maintenance count as gone, because somebody has been told that they may go.
+//! stopping or in maintenance count as gone, because they may stop at any time.
 
 mod response;
 
@@ -66,7 +66,7 @@ pub struct Cost {
     pub topic_count: usize,
     /// The first of those topics.
     pub topics: Vec<String>,
-    /// Empty unless waiting helps.
+    /// The nodes to wait for. The map is empty unless waiting helps.
     pub waits_for: BTreeMap<NodeId, Absence>,
 }
 
@@ -74,7 +74,8 @@ pub struct Cost {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct StopCost {
-    /// Sorted by harm. A harm has at most two entries: one that waiting avoids, and one that stays.
+    /// The costs, sorted by harm. A harm has at most two entries: one that waiting avoids, and one
+    /// that stays.
     pub costs: Vec<Cost>,
 }
 
@@ -109,7 +110,7 @@ pub fn of(state: &State, voters: &[NodeId], nodes: &[NodeId]) -> StopCost {
 pub struct Roster(BTreeMap<NodeId, Option<Absence>>);
 
 impl Roster {
-    /// What the metadata says.
+    /// The roster as the metadata alone shows it.
     #[must_use]
     pub fn of(state: &State) -> Self {
         let mut roster = Self::default();
@@ -141,7 +142,8 @@ impl Roster {
 pub struct Stop<'a> {
     nodes: &'a [NodeId],
     roster: Roster,
-    /// By harm and by whether waiting helps, each with the number of the topic that it counted last.
+    /// The costs by harm and by whether waiting helps, each with the number of the topic that it
+    /// counted last.
     found: BTreeMap<(Harm, bool), (Cost, usize)>,
     topics_seen: usize,
 }

@@ -1,7 +1,9 @@
-//! A node that joins at the rpc address of a fenced one: the same machine or pod, with an empty disk.
+//! A node that joins at the rpc address of a fenced one: the same machine or pod, with an empty
+//! disk.
 //!
-//! The new node is the *successor*, and the old one its *predecessor*. The predecessor counts as dead at
-//! once. It keeps its replicas until their copies are in sync, so a wrong guess only costs copying.
+//! The new node is the *successor*, and the old one its *predecessor*. The predecessor counts as
+//! dead at once. It keeps its replicas until their copies are in sync, so a wrong guess only costs
+//! copying.
 
 use super::model::{Node, Partition, State};
 use purlin_base::types::NodeId;
@@ -10,7 +12,7 @@ fn precedes(old: &Node, new: &Node) -> bool {
     old.rpc == new.rpc && !old.removed && (old.admitted_at, old.id) < (new.admitted_at, new.id)
 }
 
-/// The running node that has taken this fenced one's place.
+/// The active node that has replaced this fenced one at its address.
 pub(super) fn successor(state: &State, id: NodeId) -> Option<NodeId> {
     let old = state.node(id).filter(|_| state.broker(id).is_some_and(|broker| broker.fenced))?;
     let mut running = state.brokers().filter(|broker| broker.is_active());
@@ -27,8 +29,9 @@ fn partitions(state: &State) -> impl Iterator<Item = &Partition> {
     state.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition)
 }
 
-/// Whether the cluster has all the redundancy that this node's place should give it. Partitions without
-/// a leader do not count, because nobody can catch up with them. Nor do copies that a move adds.
+/// Whether the cluster has all the redundancy that this node and its predecessors should give it.
+/// Partitions without a leader do not count, because nobody can catch up with them. Nor do copies
+/// that a move adds.
 pub fn is_in_sync(state: &State, voters: &[NodeId], id: NodeId) -> bool {
     let predecessors: Vec<NodeId> = predecessors(state, id).collect();
     let is_lacking = |partition: &Partition| {

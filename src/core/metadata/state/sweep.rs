@@ -1,7 +1,9 @@
-//! Changing partitions: one, or every one that something concerns.
+//! Looks up and stores existing partitions, one at a time or in a sweep over all that an event
+//! affects.
 //!
-//! Everything that changes a partition which exists comes through here, so that the delta names it
-//! and its epochs are counted.
+//! Commands change an existing partition through [`put`], so that the delta names it, and its move
+//! throttle and its record of risks are kept up to date. The caller raises the epochs, usually
+//! through [`Election::settle`].
 
 use super::capacity::INTERNAL_TOPICS;
 use super::configs::{ConfigResource, SharedConfig};
@@ -13,7 +15,7 @@ use super::response::{Refusal, RefusalKind};
 use purlin_base::types::{PartitionIndex, TopicId, TopicName};
 use std::sync::Arc;
 
-/// The configs of a topic that decide about its replicas, as the whole group has them.
+/// A topic's configs that govern replication, which are the same on every node.
 pub(super) fn shared_config(state: &State, topic: &TopicName) -> SharedConfig {
     let own = state.configs(&ConfigResource::Topic(topic.clone()));
     shared_config_of(state, topic, own, state.configs(&ConfigResource::BrokerDefault))
@@ -33,7 +35,7 @@ pub(super) fn shared_config_of(
     config
 }
 
-/// What decides about a topic's partitions.
+/// The election rules for a topic with these configs.
 pub(super) fn election<'a>(config: &SharedConfig, statuses: &'a BrokerStatuses) -> Election<'a> {
     Election {
         statuses,
@@ -43,7 +45,7 @@ pub(super) fn election<'a>(config: &SharedConfig, statuses: &'a BrokerStatuses) 
     }
 }
 
-/// Offers every partition that is concerned to `change`, which says whether it changed it.
+/// Calls `change` on every `concerned` partition, and stores those for which it returns true.
 pub(super) fn sweep(
     state: &mut State,
     delta: &mut Delta,
@@ -58,7 +60,7 @@ pub(super) fn sweep(
     }
 }
 
-/// The same for the partitions of one topic.
+/// As [`sweep()`], for the partitions of one topic.
 pub(super) fn sweep_topic(
     state: &mut State,
     delta: &mut Delta,
@@ -79,7 +81,7 @@ pub(super) fn sweep_topic(
     put(state, delta, topic, changed);
 }
 
-/// Puts changed partitions of a topic in place.
+/// Stores changed partitions of a topic, and names them in the delta.
 pub(super) fn put(
     state: &mut State,
     delta: &mut Delta,

@@ -1,4 +1,7 @@
-//! Creating and deleting topics.
+//! CreateTopics and DeleteTopics, with Kafka's checks and error codes.
+//!
+//! Each topic succeeds or fails by itself. Invariant: [`insert`] and [`remove`] keep the state's
+//! indexes by id and by colliding name, and its partition count, in step with the topics.
 
 use super::capacity::Load;
 use super::command::{ConfigChange, CreateTopics, DeleteTopics, NewTopic, TopicSelector};
@@ -102,7 +105,7 @@ fn create_one(
     };
     check_bounds(state, partitions.len())?;
     if new.id.is_zero() || state.topic_names.contains_key(&new.id) {
-        // Ids are random and put in by us: this is a mistake of the proposer, not of a client.
+        // The proposer generates random ids, so this is its mistake, not a client's.
         return Err(Refusal::new(RefusalKind::InvalidRequest, "the topic id is not a new one"));
     }
     load.add(state, &new.name, &partitions)?;
@@ -129,7 +132,7 @@ fn create_one(
     Ok((topic, configs))
 }
 
-/// Puts a topic in, with all that follows from it.
+/// Adds a topic to the state and to its indexes.
 pub(super) fn insert(state: &mut State, topic: Topic) {
     state.partition_count += topic.partition_count();
     state.topic_names.insert_mut(topic.id, topic.name.clone());
@@ -327,7 +330,7 @@ fn delete_one(state: &mut State, selector: TopicSelector, delta: &mut Delta) -> 
     DeletedTopic { name: Some(topic.name.into()), id: topic.id, outcome: Ok(()) }
 }
 
-/// Takes a topic out, with all that follows from it, but its configs.
+/// Removes a topic from the state and from its indexes. Its configs stay.
 pub(super) fn remove(state: &mut State, topic: &Topic) {
     state.partition_count = state.partition_count.saturating_sub(topic.partition_count());
     state.topics.remove_mut(&topic.name);

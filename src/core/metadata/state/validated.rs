@@ -148,7 +148,8 @@ pub(crate) fn with_conflicts(mut response: Response, applied: Response) -> Respo
     response
 }
 
-/// `targets` are those of the topics' replication factors, in their order. It may be empty.
+/// Adds validated topics, unless they conflict. `targets` has the target of each one's replication
+/// factor, and may be empty.
 pub(super) fn add_topics(
     state: &mut State,
     added: WithPins<AddedTopic>,

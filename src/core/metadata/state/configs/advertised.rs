@@ -1,6 +1,7 @@
 //! `advertised.listeners` of a running node, for a port that is mapped only after its start.
 //!
-//! It ends with the process. Otherwise a copy of the data directory would send clients to the original.
+//! The broker's next registration deletes the config. Otherwise a copy of the data directory would
+//! send clients to the original.
 
 use super::super::{Broker, Delta, Endpoint, State};
 use super::{ConfigResource, change};

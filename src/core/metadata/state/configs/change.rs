@@ -1,4 +1,7 @@
-//! Changing what is set for a resource.
+//! Checks and stores changes of topic and broker configs.
+//!
+//! A resource's change is accepted or refused as a whole. Its effects on partitions follow in the
+//! same command, so that no ISR or ELR is kept by outdated configs.
 
 use super::super::command::{AlterConfigs, ConfigChange, ConfigOp, ConfigOpKind};
 use super::super::delta::Delta;
@@ -20,7 +23,7 @@ use purlin_settings::{
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Changes configs, resource by resource; one that is refused stays as it is, whole.
+/// Changes configs, resource by resource. A resource that is refused keeps all its configs.
 pub(in crate::state) fn alter(
     state: &mut State,
     command: &AlterConfigs,
@@ -122,7 +125,7 @@ fn check_exists(state: &State, resource: &ConfigResource) -> Result<(), Refusal>
     }
 }
 
-/// What is set after a change; refused as a whole if any part of it is wrong.
+/// The resource's configs after a change. The change is refused if any part of it is invalid.
 pub(in crate::state) fn changed(
     state: &State,
     resource: &ConfigResource,
@@ -219,7 +222,7 @@ pub(super) fn merged(
     Ok(next)
 }
 
-/// Each key once, and with a value where it needs one.
+/// Checks that each key is named once, and has a value where it needs one.
 fn check_keys(change: &ConfigChange) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(RefusalKind::InvalidRequest, message));
     let keys: Vec<(&str, bool)> = match change {
@@ -347,7 +350,7 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
         _ => {}
     }
     definition.check(text).map_err(|message| {
-        // Kafka answers bad broker configs with INVALID_REQUEST, and clients know it so.
+        // Kafka refuses invalid broker configs with INVALID_REQUEST, and clients expect that.
         let kind = match resource {
             ConfigResource::Topic(_) => RefusalKind::InvalidConfig,
             ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
@@ -358,7 +361,7 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
     })
 }
 
-/// Values that are fine one by one and contradict each other.
+/// Refuses values that are valid one by one but contradict each other.
 fn check_together(resource: &ConfigResource, configs: &ConfigMap) -> Result<(), Refusal> {
     if !matches!(resource, ConfigResource::Topic(_)) {
         return Ok(());

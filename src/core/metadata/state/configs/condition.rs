@@ -10,9 +10,9 @@ use purlin_settings::broker::PUBLISHED_CONDITION;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// Its syncs hold writes up.
+    /// The node's syncs delay writes.
     Slow,
-    /// It can open no log.
+    /// The node can open no log.
     Failed,
 }
 

@@ -1,14 +1,15 @@
-//! Defaults of the whole cluster that a node's settings declare, as a chart's values or Kafka's variables do.
+//! Defaults of the whole cluster that a node's settings declare, as a chart's values or Kafka's
+//! variables do.
 //!
-//! Invariant: a node changes a default only when its own declaration has changed. So a restart never
-//! undoes what an operator has set since.
+//! Invariant: a node changes a default only when its own declaration has changed. So a restart
+//! never undoes what an operator has set since.
 
 use super::super::command::Command;
 use super::super::model::{ConfigMap, State};
 use super::{ConfigResource, defaults};
 
-/// The command that brings the cluster from a node's `earlier` declaration to its present one. A new
-/// node has no earlier one, and sets only what the cluster lacks.
+/// The command that brings the cluster from a node's `earlier` declaration to its present one. A
+/// new node has no earlier one, and sets only what the cluster lacks.
 pub fn change(state: &State, earlier: Option<&ConfigMap>, declared: &ConfigMap) -> Option<Command> {
     let in_force = |key: &str| state.configs(&ConfigResource::BrokerDefault)?.get(key);
     let mut values = Vec::new();

@@ -41,8 +41,9 @@ static COMPARED: LazyLock<Vec<Compared>> = LazyLock::new(|| {
 });
 
 impl Compared {
-    /// Whether most nodes decide. A removed node then has no say, and each node keeps its own value
-    /// while one runs a release that does not publish the setting.
+    /// Whether the majority of the nodes decides this setting. A removed node then does not count,
+    /// and each node keeps its own value while any node runs a release that does not publish the
+    /// setting.
     fn is_vote(&self) -> bool {
         matches!(self.safer, Safer::Majority { .. })
     }
@@ -52,7 +53,7 @@ impl Compared {
         self.normalised(&of_topic.or_else(|| layers.broker_value(self.name)).unwrap_or_default())
     }
 
-    /// One spelling for each meaning.
+    /// Gives equal values the same spelling, so that they can be compared as text.
     fn normalised(&self, value: &str) -> String {
         match self.safer {
             Safer::Largest { unlimited } => {
@@ -64,7 +65,7 @@ impl Compared {
         }
     }
 
-    /// The one to apply, of normalised values and how many nodes have each.
+    /// The value that applies, given the normalised values and how many nodes have each.
     fn kept<'a>(
         &self,
         values: impl Iterator<Item = (&'a String, usize)> + Clone,
@@ -89,7 +90,7 @@ impl Compared {
 pub struct Difference {
     /// The broker config.
     pub name: &'static str,
-    /// The nodes that have each value. None for one that only a removed node had.
+    /// The nodes that have each value. The list is empty for a value that only a removed node had.
     pub nodes: BTreeMap<String, Vec<NodeId>>,
     /// The value that applies.
     pub kept: String,
@@ -109,7 +110,8 @@ fn encode(statics: &StaticConfigs) -> String {
     given.collect::<Vec<_>>().join(";")
 }
 
-/// What a node publishes. A vote is stated even at its default, to tell it from none.
+/// What a node publishes. A majority setting is stated even at its default, to tell it from one
+/// that the node's release does not publish.
 fn own_text(statics: &StaticConfigs) -> String {
     let unstated = COMPARED
         .iter()

@@ -1,4 +1,8 @@
-//! The value that counts, and where it comes from.
+//! Resolves a config's effective value and its source, as DescribeConfigs reports them.
+//!
+//! As in Kafka, the topic's value comes first, then the broker's dynamic one, the cluster's, the
+//! static one and the default. A config on which all nodes must agree skips the broker's own
+//! layers.
 
 use super::super::election::insync_min_of;
 use super::super::migration;
@@ -13,7 +17,7 @@ use purlin_settings::{ConfigKind, Dynamic, Listed, Owner, Setting, Source, Unset
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The settings of this process that stand behind the dynamic ones: broker config name to value.
+/// The static broker configs of this process, by name. Dynamic configs override them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StaticConfigs(pub BTreeMap<String, String>);
 
@@ -29,7 +33,7 @@ pub enum ConfigSource {
     BrokerDefault = 3,
     /// In the settings that the process started with.
     StaticBroker = 4,
-    /// Nowhere.
+    /// Set nowhere, so the default applies.
     Default = 5,
 }
 
@@ -38,7 +42,7 @@ pub enum ConfigSource {
 pub struct ConfigEntry {
     /// Its name.
     pub name: &'static str,
-    /// The value that counts; `None` for null and for secrets.
+    /// The effective value; `None` for null and for secrets.
     pub value: Option<String>,
     /// Where the value comes from.
     pub source: ConfigSource,
@@ -50,7 +54,7 @@ pub struct ConfigEntry {
     pub sensitive: bool,
     /// What it does.
     pub doc: &'static str,
-    /// Every value that is set somewhere, the one that counts first.
+    /// The value in each layer that sets one, with the effective one first.
     pub synonyms: Vec<ConfigSynonymValue>,
 }
 
@@ -61,11 +65,11 @@ pub struct ConfigSynonymValue {
     pub name: &'static str,
     /// The value, as set.
     pub value: Option<String>,
-    /// Where.
+    /// The layer that sets it.
     pub source: ConfigSource,
 }
 
-/// All that may decide a value, most important first.
+/// The layers that can set a value, in order of precedence.
 #[derive(Debug, Clone, Copy)]
 pub struct ConfigLayers<'a> {
     /// What is set on the topic, for topic configs.
@@ -76,15 +80,15 @@ pub struct ConfigLayers<'a> {
     pub broker_default: Option<&'a ConfigMap>,
     /// The settings of the process.
     pub statics: &'a StaticConfigs,
-    /// Replicas of the topic's partitions (of no topic: of new ones), which
-    /// `min.insync.replicas` follows where it is not set.
+    /// The topic's replication factor, or that of a new topic if there is none. The default of
+    /// `min.insync.replicas` depends on it.
     pub replicas: usize,
-    /// Registered brokers, which `default.replication.factor` follows where it is not set.
+    /// The number of registered brokers. The default of `default.replication.factor` depends on it.
     pub brokers: usize,
 }
 
 impl<'a> ConfigLayers<'a> {
-    /// Every topic config with the value that counts, sorted by name.
+    /// Every topic config with its effective value, sorted by name.
     #[must_use]
     pub fn describe_topic(&self) -> Vec<ConfigEntry> {
         let describe = |row: &Setting| {
@@ -94,8 +98,8 @@ impl<'a> ConfigLayers<'a> {
             let mut synonyms = Vec::from_iter(own);
             synonyms
                 .extend(behind.flat_map(|setting| self.broker_synonyms(setting, self.replicas)));
-            // Values of a more general layer count only where the more special ones are
-            // silent about every synonym; within a layer the first synonym wins.
+            // A more specific layer wins, whichever synonym it sets. Within a layer the first
+            // synonym wins, which the stable sort preserves.
             synonyms.sort_dyn_by_key(|synonym| synonym.source);
             entry(row, self.topic_value_and_source(row), synonyms)
         };
@@ -103,7 +107,7 @@ impl<'a> ConfigLayers<'a> {
         purlin_settings::TOPIC.iter().filter(is_shown).map(describe).collect()
     }
 
-    /// Every broker config with the value that counts, sorted by name.
+    /// Every broker config with its effective value, sorted by name.
     #[must_use]
     pub fn describe_broker(&self) -> Vec<ConfigEntry> {
         let describe = |row: &Setting| {
@@ -115,16 +119,16 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The value of one broker config: `num.partitions`, `default.replication.factor`,
-    /// `auto.create.topics.enable` and the like. Nothing for a config that has none, or that is
-    /// not known.
+    /// `auto.create.topics.enable` and the like. Returns `None` for a config that has no value, or
+    /// is unknown.
     #[must_use]
     pub fn broker_value(&self, name: &str) -> Option<String> {
         let row = purlin_settings::broker(name).filter(|row| row.listed == Listed::Always)?;
         self.broker_given(row).or_else(|| self.default_of(row, self.brokers)).map(Cow::into_owned)
     }
 
-    /// `max.connections` and `max.connections.per.ip`. At least 1, so that an operator can always
-    /// connect to undo a dynamic setting.
+    /// `max.connections` and `max.connections.per.ip`. Each is at least 1, so that an operator can
+    /// always connect to undo a dynamic setting.
     pub fn connection_limits(&self) -> (usize, usize) {
         (MAX_CONNECTIONS.get(self).max(1), MAX_CONNECTIONS_PER_IP.get(self).max(1))
     }
@@ -146,8 +150,9 @@ impl<'a> ConfigLayers<'a> {
         self.topic?.get(row.name()).map(String::as_str)
     }
 
-    /// The layers of broker configs that count for a config of this name: what all nodes must
-    /// agree on is not taken from one of them, and what an upgrade has stored yields to a node's setting.
+    /// The layers of broker configs that apply to this config. A value on which all nodes must
+    /// agree is not taken from one node, and a value that an upgrade has stored yields to a node's
+    /// setting.
     fn broker_layers(&self, name: &str) -> [(Option<&'a ConfigMap>, ConfigSource); 3] {
         let own = purlin_settings::owner(name) != Owner::TopicOrCluster;
         let yields =
@@ -189,7 +194,8 @@ impl<'a> ConfigLayers<'a> {
                 if synonym.scale == 1 {
                     return Some((value.into(), source));
                 }
-                // Hours or minutes; a negative number means "no limit" in every unit.
+                // The synonym is in hours or minutes. A negative number means "no limit" in every
+                // unit.
                 if let Ok(count) = value.trim().parse::<i64>() {
                     let scaled =
                         if count < 0 { count } else { count.saturating_mul(synonym.scale) };
@@ -205,7 +211,7 @@ impl<'a> ConfigLayers<'a> {
         layers.find_map(|(map, _)| map?.get(row.name())).map(Cow::from)
     }
 
-    /// Every value of a broker config, the one that counts first.
+    /// Every value of a broker config, with the effective one first.
     fn broker_synonyms(&self, row: &Setting, replicas: usize) -> Vec<ConfigSynonymValue> {
         let layers = self.broker_layers(row.name()).into_iter();
         let set =

@@ -1,4 +1,6 @@
 //! What a change of configs does to partitions, in the same command.
+//!
+//! Invariant: ISRs, ELRs and leaders fit the new configs as soon as the entry is applied.
 
 use super::super::delta::Delta;
 use super::super::election::{BrokerStatuses, insync_min};
@@ -15,10 +17,10 @@ use purlin_base::types::NodeId;
 /// - `min.insync.replicas` decides about the ELR. A lower one empties it where enough are in sync.
 ///   After a higher one, a leader that has not heard of it must not shrink its ISR into an ELR that
 ///   it does not count with, so every partition gets a new partition epoch.
-/// - Once `write.caching` is off, an unclean stop costs no eligibility any more. A replica that is
-///   down may have acknowledged records that it never synced, so where another one leads it leaves
-///   the ELR now. (Where nobody leads the change is refused: [`check_caching`].) Those that live
-///   sync at once.
+/// - Once `write.caching` is off, an unclean stop no longer removes a replica from the ELR. A
+///   replica that is down may have acknowledged records that it never synced, so where another one
+///   leads it leaves the ELR now. (Where nobody leads the change is refused: [`check_caching`].)
+///   Running replicas sync at once.
 /// - `purlin.drain` moves leaderships away, and so does a [`Condition`].
 pub(super) fn carry_out<'a>(
     before: &State,

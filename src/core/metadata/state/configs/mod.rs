@@ -1,4 +1,8 @@
-//! Topic, broker, group and client metrics configs: their definitions, their checks, and the value that counts.
+//! Topic, broker, group and client metrics configs: their checks, and their effective values.
+//!
+//! The state stores only what was set, and `purlin_settings` has the definitions. `change` checks
+//! and stores a change, `effects` applies it to partitions, and `effective` resolves the layers.
+//! Configs that decide elections must have the same value on every node: see `shared`.
 
 pub mod advertised;
 mod change;
@@ -37,7 +41,7 @@ pub const DRAIN: &str = broker::DRAIN.name;
 /// The broker config that says which release a broker runs; set by the broker itself.
 pub const VERSION: &str = broker::VERSION.name;
 
-/// Whose configs.
+/// The resource that a set of configs belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ConfigResource {
     /// One topic.

@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// Named resources that may have configs. `set` reads it, so it never changes.
+/// The most named resources that may have configs. Applying an entry checks it, so it must never
+/// change.
 pub const RESOURCES_MAX: usize = 10_000;
 
 /// A resource that is neither a topic nor a broker. The order of variants is the stored format.
@@ -137,7 +138,7 @@ pub fn validate(
     let mut after = change::merged(&before, change, |name| {
         resource.definition(name).ok_or_else(|| invalid_config(unknown(name)))
     })?;
-    // A client cannot name it, so only the stored one may be here.
+    // A client cannot name the author, so only the stored value may be here.
     if after.get(share::DEAD_LETTER_AUTHOR) == before.get(share::DEAD_LETTER_AUTHOR) {
         after.remove(share::DEAD_LETTER_AUTHOR);
     }

@@ -68,7 +68,8 @@ pub(super) fn check(
     harmed.map_or(Ok(()), |topic| Err(refusal(topic)))
 }
 
-/// What a node publishes of its own settings is not among these: it must be able to start.
+/// Whether a default that can destroy records changes. The settings that a node publishes do not
+/// count, because a node must be able to start.
 fn changes_defaults(current: &ConfigMap, next: &ConfigMap) -> bool {
     let names = losses::CONFIGS.iter().filter_map(|(_, default)| *default);
     names.chain([RETAINED_DEFAULTS.name]).any(|name| current.get(name) != next.get(name))

@@ -25,7 +25,7 @@ pub struct ShareSettings {
     pub may_renew: bool,
     /// The delay before the second delivery; 0 for none.
     pub backoff_ms: i64,
-    /// Never below `backoff_ms`.
+    /// The longest delay, which is never below `backoff_ms`.
     pub backoff_ms_max: i64,
     pub key_order: bool,
     pub delays: bool,
@@ -52,13 +52,14 @@ pub enum OffsetReset {
 /// Where a group's dead letters go.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetters {
-    /// Unchecked: see [`Self::check_name`].
+    /// The topic's name, which [`Self::check_name`] has yet to check.
     pub topic: String,
     pub copies_record: bool,
     /// The prefix that the cluster requires of such topics.
     pub(crate) prefix: String,
     pub auto_create: bool,
-    /// Whose rights the letters are written with. `None` if they were set up without ACLs.
+    /// The user whose rights the dead letters are written with. It is `None` if they were set up
+    /// without ACLs.
     pub author: Option<String>,
 }
 
@@ -122,7 +123,7 @@ impl DeadLetters {
         })
     }
 
-    /// The rules that hold with or without ACLs.
+    /// Checks the rules for the topic's name, which hold with or without ACLs.
     pub fn check_name(&self) -> Result<(), String> {
         let Self { topic, prefix, .. } = self;
         check_not_reserved(topic)?;
@@ -153,7 +154,7 @@ pub fn dead_letter_flag(state: &State, topic: &TopicName) -> Option<bool> {
     DEAD_LETTER_TOPIC_FLAG.given(&Only(state.configs(&ConfigResource::Topic(topic.clone()))))
 }
 
-/// Checks the share configs that differ from `before`. Their types are checked.
+/// Checks the share configs that differ from `before`. The caller has checked their types.
 pub(super) fn check(layers: &GroupLayers<'_>, before: &ConfigMap) -> Result<(), String> {
     let timeouts = [group::SHARE_SESSION_TIMEOUT_MS, group::SHARE_HEARTBEAT_INTERVAL_MS];
     layers.check_changes(before, "share.", &timeouts)?;

@@ -1,9 +1,9 @@
-//! The configs that decide about replicas: all nodes must read the same value from them.
+//! The configs that govern replication, of which all nodes must read the same value.
 //!
-//! Who is eligible to lead is worked out by the group with `min.insync.replicas`, and
-//! acknowledgements are counted by the leader with it. Were the two to differ, a record could be
-//! acknowledged that an eligible replica lacks. So these configs are set for a topic, or for the
-//! whole cluster, never for one broker (KIP-966), and settings of a process do not count.
+//! The state machine keeps the ELR by `min.insync.replicas`, and the leader acknowledges writes by
+//! it. If their values differed, a record could be acknowledged that an ELR member lacks. So these
+//! configs are set for a topic or for the whole cluster, never for one broker (KIP-966), and a
+//! process's static settings do not count.
 
 use super::super::model::ConfigMap;
 use purlin_settings::topic::{MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, WRITE_CACHING};
@@ -16,7 +16,7 @@ pub fn belongs_to_cluster(name: &str) -> bool {
     matches!(purlin_settings::owner(name), Owner::Cluster | Owner::TopicOrCluster)
 }
 
-/// Their values for one topic.
+/// The values of the shared configs for one topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedConfig {
     /// `min.insync.replicas`, where it is set anywhere; else it follows the number of replicas.

@@ -88,7 +88,7 @@ pub(crate) fn config(layers: &ConfigLayers<'_>) -> TierConfig {
     }
 }
 
-/// A quota that is not set is `i64::MAX`.
+/// The node's settings for tiering. A quota that is not set is `i64::MAX`.
 pub(crate) fn settings(state: &State, layers: &ConfigLayers<'_>) -> TierSettings {
     let url = remote_url::in_force(state).or_else(|| remote_url::own(layers.statics));
     let by_default =
@@ -136,7 +136,8 @@ pub(super) fn check(
         (false, true) if obstacle(state, topic, ENABLE.name).is_some() => {
             obstacle(state, topic, ENABLE.name)
         }
-        // Its source may have got conflicting defaults after the topic was validated.
+        // A restored topic's source may have got conflicting defaults after the topic was
+        // validated.
         (_, true) if is_restored && !is_compacted => None,
         (false, true) => conflicts(next).into_iter().next(),
         // A conflict that came from a later default must not block other changes.

@@ -1,11 +1,11 @@
-//! The configs of one topic, as numbers.
+//! A topic's effective configs as typed values, so that their readers parse no text.
 
 use super::effective::ConfigLayers;
 use super::shared::SharedConfig;
 use super::tier;
 use purlin_settings::topic;
 
-/// The values that count for one topic, as numbers. -1 means "no limit" where Kafka has it so.
+/// The effective configs of one topic. As in Kafka, -1 means "no limit".
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicConfig {
     /// `cleanup.policy` contains `delete`.
@@ -45,12 +45,12 @@ pub struct TopicConfig {
     pub segment_ms: i64,
     /// `unclean.leader.election.enable`
     pub unclean_leader_election: bool,
-    /// `write.caching`: answer `acks=all` from the page cache.
+    /// `write.caching`: `acks=all` is acknowledged from the page cache.
     pub write_caching: bool,
 }
 
 impl TopicConfig {
-    /// The values that count, given all that is set.
+    /// Resolves the effective values from all layers.
     #[must_use]
     pub fn effective(layers: &ConfigLayers<'_>) -> Self {
         let shared = SharedConfig::of(layers.topic, layers.broker_default);

@@ -28,7 +28,7 @@ pub struct Validation {
 }
 
 impl Validation {
-    /// `None` if the topic validates neither keys nor values.
+    /// The topic's validation, or `None` if it validates neither keys nor values.
     pub fn of(state: &State, topic: &TopicName) -> Option<Self> {
         let own = &Only(Some(state.configs(&ConfigResource::Topic(topic.clone()))?));
         let part = |flag: Key<bool, Topic>, strategy: Key<String, Topic>| {

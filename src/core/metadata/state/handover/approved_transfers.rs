@@ -1,10 +1,10 @@
 //! Keeps a running leader in place, unless its successor is known to have its records.
 //!
-//! Every entry that can change a leader carries a [`ApprovedTransfers`].
-//! The rule is applied with the entry, so it also holds if the state changed after the rehearsal.
+//! Every entry that can change a leader carries [`ApprovedTransfers`]. The rule is applied with the
+//! entry, so it also holds if the state changed after the controller's dry run.
 //!
-//! Invariant: such an entry takes a partition from an active leader with working storage only if its
-//! clearance names that leader epoch and that successor.
+//! Invariant: such an entry takes a partition from an active leader with working storage only if
+//! its approved transfers name that leader epoch and that successor.
 
 use super::super::election::Election;
 use super::super::proposal::Proposal;
@@ -56,7 +56,7 @@ impl FromIterator<Transfer> for ApprovedTransfers {
 }
 
 impl Election<'_> {
-    /// The election of one partition, which a clearance may name.
+    /// The election of one partition, which an approved transfer may name.
     pub(in crate::state) fn of(&self, topic_id: TopicId, partition: PartitionIndex) -> Self {
         Self { partition_id: Some((topic_id, partition)), ..*self }
     }
@@ -97,7 +97,7 @@ impl Election<'_> {
         }
     }
 
-    /// The leader, if it can go on and the entry has a clearance.
+    /// The current leader, if it can go on leading and the entry carries approved transfers.
     fn incumbent(&self, partition: &Partition, before: &Partition) -> Option<NodeId> {
         self.statuses.approved_transfers.as_ref()?;
         before.leader.filter(|id| self.statuses.is_active(*id) && !partition.offline.contains(id))

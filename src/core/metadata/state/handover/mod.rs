@@ -1,10 +1,14 @@
-//! Which leaders must drain their logs before a planned change, and to whom.
+//! Planned changes of leader: which leaders must first drain their logs, and to which successors.
 //!
-//! The controller applies a command to a copy of the state, and compares. So no command needs a rule
-//! of its own, and one that moves a leader only as a side effect is covered too.
+//! An in-sync follower can still lack records that were acknowledged with `acks=1`. So the leader
+//! *seals* its log (it stops appending) and *drains* it (the successor fetches up to the seal).
 //!
-//! `preparation` decides the calls to those leaders, and `approved_transfers` keeps the leaders whose successors
-//! are not ready. `stop` is the sequence of a node that stops.
+//! To find these transfers, the controller applies a command to a copy of the state, and compares
+//! the leaders. So no command needs a rule of its own, and one that moves a leader only as a side
+//! effect is covered too.
+//!
+//! `preparation` decides the calls to those leaders, and `approved_transfers` keeps the leaders
+//! whose successors are not ready. `stop` is the sequence of a controlled shutdown.
 
 mod approved_transfers;
 pub mod preparation;
@@ -21,7 +25,8 @@ use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
-/// A leadership that is about to end. It travels in a control call, so the order of fields is a format.
+/// A leadership that is about to end. It travels in a control call, so the order of fields is a
+/// format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Transfer {
     /// The present leader.
@@ -68,9 +73,9 @@ pub fn transfers(before: &State, after: &State, delta: &Delta) -> Vec<Transfer> 
 /// The transfers that a change would make if every successor were ready.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Due {
-    /// Those that happen only if they are drained.
+    /// The transfers that happen only if they are drained.
     pub optional: Vec<Transfer>,
-    /// Those of leaders that stop.
+    /// The transfers of stopping leaders, which happen even if they are not drained.
     pub forced: Vec<Transfer>,
 }
 
@@ -86,7 +91,8 @@ impl From<Command> for PlannedChange {
 
 impl PlannedChange {
     /// Another attempt at the moves that earlier changes left undone: those of drained leaders, and
-    /// of leaders that a reassignment removes. Each `attempt` tries another of the possible successors.
+    /// of leaders that a reassignment removes. Each `attempt` tries another of the possible
+    /// successors.
     #[must_use]
     pub fn postponed(state: &State, attempt: usize) -> Option<Self> {
         state.hands_over().then_some(())?;
@@ -116,8 +122,8 @@ impl PlannedChange {
         Some(Self(Extension::MoveLeaders(moves).into()))
     }
 
-    /// The moves that a stopping leader asks for. It has drained them itself, so they are their own
-    /// clearance.
+    /// The moves that a stopping leader requests. It has drained them itself, so they are all
+    /// approved.
     #[must_use]
     pub fn passing_on(state: &State, transfers: &[Transfer]) -> (Self, ApprovedTransfers) {
         let moves = transfers.iter().filter_map(|transfer| {
@@ -129,7 +135,8 @@ impl PlannedChange {
         (Self(Extension::MoveLeaders(moves.collect()).into()), transfers.iter().copied().collect())
     }
 
-    /// The transfers that this would make at `index`. A failover has none: it waits for nobody.
+    /// The transfers that this change would make at `index`, found by a dry run. A failover has
+    /// none, because a failed leader cannot drain.
     #[must_use]
     pub fn rehearse(&self, state: &State, index: u64) -> Due {
         if !self.0.may_transfer() || !state.hands_over() {
@@ -156,7 +163,7 @@ impl PlannedChange {
 }
 
 impl State {
-    /// Whether leaders have anybody to drain to. Entries then carry a [`ApprovedTransfers`].
+    /// Whether leaders have another broker to drain to. Entries then carry [`ApprovedTransfers`].
     pub(crate) fn hands_over(&self) -> bool {
         self.broker_count() > 1
     }
@@ -179,8 +186,9 @@ impl Proposal {
         )
     }
 
-    /// The entry for this proposal. Failures get a clearance too, because the elections that follow
-    /// them would otherwise make the moves that were postponed.
+    /// The entry for this proposal. Registrations and replica failures carry approved transfers
+    /// too, because the elections that follow them would otherwise make the moves that were
+    /// postponed.
     pub(crate) fn cleared(self, state: &State, approved_transfers: ApprovedTransfers) -> Self {
         let elects = self.may_transfer()
             || matches!(
@@ -194,7 +202,7 @@ impl Proposal {
         }
     }
 
-    /// The proposal without its clearance.
+    /// The proposal without its approved transfers.
     pub(crate) fn inner(&self) -> &Self {
         match self {
             Self::Extension(Extension::Cleared(_, proposal)) => proposal,

@@ -1,7 +1,7 @@
 //! The calls to leaders that precede one planned change. It is pure, and takes time as an input.
 //!
 //! ```text
-//! Approaching ──close──▶ Draining ──drained──▶ Drained (in the clearance)
+//! Approaching ──close──▶ Draining ──drained──▶ Drained (the transfer is approved)
 //!      └─ behind, or timeout ─┴──────────────▶ given up (the leader stays)
 //! ```
 //!
@@ -22,26 +22,26 @@ pub const APPROACH_MS: u64 = 1_500;
 pub const DRAIN_MS: u64 = 2_000;
 /// How long a forced transfer waits, unless the caller has more time and the leader responds.
 pub const FORCED_MS: u64 = 6_000;
-/// For this long a leader's response counts. Its seal lasts at least twice as long.
+/// How long a leader's response stays valid. Its seal lasts at least twice as long.
 pub const EVIDENCE_MS: u64 = 10_000;
 
-/// What a leader is asked.
+/// The request that a leader gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Question {
-    /// Whether the successor is close. Writes go on.
+    /// The leader reports whether the successor is close, and goes on taking writes.
     Approach,
-    /// To seal its log, and whether the successor has reached the seal.
+    /// The leader seals its log, and reports whether the successor has reached the seal.
     Drain,
-    /// The same, from a successor that stops with this registration. The seal ends when it is back.
+    /// As `Drain`, from a successor that stops in this broker epoch. The seal ends when it is back.
     Collect(BrokerEpoch),
 }
 
 /// A leader's response for one transfer. It travels in a control call, so the order is a format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Readiness {
-    /// The successor is close, or has reached the seal, as was asked.
+    /// The successor is close, or has reached the seal, whichever was requested.
     Ready,
-    /// That is not known yet.
+    /// The leader does not know yet.
     Pending,
     /// The successor is far behind, or the leader's process is gone.
     Unready,
@@ -52,9 +52,9 @@ pub enum Readiness {
 pub struct Inquiry {
     /// The node to call.
     pub leader: NodeId,
-    /// What to ask.
+    /// The request.
     pub question: Question,
-    /// The partitions to ask about.
+    /// The transfers that the request is about.
     pub transfers: Vec<Transfer>,
 }
 
@@ -63,7 +63,7 @@ pub struct Inquiry {
 pub enum Next {
     /// Make these calls, report the responses, and rehearse the change again.
     Query(Vec<Inquiry>),
-    /// Write the change with this clearance.
+    /// Write the change with these approved transfers.
     Write(ApprovedTransfers),
 }
 
@@ -99,8 +99,8 @@ impl Default for Preparation {
 }
 
 impl Preparation {
-    /// For a stopping node, which is the successor of every transfer. They get this long, while their
-    /// leaders respond.
+    /// The preparation of a stopping node, which is the successor of every transfer. The transfers
+    /// get `forced_ms_max`, as long as their leaders respond.
     #[must_use]
     pub fn collecting(forced_ms_max: u64) -> Self {
         Self { forced_ms_max, is_collecting: true, ..Self::default() }
@@ -117,7 +117,7 @@ impl Preparation {
         }
         for transfer in &due.forced {
             let stage = self.stages.entry(*transfer).or_insert(draining);
-            // It was optional until its leader began to stop.
+            // The transfer was optional until its leader began to stop.
             if *stage == Stage::Approaching {
                 *stage = draining;
             }
@@ -160,7 +160,7 @@ impl Preparation {
         Next::Write(due.optional.iter().filter(is_cleared).copied().collect())
     }
 
-    /// Takes a leader's response. A call that got none is not reported.
+    /// Records a leader's response. The caller does not report a call that got none.
     pub fn heard(
         &mut self,
         now_ms: u64,

@@ -1,7 +1,7 @@
-//! The handover of a node that stops. It is pure, and takes time as an input.
+//! A node's controlled shutdown. It is pure, and takes time as an input.
 //!
 //! ```text
-//! Draining ─▶ (Moving ─▶ Saving) ─▶ Asking ─▶ Leaving ─▶ collect
+//! Draining ─▶ (Moving ─▶ Saving) ─▶ RequestingStop ─▶ Leaving ─▶ collect
 //! ```
 //!
 //! A stop is not optional. Each partition therefore waits for a follower for as long as the stop
@@ -21,7 +21,8 @@ const COMMIT_MS: u64 = 2_000;
 /// How long the node stays in its ISRs for the last upload, once its leaderships have moved. It
 /// leaves them before the 10 s after which `docker stop` kills.
 const SAVE_MS: u64 = 8_000;
-/// Without a quorum, the ISRs may list followers that have stopped.
+/// How long the node waits for followers without a quorum, when the ISRs may list some that have
+/// stopped.
 const WITHOUT_QUORUM_MS: u64 = 1_000;
 /// Without a quorum, followers that made progress this recently are still awaited.
 const PROGRESS_MS: u64 = 5_000;
@@ -68,11 +69,11 @@ pub struct StopFacts<'a> {
     pub voters: &'a [NodeId],
     /// The partitions that it leads and that have other replicas.
     pub backlogs: &'a [Backlog],
-    /// False once it has been without a quorum for a while.
+    /// False once the node has been without a quorum for a while.
     pub has_quorum: bool,
-    /// Whether the controller has said that it may stop.
+    /// Whether the controller has allowed the node to stop.
     pub may_stop: bool,
-    /// False while it has an upload to the bucket ahead of it.
+    /// False while the node still has to upload to the bucket.
     pub has_saved: bool,
 }
 
@@ -99,7 +100,7 @@ pub struct Collection {
     pub transfers: Vec<Transfer>,
     /// How long that may take.
     pub within_ms: u64,
-    /// Whether the metadata will show the stop as a crash, so that the peers must be told.
+    /// Whether the metadata will show the stop as a crash, so that the peers must be notified.
     pub must_announce: bool,
 }
 
@@ -112,7 +113,7 @@ enum Stage {
     Saving,
     /// The controller takes the node out of its ISRs, and moves what it still leads.
     RequestingStop,
-    /// The permission runs ahead of the metadata.
+    /// The controller has allowed the stop, but the node's metadata may not show that yet.
     Leaving,
 }
 
@@ -249,8 +250,9 @@ impl StopSequence {
         due.map(|(transfer, _)| transfer).take(BATCH_PARTITIONS_MAX).collect()
     }
 
-    /// If the quorum ends with this stop, every leader drains to the node, as it does if no controller
-    /// has confirmed the stop. Otherwise only those do that the stop leaves in a minority.
+    /// Chooses the leaders that drain to this node before it stops. All do if the quorum ends with
+    /// this stop, or if no controller has confirmed the stop. Otherwise only those do whose ISR the
+    /// stop leaves in a minority.
     fn collect(&self, now_ms: u64, facts: &StopFacts<'_>, has_left: bool) -> StopStep {
         let StopFacts { state, voters, .. } = *facts;
         let staying = voters.iter().filter(|id| **id != self.node && state.is_active(**id));

@@ -1,8 +1,8 @@
 //! The four stored flags that turn six settings on by default.
 //!
 //! Up to version 11, a cluster has only the flags of the version at which it was founded. From
-//! `Feature::UniformDefaults` on, every cluster has all of them. Until then, the code reads these settings
-//! with `given`, and takes the table's default only if the cluster has the flag.
+//! `Feature::UniformDefaults` on, every cluster has all of them. Until then, the code reads these
+//! settings with `given`, and takes the table's default only if the cluster has the flag.
 
 use super::super::configs::ConfigResource;
 use super::super::{Delta, State};

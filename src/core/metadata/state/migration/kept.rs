@@ -36,7 +36,7 @@ const NATIVE_BYTES: Kept = Kept {
     reason: "Confluent's bytes would send the keys of its HTTP routes to other partitions",
 };
 
-/// This also stops the repair of racks.
+/// Turning rebalancing off also stops the repair of racks.
 const NO_REBALANCING: Kept = Kept {
     name: names::REBALANCE_AUTO_ENABLE,
     value: "false",
@@ -90,7 +90,8 @@ pub(in crate::state) fn yields(cluster: Option<&ConfigMap>, name: &str) -> bool 
     is_kept(cluster, name) && purlin_settings::owner(name) == Owner::Node
 }
 
-/// Whether these configs have the key only from an upgrade, so that replacing them all must keep it.
+/// Whether these configs have the key only from an upgrade, so that replacing them all must keep
+/// it.
 pub(in crate::state) fn outlasts_replacement(configs: &ConfigMap, name: &str) -> bool {
     name == KEPT_SETTINGS.name || is_kept(Some(configs), name)
 }

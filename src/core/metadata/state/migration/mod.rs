@@ -6,11 +6,12 @@
 //! no node yet ───────── UpdateFeatures ────────┘
 //! ```
 //!
-//! `old_rules` and `old_keys` say how the entries of those versions apply, because any log can still
-//! hold some. `defaults` has the defaults that depend on a cluster's age until version 12, and `kept`
-//! the configs that take their place.
+//! `old_rules` and `old_keys` say how the entries of those versions apply, because any log can
+//! still hold some. `defaults` has the defaults that depend on a cluster's age until version 12,
+//! and `kept` the configs that take their place.
 //!
-//! Invariant: nothing outside this module compares a version below 11 to decide how an entry applies.
+//! Invariant: nothing outside this module compares a version below 11 to decide how an entry
+//! applies.
 
 mod defaults;
 mod kept;
@@ -47,7 +48,7 @@ pub(super) fn apply(state: &mut State, delta: &mut Delta) {
     }
 }
 
-/// Call after the metadata version changed.
+/// Applies what follows from a new metadata version. Call it after the version changed.
 pub(super) fn note_finalized(state: &mut State, delta: &mut Delta) {
     // Only `node init` sets the version before any node is admitted.
     if state.nodes.is_empty() {

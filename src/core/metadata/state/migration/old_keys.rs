@@ -8,7 +8,8 @@ use purlin_base::types::version::MetadataVersion;
 use purlin_settings::broker::names as broker;
 use purlin_settings::topic::names as topic;
 
-/// Keys of the latest version are not listed, because their rows have `since`.
+/// The metadata version that introduced a key. Keys of the latest version are not listed, because
+/// their rows have `since`.
 pub(super) fn first_version(resource: &ConfigResource, name: &str) -> MetadataVersion {
     MetadataVersion(match resource {
         ConfigResource::Topic(_) => first_version_of_topic_key(name),

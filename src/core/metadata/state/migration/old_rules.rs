@@ -1,7 +1,7 @@
 //! The rules by which entries applied before metadata version 11.
 //!
-//! The state store is only a cache, so a node may replay its log from the first entry at any time. These
-//! rules therefore stay for good, and `tests/upgrade/replay` pins both sides of each.
+//! The state store is only a cache, so a node may replay its log from the first entry at any time.
+//! These rules therefore stay for good, and `tests/upgrade/replay` pins both sides of each.
 
 use super::super::configs::ConfigResource;
 use super::super::{Refusal, RefusalKind, State};
@@ -11,7 +11,8 @@ use purlin_base::types::version::MetadataVersion;
 /// A way in which entries of old versions apply differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::state) enum OldRule {
-    /// A partition with an empty ISR elected from its ELR, or its last leader, without comparing logs.
+    /// A partition with an empty ISR elected from its ELR, or its last leader, without comparing
+    /// logs.
     ElectsWithoutReports,
     /// Unfencing a broker did not record its epoch, by which a node now detects a rollback.
     ServedEpochsForgotten,
@@ -29,18 +30,20 @@ pub(in crate::state) enum OldRule {
     CompactionOptional,
     /// `remote.storage.enable` took only `false`, and only in lower case.
     TieringRefused,
-    /// The node timeout and the disk threshold were off by default in a cluster that was founded then.
+    /// The node timeout and the disk threshold were off by default in a cluster that was founded
+    /// then.
     FoundedWithoutHealing,
     /// Deleting a tiered topic left no record of its objects.
     DeletedTiersUnlisted,
     /// Each block of producer ids began where the last one ended.
     ProducerIdsConsecutive,
-    /// A risky election replaced the earlier one unless that was worse and recent. Replicas that returned
-    /// stayed on record as absent, and an operator's unclean election was not recorded.
+    /// A risky election replaced the earlier one unless that was worse and recent. Replicas that
+    /// returned stayed on record as absent, and an operator's unclean election was not recorded.
     WitnessesIgnored,
     /// Deletions in the bucket had no grace period by default in a cluster that was founded then.
     FoundedWithoutGrace,
-    /// `write.caching` applied to internal topics too, so an unclean stop cost their replicas the ELR.
+    /// `write.caching` applied to internal topics too, so an unclean stop cost their replicas the
+    /// ELR.
     InternalTopicsCached,
     /// The ids of deleted topics were not recorded.
     DeletionsUnlisted,

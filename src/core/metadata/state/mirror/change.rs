@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Links of deleted topics that are kept.
+/// The most links of deleted topics that are kept.
 const DELETED_LINKS_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub struct Origin {
     pub local_id: TopicId,
     pub source_id: TopicId,
     pub lineage: BTreeSet<String>,
-    /// The highest of its partitions.
+    /// The highest leader epoch of its partitions.
     pub leader_epoch: LeaderEpoch,
     pub config_keys: BTreeSet<String>,
 }
@@ -62,7 +62,7 @@ pub enum Step {
     Checkpoint(Vec<(PartitionId, LeaderEpoch, Checkpoint)>),
     CopyAfresh(PartitionId, LeaderEpoch),
     Returned(Vec<TopicId>),
-    /// `None` stands for all topics, here and below.
+    /// Starts the promotion of these topics. Here and below, `None` stands for all topics.
     Promote(Option<Vec<TopicId>>),
     Refuse(String),
     Promoted {
@@ -551,7 +551,8 @@ impl Topic {
     }
 }
 
-/// Call after a topic got partitions from `first` on.
+/// Raises the epochs of a linked topic's new partitions, from `first` on. Call it after they were
+/// added.
 pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &mut Delta) {
     let Some(was_deleted) = state.mirrors.link(id).map(|link| link.was_deleted) else { return };
     let mut edit = Edit { state, delta, name: "" };

@@ -1,4 +1,5 @@
-//! Mirrors and their topics (decision 090). They are stored, so the order of fields and variants is a format.
+//! Mirrors and their topics (decision 090). They are stored, so the order of fields and variants is
+//! a format.
 //!
 //! ```text
 //! Returning --> Copying <--> Promoting --> Ending --> Open
@@ -51,9 +52,9 @@ impl fmt::Debug for Login {
 pub struct Settings {
     pub from: String,
     pub login: Login,
-    /// Without any, every topic is selected.
+    /// The globs that select topics. If there are none, every topic is selected.
     pub patterns: Vec<String>,
-    /// Bytes per second, over all nodes.
+    /// The limit in bytes per second, over all nodes.
     pub max_rate: Option<u64>,
     pub without_access: bool,
     pub without_schemas: bool,
@@ -89,9 +90,9 @@ pub struct Mirror {
     pub intake: Intake,
     /// Why the last promotion changed nothing.
     pub refusal: Option<String>,
-    /// It has put the schema registry into import mode.
+    /// Whether the mirror has put the schema registry into import mode.
     pub holds_registry: bool,
-    /// The ACLs and users that it added, and may therefore change.
+    /// The ACLs and users that the mirror added, and may therefore change.
     pub acls: BTreeSet<Acl>,
     pub users: BTreeSet<String>,
     /// The source's ids of the topics that were deleted here after their cut-over.
@@ -125,14 +126,15 @@ impl Phase {
     }
 }
 
-/// What a partition's leader knows of the copy. The position is the log end, not this.
+/// What a partition's leader knows of the copy. Copying resumes at the log end, not at this
+/// checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub copied: Offset,
     /// The source's epoch of the last copied batch, and the offset after it.
     pub tail: Option<(LeaderEpoch, Offset)>,
     pub source_end: Option<Offset>,
-    /// The copy has all that the source had then.
+    /// The copy has every record that the source had at this time.
     pub synced_at: Option<TimestampMs>,
     /// Until then, the source keeps the tombstones and markers that the copy lacks.
     pub safe_until: Option<TimestampMs>,
@@ -140,7 +142,7 @@ pub struct Checkpoint {
     pub is_doubted: bool,
     /// The last offsets that the source deleted before they were copied, and when that was seen.
     pub skipped: Option<(Range<Offset>, TimestampMs)>,
-    /// Why copying on could mix two histories.
+    /// The reason why further copying could mix two histories, if the partition has stopped.
     pub stopped: Option<String>,
 }
 

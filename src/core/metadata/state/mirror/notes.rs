@@ -4,7 +4,7 @@ use super::Mirrors;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Notes on one sheet. Further ones are dropped.
+/// The most notes on one sheet. Further ones are dropped.
 pub const NOTES_MAX: usize = 50_000;
 
 /// A text for each item.
@@ -18,8 +18,8 @@ pub enum Sheet {
     Gaps,
     /// The gaps at the time of a failover.
     FailoverGaps,
-    /// The users and ACLs that both clusters have had. All mirrors of a source share this sheet, and it
-    /// outlives them.
+    /// The users and ACLs that both clusters have had. All mirrors of a source share this sheet,
+    /// and it outlives them.
     SharedRights,
     /// The subjects whose versions all came from the source. Only those may be replaced.
     CopiedSubjects,

@@ -1,4 +1,4 @@
-//! Mirrors and links as records of the metadata.
+//! Mirrors, links, fences and notes as records, for snapshots and for the state store.
 
 use super::Mirrors;
 use crate::state::codec::{self, CodecError};

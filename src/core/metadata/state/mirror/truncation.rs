@@ -9,7 +9,8 @@ pub fn splits_tier(bounds: LogBounds, end: Offset) -> bool {
     bounds.pointer().is_some_and(|pointer| bounds.start() < end && end < pointer.end)
 }
 
-/// `None` if the tier needs a `shorter` manifest, and that was not made from the current one.
+/// The bounds after a truncation to `end`. Returns `None` if the tier needs a `shorter` manifest,
+/// and none was made from the current one.
 pub(super) fn truncated(
     bounds: LogBounds,
     end: Offset,

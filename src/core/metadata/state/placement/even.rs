@@ -1,8 +1,8 @@
 //! Even placement in a cluster with several racks.
 //!
 //! A rotation skips the brokers whose rack is taken, and so loads their neighbours twice. Here each
-//! replica goes to the broker that holds the fewest of the topic, in a rack that holds the fewest of
-//! the partition. The brokers of one rack then differ by one replica at most.
+//! replica goes to the broker that holds the fewest of the topic, in a rack that holds the fewest
+//! of the partition. The brokers of one rack then differ by one replica at most.
 
 use super::super::plan::LayoutBroker;
 use super::super::rebalance::planner::{Item, balance_leaders};
@@ -31,7 +31,8 @@ impl<'a> Load<'a> {
 }
 
 impl<'a> Even<'a> {
-    /// `None` if all of `ring` is in one rack. `earlier` are the replicas of the topic's partitions so far.
+    /// Returns `None` if all of `ring` is in one rack. `earlier` are the replicas of the topic's
+    /// partitions so far.
     pub(super) fn new(
         ring: &[&'a Candidate],
         seed: u64,
@@ -63,7 +64,8 @@ impl<'a> Even<'a> {
             // The emptier rack goes first, or the last brokers of a round could all be in one rack.
             let mean =
                 racks.get(&load.rack()).map(|(replicas, brokers)| (replicas << 10) / brokers);
-            // This spreads topics that have few partitions, and varies which brokers share a partition.
+            // This spreads topics that have few partitions, and varies which brokers share a
+            // partition.
             let jitter = fingerprint(&load.seed.to_le_bytes(), &load.replicas.to_le_bytes());
             (load.replicas, mean, jitter)
         });
@@ -75,7 +77,8 @@ impl<'a> Even<'a> {
         chosen
     }
 
-    /// Reorders the new partitions' replicas, because the brokers that lead least may hold none of the last ones.
+    /// Reorders the new partitions' replicas, because the brokers that lead least may hold none of
+    /// the last ones.
     pub(super) fn with_even_leaders(self, new: Vec<Vec<NodeId>>) -> Vec<Vec<NodeId>> {
         let broker = |load: &Load<'_>| LayoutBroker {
             id: load.candidate.id,

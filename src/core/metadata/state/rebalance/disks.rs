@@ -25,7 +25,7 @@ const SHARE_MAX: u64 = 1_000;
 /// One node's disk, as it last reported it. The order of fields is the stored format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Disk {
-    /// Zero if the file system does not tell. Such a disk sets no limit.
+    /// The disk's size, or zero if the file system does not report it. Such a disk sets no limit.
     pub(super) total_bytes: u64,
     pub(super) available_bytes: u64,
     /// The part of the used bytes that is replicas.
@@ -33,7 +33,7 @@ pub struct Disk {
     pub(super) threshold_percent: u64,
     /// Whether replicas are moved away while it is crowded.
     pub(super) sheds: bool,
-    /// It has reached the threshold, and has not fallen to [`Self::low_bytes`] since.
+    /// Whether the usage has passed the threshold, and has not fallen to [`Self::low_bytes`] since.
     pub(super) crowded: bool,
 }
 
@@ -105,7 +105,8 @@ impl State {
         self.disk(id).is_some_and(|disk| disk.crowded)
     }
 
-    /// For plans that a command makes. Empty if the disks make no difference.
+    /// The disks' weights, for the plans that a command makes. The list is empty if the disks make
+    /// no difference.
     pub(super) fn disk_weights(&self) -> Vec<DiskWeight> {
         let ids = || self.brokers().map(|broker| broker.id);
         let shares = shares(ids().map(|id| (id, self.disk_size(id))));
@@ -166,7 +167,7 @@ impl<'a> Usage<'a> {
         *held = held.saturating_add(bytes);
     }
 
-    /// Zero if the disk is not known.
+    /// The disk's usage after the moves, or zero if the disk is not known.
     pub(super) fn used_bytes(&self, id: NodeId) -> u64 {
         let held = self.replica_bytes.get(&id).copied().unwrap_or(0);
         let used =
@@ -185,7 +186,8 @@ impl<'a> Usage<'a> {
         disk.low_bytes().checked_sub(self.used_bytes(id)).filter(|_| !disk.crowded)
     }
 
-    /// Whether none of the nodes has space for optional moves, as when they share one well-filled disk.
+    /// Whether none of the nodes has space for optional moves, as when they share one well-filled
+    /// disk.
     pub(super) fn is_all_tight(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let mut disks = nodes.iter().filter_map(|id| Some((*id, self.state.disk(*id)?)));
         disks.all(|(id, disk)| self.spare_bytes(id) < Some(disk.percent_bytes(1)))

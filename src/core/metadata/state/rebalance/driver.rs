@@ -12,7 +12,8 @@ use purlin_admin_api::rebalance::Phase;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Plans for one set of nodes. A cluster that changes faster than it is balanced ends the run here.
+/// The most plans for one set of nodes. The limit ends a run in a cluster that changes faster than
+/// it is balanced.
 const PASSES_MAX: u32 = 8;
 
 /// What the controller does next.
@@ -29,7 +30,7 @@ pub(crate) enum Action {
 pub(crate) struct Driver {
     run: u64,
     queue: Vec<Move>,
-    /// Plans made for the current nodes.
+    /// How many plans were made for the current nodes.
     passes: u32,
     /// The latest plan found nothing to do.
     balanced: bool,
@@ -43,7 +44,7 @@ pub(crate) struct LinkPause {
 }
 
 impl LinkPause {
-    /// A link that stays broken must not prevent rebalances.
+    /// The longest pause, because a link that stays broken must not prevent rebalances.
     const MS_MAX: u64 = 60_000;
 
     pub(crate) fn holds(&mut self, now_ms: u64, state: &State, links: &Links) -> bool {
@@ -54,7 +55,7 @@ impl LinkPause {
     }
 }
 
-/// The usable nodes differ from those planned for.
+/// A period in which the usable nodes differ from those that were planned for.
 #[derive(Debug)]
 struct Unsettled {
     nodes: BTreeSet<NodeId>,
@@ -82,7 +83,7 @@ impl Driver {
             self.unsettled = None;
             return self.advance(state);
         }
-        // A node that is restarting keeps its place in the plan for longer.
+        // A node that is restarting stays in the plan for longer.
         let is_down = |id: &NodeId| state.broker(*id).is_some() && !state.is_active(*id);
         let settle_ms = if nodes.iter().any(is_down) { SETTLE_MS_MAX } else { SETTLE_MS };
         if !self.has_settled(now_ms, usable.clone(), settle_ms) {

@@ -1,8 +1,9 @@
 //! Rebalancing: even replicas, bytes and leaders on all usable nodes.
 //!
-//! `planner` computes a layout, `plan` turns it into moves, and `driver` decides when the controller
-//! starts which. `run` and `pins` are the replicated state, so a new controller carries on.
-//! `heal` moves replicas off dead nodes, disks that fill and shared racks; `disks` and `racks` know those.
+//! `planner` computes a layout, `plan` turns it into moves, and `driver` decides when the
+//! controller starts which. `run` and `pins` are the replicated state, so a new controller carries
+//! on. `heal` moves replicas off dead nodes, disks that fill and shared racks; `disks` and `racks`
+//! describe the nodes' disks and racks.
 
 mod disks;
 mod driver;

@@ -58,7 +58,7 @@ impl Topic {
         self.pins.hard.contains_key(&index)
     }
 
-    /// In ascending order.
+    /// The pinned partitions, in ascending order.
     pub(crate) fn pinned(&self) -> impl Iterator<Item = PartitionIndex> {
         let mut all = BTreeSet::new();
         all.extend(self.pins.hard.keys().chain(self.pins.soft.keys()).copied());

@@ -1,4 +1,7 @@
-//! The moves that would balance a state.
+//! Turns the planner's balanced layout into the moves that lead to it from the current state.
+//!
+//! A plan copies no replica of a partition that is pinned, leaderless, partly offline or already
+//! moving.
 
 use super::super::plan::LayoutBroker;
 use super::super::{Partition, State, Topic};
@@ -28,7 +31,7 @@ impl Sizes {
         }
     }
 
-    /// `None` if no node has reported the partition.
+    /// The partition's size, or `None` if no node has reported it.
     pub(super) fn get(&self, topic: TopicId, index: PartitionIndex) -> Option<u64> {
         self.bytes.get(&(topic, index)).copied()
     }
@@ -103,7 +106,7 @@ impl Plan {
         Self { moves: moves.collect(), provisional }
     }
 
-    /// Without its elections, if the controller would undo one because of broken links.
+    /// Drops the plan's elections if the controller would undo one of them because of broken links.
     pub(crate) fn around(mut self, links: &Links, state: &State) -> Self {
         let is_undone = |one: &Move| {
             let (topic, partition) = one.find(state).filter(|_| one.added().next().is_none())?;
@@ -116,7 +119,7 @@ impl Plan {
         self
     }
 
-    /// The plan for people. Partitions that are moving count where they will be.
+    /// The plan as an operator sees it. Partitions that are moving count where they will be.
     pub(crate) fn preview(&self, state: &State, sizes: &Sizes) -> Preview {
         let targets: BTreeMap<_, _> =
             self.moves.iter().map(|one| ((one.topic, one.partition), &one.to)).collect_tree();

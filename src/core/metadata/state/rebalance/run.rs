@@ -206,7 +206,8 @@ impl State {
     }
 }
 
-/// Call before a topic is created. Nodes that joined an empty cluster need no rebalance.
+/// Records the nodes that the first topic is laid out for, because nodes that joined an empty
+/// cluster need no rebalance. Call it before a topic is created.
 pub(in crate::state) fn note_first_topic(state: &mut State) {
     if state.topic_count() == 0 && !state.old_rules().has(OldRule::FirstNodesUnnoted) {
         let served = state.served.keys().copied().collect_tree();
@@ -278,7 +279,8 @@ fn reassign(
     reassignments::alter(state, command, delta)
 }
 
-/// A move is not reverted if committed records depend on its new replicas. It then runs to its end.
+/// Cancels the moves that are in flight. One whose new replicas the committed records depend on
+/// runs to its end instead.
 fn revert(state: &mut State, moves: &[Move], delta: &mut Delta) {
     let in_flight = moves.iter().filter(|one| one.is_in_flight(state));
     let partitions = in_flight.filter_map(|one| one.reassignment(state, None)).collect();

@@ -1,11 +1,12 @@
 //! Ranks the reported logs of one partition.
 //!
-//! An eligible replica holds every committed record unless its storage is faulty. With one faulty
-//! node, a log that covers two eligible logs is therefore complete. So is one that covers an
-//! eligible log whose clean stop shows that it is not the faulty one.
+//! An ELR member holds every committed record unless its storage is faulty. With one faulty node, a
+//! log that covers two members' logs is therefore complete (one log *covers* another if that one
+//! could follow it without truncating). So is one that covers a member's log whose clean stop shows
+//! that it is not the faulty one.
 //!
 //! The highest epoch alone does not decide: a leader can commit records of an earlier epoch, so
-//! an ineligible replica may hold a newer epoch that was never committed. So may a rolled-back
+//! a replica outside the ELR may hold a newer epoch that was never committed. So may a rolled-back
 //! one, which the recorded [`Commit`] exposes.
 
 use super::super::election::BrokerStatuses;
@@ -33,7 +34,8 @@ pub(super) enum Wait {
     None,
     ForAll,
     ForSecond,
-    /// The sole witness looks clean, and another is absent.
+    /// The only ELR member that is present has a log that looks intact, and another member is
+    /// absent.
     ForElrMember,
     /// An absent replica probably holds records that all present ones lack.
     ForOperator,
@@ -52,11 +54,13 @@ pub(super) struct Choice {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Policy {
     pub(super) insync_min: usize,
-    /// The cluster waits for ever for an absent witness, however the present one stopped.
+    /// Whether the cluster waits for ever for an absent ELR member, however the present one
+    /// stopped.
     pub(super) insists_on_elr_member: bool,
 }
 
-/// `reported` is in replica order. Returns `None` if no candidate can lead.
+/// Chooses a leader among `reported`, which is in replica order. Returns `None` if no candidate can
+/// lead.
 pub(super) fn choose(
     partition: &Partition,
     commit: Option<Commit>,
@@ -71,7 +75,7 @@ pub(super) fn choose(
         .filter(|one| one.log.trust == Trust::Continuous && partition.elr.contains(&one.node))
         .filter(|one| one.log.corrupt == 0);
     if let Some(base) = most_complete(continuous) {
-        // It may have led with a loss, whose records a replica that has returned still holds.
+        // `base` may have led after losing records, which a replica that has returned still holds.
         let longest = ballot.longest_covering(base);
         let leader = if longest.log.end > base.log.end { longest } else { base };
         return Some(ballot.choice(leader, Wait::None, None));
@@ -110,7 +114,8 @@ impl<'a> Ballot<'a> {
     }
 
     /// Replicas whose node runs, but has yet to report them. That includes offline ones: a node
-    /// reopens a replica that has stepped aside, and the metadata does not tell that from a failure.
+    /// reopens a replica that it has taken offline, and the metadata does not tell that from a
+    /// failure.
     fn expected(&self) -> impl Iterator<Item = NodeId> {
         self.partition.replicas.iter().copied().filter(|id| {
             self.statuses.is_active(*id)
@@ -120,7 +125,8 @@ impl<'a> Ballot<'a> {
     }
 
     /// The ELR members whose reports confirm a log. With a minimum of one, an absent replica that
-    /// the last leader had only retained is none: it must not delay that leader's return.
+    /// the last leader had only retained does not count, because it must not delay that leader's
+    /// return.
     fn confirming_members(&self) -> Vec<NodeId> {
         let last = self.partition.leader_last_known;
         let spares_retained = self.policy.insync_min == 1
@@ -172,7 +178,7 @@ impl<'a> Ballot<'a> {
     /// crashed before they created the log, and have lost nothing.
     ///
     /// They may have copied from it since. It then leads while it is trusted, because they may be
-    /// able to repair it. Once it has yielded, they could never get past its hole.
+    /// able to repair it. Once it is not, they could never copy past its corrupt range.
     fn never_created(&self) -> Option<Candidate<'a>> {
         let (intact, corrupt): (Vec<_>, Vec<_>) =
             self.active().partition(|one| one.log.corrupt == 0);
@@ -215,7 +221,8 @@ impl<'a> Ballot<'a> {
         longest.filter(|_| !Mutant::LongerLogIgnored.is_active()).unwrap_or(base)
     }
 
-    /// Elects that log, after a wait that depends on the reports which confirm it.
+    /// Elects the longest log that covers `base`, after a wait that depends on the reports which
+    /// confirm it.
     fn extend(&self, base: Candidate<'a>) -> Choice {
         let leader = self.longest_covering(base);
         let elr = self.confirming_members();
@@ -227,7 +234,7 @@ impl<'a> Ballot<'a> {
         let is_sole = self.active().filter(|one| elr.contains(&one.node)).count() < 2
             && self.absent().any(|id| elr.contains(&id))
             && !Mutant::SoleWitnessLeads.is_active();
-        // A report can confirm the end of a log, but only its replica can fill a hole.
+        // A report can confirm the end of a log, but only its replica can repair a corrupt range.
         let is_corrupt = leader.log.corrupt > 0
             || (!confirmed && (base.log.corrupt > 0 || base.log.trust == Trust::Suspect));
         let is_vouched =
@@ -270,7 +277,7 @@ impl<'a> Ballot<'a> {
         })
     }
 
-    /// No active replica is known to be complete: elects the one that loses least.
+    /// Elects the replica that loses least, when no active one is known to be complete.
     fn salvage(&self) -> Option<Choice> {
         let leader = most_complete(self.active())?;
         let ruled_out =
@@ -293,14 +300,15 @@ impl<'a> Ballot<'a> {
     fn choice(&self, leader: Candidate<'_>, wait: Wait, risk: Option<Risk>) -> Choice {
         let mut absent: Vec<NodeId> = self.absent().collect();
         if risk.is_some() {
-            // When they return, they must save what they truncate.
+            // These replicas must save what they truncate when they return.
             absent.extend(self.expected().filter(|id| self.partition.offline.contains(id)));
         }
         Choice { leader: leader.node, wait, risk, absent }
     }
 }
 
-/// Among equal logs the first wins, which is the preferred leader if it is present.
+/// The log with the highest last epoch and end. Among equal logs the first wins, which is the
+/// preferred leader if it is present.
 fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Option<Candidate<'a>> {
     let all: Vec<_> = candidates.collect();
     // A log that retention has emptied has no epoch, yet it extends an older copy.

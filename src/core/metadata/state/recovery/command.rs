@@ -1,5 +1,8 @@
 //! The command that ends recovery elections. It is stored in the Raft log, so the order of fields
 //! is a format.
+//!
+//! Invariant: an election takes effect only if the partition epoch and the chosen replica's broker
+//! epoch are still those on which the choice was based.
 
 use super::super::brokers::registered;
 use super::super::delta::Delta;
@@ -28,7 +31,7 @@ pub(super) struct Recovered {
     /// The partition state that the choice was based on.
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) leader: NodeId,
-    /// The registration that reported. A later one may have another disk.
+    /// The broker epoch in which the leader reported. A later incarnation may have another disk.
     pub(super) broker_epoch: BrokerEpoch,
     pub(super) risk: Option<Risk>,
     pub(super) absent: Vec<NodeId>,

@@ -1,11 +1,11 @@
 //! Which peers have stopped by plan, and which have failed (decision 022).
 //!
 //! Replicas that stopped cleanly can later elect a leader among themselves, so a leader must not
-//! acknowledge what they lack. After their failure it may, as `acks=1` allows. The metadata tells the
-//! two apart only if a controller confirmed the stop, and only until the peer registers again.
+//! acknowledge what they lack. After their failure it may, as `acks=1` allows. The metadata tells
+//! the two apart only if a controller confirmed the stop, and only until the peer registers again.
 //!
-//! Invariant: a peer counts as failed only if this node knew it to be running, and was running itself
-//! when that peer was fenced without a word.
+//! Invariant: a peer counts as failed only if this node knew it to be running, and was running
+//! itself when that peer was fenced without announcing its stop.
 
 use super::super::model::{Broker, State, Topic};
 use purlin_base::types::mutant::Mutant;
@@ -16,14 +16,16 @@ use std::collections::BTreeMap;
 enum Peer {
     Running,
     Failed,
-    /// It has said that this registration ends. The metadata may still show it in sync.
+    /// The peer has announced that it stops in this broker epoch. The metadata may still show it in
+    /// sync.
     Stopping(BrokerEpoch),
-    /// It has stopped, or may have while this node was stopped, and has not been in sync since.
+    /// The peer has stopped, or may have while this node was stopped, and has not been in sync
+    /// since.
     Away,
 }
 
 impl Peer {
-    /// `is_in_sync`: the peer is in an ISR together with this node.
+    /// The peer's next status. `is_in_sync` says whether it is in an ISR together with this node.
     fn after(self, broker: &Broker, is_in_sync: bool) -> Self {
         match self {
             Self::Stopping(epoch) if epoch == broker.epoch => self,
@@ -41,25 +43,25 @@ impl Peer {
 pub struct Departures(BTreeMap<NodeId, Peer>);
 
 impl Departures {
-    /// Takes a peer's word that its registration ends by plan.
+    /// Records a peer's announcement of its controlled shutdown.
     pub fn note_stop(&mut self, node: NodeId, epoch: BrokerEpoch) {
         if !Mutant::AnnouncedStopIgnored.is_active() {
             self.0.insert(node, Peer::Stopping(epoch));
         }
     }
 
-    /// What a clean stop passes on to [`Self::resume`].
+    /// The peers that have not failed, which a clean stop passes on to [`Self::resume`].
     pub fn not_failed(&self) -> Vec<NodeId> {
         self.0.iter().filter(|(_, peer)| **peer != Peer::Failed).map(|(id, _)| *id).collect()
     }
 
-    /// Follows a clean stop, during which any of these peers may have stopped too.
+    /// Restores the peers after a clean stop, during which any of them may have stopped too.
     pub fn resume(&mut self, not_failed: Vec<NodeId>) {
         self.0.extend(not_failed.into_iter().map(|id| (id, Peer::Away)));
     }
 
-    /// Takes note of a partition's other replicas. Returns whether `own`, if it leads, may
-    /// acknowledge only committed records.
+    /// Takes note of a partition's other replicas. Returns whether `own`, if it leads, must
+    /// restrict its acknowledgements to committed records.
     pub fn review(
         &mut self,
         state: &State,

@@ -1,10 +1,30 @@
 //! Recovery elections: choosing a leader by comparing logs once the ISR is empty (decision 010).
 //!
-//! Replicas of a leaderless partition send [`LogReports`]. The controller gathers them in a
-//! [`Recovery`], which yields an [`ElectRecovered`] command. Applying it only checks for conflicts,
-//! so the ranking and the waits can change between releases.
+//! Membership in the ELR shows that a replica had every committed record, but not that its disk
+//! still has them. So the replicas of a leaderless partition report their logs first.
 //!
-//! Invariant: a report counts only in the leaderless epoch in which it was made. No replica
+//! ```text
+//! replica                     controller                           every node
+//! -------                     ----------                           ----------
+//! flushes and inspects
+//! its log
+//!      |
+//!      +---- LogReports ----> Recovery gathers the reports
+//!                                  |
+//!                             `choice` ranks the logs, and
+//!                             sets a wait for absent replicas
+//!                                  |
+//!                                  | the wait is over, or an
+//!                                  | operator forces the election
+//!                                  |
+//!                                  +---- ElectRecovered (Raft) ---> `elect` sets the leader,
+//!                                                                   and records any Risk
+//! ```
+//!
+//! Applying [`ElectRecovered`] only checks for conflicts, so the ranking and the waits of
+//! [`Recovery`] can change between releases.
+//!
+//! Invariant: [`LogReports`] count only in the leaderless epoch in which they were made. No replica
 //! appends or truncates in that epoch.
 
 mod choice;
@@ -30,9 +50,9 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 
 impl State {
-    /// Whether a planned stop has left an ISR that the stopped replicas could later do without:
-    /// they are retained, or it can commit nothing and is a minority. Its leader must not
-    /// acknowledge what only it holds.
+    /// Whether a controlled shutdown has left an ISR without which the stopped replicas could later
+    /// elect a leader. That is so if they are retained in the ELR, or if the ISR is below its
+    /// minimum and a minority. Its leader must not acknowledge what only it holds.
     pub fn is_left_in_minority(&self, topic_id: TopicId, index: PartitionIndex) -> bool {
         let has_left = |id| self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown);
         self.is_left_in_minority_by(topic_id, index, has_left)

@@ -1,15 +1,17 @@
 //! What one process knows about the history of its replica, which the log cannot show.
 //!
-//! Invariant: only membership in the ISR ends a doubt about a replica.
+//! Invariant: only membership in the ISR makes an unverified replica trusted again.
 
 use super::report::Trust;
 use purlin_base::types::mutant::Mutant;
 
-/// The default is a log that was found at the start, with nothing for or against it.
+/// The history of one replica. The default is a log that was found at start-up, with no evidence
+/// for or against it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Provenance {
     known: Option<Trust>,
-    /// Its tail was discarded at the start, and it has not been in sync since.
+    /// Whether the log's tail was discarded at start-up, and the replica has not been in sync
+    /// since.
     is_suspect: bool,
 }
 
@@ -24,32 +26,33 @@ impl Provenance {
         self.is_suspect
     }
 
-    /// Whether a clean stop vouches for the replica. Were that so for all, a restart would turn any
-    /// old copy into a trusted one.
+    /// Whether a clean stop vouches for the replica. If it did for every replica, a restart would
+    /// turn any old copy into a trusted one.
     pub fn can_vouch(self) -> bool {
         matches!(self.trust(), Trust::Continuous | Trust::Stopped)
             || Mutant::AnyStopTrusted.is_active()
     }
 
-    /// The replica lacks records that were durable.
+    /// Records that the replica lacks records that were durable.
     pub fn note_loss(&mut self) {
         self.known = Some(Trust::Incomplete);
     }
 
-    /// Recovery has discarded a tail.
+    /// Records that log recovery has discarded a tail.
     pub fn note_discard(&mut self) {
         self.is_suspect = true;
     }
 
-    /// The replica is as a clean stop left it. What speaks against it still counts.
+    /// Records that the replica is as a clean stop left it. An earlier loss or discarded tail still
+    /// counts.
     pub fn note_clean_stop(&mut self) {
         if self.trust() == Trust::Restarted {
             self.known = Some(Trust::Stopped);
         }
     }
 
-    /// The metadata lists the replica in the ISR. A registration removes a node from every ISR, so
-    /// this process has earned that.
+    /// Records that the metadata lists the replica in the ISR. A registration removes a node from
+    /// every ISR, so this process itself has caught up or was elected.
     pub fn note_in_sync(&mut self) {
         *self = Self { known: Some(Trust::Continuous), is_suspect: false };
     }

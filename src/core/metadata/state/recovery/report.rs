@@ -7,7 +7,7 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
-/// Newest leader epochs of a log that a report carries.
+/// How many of a log's newest leader epochs a report carries.
 const REPORTED_EPOCHS_MAX: usize = 16;
 
 /// One node's reports on leaderless partitions.
@@ -23,7 +23,7 @@ pub struct LogReports {
 pub enum Trust {
     /// This process has been in the ISR, so the log was not replaced since.
     Continuous,
-    /// The log looks intact, as a restored one would.
+    /// The log looks intact, but so would an old copy that was restored.
     Restarted,
     /// The log has lost durable records, or the disk was rolled back.
     Incomplete,
@@ -70,8 +70,8 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// `None` until the log is flushed: a replica must not win with records that a power loss
-    /// could take back.
+    /// The report, or `None` until the log is flushed: a replica must not win with records that a
+    /// power loss could take back.
     pub fn report(self, trust: Trust) -> Option<LogReport> {
         let Self { leader_epoch, start, end, high_watermark, mut epochs, lost_tail, .. } = self;
         if self.flushed < end && !Mutant::UnflushedLogReported.is_active() {

@@ -1,4 +1,7 @@
-//! Recovery elections as any node's metadata shows them, for health checks.
+//! The record of elections that may have lost records, and what leaderless partitions wait for.
+//!
+//! Any node can read both from its metadata, for health checks. A risk stays open until an operator
+//! acknowledges it or, if the log was only unconfirmed, until the absent replicas are back in sync.
 
 use super::super::migration::OldRule;
 use super::super::model::{Partition, State, Topic};
@@ -44,7 +47,8 @@ impl RiskyElection {
         now.0.saturating_sub(self.at.0) < RISK_REPORTED_MS
     }
 
-    /// Neither acknowledged nor disproved. A replica that returns reports what it truncates.
+    /// Whether the risk is neither acknowledged nor disproved. A replica that returns reports what
+    /// it truncates.
     fn is_open(&self, partition: &Partition) -> bool {
         let are_back = self.absent.iter().all(|id| partition.isr.contains(id));
         self.at != Self::ACKNOWLEDGED && !(self.risk == Risk::Unconfirmed && are_back)
@@ -52,7 +56,8 @@ impl RiskyElection {
 }
 
 impl Topic {
-    /// The partition's election that may have lost records, until that is acknowledged or disproved.
+    /// The partition's election that may have lost records, until that is acknowledged or
+    /// disproved.
     pub fn open_risk(&self, index: PartitionIndex) -> Option<&RiskyElection> {
         let election = self.risky_elections.get(&index)?;
         election.is_open(self.partition(index)?).then_some(election)
@@ -77,7 +82,8 @@ impl Topic {
         })
     }
 
-    /// Precedes a change of the partition, so that a disproved risk does not return with the ISR.
+    /// Takes the ISR's members off the election's absent replicas. Call it before the partition
+    /// changes, so that a disproved risk does not reopen when the ISR shrinks.
     pub(in crate::state) fn note_returned_replicas(&mut self, index: PartitionIndex) {
         let Some((election, partition)) =
             self.risky_elections.get(&index).zip(self.partition(index))

@@ -1,4 +1,6 @@
-//! The controller's reports and timers. They last one term: nodes repeat their reports, and a new
+//! The controller's log reports and timers for recovery elections.
+//!
+//! They are not replicated, and last one Raft term: nodes repeat their reports, and a new
 //! controller starts every wait again.
 
 use super::super::configs::ConfigResource;

@@ -1,4 +1,4 @@
-//! The question "can I stop these nodes?", its answer, and the words for both.
+//! The stop check ("can I stop these nodes?"): its request, its response, and their text for users.
 //!
 //! [`Question`] and [`StopCheckResponse`] travel as JSON between the commands and a node.
 
@@ -26,13 +26,13 @@ pub enum Target {
 pub struct Question {
     /// What is to stop.
     pub target: Target,
-    /// Other nodes that are about to stop, as only the asker knows.
+    /// Other nodes that are about to stop, which only the requester knows.
     #[serde(default)]
     pub leaving: Vec<NodeId>,
 }
 
 impl Question {
-    /// Asks about `target` alone.
+    /// A request about `target` alone.
     #[must_use]
     pub fn new(target: Target) -> Self {
         Self { target, leaving: Vec::new() }
@@ -66,8 +66,8 @@ impl Question {
         }
     }
 
-    /// Corrects what the metadata says by what the asker knows, and by who has just `responded` to
-    /// the controller.
+    /// Corrects the metadata's roster by the nodes that the requester knows to be leaving, and by
+    /// those that have just `responded` to the controller.
     #[must_use]
     pub fn roster(&self, mut roster: Roster, responded: &[NodeId]) -> Roster {
         for (id, absence) in &mut roster.0 {
@@ -94,39 +94,40 @@ pub enum StopCheckResponse {
         /// What that would cost.
         cost: StopCost,
     },
-    /// Why the cost cannot be told now.
+    /// Why the cost cannot be determined now.
     Unknown(String),
-    /// What is wrong with the question.
+    /// Why the request is invalid.
     Invalid(String),
 }
 
-/// The answer as the command and the route show it.
+/// The response as the command and the route show it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct StopDecision {
-    /// Yes or no.
+    /// Whether the nodes can stop now.
     pub can_stop: bool,
     /// Whether a no can become a yes as nodes return or catch up.
     pub waiting_helps: bool,
-    /// Absent while the answer is unknown.
+    /// The nodes that would stop, or `None` while the cost is unknown.
     pub nodes: Option<Vec<NodeId>>,
-    /// Absent while the answer is unknown.
+    /// The costs, or `None` while they are unknown.
     pub costs: Option<StopCost>,
     /// The costs as sentences, or why they are unknown.
     pub reasons: Vec<String>,
 }
 
 impl StopCheckResponse {
-    /// The answer without a confirmed controller.
+    /// The response when no controller is confirmed.
     #[must_use]
     pub fn without_quorum() -> Self {
         Self::Unknown("no controller with a majority of the voters responds".to_owned())
     }
 
-    /// Yes or no. An outage that no waiting avoids is a no, unless the caller `allows_unavoidable`.
-    /// One copy that no waiting avoids is what the topic was laid out for, so it is only named.
+    /// Decides whether the nodes can stop. An outage that no waiting avoids is a no, unless the
+    /// caller `allows_unavoidable`. One copy that no waiting avoids is what the topic was laid out
+    /// for, so it is only named.
     ///
     /// # Errors
-    /// What is wrong with the question.
+    /// Says why the request is invalid.
     pub fn decision(&self, allows_unavoidable: bool) -> Result<StopDecision, String> {
         match self {
             Self::Invalid(cause) => Err(cause.clone()),
@@ -164,7 +165,8 @@ impl StopCost {
         self.costs.iter().flat_map(|cost| &cost.waits_for).map(|(id, absence)| (*id, *absence))
     }
 
-    /// A sentence for each cost. That partitions without a leader take no writes goes without saying.
+    /// A sentence for each cost. That partitions without a leader take no writes goes without
+    /// saying.
     #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let is_implied = |cost: &Cost| {

@@ -14,7 +14,7 @@ pub(super) struct FailedReplicas {
 }
 
 impl FailedReplicas {
-    /// Visits every partition.
+    /// Updates the timers of offline replicas. It visits every partition.
     pub(super) fn update(&mut self, now_ms: u64, state: &State, setting: Option<i64>) {
         let before = std::mem::take(self).since_ms;
         for topic in state.topics() {
@@ -34,7 +34,7 @@ impl FailedReplicas {
         }
     }
 
-    /// Those that have been offline for the node timeout.
+    /// The replicas that have been offline for the node timeout.
     pub(super) fn overdue(&self) -> &BTreeSet<Replica> {
         &self.overdue
     }

@@ -1,9 +1,10 @@
-//! Self-healing: replicas leave nodes that stay down, failed storage, disks that pass their threshold,
-//! and racks that hold more than their part of a partition.
+//! Self-healing: replicas leave nodes that stay down, failed storage, disks that pass their
+//! threshold, and racks that hold more than their part of a partition.
 //!
 //! `timers` decides which nodes are dead, `spread` which partitions need another rack, and `moves`
 //! where the replicas go. A move is an ordinary reassignment, and each step is planned from the
-//! partitions as they are. So only the timers and the disks are replicated, and a new controller carries on.
+//! partitions as they are. So only the timers and the disks are replicated, and a new controller
+//! carries on.
 //!
 //! Invariants: a replica is dropped only by a completed reassignment, or if it was still being
 //! added and committed records do not depend on it. A partition without a leader is never changed.
@@ -45,9 +46,11 @@ pub(in crate::state) struct Healing {
 /// How long a node has been down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Downtime {
-    /// At least this many milliseconds, counted by the controllers' monotonic clocks.
+    /// The node has been down for at least this many milliseconds, by the controllers' monotonic
+    /// clocks.
     Down(u64),
-    /// Longer than the timeout. It is being replaced.
+    /// The node has been down for longer than the timeout, or has a successor. It is being
+    /// replaced.
     Dead,
 }
 
@@ -58,7 +61,7 @@ pub(crate) enum Heal {
     Disk(NodeId, Disk),
     /// Replaces all absences.
     Absences(BTreeMap<NodeId, Downtime>),
-    /// Each `from` is the partition's target so far.
+    /// Moves that replace or shed replicas. Each `from` is the partition's target so far.
     Moves(Vec<Move>),
     /// Moves to other racks. Needs `Feature::RackSpread`.
     Spread(Vec<Move>),
@@ -100,7 +103,7 @@ impl State {
     }
 }
 
-/// Call when a node is removed.
+/// Forgets a node's downtime and disk. Call it when the node is removed.
 pub(in crate::state) fn forget(state: &mut State, id: NodeId) {
     let healing = Arc::make_mut(&mut state.healing);
     healing.absences.remove(&id);
@@ -131,7 +134,7 @@ fn set_absences(state: &mut State, mut absences: BTreeMap<NodeId, Downtime>) {
     absences.retain(|id, _| state.is_missing(*id));
     for (id, before) in &state.healing.absences {
         if *before == Downtime::Dead && absences.get(id) != Some(&Downtime::Dead) {
-            // It has lost its replicas, so its return counts as a join.
+            // The node has lost its replicas, so its return counts as a join.
             Arc::make_mut(&mut state.rebalancing).nodes.remove(id);
         }
     }
@@ -173,7 +176,8 @@ fn start(
     reassignments::alter(state, command, delta).into_iter().chain(outdated).collect()
 }
 
-/// Whether a dead node's replicas are being rebuilt, or are about to be. They come before a rebalance.
+/// Whether a dead node's replicas are being rebuilt, or are about to be. They come before a
+/// rebalance.
 pub(crate) fn is_rebuilding(down: &[DownNode]) -> bool {
     down.iter().any(|DownNode { state, progress, .. }| {
         *state == DownState::Replacing
@@ -189,7 +193,7 @@ pub(crate) struct Healer {
     spreader: Spreader,
     /// When each crowded node was last seen with a move in flight.
     shed_at_ms: BTreeMap<NodeId, u64>,
-    /// As of the latest plan.
+    /// Each dead or shedding node's progress, as of the latest plan.
     progress: BTreeMap<NodeId, Progress>,
 }
 
@@ -217,7 +221,7 @@ impl Healer {
         self.spreader.scan_racks(state, rebalances_on_join);
     }
 
-    /// The partitions that should use more racks, as of the latest survey or plan.
+    /// The partitions that should use more racks, as of the latest scan or plan.
     pub(crate) fn shared_racks(&self) -> Progress {
         self.spreader.progress().clone()
     }

@@ -1,4 +1,7 @@
 //! Chooses new nodes for the replicas of dead nodes, of crowded disks and of shared racks.
+//!
+//! Replicas of dead nodes are planned first, because those partitions lack a copy. The copies in
+//! flight to one node are limited, so a step can leave moves queued.
 
 use super::super::super::{Partition, State, Topic, succession};
 use super::super::disks::{self, Usage};
@@ -35,7 +38,7 @@ pub(super) fn partition_views(state: &State) -> impl Iterator<Item = PartitionVi
 /// Why a replica does not move in this step.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Delay {
-    /// It waits for a copy slot, or for a report.
+    /// The replica waits for a copy slot, or for a report.
     Queued,
     Blocked(Obstacle),
 }
@@ -111,8 +114,8 @@ impl<'a> Planner<'a> {
         (self.moves, self.progress)
     }
 
-    /// Replaces `failed` replicas and those on dead nodes, starting with the partitions that have the fewest in
-    /// sync. A copy to an `overdue` node does not wait for that node's own timeout.
+    /// Replaces `failed` replicas and those on dead nodes, starting with the partitions that have
+    /// the fewest in sync. A copy to an `overdue` node does not wait for that node's own timeout.
     pub(super) fn rebuild(&mut self, overdue: &BTreeSet<NodeId>, failed: &BTreeSet<Replica>) {
         let lost = |view: &PartitionView<'_>| -> Vec<NodeId> {
             let partition = view.partition;
@@ -183,8 +186,8 @@ impl<'a> Planner<'a> {
         self.has_slot(best).then_some(best).ok_or(Delay::Queued)
     }
 
-    /// A replica that was being added goes at once, which a reassignment refuses if too few that
-    /// hold the committed records would remain.
+    /// Whether the lost replica can be dropped. One that was being added goes at once, which a
+    /// reassignment refuses if too few replicas with the committed records would remain.
     fn can_drop(&self, view: PartitionView<'_>, to: &[NodeId], lost: NodeId) -> bool {
         let partition = view.partition;
         let holders = || partition.isr.iter().chain(&partition.elr);
@@ -201,7 +204,7 @@ impl<'a> Planner<'a> {
         let Some(disk) = self.state.disk(node).filter(|_| is_due && !is_moving(self)) else {
             return is_moving(self);
         };
-        // Aims a little lower, because the report of the other files may be out of date.
+        // The goal is a little lower, because the report of the other files may be out of date.
         let goal = disk.low_bytes().saturating_sub(disk.percent_bytes(1));
         let mut excess = self.usage.used_bytes(node).saturating_sub(goal);
         let held = partition_views(self.state).filter(|view| {
@@ -215,7 +218,7 @@ impl<'a> Planner<'a> {
         candidates.sort_dyn_by_key(|(bytes, _)| *bytes);
         let mut delayed = Vec::new();
         while excess > 0 && !candidates.is_empty() {
-            // The smallest replica that is enough, or else the largest.
+            // This takes the smallest replica that is enough, or else the largest.
             let enough = candidates.partition_point(|(bytes, _)| *bytes < excess);
             let (bytes, view) = candidates.remove(enough.min(candidates.len() - 1));
             match self.receiver(view, node, bytes) {
@@ -257,7 +260,8 @@ impl<'a> Planner<'a> {
         self.has_slot(best).then_some(best).ok_or(Delay::Queued)
     }
 
-    /// Call before [`Self::spread`]. Its moves can wait, so every copy in flight takes a slot from them.
+    /// Counts copies and leaders for [`Self::spread`]. Its moves can wait, so every copy in flight
+    /// takes a slot from them.
     pub(super) fn prepare_to_spread(&mut self) {
         self.copies.clear();
         for PartitionView { topic, partition, .. } in partition_views(self.state) {
@@ -270,8 +274,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Moves one replica along the best of the `ways`: to the emptiest rack, and then from the fullest
-    /// node to the emptiest.
+    /// Moves one replica along the best of the `ways`: to the emptiest rack, and then from the
+    /// fullest node to the emptiest.
     pub(super) fn spread(
         &mut self,
         view: PartitionView<'_>,
@@ -304,7 +308,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Prefers the replica that leads the fewest of the topic, because a rack that had no replica leads nothing.
+    /// Prefers the replica that leads the fewest of the topic, because a rack that had no replica
+    /// leads nothing.
     fn share_lead(&mut self, topic: TopicId, from: &[NodeId], to: &mut [NodeId]) {
         if let Some(led) = from.first().and_then(|id| self.leaders.get_mut(&(topic, *id))) {
             *led = led.saturating_sub(1);
@@ -322,7 +327,8 @@ impl<'a> Planner<'a> {
             .any(|id| self.sources.contains(id) || partition.offline.contains(id))
     }
 
-    /// A node that has just joined gets nothing until it has reported its disk.
+    /// Whether the node can take another copy. One that has just joined gets none until it has
+    /// reported its disk.
     fn has_slot(&self, id: NodeId) -> bool {
         self.copies.get(&id) < Some(&COPIES_PER_NODE_MAX)
             && self.moves.len() < MOVES_MAX

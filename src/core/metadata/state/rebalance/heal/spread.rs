@@ -1,8 +1,9 @@
 //! Decides which partitions give a replica to a rack that holds fewer of them, and when.
 //!
 //! Nothing is missing meanwhile, so these moves come after all others. They keep the rules of a
-//! rebalance on pins and disks, and neither a rebalance nor shedding makes racks worse, so no replica
-//! moves back. A move is not reverted if its target goes down: it goes on when the node returns.
+//! rebalance on pins and disks, and neither a rebalance nor shedding makes racks worse, so no
+//! replica moves back. A move is not reverted if its target goes down: it goes on when the node
+//! returns.
 
 use super::super::super::State;
 use super::super::racks::Racks;
@@ -17,14 +18,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The controller's memory of the repair of racks, for one term.
 #[derive(Debug, Default)]
 pub(super) struct Spreader {
-    /// Since when each node has taken replicas. A restart, which may change its rack, counts afresh.
+    /// Since when each node has taken replicas. A restart, which may change its rack, counts
+    /// afresh.
     usable: BTreeMap<NodeId, (BrokerEpoch, u64)>,
     /// The usable nodes that have stayed long enough to get replicas.
     settled: BTreeSet<NodeId>,
     is_automatic: bool,
     /// The cancelled rebalance after which no replicas shared a rack any more.
     outlived_run: Option<u64>,
-    /// A partition only waits for [`Self::plan`].
+    /// Whether some partition waits only for [`Self::plan`].
     is_due: bool,
     progress: Progress,
 }
@@ -50,7 +52,8 @@ impl Spreader {
         self.settled = settled.map(|(broker, _)| broker.id).collect_tree();
     }
 
-    /// Finds the partitions that share a rack. Visits every partition, unless the cluster has no racks.
+    /// Finds the partitions that share a rack. Visits every partition, unless the cluster has no
+    /// racks.
     pub(super) fn scan_racks(&mut self, state: &State, rebalances_on_join: bool) {
         let run = &state.rebalancing.run;
         // Otherwise the moves that an operator has just reverted would start again at once.
@@ -69,7 +72,7 @@ impl Spreader {
         }
     }
 
-    /// Whether the last survey found a partition for which only the sizes are missing.
+    /// Whether the last scan found a partition for which only the sizes are missing.
     pub(super) fn is_due(&self) -> bool {
         self.is_due
     }

@@ -1,8 +1,8 @@
 //! Decides which nodes are dead.
 //!
-//! Time counts only while a controller runs, so an outage of the whole cluster condemns nobody.
-//! In a mass outage the timers stop at half the timeout, so that nodes which boot later than the
-//! others still have the second half. A node that has a successor is dead at once.
+//! Time counts only while a controller runs, so an outage of the whole cluster marks no node as
+//! dead. In a mass outage the timers stop at half the timeout, so that nodes which boot later than
+//! the others still have the second half. A node that has a successor is dead at once.
 
 use super::super::super::configs::ConfigResource;
 use super::super::super::{State, migration, succession};

@@ -6,9 +6,9 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 
-/// Two nodes hold even bytes if they differ by at most this share of the mean,
+/// Two nodes hold even bytes if they differ by at most this share of the mean.
 const BYTES_TOLERANCE_PERCENT: u64 = 10;
-/// or by at most this many bytes.
+/// Two nodes also hold even bytes if they differ by at most this many.
 const BYTES_TOLERANCE_MIN: u64 = 8_000_000;
 
 /// An exchange must narrow the gap between two nodes by at least 1/N of the bytes that it copies.

@@ -1,9 +1,9 @@
 //! Computes a balanced layout that is close to the current one.
 //!
 //! The goals, in order: a partition's replicas are in different racks; each topic's replicas are
-//! even; all replicas are even; bytes are even; each topic's leaders are even; all leaders are even.
-//! Every change improves one goal and harms none before it, so a balanced layout is left as it is.
-//! Replicas and bytes are even when they are in proportion to the nodes' disks.
+//! even; all replicas are even; bytes are even; each topic's leaders are even; all leaders are
+//! even. Every change improves one goal and harms none before it, so a balanced layout is left as
+//! it is. Replicas and bytes are even when they are in proportion to the nodes' disks.
 
 mod bytes;
 mod leaders;
@@ -20,13 +20,13 @@ pub(in crate::state) use leaders::balance_leaders;
 /// One partition.
 #[derive(Debug, Clone)]
 pub(in crate::state) struct Item {
-    /// Topics are numbered from zero.
+    /// The topic's number, counted from zero.
     pub(in crate::state) topic: usize,
-    /// The preferred leader is first.
+    /// The replicas, with the preferred leader first.
     pub(in crate::state) replicas: Vec<NodeId>,
     pub(in crate::state) leader: Option<NodeId>,
     pub(in crate::state) bytes: u64,
-    /// It adds to its nodes' load, but must not change.
+    /// Whether the partition must not change. It still adds to its nodes' load.
     pub(in crate::state) fixed: bool,
 }
 
@@ -68,10 +68,11 @@ fn usable(brokers: &[LayoutBroker]) -> BTreeSet<NodeId> {
 /// The items that each node holds or leads.
 #[derive(Debug)]
 struct Tally {
-    /// Searches rotate a queue, so that repeated ones do not scan the same items first.
+    /// Each node's items, by topic. Searches rotate a queue, so that repeated ones do not scan the
+    /// same items first.
     by_topic: Vec<BTreeMap<NodeId, VecDeque<usize>>>,
     totals: BTreeMap<NodeId, usize>,
-    /// Empty if all nodes should have equal numbers.
+    /// Each node's share. The map is empty if all nodes should have equal numbers.
     shares: BTreeMap<NodeId, i64>,
     /// The sum of the shares, or 1. An [`Self::excess`] of this much is one item.
     unit: i64,
@@ -86,7 +87,7 @@ impl Tally {
         Self { by_topic: vec![BTreeMap::new(); topics], totals, shares, unit: 1, sums }
     }
 
-    /// Call once all items are added.
+    /// Sets the nodes' shares. Call it once all items are added, because it sums them.
     fn divide(&mut self, shares: &BTreeMap<NodeId, u64>) {
         self.shares = shares.iter().map(|(id, share)| (*id, share.cast_signed())).collect_tree();
         self.unit = self.shares.values().sum::<i64>().max(1);
@@ -161,7 +162,8 @@ trait Counted {
     /// Breaks ties: of two nodes with equal counts, the heavier gives and the lighter receives.
     fn weight(&self, node: NodeId) -> u64;
 
-    /// Moves one unit of this topic, or of any that [`Tally::can_spare`] it. False if none can move.
+    /// Moves one unit of this topic, or of any that [`Tally::can_spare`] it. False if none can
+    /// move.
     fn transfer(&mut self, topic: Option<usize>, from: NodeId, to: NodeId) -> bool;
 
     /// Evens out each topic, then the totals. Returns whether anything moved.

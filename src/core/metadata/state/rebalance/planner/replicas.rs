@@ -1,13 +1,16 @@
 //! Spreads replicas over racks, and evens out their counts.
+//!
+//! No move puts more of a partition's replicas into one rack, changes a fixed partition, or exceeds
+//! a disk's capacity.
 
 use super::{Capacity, Counted, Item, LayoutBroker, Tally, usable};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Replicas whose sizes the planner compares for one move.
+/// The most replicas whose sizes the planner compares for one move.
 const CANDIDATES_MAX: usize = 32;
-/// Replicas that one plan examines to even out bytes.
+/// The most replicas that one plan examines to even out bytes.
 const BYTES_SEARCH_MAX: usize = 20_000_000;
 
 /// A layout while it is being balanced.
@@ -24,7 +27,8 @@ pub(super) struct Board<'a> {
     pub(super) bytes: BTreeMap<NodeId, u64>,
     /// How many bytes fewer than the largest disk each node should hold.
     handicaps: BTreeMap<NodeId, u64>,
-    /// What is left of [`Capacity::free`]. A replica that leaves frees nothing: it goes last.
+    /// What is left of [`Capacity::free`]. A replica that leaves frees nothing, because it is
+    /// deleted only after its move.
     free: BTreeMap<NodeId, Option<u64>>,
     next_topic: usize,
 }

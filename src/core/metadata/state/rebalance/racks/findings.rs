@@ -17,7 +17,8 @@ use purlin_base::types::NodeId;
 /// Fewer racks cannot all hold a minority of the voters.
 const RACKS_MIN: usize = 3;
 
-/// Takes one pass over the partitions, and none in a cluster with one rack or none.
+/// The findings about racks. It takes one pass over the partitions, and none in a cluster with
+/// fewer than two racks.
 #[must_use]
 pub fn rack_findings(state: &State, voters: &[NodeId], healing: &HealingStatus) -> Vec<Finding> {
     let racks = Racks::of(state);
@@ -89,7 +90,8 @@ fn critical(state: &State, racks: &Racks<'_>, voters: &[NodeId]) -> Vec<Finding>
         let configured = shared_config(state, &topic.name).insync_replicas_min;
         let mut exposed = Vec::new();
         for (_, partition) in topic.partitions() {
-            // No layout helps a partition that cannot spare any node. Others need two replicas in one rack.
+            // No layout helps a partition that cannot spare any node. Others need two replicas in
+            // one rack.
             let target = partition.target();
             if target.len() > insync_min_of(configured, target.len())
                 && target.iter().any(|id| racks.held_beside(&target, *id) > 1)
