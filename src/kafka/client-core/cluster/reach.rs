@@ -3,7 +3,7 @@
 use super::{Backoff, Cluster};
 use crate::connection::{Connection, LOGIN};
 use crate::error::Attempt;
-use crate::{Address, Error, limits};
+use crate::{Address, Error};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use purlin_base::ordered::SortDyn as _;
