@@ -5,6 +5,7 @@ use crate::api::topics;
 use crate::fan_out;
 use crate::fields::Fields;
 use crate::session::Session;
+use purlin_base::ordered::Tree as _;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::StartAt;
 use purlin_client_core::admin::TopicPartition;
@@ -66,7 +67,7 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let chosen = match (fields.text("topic")?, fields.list("partitions")?) {
         (Some(topic), given) => {
             let partitions = partitions_of(call, topic, given).await?;
-            BTreeMap::from([(topic.to_owned(), partitions)])
+            BTreeMap::of([(topic.to_owned(), partitions)])
         }
         (None, []) => {
             let existing = session.topics().await?;
