@@ -1,15 +1,15 @@
-//! When the controller last vouched for this node.
+//! This broker's own view of its session: when the controller last confirmed that it is unfenced.
 //!
-//! Invariant: a node counts as isolated once the controller may have given what it leads to others
-//! without its having heard of it. It is judged by the time at which it asked, not by that of the
-//! answer: the controller counts its session from the question at the earliest.
+//! A broker must stop naming itself as leader once the controller may have moved its partitions. It
+//! measures its session from when it sent a heartbeat, not from the response, because the
+//! controller's count cannot have begun earlier than that.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-/// Milliseconds by which the controller's own session is shorter than the others, at most.
+/// The most by which the controller's own session is shorter than the others, in milliseconds.
 const CONTROLLER_SESSION_REDUCTION_MS_MAX: u64 = 300;
 
-/// Nothing was heard yet.
+/// Marks that no heartbeat has been confirmed, or that the last response was "fenced".
 const NEVER: i64 = -1;
 
 /// How old the controller's confirmation of its leadership may be when it extends a session. A
@@ -24,7 +24,7 @@ pub(super) fn own_session_reduction_ms(session_timeout_ms: u64) -> u64 {
     (session_timeout_ms / 10 * 3).min(CONTROLLER_SESSION_REDUCTION_MS_MAX)
 }
 
-/// The last question that the controller answered with "you are not fenced".
+/// The send time of the last heartbeat to which the controller responded "not fenced".
 #[derive(Debug)]
 pub(super) struct Contact {
     requested_ms: AtomicI64,
@@ -35,9 +35,9 @@ pub(super) struct Contact {
 }
 
 impl Contact {
-    /// Nothing heard, with sessions of so many milliseconds.
+    /// Creates the contact of a broker that has no session yet.
     pub(super) fn new(session_timeout_ms: u64) -> Self {
-        // The session and as much again: on a busy machine heartbeats are late without harm.
+        // Isolation takes two sessions, because a busy machine delays heartbeats without harm.
         let timeout_ms = i64::try_from(session_timeout_ms.saturating_mul(2)).unwrap_or(i64::MAX);
         let session_ms = session_timeout_ms - confirmation_age_ms_max(session_timeout_ms);
         let session_ms = i64::try_from(session_ms).unwrap_or(i64::MAX);
@@ -50,7 +50,7 @@ impl Contact {
         }
     }
 
-    /// The controller answered a heartbeat that was sent at that time (monotonic milliseconds).
+    /// Records the response to a heartbeat that was sent at `requested_ms`, on the monotonic clock.
     pub(super) fn heard(&self, requested_ms: i64, fenced: bool) {
         self.ever.fetch_or(!fenced, Ordering::AcqRel);
         if fenced {
@@ -75,8 +75,8 @@ impl Contact {
         self.is_older(self.timeout_ms, now_ms)
     }
 
-    /// Whether the session may have ended already: the strict reading, for answers that must not be
-    /// out of date.
+    /// Whether the session may have ended already. This is stricter than [`Self::is_lost`], for
+    /// responses that must not be stale.
     pub(super) fn may_be_over(&self, now_ms: i64) -> bool {
         self.is_older(self.session_ms, now_ms)
     }

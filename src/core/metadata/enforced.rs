@@ -10,7 +10,8 @@ use purlin_settings::{Only, ReadOnly, Source, Value};
 impl Image {
     /// Whether ACLs for groups apply on `node`, whose own settings are `settings`.
     pub fn applies_groups(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> bool {
-        // Requests ask, so this avoids the copy of the reloaded settings that `config_layers` needs.
+        // This runs for client requests, so it avoids the copy of the settings that `config_layers`
+        // needs.
         let stored = |resource| ACL_GROUPS_ENABLE.given(&Only(self.state.configs(&resource)));
         let own = || <bool as Value>::read(settings.lookup(ACL_GROUPS_ENABLE.row)?.trim());
         stored(ConfigResource::Broker(node))

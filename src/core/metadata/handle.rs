@@ -1,4 +1,7 @@
-//! How the rest of the node talks to the metadata group.
+//! The interface through which the rest of the node reads and changes the metadata.
+//!
+//! Its methods work on any node: they forward to the controller where that is needed. A proposal
+//! returns only once its entry is applied here, so the caller finds its change in the next image.
 
 mod access;
 mod bounds;
@@ -46,12 +49,12 @@ struct Inner {
     voter: Arc<Voter>,
     control_service: Arc<controller::Service>,
     contacts: Arc<raft::Contacts>,
-    /// Calls to the controller that may be open at once.
+    /// Limits the calls to the controller that are in flight.
     calls: Semaphore,
     contact: Contact,
     suspects: Arc<SuspectedNodes>,
     clock: Arc<dyn Clock>,
-    /// What has to be taken down in the end.
+    /// The running Raft member, until the shutdown takes it.
     running: Mutex<Option<Running>>,
 }
 
@@ -61,7 +64,7 @@ impl fmt::Debug for Inner {
     }
 }
 
-/// How the metadata group is doing, for health checks and tools.
+/// The status of the metadata group, for health checks and tools.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// This node.
@@ -72,10 +75,10 @@ pub struct Status {
     pub term: u64,
     /// The nodes that vote.
     pub voters: Vec<NodeId>,
-    /// Whether who votes is changing: until that is done a majority of the old voters is needed too, which may
-    /// be a single node.
+    /// Whether a joint consensus is in progress. It also needs a majority of the old voters, which
+    /// may be a single node.
     pub voters_change: bool,
-    /// The nodes that only follow.
+    /// The nodes that replicate without voting.
     pub learners: Vec<NodeId>,
     /// Index of the last entry in the log here.
     pub last_log_index: Option<u64>,
@@ -83,7 +86,7 @@ pub struct Status {
     pub last_applied_index: Option<u64>,
     /// Index that the newest snapshot reaches.
     pub snapshot_index: Option<u64>,
-    /// Whether this node's part of the group still works; if not, why.
+    /// Why this node's member has stopped working, if it has.
     pub failure: Option<String>,
 }
 
@@ -107,7 +110,7 @@ impl Handle {
         self.0.proposer.publisher.image()
     }
 
-    /// Follows the changes.
+    /// Subscribes to each new image, with what changed in it.
     #[must_use]
     pub fn subscribe(&self) -> Subscription {
         self.0.proposer.publisher.subscribe()
@@ -123,7 +126,7 @@ impl Handle {
         self.propose_within(command, Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS)).await
     }
 
-    /// As [`Self::propose`], with another patience.
+    /// As [`Self::propose`], with the timeout `within`.
     ///
     /// # Errors
     /// As [`Self::propose`].
@@ -185,7 +188,8 @@ impl Handle {
         if let Some(reason) = self.0.voter.divergence() {
             return Err(Error::Failed(reason));
         }
-        // Heartbeats come one at a time, and must come whatever else waits.
+        // Heartbeats need no permit: they come one at a time, and a backlog must not get the node
+        // fenced.
         let counts = !matches!(call, ControlCall::Heartbeat(_));
         let permit = counts.then(|| self.0.calls.try_acquire()).transpose();
         let _permit = permit.map_err(|_| Error::Overloaded)?;
@@ -203,7 +207,7 @@ impl Handle {
         })
     }
 
-    /// Says that the node's partitions are what an image says that so many entries went into.
+    /// Records that this node's replicas reflect the image with `applied_count` entries.
     pub fn set_taken_up(&self, applied_count: u64) {
         self.0.proposer.publisher.set_taken_up(applied_count);
     }
@@ -213,13 +217,13 @@ impl Handle {
         self.0.proposer.publisher.behind_since()
     }
 
-    /// Waits until this node's partitions follow its present image; for ever, if they never do.
+    /// Waits until this node's replicas reflect its current image. There is no timeout.
     pub async fn partitions_caught_up(&self) {
         self.0.proposer.publisher.wait_taken_up(0).await;
     }
 
-    /// Waits until the partitions of another node follow so many entries, as far as that node can
-    /// be asked; whether they do.
+    /// Waits until another node's replicas reflect `applied_count` entries. Returns false if that
+    /// node does not confirm it in time.
     pub async fn wait_taken_up(&self, node: NodeId, applied_count: u64, within: Duration) -> bool {
         let Ok(_permit) = self.0.calls.try_acquire() else { return false };
         self.0.controller_client.query_taken_up(node, applied_count, within).await
@@ -235,7 +239,7 @@ impl Handle {
         })
     }
 
-    /// How the group is doing.
+    /// The status of the group, as this node's member sees it.
     #[must_use]
     pub fn status(&self) -> Status {
         let metrics = self.0.proposer.raft.report();
@@ -279,7 +283,7 @@ impl Handle {
         self.0.voter.conflicting()
     }
 
-    /// The group as the controller sees it; asked of it when this node isn't.
+    /// Asks the controller to describe the group.
     ///
     /// # Errors
     /// See [`Error`]; nothing is changed by it.
@@ -318,7 +322,7 @@ impl Handle {
         Some(image.digest().await.ok()? == digest)
     }
 
-    /// Tells the controller that the broker of this node lives, and hears whether it is fenced.
+    /// Sends this broker's heartbeat to the controller, which responds whether it is fenced.
     ///
     /// # Errors
     /// See [`Error`]; the next heartbeat comes anyway.
@@ -332,8 +336,8 @@ impl Handle {
             ControlResponse::Heartbeat(response) => {
                 let fenced =
                     !matches!(response, BrokerHeartbeatResponse::Known { fenced: false, .. });
-                // A controller that stood still and goes on does not know yet that there is another,
-                // which has fenced it: it must not vouch for itself.
+                // A controller that resumes after a pause may have been replaced and fenced. It
+                // must not renew its own session without a quorum.
                 if !fenced && is_local_call {
                     proposer.confirm_leadership(Duration::ZERO, within).await?;
                 }
@@ -355,8 +359,8 @@ impl Handle {
         }
     }
 
-    /// Nodes whose connections just broke. The controller is looking; what the image says that
-    /// they lead may be others' in a moment.
+    /// The nodes whose connections have just broken. The controller is probing them, so the
+    /// partitions that they lead may move in a moment.
     #[must_use]
     pub fn suspected_nodes(&self) -> BTreeSet<NodeId> {
         self.0.suspects.of(self.0.clock.monotonic_ms())
@@ -369,8 +373,8 @@ impl Handle {
         tokio::time::timeout(within, applied).await.is_ok()
     }
 
-    /// Whether this node has not heard for so long that it is not fenced that others may lead by
-    /// now what its own metadata says it leads. Clients must not be told of that then.
+    /// Whether the controller has not confirmed this node for so long that others may lead its
+    /// partitions by now. The node must then not name itself as their leader to clients.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
         self.0.contact.is_lost(self.0.clock.elapsed_ms())
@@ -382,8 +386,9 @@ impl Handle {
         self.0.contact.was_ever_made()
     }
 
-    /// Whether the controller may have fenced this node already: it has not vouched for it for nearly
-    /// a session. Stricter than [`Self::is_isolated`], for answers that must not be out of date.
+    /// Whether the controller may have fenced this node, because it has not confirmed it for nearly
+    /// a session. This is stricter than [`Self::is_isolated`], for responses that must not be
+    /// stale.
     #[must_use]
     pub fn may_be_fenced(&self) -> bool {
         self.0.contact.may_be_over(self.0.clock.elapsed_ms())
@@ -416,11 +421,11 @@ impl Handle {
         }
     }
 
-    /// Lets a node into the cluster on behalf of whoever asked; it gets an id, and the controller
-    /// adds it to the group. May be done again after any error: the same directory keeps its id.
+    /// Asks the controller to give a new node an id, and to add it to the group. The call may be
+    /// repeated after any error, because the same directory keeps its id.
     ///
     /// # Errors
-    /// See [`Error`]; the inner result is the refusal, with the way out.
+    /// See [`Error`]; the inner result is the refusal, which names a remedy.
     pub async fn admit(&self, admission: Admission) -> Result<Result<Admitted, Refusal>, Error> {
         let within = Duration::from_millis(REGISTRATION_MS_MAX);
         match self.send_request(ControlCall::Admit(admission), within).await? {
@@ -463,8 +468,8 @@ impl Handle {
         result.map_err(|error| Error::Failed(error.to_string()))
     }
 
-    /// Stops this node's part of the group, with everything written down for a fast start. Doing
-    /// it twice is harmless.
+    /// Stops this node's member, after a checkpoint that makes the next start fast. A second call
+    /// is harmless.
     ///
     /// # Errors
     /// [`Error::Failed`] when something could not be written; the next start then takes longer.

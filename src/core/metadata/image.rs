@@ -1,4 +1,7 @@
-//! What everyone else reads: the applied state at one index, unchanging.
+//! An immutable view of the metadata at one Raft index, like Kafka's `MetadataImage`.
+//!
+//! A request takes one image and reads everything from it, so it sees a consistent state without a
+//! lock.
 
 use super::state::configs::{
     ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults, tier,
@@ -14,10 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// Milliseconds for which clients are still told the address of a broker that has just been fenced.
-/// librdkafka (2.12) gives up the thread of a broker that Metadata no longer lists; when that
-/// answer is the one that also moves its partitions to others, they lose their way between the two
-/// threads, and stand still until its next look around, a second later.
+/// Milliseconds for which Metadata responses still list a broker that has just been fenced.
+/// librdkafka 2.12 ends the thread of a broker that is no longer listed. If the same response moves
+/// that broker's partitions, they stall until the client's next refresh, a second later.
 const METADATA_DEPARTED_LISTED_MS: u64 = 3_000;
 
 /// The applied metadata at one Raft index, and who the controller is. Making one costs a few
@@ -29,7 +31,7 @@ pub struct Image {
     /// One more than the index of the last applied entry.
     pub(super) applied_count: u64,
     pub(super) controller: Option<NodeId>,
-    /// When this node saw brokers become fenced, of late.
+    /// When this node saw each recently fenced broker become fenced.
     pub(super) departed: BTreeMap<NodeId, Instant>,
     /// The digest of `state`, computed on first use.
     pub(super) digest: Arc<OnceLock<u64>>,
@@ -42,7 +44,7 @@ impl Image {
         Self::of(cluster_id, State::default(), 0, None)
     }
 
-    /// An image of these parts; no broker has left of late.
+    /// Builds an image in which no broker counts as recently fenced.
     pub fn of(
         cluster_id: ClusterId,
         state: State,
@@ -82,7 +84,7 @@ impl Image {
         &self.state
     }
 
-    /// How many Raft entries went into it. Grows with every change.
+    /// The number of Raft entries that are applied in this image.
     #[must_use]
     pub fn applied_count(&self) -> u64 {
         self.applied_count
@@ -139,7 +141,7 @@ impl Image {
         self.state.broker(id)
     }
 
-    /// Whether a broker is registered, and became fenced before this node's eyes, not long ago.
+    /// Whether a broker is registered, and this node saw it become fenced a moment ago.
     #[must_use]
     pub fn has_just_left(&self, id: NodeId) -> bool {
         let span = Duration::from_millis(METADATA_DEPARTED_LISTED_MS);
@@ -163,7 +165,8 @@ impl Image {
         self.broker(id).is_some_and(|broker| !broker.fenced)
     }
 
-    /// What decides the configs of a topic (of no topic: the defaults of new ones) on a node.
+    /// The layers that decide a topic's configs on a node. Without a topic, they give the defaults
+    /// of new ones.
     #[must_use]
     pub fn config_layers<'a>(
         &'a self,
@@ -186,7 +189,7 @@ impl Image {
         }
     }
 
-    /// How many in-sync replicas an acknowledgement of a partition needs, as the whole group has it.
+    /// The effective `min.insync.replicas` of a partition, which is the same on every node.
     #[must_use]
     pub fn insync_replicas_min(&self, topic: &Topic, partition: &Partition) -> usize {
         self.state.insync_replicas_min(&topic.name, partition)
@@ -216,11 +219,12 @@ impl Image {
         statics: &StaticConfigs,
     ) -> TopicConfig {
         let mut config = self.in_force(Some(topic), node_id, statics, TopicConfig::effective);
-        // If its source is gone, this may be the only copy.
+        // Retention is off for such a copy, because it may be the only one if its source is lost.
         if self.follows_source_start(topic) {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
-        // Topics that are synced depend on their records.
+        // Internal topics are always synced, because topics that are synced depend on their
+        // records.
         if config.write_caching && INTERNAL_TOPICS.contains(&topic.name.as_str()) {
             config.write_caching = Mutant::InternalTopicsCached.is_active();
         }
@@ -271,7 +275,7 @@ impl Image {
         self.state.bucket().prefix(self.cluster_id())
     }
 
-    /// `None` unless the topic is tiered.
+    /// The topic's tiering config, or `None` if it is not tiered.
     pub fn tier_config(
         &self,
         topic: &Topic,

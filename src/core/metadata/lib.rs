@@ -1,15 +1,28 @@
-//! The replicated metadata: a Raft group, its state machine, and the image that others read.
+//! The cluster's metadata, replicated by a Raft group among the nodes.
 //!
-//! Floor 3. `state` is pure and decides; `raft` keeps the log, the votes and the snapshots, and
-//! talks to the other members through `peers`; `controller` is what the group's leader does on
-//! top; `image` and `Handle` are what other modules see.
+//! This crate has the role of KRaft in Kafka. Every node is a voter or a learner of the group, and
+//! the group's leader is the controller. The rest of a node uses only a [`Handle`] and the
+//! [`Image`]s that it publishes.
 //!
-//! Invariants: the applied state is a function of the committed prefix of the Raft log alone; a
-//! vote or an entry is answered only when it is durable; the log is cut only behind a durable
-//! snapshot.
+//! ```text
+//!         any node                          the controller
+//!  Handle::propose --ControlCall--> controller: validate, propose
+//!                                                |
+//!                                                v
+//!                                   raft: replicate, sync, commit
+//!         every node                             |
+//!  Image <-- publisher <-- state::apply <--------+
+//! ```
 //!
-//! Must never: import `partition` (`node::reconcile` joins the two), or trust the state store with
-//! the only copy of anything.
+//! Read `state` first: it is the pure state machine. `raft` runs openraft on this node's disk,
+//! `messages` defines the calls between nodes, and `peers` carries them. `controller` is what the
+//! leader does besides replicating.
+//!
+//! Three invariants hold. The applied state depends only on the committed prefix of the Raft log. A
+//! vote or an entry is acknowledged only once it is durable. The log is purged only behind a
+//! durable snapshot.
+//!
+//! This crate knows nothing of partition replicas: the node reconciles them with each image.
 
 mod contact;
 pub mod controller;
@@ -53,13 +66,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Leases after which a metadata write is overdue, and a heartbeat or survey is abandoned.
+/// The number of leases after which a metadata write is overdue, and a heartbeat or poll is
+/// abandoned.
 const OVERDUE_LEASES: u32 = 5;
 
-/// What goes wrong between a proposal and its answer, or at the start.
+/// Why a proposal, a call to the controller or the start failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Ask that node, or anyone later when none is known. The command was not taken.
+    /// The command was not accepted. Retry on the node that is named, or later if none is.
     #[error("{} is not the controller{}", match *.here {
         NodeId::NONE => "the node that was asked".to_owned(),
         here => format!("node {here}"),
@@ -68,26 +82,26 @@ pub enum Error {
         None => "; no controller is known".to_owned(),
     })]
     NotController {
-        /// Who was asked; [`NodeId::NONE`] if it did not say.
+        /// The node that got the request, or [`NodeId::NONE`] if it did not identify itself.
         here: NodeId,
-        /// Who is the controller, if known.
+        /// The controller, if that node knows it.
         controller: Option<NodeId>,
     },
-    /// Too much is waiting already. The command was not taken; try again.
+    /// Too many proposals are pending. The command was not accepted, and may be retried.
     #[error("too many metadata changes are waiting; try again")]
     Overloaded,
     /// The command is larger than an entry may be. It was not taken; split it.
     #[error("the metadata change takes {bytes} bytes; at most {bytes_max} fit into one")]
     TooLarge {
-        /// What it takes.
+        /// The size of the encoded command.
         bytes: usize,
-        /// What is allowed.
+        /// The size limit of an entry.
         bytes_max: usize,
     },
-    /// No answer in time. The command may still be applied later.
+    /// No response came in time. The command may still be applied later.
     #[error("no response from the metadata quorum in {0} ms; the change may still happen")]
     Timeout(u64),
-    /// The controller was asked and did not answer. The command may have been applied, or may be
+    /// The controller was asked and did not respond. The command may have been applied, or may be
     /// later.
     #[error("the controller did not respond, the change may have happened: {0}")]
     Unknown(String),
@@ -100,30 +114,30 @@ pub enum Error {
     Failed(String),
 }
 
-/// How a member begins.
+/// How a member starts, which decides what an empty directory means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StartAs {
-    /// Forms a group of one if the directory is empty (`node init`).
+    /// The member forms a group of one if its directory is empty (`node init`).
     Founder,
-    /// Starts with nothing, and waits for the controller to add it (`node join`). What is there
-    /// already, from a start that was interrupted, is kept.
+    /// The member waits for the controller to add it (`node join`). It keeps the files of an
+    /// interrupted start.
     Joiner,
-    /// Was a member before. An empty directory means that it lost what it promised to keep, and
-    /// is refused.
+    /// The node was a member before. An empty directory is refused, because it means that
+    /// acknowledged entries and votes are lost.
     Member,
 }
 
-/// How fast the Raft group is. Shorter times find a dead leader sooner, and take a slow one for
-/// dead more often; neither endangers what is committed.
+/// The timeouts of the Raft group. Shorter ones detect a dead leader sooner, but depose a slow one
+/// more often. They never affect what is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftTiming {
     /// Milliseconds between two heartbeats of the leader.
     pub heartbeat_ms: u64,
-    /// A follower that hears nothing stands for election after the lease and this time. A candidate
-    /// stands again after a random time between the two, which doubles with each attempt.
+    /// The shortest election timeout. A follower stands after the lease plus this time. A candidate
+    /// retries after a random time between the two timeouts, which doubles with each attempt.
     pub election_ms_min: u64,
-    /// The longer of the two, and the lease: for so long after a sign of life of its leader a
-    /// member gives no other its vote.
+    /// The longest election timeout, which is also the lease: for this long after hearing its
+    /// leader, a member votes for no other candidate.
     pub election_ms_max: u64,
 }
 
@@ -132,7 +146,7 @@ impl RaftTiming {
         Duration::from_millis(self.election_ms_max)
     }
 
-    /// When a write, or a call that needs no write, has taken too long.
+    /// The time after which a write, or a call that needs no write, counts as hung.
     fn overdue(self) -> Duration {
         self.lease() * OVERDUE_LEASES
     }
@@ -148,7 +162,7 @@ impl Default for RaftTiming {
     }
 }
 
-/// When the log gives way to snapshots.
+/// When snapshots are taken, and how much of the log is kept behind them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotOptions {
     /// Entries between two snapshots.
@@ -166,10 +180,10 @@ impl Default for SnapshotOptions {
     }
 }
 
-/// What the controller goes by, while this node is it.
+/// The settings that apply while this node is the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ControllerOptions {
-    /// How many members shall vote at least, until the cluster has stored a number
+    /// The minimum number of voters, until the cluster has stored its own
     /// (`purlin.metadata.voters`): 1, 3 or 5.
     pub voters: usize,
     /// Milliseconds without a heartbeat after which a broker is fenced
@@ -180,7 +194,7 @@ pub struct ControllerOptions {
     /// Whether leadership goes back to preferred replicas by itself
     /// (`auto.leader.rebalance.enable`).
     pub auto_leader_rebalance: bool,
-    /// Seconds between two looks at that (`leader.imbalance.check.interval.seconds`).
+    /// Seconds between two checks for such leaders (`leader.imbalance.check.interval.seconds`).
     pub rebalance_interval_s: u64,
 }
 
@@ -212,16 +226,16 @@ pub struct MetadataOptions {
     pub node_id: NodeId,
     /// Where other nodes reach this one, as `host:port`.
     pub rpc: String,
-    /// How to begin.
+    /// Whether this node founds, joins or rejoins the group.
     pub start_as: StartAs,
-    /// The way to other nodes.
+    /// The transport for calls to other nodes.
     pub peers: Arc<dyn Peers>,
-    /// How fast the group is; the same on every member.
+    /// The Raft timeouts, which must be the same on every member.
     pub timing: RaftTiming,
-    /// When the log gives way to snapshots.
+    /// When snapshots are taken.
     pub snapshots: SnapshotOptions,
-    /// What to go by as controller.
+    /// The settings that apply while this node is the controller.
     pub controller: ControllerOptions,
-    /// Wall-clock time, for the log's timestamps and for what people read; decides nothing.
+    /// The clock, which gives the log's timestamps and measures this node's session.
     pub clock: Arc<dyn Clock>,
 }

@@ -1,4 +1,4 @@
-//! The limits that this crate uses.
+//! The size limits and timeouts that several modules of the metadata share.
 
 use purlin_base::limits::{METADATA_BROKERS_MAX, PARTITIONS_MAX};
 use purlin_settings::limits::{RAFT_ELECTION_MS_MAX, RAFT_HEARTBEAT_MS};
@@ -9,36 +9,35 @@ pub(crate) mod rebalance;
 pub mod recovery;
 pub(crate) mod storage;
 
-/// Bytes written to and read from log files that the system's page cache is left with, per data
-/// directory. More than the recent batches in memory, so that a reader which falls out of those
-/// finds the rest here.
+/// The bytes of log files, per data directory, that stay in the system's page cache. This exceeds
+/// the in-memory tail cache, so that a reader which falls out of that still avoids the disk.
 pub const PAGE_WINDOW_BYTES: u64 = purlin_settings::limits::PAGE_CACHE_BYTES_MIN;
 const _: () = assert!(PAGE_WINDOW_BYTES >= 2 * TAIL_CACHE_BYTES_MAX as u64);
 
-/// Node ids that are ever given out; those of removed nodes are remembered.
+/// The most node ids that a cluster ever gives out. The ids of removed nodes count too.
 pub const METADATA_NODES_EVER_MAX: usize = 100_000;
 
 /// Partitions that may move to other replicas at one time.
 pub const REASSIGNMENTS_MAX: usize = 20_000;
 
-/// Topics of a cluster.
+/// The most topics in a cluster.
 pub const TOPICS_MAX: usize = 100_000;
 
-/// Partitions of one topic.
+/// The most partitions in one topic.
 pub const PARTITIONS_PER_TOPIC_MAX: usize = 50_000;
 
-/// Proposals of this node that may wait for their answers at once.
+/// The most proposals of this node that are pending at once.
 pub const METADATA_PROPOSALS_MAX: usize = 256;
 
-/// How long a proposal waits for its answer, in milliseconds.
+/// How long a proposal waits for its response, in milliseconds.
 pub const METADATA_PROPOSAL_TIMEOUT_MS: u64 = 30_000;
 
-/// Milliseconds for which a Metadata request waits for news of a leader whose connections just
-/// broke. The controller needs about 10 to find out; a client that is told too early what is no
-/// longer true asks again after a second.
+/// Milliseconds for which a Metadata request waits after a leader's connections broke. The
+/// controller needs about 10 to fence it, while a client that gets the stale leader retries only
+/// after a second.
 pub const METADATA_SUSPICION_MS: i64 = 250;
 
-/// Milliseconds between two looks of a controller for whether a quorum still answers it.
+/// Milliseconds between two checks of whether a quorum still responds to the controller.
 pub const METADATA_QUORUM_LOOK_MS: u64 = 250;
 
 /// Milliseconds between two tries of a metadata write that found the disk full.
@@ -56,12 +55,12 @@ pub const METADATA_SNAPSHOTS_KEPT: usize = 3;
 /// Bytes of the largest snapshot.
 pub const METADATA_SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// Shortest and longest election time of a Raft member, in milliseconds. The longest is also its
-/// lease, and silence costs lease and election time together.
+/// The shortest election timeout, in milliseconds. A follower stands after its leader has been
+/// silent for the lease plus this time.
 pub const RAFT_ELECTION_MS_MIN: u64 = 200;
 
-/// How long one append between members may take, however often the engine asks for it anew, in
-/// milliseconds: the largest entry over a slow network.
+/// How long one append between members may take, in milliseconds. It allows for the largest entry
+/// over a slow network.
 pub const RAFT_APPEND_MS_MAX: u64 = 30_000;
 
 /// Bytes of one piece of a snapshot on its way to another member.
@@ -71,7 +70,7 @@ pub const RAFT_SNAPSHOT_PIECE_BYTES: usize = 1024 * 1024;
 /// milliseconds.
 pub const RAFT_SNAPSHOT_PIECE_MS_MAX: u64 = 30_000;
 
-/// Milliseconds after which a half-received snapshot that nobody goes on with is dropped.
+/// Milliseconds without a new piece after which a half-received snapshot is dropped.
 pub const RAFT_SNAPSHOT_IDLE_MS: u64 = 60_000;
 
 /// How long the controller may take over one call other than a proposal, in milliseconds.
@@ -89,7 +88,7 @@ pub const MEMBERSHIP_CHANGE_MS_MAX: u64 = 10_000;
 /// How long the start waits for the metadata group to take this node in.
 pub const REGISTRATION_MS_MAX: u64 = 60_000;
 
-/// How far two nodes' clocks may differ before that is said, in milliseconds.
+/// How far two nodes' clocks may differ before the controller warns, in milliseconds.
 pub const CLOCK_DIFFERENCE_MS_MAX: i64 = 10_000;
 
 /// Partitions of the offsets topic in a cluster that begins with one node.

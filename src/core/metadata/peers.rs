@@ -1,9 +1,8 @@
-//! The way to other nodes, as the metadata group needs it.
+//! The transport for the metadata group's calls to other nodes.
 //!
-//! In production this is `rpc::Pool`; tests put faults in between. What the payloads of the calls
-//! hold is decided in `raft::network` (Raft) and `controller::messages` (control).
-//!
-//! Must never: retry, or decide anything. A call is made once.
+//! Production uses `purlin_rpc::Pool`, and tests inject faults through the trait. `messages`
+//! defines the payloads. An implementation makes each call once and never retries, because only the
+//! caller knows whether that is safe.
 
 use futures::future::BoxFuture;
 use purlin_base::types::NodeId;
@@ -23,13 +22,13 @@ pub enum RaftCall {
     Snapshot(Payload),
 }
 
-/// What comes of a call.
+/// The pending response to a call.
 pub type ResponseFuture = BoxFuture<'static, Result<Payload, purlin_rpc::Error>>;
 
 /// Calls to other nodes.
 pub trait Peers: Send + Sync + fmt::Debug + 'static {
     /// Makes a Raft call to a node, on the connection that is kept for Raft, and waits up to
-    /// `within` for the answer.
+    /// `within` for the response.
     fn raft(&self, node: NodeId, address: &str, call: RaftCall, within: Duration)
     -> ResponseFuture;
 
@@ -42,7 +41,7 @@ pub trait Peers: Send + Sync + fmt::Debug + 'static {
         within: Duration,
     ) -> BoxFuture<'static, Result<(), purlin_rpc::Error>>;
 
-    /// Makes a control call to a node, and waits up to `within` for the answer.
+    /// Makes a control call to a node, and waits up to `within` for the response.
     fn control(
         &self,
         node: NodeId,
@@ -51,10 +50,11 @@ pub trait Peers: Send + Sync + fmt::Debug + 'static {
         within: Duration,
     ) -> ResponseFuture;
 
-    /// Asks who answers at an address, with little patience.
+    /// Asks which process listens at an address, with a short timeout.
     fn probe(&self, address: &str) -> BoxFuture<'static, Alive>;
 
-    /// News of connections that others ended. `None` when there are none to be had.
+    /// Subscribes to the connections that other nodes close. Returns `None` if there is no
+    /// transport.
     fn disconnections(&self) -> Option<broadcast::Receiver<Disconnected>>;
 }
 
@@ -108,7 +108,7 @@ impl Peers for purlin_rpc::Pool {
     }
 }
 
-/// The peers of a node that has none.
+/// The transport of a node that runs alone: every call fails.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 

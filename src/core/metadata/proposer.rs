@@ -1,8 +1,8 @@
-//! Writing a command on this node's engine, when it leads the group.
+//! Appends commands to the Raft log while this node leads, and waits until they are applied.
 //!
-//! Invariant: an error says "certainly not applied" only when that is so. An entry that was cut
-//! off this log, or replaced by a snapshot, has an unknown outcome: another member may hold it still,
-//! and commit it.
+//! An error says "not applied" only when that is certain. An entry that was truncated from this
+//! log, or replaced by a snapshot, has an unknown outcome: another member may still hold it, and
+//! commit it.
 
 use super::Error;
 use super::controller::Handovers;
@@ -23,11 +23,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 
-/// What was applied.
+/// The result of a proposal that was committed and applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Written {
     pub(super) response: Response,
-    /// How many entries were applied with it.
+    /// The number of applied entries up to and including this one.
     pub(super) applied_count: u64,
 }
 
@@ -35,11 +35,11 @@ pub(super) struct Written {
 #[derive(Debug)]
 pub(super) enum Urgency {
     Planned,
-    /// It replaces only the running leaders that are drained already.
+    /// The proposal does not wait, and replaces only the running leaders that are drained already.
     Immediate(ApprovedTransfers),
 }
 
-/// This node's engine, as proposals need it.
+/// This node's Raft member, with the checks that every proposal passes.
 pub(super) struct Proposer {
     pub(super) cluster_id: ClusterId,
     pub(super) node_id: NodeId,
@@ -47,7 +47,7 @@ pub(super) struct Proposer {
     pub(super) log: LogView,
     pub(super) publisher: Arc<Publisher>,
     pub(super) handovers: Handovers,
-    /// For how long a leader may be without a quorum's answers before it counts as none.
+    /// How long a leader may go without a quorum's responses before it stops acting as one.
     quorum_ms_max: u64,
     /// Held while a change of the quorum's members is decided and made.
     pub(super) membership_turn: Mutex<()>,
@@ -112,7 +112,7 @@ impl Proposer {
         self.paused.load(Ordering::Acquire)
     }
 
-    /// From now on every proposal fails.
+    /// Makes every later proposal fail.
     pub(super) fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
     }
@@ -127,9 +127,9 @@ impl Proposer {
         leader.filter(|leader| *leader != self.node_id || self.leads())
     }
 
-    /// Whether this node leads the group, as far as it knows. The engine's leader stays one when
-    /// it hears of no quorum any more, and when it can't write to its disk; the others elect
-    /// another then, and it will be the last to know.
+    /// Whether this node leads the group, as far as it knows. openraft stays the leader when it
+    /// hears no quorum or cannot write, although the others then elect another, so both are checked
+    /// here.
     pub(super) fn leads(&self) -> bool {
         let roles = self.raft.roles();
         let alone = || roles.membership_config.membership().voter_ids().count() < 2;
@@ -138,17 +138,17 @@ impl Proposer {
             && (alone() || (self.hears_of_a_quorum() && !self.log.is_stalled()))
     }
 
-    /// Whether a majority answered this leader lately, or it is so new that none could.
+    /// Whether a majority responded to this leader lately, or it is so new that none could.
     fn hears_of_a_quorum(&self) -> bool {
         let silence_max = Duration::from_millis(self.quorum_ms_max);
         self.raft.quorum_silence().is_none_or(|silence| silence <= silence_max)
     }
 
-    /// Hears from a majority that this node led the group at most `age_max` ago. Callers share
+    /// Confirms with a majority that this node led the group at most `age_max` ago. Callers share
     /// rounds, so their number does not grow with the cluster.
     ///
     /// # Errors
-    /// [`Error::NotController`] when it does not lead, or when no majority answers in time.
+    /// [`Error::NotController`] when it does not lead, or when no majority responds in time.
     pub(super) async fn confirm_leadership(
         &self,
         age_max: Duration,
@@ -169,7 +169,7 @@ impl Proposer {
         member.or_else(|| image.broker(node).map(|broker| broker.rpc.clone()))
     }
 
-    /// The error of a call that only the controller can answer.
+    /// The error of a call that only the controller can response.
     pub(super) fn not_controller(&self) -> Error {
         let me = Some(self.node_id);
         let controller = self.controller().filter(|controller| Some(*controller) != me);

@@ -1,7 +1,7 @@
-//! Hands applied metadata to whoever reads it.
+//! Publishes each applied state as an [`Image`], and notifies the subscribers.
 //!
-//! Invariant: what a subscriber is given is an image and the delta that leads from the image it
-//! was given before to this one, however slow it is and however much happened in between.
+//! A subscriber always gets an image together with the delta from the last image that it got. If it
+//! is slow, deltas are merged, so it misses nothing and needs no queue.
 
 use super::image::Image;
 use super::state::{Delta, State};
@@ -12,17 +12,17 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// The current image, and who wants to hear of the next.
+/// The current image, and its subscribers.
 #[derive(Debug)]
 pub(super) struct Publisher {
-    /// Read on every request, so it has a lock of its own.
+    /// Every request reads the image, so it has a lock of its own.
     image: RwLock<Arc<Image>>,
     readers: Mutex<Readers>,
-    /// How many entries went into the image.
+    /// The number of entries that are applied in the image.
     applied: watch::Sender<u64>,
-    /// The same, when something changed last.
+    /// That number as of the last entry that changed anything.
     changed: AtomicU64,
-    /// How many entries the node's partitions follow.
+    /// The number of entries that this node's replicas reflect.
     taken_up: watch::Sender<u64>,
     /// When the partitions last fell behind the image, or finished a step towards it.
     step_began: Mutex<Instant>,
@@ -69,7 +69,7 @@ impl Publisher {
         self.image().applied_count() >= self.access_logged.load(Ordering::Acquire)
     }
 
-    /// A new state was applied.
+    /// Publishes a newly applied state.
     pub(super) fn publish(&self, state: State, applied_count: u64, delta: Delta) {
         if !delta.is_empty() {
             if self.behind_since().is_none() {
@@ -88,7 +88,7 @@ impl Publisher {
         self.applied.send_replace(applied_count);
     }
 
-    /// The node's partitions are what an image says that so many entries went into.
+    /// Records that this node's replicas reflect the image with `applied_count` entries.
     pub(super) fn set_taken_up(&self, applied_count: u64) {
         *self.step_began.lock() = Instant::now();
         self.taken_up.send_if_modified(|taken_up| {
@@ -104,21 +104,22 @@ impl Publisher {
         is_behind.then(|| *self.step_began.lock())
     }
 
-    /// Waits until the node's partitions follow so many entries; for ever, if they never do.
+    /// Waits until this node's replicas reflect `applied_count` entries. There is no timeout.
     pub(super) async fn wait_taken_up(&self, applied_count: u64) {
         self.wait_applied(applied_count).await;
-        // Entries that change nothing are not taken up.
+        // The node does not reconcile entries that change nothing, so wait only for the last
+        // change.
         let changed = self.changed.load(Ordering::Acquire);
         let _ = self.taken_up.subscribe().wait_for(|taken_up| *taken_up >= changed).await;
     }
 
-    /// Waits until so many entries are applied; for ever, if they never are.
+    /// Waits until `applied_count` entries are applied. There is no timeout.
     pub(super) async fn wait_applied(&self, applied_count: u64) {
-        // The sender lives as long as this.
+        // The wait cannot fail, because `self` owns the sender.
         let _ = self.applied.subscribe().wait_for(|count| *count >= applied_count).await;
     }
 
-    /// Somebody else leads the group, or nobody.
+    /// Publishes which node leads the group, if that has changed.
     pub(super) fn set_controller(&self, controller: Option<NodeId>) {
         if self.image().controller() != controller {
             let delta = Delta { controller: true, ..Delta::default() };

@@ -18,7 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long members get to respond to the controller.
 const ROLL_CALL_MAX: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(30);
-/// Below the five seconds after which a client asks another node.
+/// The time limit of a roll call, which is below the five seconds after which a client asks another
+/// node.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 

@@ -1,11 +1,10 @@
-//! Nodes whose connections just broke.
+//! Remembers the nodes whose connections have just broken.
 //!
-//! A process that is killed takes its connections with it, and every node sees that at once; the
-//! controller needs some milliseconds more to make sure, and to give its partitions to others.
-//! Whoever is told in between that it still leads may not ask again for a second.
+//! Every node sees a killed process's connections close at once, but the controller needs some
+//! milliseconds to fence it and move its partitions. A client that gets the old leader in between
+//! may not ask again for a second, so Metadata requests wait briefly for a suspected node.
 //!
-//! Invariant: a doubt is a hint about clients' patience, and passes by itself: nothing that must
-//! be right depends on it.
+//! A suspicion is only a hint, and expires by itself. No safety rule depends on it.
 
 use crate::limits::METADATA_SUSPICION_MS;
 use purlin_base::env::sync::Mutex;
@@ -13,19 +12,19 @@ use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Who is in doubt since when, in monotonic milliseconds; one entry for each node at most.
+/// When each node came under suspicion, in monotonic milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct SuspectedNodes(Mutex<BTreeMap<NodeId, i64>>);
 
 impl SuspectedNodes {
-    /// A connection with this node broke.
+    /// Records that a connection with this node broke.
     pub(super) fn raise(&self, node: NodeId, now_ms: i64) {
         let mut suspects = self.0.lock();
         suspects.retain(|_, since_ms| is_fresh(*since_ms, now_ms));
         suspects.insert(node, now_ms);
     }
 
-    /// The nodes that are in doubt now.
+    /// The nodes that are suspected now.
     pub(super) fn of(&self, now_ms: i64) -> BTreeSet<NodeId> {
         let suspects = self.0.lock();
         let fresh = suspects.iter().filter(|(_, since_ms)| is_fresh(**since_ms, now_ms));

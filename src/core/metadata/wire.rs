@@ -1,4 +1,4 @@
-//! How the group's calls are put into payloads.
+//! Encodes the metadata group's messages as RPC payloads.
 //!
 //! The value travels as the payload's raw bytes, encoded as in the log: behind a version byte, with
 //! integers of variable length. An entry that fits into the log then fits into a frame.

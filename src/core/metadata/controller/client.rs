@@ -1,6 +1,6 @@
-//! The asking side of control calls: finds the controller, wherever it is, and asks it.
+//! The client side of control calls: finds the controller, and retries across failovers.
 //!
-//! Invariant: a call that may have had an effect is made again only if doing it twice is harmless.
+//! A call that may have taken effect is repeated only if it is idempotent.
 
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Asks the controller on behalf of this node.
+/// Sends this node's calls to the controller, which may be this node.
 #[derive(Debug)]
 pub(crate) struct ControllerClient {
     pub(crate) proposer: Arc<Proposer>,
@@ -24,27 +24,27 @@ pub(crate) struct ControllerClient {
     pub(crate) contacts: Arc<Contacts>,
 }
 
-/// A node to ask, and where: nothing for where this node knows it to be.
+/// A node to call. Without an `address`, the one in this node's metadata is used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Target {
     node: NodeId,
     address: Option<String>,
 }
 
-/// Why a single try failed, by whether another may be made.
+/// Why one attempt failed, which decides whether it may be repeated.
 enum Miss {
     /// The node can't be reached. Nothing was sent.
     Unreached(Error),
-    /// It had no effect; whoever was asked may have named another node.
+    /// The call had no effect. The node that got it may have named the controller.
     Again(Error, Option<Target>),
-    /// It may have had one.
+    /// The call may have taken effect.
     Unclear(Error),
-    /// No other try would fare better.
+    /// Another attempt would fail in the same way.
     Final(Error),
 }
 
 impl ControllerClient {
-    /// Asks until there is an answer or the time is up.
+    /// Sends the call until the controller responds or the time is up.
     pub(crate) async fn send_request(
         &self,
         call: ControlCall,
@@ -62,7 +62,7 @@ impl ControllerClient {
         let is_diverged = matches!(call, ControlCall::Diverged(_));
         let mut named: Option<Target> = None;
         let mut last = None;
-        // Whether to ask around next, since the controller that is known of can't be reached.
+        // Set when the known controller is unreachable, so that the next attempt asks another node.
         let mut around = false;
         for tries in 0.. {
             if self.proposer.is_stopped() {
@@ -97,14 +97,15 @@ impl ControllerClient {
         Err(last.unwrap_or_else(|| timeout(within)))
     }
 
-    /// Whether this node would not have asked there by itself.
+    /// Whether the target differs from the controller and address that this node already knows.
     fn is_news(&self, target: &Target) -> bool {
         let address = self.proposer.address(target.node);
         self.proposer.controller() != Some(target.node)
             || (target.address.is_some() && target.address != address)
     }
 
-    /// Asks one node, once, whether its partitions follow so many entries, and waits until they do.
+    /// Asks `node` once to wait until its replicas reflect `applied_count` entries. Returns whether
+    /// they do.
     pub(crate) async fn query_taken_up(
         &self,
         node: NodeId,
@@ -183,8 +184,8 @@ impl ControllerClient {
         }
     }
 
-    /// Some other node, another one each time: nobody may know this one's new address, so that it
-    /// has to ask who the controller is, rather than wait to be told.
+    /// Picks another node for each attempt. If this node's address has changed, no leader can reach
+    /// it, so it has to ask the others who the controller is.
     fn somebody(&self, tries: usize) -> Option<NodeId> {
         let membership = self.proposer.raft.membership();
         let members = membership.nodes().map(|(id, _)| node_id(*id));
@@ -220,10 +221,10 @@ impl ControllerClient {
                 let named = controller.map(|node| Target { node, address });
                 Miss::Again(failure.into_error(here), named)
             }
-            // This node's own end, or another's.
+            // This node's own shutdown is final. After another node's, a new controller is elected.
             Failure::Stopped if self.proposer.is_stopped() => Miss::Final(Error::Stopped),
             Failure::Stopped => Miss::Again(failure.into_error(here), None),
-            // It is that node that is broken, not this one.
+            // The failure is that node's, so the caller must not take this node for broken.
             Failure::Broken(what) if node != here => Miss::Unclear(Error::Unknown(what)),
             Failure::Overloaded | Failure::TooLarge { .. } | Failure::Broken(_) => {
                 Miss::Final(failure.into_error(here))

@@ -1,4 +1,5 @@
-//! Has leaders drain their logs before a planned change: makes the calls of [`Preparation`].
+//! Drains partition leaders before a planned leader change, so that no `acks=1` record is lost.
+//! [`Preparation`] decides, and this module makes the calls.
 //!
 //! Nothing of a handover is stored before its entry. If its controller fails or its proposal is
 //! dropped, the leaders' seals expire.
@@ -32,18 +33,18 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Bounds a preparation together with its waits for its turn.
+/// The time limit of a preparation, including its waits for the lock.
 const HANDOVER_MAX: Duration = Duration::from_millis(APPROACH_MS + FORCED_MS + CONTROL_CALL_MS_MAX);
 /// For this long, a preferred election is tried again for the leaders that stayed.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
 /// The pause before another attempt to move the leaders that stayed.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
-/// Leaders that keep staying are logged once in so many attempts.
+/// Leaders that cannot be moved cause one warning in this many attempts.
 const ATTEMPTS_PER_WARNING: usize = 60;
 const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 /// How long a leader waits within one call, first for its metadata and then for its successors.
 const CALL_WAIT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX / 4);
-/// Writes are paused meanwhile, so this adds to their gap.
+/// How often a drain is checked. Writes are paused meanwhile, so the interval adds to their pause.
 const POLL: Duration = Duration::from_millis(1);
 
 /// Both sides of the calls that drain leaders.
@@ -55,7 +56,7 @@ pub(crate) struct Handovers {
     local: OnceLock<Arc<dyn LocalNode>>,
     /// Held from a proposal's last check until its commit, but not while leaders drain.
     turn: Mutex<()>,
-    /// How many entries each successor's partitions are known to follow.
+    /// For each successor, the number of entries that its replicas are known to reflect.
     taken_up: purlin_base::env::sync::Mutex<BTreeMap<NodeId, Arc<Mutex<u64>>>>,
 }
 
@@ -159,8 +160,8 @@ impl Handovers {
         }
     }
 
-    /// Responds for partitions that this node leads after so many entries. It waits a moment for those
-    /// that are pending.
+    /// Responds for the partitions that this node leads after `applied_count` entries. It waits
+    /// briefly for those that are not drained yet.
     pub(super) async fn serve(
         &self,
         applied_count: u64,
@@ -341,7 +342,8 @@ impl Handle {
         })
     }
 
-    /// The last step of a stop's handover.
+    /// Ends the handover of a stopping node: it fetches the last records from the leaders that it
+    /// is to succeed.
     pub fn collect_last_records(&self, collection: Collection) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let handovers = self.control_service().handovers();

@@ -1,4 +1,4 @@
-//! What the controller concludes from the state of the links, during one term.
+//! Tracks broken links between nodes for one controller term, to move leaders away from them.
 
 use super::super::raft::{Contacts, raft_id};
 use super::super::state::links::LeaderMove;
@@ -24,7 +24,7 @@ impl LinkWatch {
         Self { contacts, links, due_ms: 0, settled_at: None, silent }
     }
 
-    /// Takes the voters whose heartbeats are overdue.
+    /// Records the voters whose heartbeats are overdue.
     pub(super) fn note_missed(&self, missed: Vec<NodeId>) {
         self.contacts.set_missed(missed);
     }

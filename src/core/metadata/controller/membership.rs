@@ -1,12 +1,12 @@
-//! Who belongs to the Raft group, and who of them votes.
+//! Decides which nodes are voters and learners of the Raft group.
 //!
 //! [`next_change`] decides and is pure; [`keep`] carries its decisions out, one at a time, while
 //! this node leads. [`withdraw_vote`] prepares the removal of a node, `vote_move` serves an
 //! operator who chooses a voter, and `succession` chooses the next controller.
 //!
-//! Invariants: the number of voters is odd; only a member that lives and has nearly everything
-//! becomes a voter; a node that was removed for good stays neither voter nor learner; a dead or
-//! silent voter loses its vote only to a successor; a node loses its vote before it is removed.
+//! The number of voters stays odd. Only a live member that has nearly caught up becomes a voter. A
+//! dead or silent voter loses its vote only to a successor. A node loses its vote before it is
+//! removed, and does not remain a learner afterwards.
 
 pub(crate) mod succession;
 pub(crate) mod vote_move;
@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{MutexGuard, watch};
 
-/// Milliseconds between two looks at the membership of the Raft group.
+/// Milliseconds between two checks of the Raft group's membership.
 pub(crate) const MEMBERSHIP_CHECK_MS: u64 = 200;
 /// Entries that a learner may lack when it is made a voter.
 pub(crate) const MEMBERSHIP_LAG_ENTRIES_MAX: u64 = 128;
@@ -37,9 +37,9 @@ pub(crate) const MEMBERSHIP_LAG_ENTRIES_MAX: u64 = 128;
 pub(crate) enum Change {
     /// A node becomes a learner.
     Add(u64, Peer),
-    /// A member is reached elsewhere.
+    /// A member has a new address.
     Move(u64, Peer),
-    /// These vote from now on; those that voted before become learners.
+    /// These members become the voters, and the other voters become learners.
     Voters(BTreeSet<u64>),
     /// Learners leave.
     Remove(BTreeSet<u64>),
@@ -70,16 +70,16 @@ pub(crate) struct Member {
     pub(crate) lag: Option<u64>,
 }
 
-/// All that a decision is made from.
+/// The input of every membership decision, as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct View {
-    /// The leader.
+    /// The id of this node, which leads.
     pub(crate) own: u64,
-    /// How many shall vote.
+    /// The desired number of voters.
     pub(crate) target: usize,
     /// The nodes that were ever admitted.
     pub(crate) nodes: BTreeMap<u64, Node>,
-    /// The members.
+    /// The voters and learners.
     pub(crate) members: BTreeMap<u64, Member>,
     /// The voters: one set, or two while a change of them is under way.
     pub(crate) voters: Vec<BTreeSet<u64>>,
@@ -149,11 +149,11 @@ fn swapped(voters: &BTreeSet<u64>, from: u64, to: u64) -> BTreeSet<u64> {
     voters.iter().map(|id| if *id == from { to } else { *id }).collect_tree()
 }
 
-/// What to do next, if anything.
+/// The next membership change, or `None` if the membership is as it should be.
 pub(crate) fn next_change(view: &View) -> Option<Change> {
     let last = view.voters.last()?;
     if view.voters.len() > 1 {
-        // A change whose leader was lost in the middle: finish it.
+        // A leader failed in the middle of a joint consensus, which must be completed first.
         return Some(Change::Voters(last.clone()));
     }
     for (id, node) in view.nodes.iter().filter(|(_, node)| !node.removed) {
@@ -181,13 +181,13 @@ pub(crate) fn next_change(view: &View) -> Option<Change> {
     (!leaving.is_empty()).then_some(Change::Remove(leaving))
 }
 
-/// The live voters, then learners from the racks with the fewest votes, then the dead voters, as
-/// far as the target and an odd number allow. Among such racks, a dead voter's comes first.
+/// Ranks the live voters first, then learners from the racks with the fewest votes, then the dead
+/// voters, and keeps an odd number up to the target. Among equal racks, a dead voter's comes first.
 fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let staying = voters.iter().copied().filter(|id| !view.is_removed(*id));
     let is_dead = |id: &u64| *id != view.own && view.nodes.get(id).is_some_and(|node| node.dead);
     let (dead, mut ranked): (Vec<u64>, Vec<u64>) = staying.partition(is_dead);
-    // The leader first: should there be too many, it is not the one to go. Those that are down are.
+    // If there are too many voters, those that are down lose their vote first, and the leader last.
     ranked.sort_dyn_by_key(|id| (*id != view.own, !view.is_promotable(*id), *id));
     while ranked.len() < view.target {
         let joining = view.members.keys().copied();
@@ -205,7 +205,7 @@ fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     }
     let count = odd(ranked.len().min(view.target.max(1)));
     if count == 0 {
-        // Every member was removed: there is nobody to hand the group to.
+        // Every member was removed, so nobody could take over the group.
         return voters.clone();
     }
     ranked.truncate(count);
@@ -226,8 +226,8 @@ fn successors(mut view: View, leaving: u64) -> Option<BTreeSet<u64>> {
     (!wanted.contains(&leaving) && up > wanted.len() / 2).then_some(wanted)
 }
 
-/// Moves one vote to a rack that has at least two fewer, for example after that rack's only node has
-/// returned. Only while all voters are well, and never the leader's.
+/// Moves one vote to a rack that has at least two fewer, for example after that rack's only node
+/// has returned. It does so only while all voters are healthy, and never with the leader's vote.
 fn spread_over_racks(view: &View, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
     let are_well = voters.iter().all(|id| view.is_promotable(*id));
     if !are_well || Mutant::VotesStayInOneRack.is_active() {
@@ -236,7 +236,7 @@ fn spread_over_racks(view: &View, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64
     view.uneven_pair(voters).map(|(from, to)| swapped(voters, from, to))
 }
 
-/// What this node knows, as leader.
+/// Builds the view from this leader's Raft metrics and the applied state.
 fn view(proposer: &Proposer, state: &State, target: usize) -> View {
     let metrics = proposer.raft.report();
     let last = proposer.log.last().map_or(0, |log_id| log_id.index);
@@ -279,14 +279,15 @@ pub(super) fn cluster_view(proposer: &Proposer, state: &State, own_voters: usize
     View { target: voters::target(state, own_voters, present), ..known }
 }
 
-/// Keeps the membership as it should be, until it is dropped. The `silent` nodes should not vote.
+/// Adjusts the membership until the future is dropped. The `silent` nodes should not vote.
 pub(super) async fn keep(
     proposer: &Proposer,
     validator: &Validator,
     silent: watch::Receiver<BTreeSet<NodeId>>,
 ) {
     loop {
-        // This precedes the turn, because a removal waits for that while it blocks the validator.
+        // This comes before the membership lock, because a removal waits for that lock while it
+        // holds the validator's.
         validator.ensure_voters_stored(proposer).await;
         let turn = proposer.membership_turn.lock().await;
         let image = proposer.publisher.image();
@@ -319,7 +320,7 @@ async fn give_notice(proposer: &Proposer, ids: &BTreeSet<u64>) {
     };
     for _ in 0..REMOVAL_NOTICE_MS_MAX / MEMBERSHIP_CHECK_MS {
         let is_received = ids.iter().all(has_received);
-        // The news of the commit follows the entry.
+        // Wait once more, because the commit index reaches the learner after the entry.
         tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
         if is_received {
             return;
@@ -358,7 +359,8 @@ async fn carry_out(proposer: &Proposer, change: Change) -> bool {
         let edit = match change.clone() {
             Change::Voters(voters) => return proposer.raft.change_voters(&voters).await,
             Change::Add(id, peer) => ChangeMembers::AddNodes(BTreeMap::of([(id, peer)])),
-            // The handshake of every connection proves that it is this node that is reached there.
+            // The new address is safe to use, because each connection's handshake checks the node's
+            // id.
             Change::Move(id, peer) => ChangeMembers::SetNodes(BTreeMap::of([(id, peer)])),
             Change::Remove(ids) => ChangeMembers::RemoveNodes(ids),
         };
@@ -371,7 +373,7 @@ async fn carry_out(proposer: &Proposer, change: Change) -> bool {
         Ok(Err(error)) => error,
         Err(_) => format!("nothing heard in {MEMBERSHIP_CHANGE_MS_MAX} ms"),
     };
-    // Another change may be under way still, or too few voters answer: look again in a moment.
+    // Another change may still be in progress, or too few voters respond. Both can pass.
     purlin_base::info!(?change, failure, "the members were not changed; trying again");
     tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
     false

@@ -1,4 +1,4 @@
-//! What nodes ask the controller, and what it answers.
+//! The control calls between nodes, most of them to the controller, and their responses.
 //!
 //! Each value travels inside an `rpc::Payload`, behind that payload's version byte; the order of
 //! variants and fields is the format (docs/contributing/FORMAT.md).
@@ -19,25 +19,25 @@ use purlin_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// A sign of life of a broker. Carries the epoch of its registration, so that one that has been
-/// replaced can't keep its successor's session alive.
+/// A broker's heartbeat. It carries the broker epoch, so that a replaced process cannot keep its
+/// successor's session alive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Who.
+    /// The broker.
     pub node_id: NodeId,
-    /// Its registration.
+    /// The epoch of its registration.
     pub broker_epoch: BrokerEpoch,
     /// This start of its process.
     pub incarnation: IncarnationId,
     /// How many Raft entries it has applied (one more than the last one's index).
     pub applied_count: u64,
-    /// Whether it has taken up its partitions and may lead.
+    /// Whether it has opened its replicas and may lead.
     pub ready: bool,
     /// Whether it wants to stop, and waits for others to take over what it leads.
     pub wants_shutdown: bool,
 }
 
-/// What the controller says to a [`Heartbeat`].
+/// The controller's response to a [`Heartbeat`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BrokerHeartbeatResponse {
     /// The session goes on.
@@ -51,10 +51,10 @@ pub enum BrokerHeartbeatResponse {
     RegisterAgain,
 }
 
-/// A node asks to be let into the cluster.
+/// A node's request to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admission {
-    /// Its data directory: the same one gets the same id again.
+    /// The id of its data directory. The same directory gets the same node id again.
     pub directory: DirectoryId,
     /// The id that it wants, if any.
     pub wanted: Option<NodeId>,
@@ -62,7 +62,7 @@ pub struct Admission {
     pub rpc: String,
 }
 
-/// The answer to an [`Admission`].
+/// The response to an [`Admission`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admitted {
     /// The node's id.
@@ -74,7 +74,7 @@ pub struct Admitted {
 /// One member, as the controller sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
-    /// Who.
+    /// The member's id.
     pub node_id: NodeId,
     /// One more than the last entry known to be durable there; `None` when nothing is known yet.
     pub log_end_offset: Option<u64>,
@@ -95,14 +95,14 @@ pub struct Quorum {
     pub high_watermark: u64,
     /// The members that vote.
     pub voters: Vec<Replica>,
-    /// The members that only follow.
+    /// The members that replicate without voting.
     pub learners: Vec<Replica>,
 }
 
 /// The bytes of each replica on one node.
 pub(crate) type ReplicaSizes = Vec<(TopicId, PartitionIndex, u64)>;
 
-/// A call to the controller.
+/// A call to the controller, unless its variant names another recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ControlCall {
     Propose(Command),
@@ -110,70 +110,71 @@ pub(crate) enum ControlCall {
     Register(RegisterBroker),
     Admit(Admission),
     Quorum,
-    /// Answered by whoever is asked, once its partitions follow so many entries.
+    /// Any node responds once its replicas reflect this many entries.
     TakenUp {
         applied_count: u64,
     },
     Digest,
     ReportLogs(LogReports),
     SetNamedConfigs(Vec<NamedUpdate>),
-    /// A proposal, with the response of one.
+    /// Proposes a step of a rebalance. The response is `Proposed`.
     Rebalance(Change),
-    /// Any node responds for itself.
+    /// Asks any node for the sizes of its own replicas.
     ReplicaSizes,
-    /// A proposal, with the response of one.
+    /// Proposes changes of ACLs, users or quotas. The response is `Proposed`.
     AlterAccess(Vec<purlin_security::access::Change>),
-    /// Any node responds for its own replicas.
+    /// Asks any node for the high watermarks of its own replicas.
     HighWatermarks(Vec<TopicPartition>),
-    /// A proposal, with the response of one.
+    /// Proposes log start offsets or compaction horizons. The response is `Proposed`.
     AdvanceBounds(AdvanceBounds),
-    /// A proposal, with the response of one.
+    /// Proposes a change of the bucket's state. The response is `Proposed`.
     Bucket(bucket::Change),
-    /// A proposal, with the response of one.
+    /// Proposes a change of a mirror. The response is `Proposed`.
     Mirror(super::super::state::mirror::Change),
-    /// To the leader of these partitions after so many entries.
+    /// Asks the node that leads these partitions after `applied_count` entries to seal and drain
+    /// them.
     HandOver {
         applied_count: u64,
         transfers: Vec<Transfer>,
     },
-    /// A proposal, with the response of one.
+    /// Proposes to record that a node holds a lost history. The response is `Proposed`.
     Diverged(NodeId),
-    /// To any node, from one whose stop no controller has confirmed.
+    /// Tells any node that the sender stops, although no controller has confirmed that.
     Stopping(NodeId, BrokerEpoch),
-    /// Any node responds for itself. Has the caller's applied entry.
+    /// Asks any member for a summary of its log. It carries the caller's last applied entry.
     History(Option<LogId>),
-    /// As `HandOver`, but it seals nothing.
+    /// Asks a leader whether its successors are close enough for `HandOver`. It seals nothing.
     Approach {
         applied_count: u64,
         transfers: Vec<Transfer>,
     },
-    /// A proposal of a stopping leader, with the response of one.
+    /// Proposes the leader changes that a stopping leader asks for. The response is `Proposed`.
     PassOn(Vec<Transfer>),
-    /// As `HandOver`, from the successor, which stops with this
-    /// registration. It has the response of `Approach`.
+    /// Like `HandOver`, but the successor sends it while it stops under this registration. The
+    /// response is `Approaching`.
     Collect {
         applied_count: u64,
         registration: BrokerEpoch,
         transfers: Vec<Transfer>,
     },
-    /// Needs `Feature::StoredVoters`.
+    /// Asks the controller to move a vote. It needs `Feature::StoredVoters`.
     MoveVote {
         order: VoteMove,
         is_dry_run: bool,
     },
-    /// Needs `Feature::LeaderTransfer`.
+    /// Asks the controller to hand over its role. It needs `Feature::LeaderTransfer`.
     MoveController {
         order: ControllerMove,
         is_dry_run: bool,
     },
-    /// Needs `Feature::LeaderTransfer`. From a controller that gives up its role, to each voter.
+    /// Tells each voter that the controller gives up its role. It needs `Feature::LeaderTransfer`.
     Release(Release),
 }
 
-/// The answer to a [`ControlCall`], in kind.
+/// The response to a [`ControlCall`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ControlResponse {
-    /// What was applied, and how many entries were applied with it.
+    /// The result of a proposal, and the number of applied entries up to and including it.
     Proposed {
         response: Response,
         applied_count: u64,
@@ -195,13 +196,13 @@ pub(crate) enum ControlResponse {
     LogsReported,
     /// `None` while the node is starting or its disk is slow.
     ReplicaSizes(Option<ReplicaSizes>),
-    /// In the order of the call.
+    /// One offset for each partition, in the order of the call.
     HighWatermarks(Vec<Option<Offset>>),
     /// The transfers that are not drained yet.
     HandingOver(Vec<Transfer>),
     StopNoted,
     History(History),
-    /// In the order of the call.
+    /// One readiness for each transfer, in the order of the call.
     Approaching(Vec<Readiness>),
     VoteMoved(MoveOutcome),
     ControllerMoved(ControllerOutcome),
@@ -209,16 +210,16 @@ pub(crate) enum ControlResponse {
 }
 
 impl ControlResponse {
-    /// The answer that hands an error on.
+    /// The response that reports `error` to the caller.
     pub(crate) fn failed(error: &Error) -> Self {
         Self::Failed(Failure::of(error))
     }
 }
 
-/// An [`Error`] on its way to whoever asked.
+/// The wire form of an [`Error`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Failure {
-    /// Who is, and where, as far as the node that was asked knows.
+    /// The node is not the controller. It names the controller and its address, if it knows them.
     NotController {
         controller: Option<NodeId>,
         address: Option<String>,
@@ -227,13 +228,13 @@ pub(crate) enum Failure {
     Timeout(u64),
     /// The node that was asked stops; nothing happened.
     Stopped,
-    /// Whatever it was, it may have happened.
+    /// The outcome is unknown: the call may have taken effect.
     Unknown(String),
     TooLarge {
         bytes: u64,
         bytes_max: u64,
     },
-    /// The node that was asked can't go on; what it was asked may have happened.
+    /// The node's Raft member has failed. The call may have taken effect.
     Broken(String),
 }
 

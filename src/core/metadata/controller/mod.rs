@@ -1,13 +1,18 @@
-//! The controller: what the leader of the Raft group does besides committing entries.
+//! The controller: what the leader of the Raft group does besides replicating entries.
 //!
-//! `messages` are the calls; `ControllerClient` makes them from any node, `Service` answers them on the
-//! one that leads, and behind it `shell` is the task that acts: sessions and fencing,
-//! registrations, preferred leaders. `membership` decides who belongs to the Raft group, who
-//! votes and who leads next; `quorum` describes it. `rebalancer` moves replicas to even out the
-//! nodes. `handover` drains leaders before a planned change.
+//! ```text
+//!  ControllerClient (any node)
+//!         | ControlCall
+//!         v
+//!      Service --+--> shell: sessions, fencing, registration --+
+//!                +--> validator: topics, configs, removals ----+--> Proposer --> Raft log
+//!                +--> recovery: leaderless partitions ---------+       |
+//!                +--> rebalancer: replica moves ---------------+       +--> handover drains the
+//!                +--> membership: voters, the next controller               old leaders first
+//! ```
 //!
-//! Invariants: all that the controller decides is a proposal, so one that was deposed without
-//! knowing it decides nothing; what it keeps in memory (sessions, contacts) may be lost with it.
+//! Every decision is a Raft proposal, so a controller that was deposed without knowing it changes
+//! nothing. Whatever it keeps in memory, such as sessions, may be lost in a failover.
 
 mod client;
 mod handover;
@@ -38,17 +43,16 @@ use super::{Error, wire};
 use purlin_base::types::NodeId;
 use purlin_rpc::Payload;
 
-/// The control call by which a node that is not in the cluster yet asks to be let in, for any
-/// member's `serve_control`.
+/// Encodes the call with which a node that has no id yet asks any member to admit it.
 #[must_use]
 pub fn admission_call(admission: &Admission) -> Payload {
     wire::pack(&ControlCall::Admit(admission.clone()))
 }
 
-/// What was answered to [`admission_call`].
+/// Decodes the response to [`admission_call`].
 ///
 /// # Errors
-/// See [`Error`]; the inner result is the cluster's refusal, with the way out.
+/// See [`Error`]; the inner result is the cluster's refusal, which names a remedy.
 pub fn admission_response(response: &Payload) -> Result<Result<Admitted, Refusal>, Error> {
     match wire::unpack(response) {
         Ok(ControlResponse::Admitted(outcome)) => Ok(outcome),

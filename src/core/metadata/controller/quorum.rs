@@ -1,11 +1,11 @@
-//! The group as its leader sees it.
+//! Describes the Raft group from its leader's metrics, for `DescribeQuorum` and `purlin quorum`.
 
 use super::super::proposer::Proposer;
 use super::super::raft::{Contacts, raft_id};
 use super::messages::{Quorum, Replica};
 use purlin_base::types::TimestampMs;
 
-/// What is known of every member; `None` when this node does not lead.
+/// The progress of every member, or `None` if this node does not lead.
 pub(super) fn describe(
     proposer: &Proposer,
     contacts: &Contacts,

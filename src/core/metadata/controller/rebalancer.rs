@@ -1,4 +1,6 @@
-//! The task that carries out rebalances on the controller, and the requests of tools.
+//! The controller's task that moves replicas to even out the nodes.
+//!
+//! [`Driver`] decides. This module collects the replicas' sizes for it, and proposes its steps.
 
 mod healer;
 
@@ -32,18 +34,19 @@ use tokio::time::timeout;
 const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
 
-/// What calls between nodes need from the node above the metadata.
+/// Access to this node's replicas and settings, which live in crates above this one.
 pub trait LocalNode: Send + Sync + fmt::Debug {
-    /// May wait for the disk.
+    /// The size of each replica on this node. The call may wait for the disk.
     fn replica_sizes(&self) -> ReplicaSizes;
 
-    /// Of the replica on this node, if there is one. May wait for the disk.
+    /// The high watermark of this node's replica, if it has one. The call may wait for the disk.
     fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset>;
 
     /// Responds for a partition that this node leads, if it has that replica. Never blocks.
     fn hand_over(&self, question: Question, transfer: &Transfer) -> Option<Readiness>;
 
-    /// Another node ends this registration by plan. May wait for the disk.
+    /// Records that another node stops this registration on purpose. The call may wait for the
+    /// disk.
     fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>);
 
     /// The settings of the process, with its reloads.
@@ -57,7 +60,7 @@ pub(crate) struct Rebalancer {
     peers: Arc<dyn Peers>,
     contacts: Arc<Contacts>,
     node: OnceLock<Arc<dyn LocalNode>>,
-    /// As of the latest step on this node, while it is the controller.
+    /// The healer's status after its latest step, which is current only on the controller.
     healing: Mutex<HealingStatus>,
 }
 
@@ -146,7 +149,8 @@ impl Rebalancer {
         timeout(CALL_TIMEOUT, sizes).await.ok()?
     }
 
-    /// Empty while the node is starting or its disk is slow.
+    /// The high watermarks of this node's replicas. The list is empty while the node is starting or
+    /// its disk is slow.
     pub(super) async fn local_ends(&self, partitions: Vec<TopicPartition>) -> Vec<Option<Offset>> {
         let Some(node) = self.node.get().cloned() else { return Vec::new() };
         let read = move || partitions.iter().map(|one| node.high_watermark(one)).collect();

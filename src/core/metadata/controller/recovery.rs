@@ -1,4 +1,5 @@
-//! The task that holds recovery elections while this node is the controller.
+//! The controller's task that elects leaders for partitions without an in-sync replica, by
+//! comparing the logs that the replicas report.
 //!
 //! It runs beside the heartbeat loop, so thousands of elections delay no session. An outdated image
 //! is harmless: applying an election checks the epochs that it was based on.

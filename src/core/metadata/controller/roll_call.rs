@@ -1,13 +1,14 @@
 //! After an outage, the brokers that it stopped are fenced in one command.
 //!
-//! Fenced one by one, the first would leave the ISR while it still has its minimum, and so not enter
-//! the ELR. If another is dead, the third would be a sole witness, and wait for minutes.
+//! If they were fenced one by one, the first would leave the ISR while that still has its minimum
+//! size, and so would not enter the ELR. If another is dead, the third would be the only ELR member
+//! that can report, and its election would wait for minutes.
 
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::NodeId;
 use std::collections::BTreeSet;
 
-/// The unfenced brokers whose fate a controller that has just started does not know yet.
+/// The unfenced brokers of which a newly started controller does not know yet whether they run.
 #[derive(Debug, Default)]
 pub(super) struct RollCall {
     awaited: BTreeSet<NodeId>,
@@ -23,7 +24,7 @@ impl RollCall {
         !self.awaited.is_empty()
     }
 
-    /// The broker is known to run, or to have stopped.
+    /// Records that the broker is known to run, or to have stopped.
     pub(super) fn account_for(&mut self, node: NodeId) {
         self.awaited.remove(&node);
     }

@@ -1,5 +1,7 @@
-//! The answering side of control calls: what only the controller can do, it does; all else is
-//! refused with its name.
+//! The server side of control calls: routes each call to the part of the controller that handles
+//! it.
+//!
+//! A node that does not lead refuses the controller's calls, and names the controller if it can.
 
 use super::super::contact::confirmation_age_ms_max;
 use super::super::peers::Peers;
@@ -31,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Answers control calls on this node.
+/// Responds to control calls on this node.
 #[derive(Debug)]
 pub(crate) struct Service {
     proposer: Arc<Proposer>,
@@ -46,8 +48,8 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Starts the controller's task, which acts while this node leads the group and ends with the
-    /// engine.
+    /// Starts the controller's task, which acts while this node leads the group and ends with
+    /// openraft.
     pub(crate) fn start(
         proposer: Arc<Proposer>,
         voter: Arc<Voter>,
@@ -96,19 +98,19 @@ impl Service {
         &self.validator.succession
     }
 
-    /// The connections of a process were closed or reset.
+    /// Reports that a broker's connections were closed or reset, so that the controller probes it.
     pub(crate) fn suspect(&self, node_id: NodeId, incarnation: IncarnationId) {
-        // With so much waiting that this doesn't fit, the session's end will tell.
+        // If the queue is full, the hint is dropped, and the session's expiry fences the broker.
         let _ = self.shell.try_send(Message::Suspected(node_id, incarnation));
     }
 
-    /// Answers a call; most only if this node is the controller.
+    /// Responds to a call. Most calls fail unless this node is the controller.
     pub(crate) async fn respond(&self, call: ControlCall) -> ControlResponse {
         let mut failure = match self.act(call).await {
             Ok(response) => return response,
             Err(error) => Failure::of(&error),
         };
-        // Whoever asks may not know that the controller moved.
+        // The caller may not know the controller's current address.
         if let Failure::NotController { controller: Some(controller), address } = &mut failure {
             *address = self.proposer.address(*controller);
         }
@@ -296,7 +298,7 @@ impl Service {
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
         match tokio::time::timeout(within, response).await {
             Ok(Ok(response)) => response,
-            // The term ended with the question on the table.
+            // The term ended before the controller's task responded.
             Ok(Err(_)) => Err(Error::Unknown("the controller changed".to_owned())),
             Err(_) => Err(Error::Timeout(CONTROL_CALL_MS_MAX)),
         }

@@ -1,13 +1,10 @@
-//! The task behind a controller: it acts for as long as this node leads the group.
+//! The controller's event loop: it registers and fences brokers while this node leads the group.
 //!
-//! What brokers say goes into `metadata::liveness`, which decides; what comes out is proposed, or
-//! probed, from here. Everything that takes time runs beside the loop, so that heartbeats are
-//! answered whatever else goes on.
+//! Heartbeats go into the pure `liveness` module, which decides whom to fence, unfence or probe.
+//! Proposals and probes run beside the loop, so that they never delay a heartbeat's response.
 //!
-//! Invariants: nothing is done in a term before the log of all terms before is applied here; what
-//! is not answered in one term is refused, not kept for the next.
-//!
-//! Must never: decide by the wall clock.
+//! A term's work begins only once all entries of earlier terms are applied here. A request that is
+//! pending when the term ends fails, and is not kept for the next. No decision uses the wall clock.
 
 mod registration;
 
@@ -51,16 +48,16 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// Preferred leaders that are elected by one command.
+/// The most preferred leaders that one command elects.
 const LEADER_REBALANCE_PARTITIONS_MAX: usize = 1_000;
 
-/// Where an answer goes.
+/// The channel for the response to a [`Message`].
 pub(super) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
 /// The outcome of a registration, and how many entries were applied with it.
 pub(super) type Registered = (Result<BrokerEpoch, Refusal>, u64);
 
-/// What the task is asked.
+/// A request to the controller's task.
 #[derive(Debug)]
 pub(super) enum Message {
     Heartbeat(Heartbeat, Reply<BrokerHeartbeatResponse>),
@@ -69,7 +66,7 @@ pub(super) enum Message {
     Suspected(NodeId, IncarnationId),
 }
 
-/// What the task goes by.
+/// The controller's task, which lives across terms.
 #[derive(Debug)]
 pub(super) struct Shell {
     pub(super) proposer: Arc<Proposer>,
@@ -86,13 +83,13 @@ pub(super) struct Shell {
 /// Why a term's work ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// Another leads, or nobody.
+    /// This node no longer leads.
     Term,
-    /// The engine has stopped.
+    /// openraft has stopped.
     Engine,
 }
 
-/// What ran beside the loop, once it is done.
+/// The result of a job that ran beside the loop.
 enum Done {
     Probed {
         node_id: NodeId,
@@ -125,7 +122,7 @@ impl Shell {
                     Some(message) => self.refuse(message),
                     None => return,
                 },
-                // A quorum that answers again changes nothing that anybody is told.
+                // openraft signals no change when a quorum responds again, so the loop has to poll.
                 () = pulse::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)) => {}
             }
         }
@@ -139,7 +136,7 @@ impl Shell {
 
     fn refuse(&self, message: Message) {
         let error = || self.proposer.not_controller();
-        // Whoever asked may have gone meanwhile.
+        // The caller may have given up meanwhile.
         match message {
             Message::Heartbeat(_, reply) => drop(reply.send(Err(error()))),
             Message::Register(_, reply) => drop(reply.send(Err(error()))),
@@ -169,15 +166,15 @@ impl Shell {
         let mut work = Work::new(self, &image);
         self.has_led = true;
         let mut ticks = pulse::interval(Duration::from_millis(self.options.heartbeat_ms));
-        // Without a way to others, silence means nothing.
+        // A node without a transport gets no heartbeats, so it must not expire sessions.
         let hears = self.peers.disconnections().is_some();
         let every = Duration::from_secs(self.options.rebalance_interval_s.max(1));
         let mut rebalance = tokio::time::interval_at(Instant::now() + every, every);
         rebalance.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let end = loop {
             tokio::select! {
-                // In this order: a broker that hears of its registration sends heartbeats at once,
-                // and they must not be taken before the registration.
+                // The order matters: a broker sends heartbeats as soon as it learns of its
+                // registration, and the loop must see the registration first.
                 biased;
                 changed = roles.changed() => match changed {
                     Err(_) => break End::Engine,
@@ -230,20 +227,20 @@ impl Shell {
     }
 }
 
-/// The work of one term.
+/// The controller's in-memory state for one term.
 struct Work {
     proposer: Arc<Proposer>,
     peers: Arc<dyn Peers>,
     session_ms: u64,
     auto_leader_rebalance: bool,
-    /// Zero of the time that `liveness` is told.
+    /// The origin of the times that `liveness` gets.
     began: RunningInstant,
     liveness: Liveness,
     fitness: Fitness,
     voter_timeout: VoterTimeout,
     links: LinkWatch,
     image: Arc<Image>,
-    /// What is to be proposed next, and whether a proposal is under way.
+    /// The fencing changes for the next proposal.
     fencing: BTreeMap<NodeId, FencingChange>,
     proposing: bool,
     /// Dropping it ends that proposal's wait for leaders to drain.
@@ -307,8 +304,8 @@ impl Work {
             let reduction_ms = own_session_reduction_ms(options.session_timeout_ms);
             this.liveness.shorten(predecessor, reduction_ms.min(silence.as_millis() as u64));
         }
-        // Whoever died together with the last controller has a fresh session like all others; not
-        // to wait for its end, everybody is looked up once.
+        // A broker that died with the last controller gets a fresh session like all others. Probing
+        // each broker once finds it before that session ends.
         for id in others() {
             this.step(Input::Suspected(id));
         }
@@ -319,7 +316,7 @@ impl Work {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Lets `liveness` take an input, and does what it says.
+    /// Passes an input to `liveness`, and carries out its outputs.
     fn step(&mut self, input: Input) {
         for output in self.liveness.step(self.now_ms(), input) {
             match output {
@@ -368,7 +365,8 @@ impl Work {
         change(pending);
     }
 
-    /// One proposal at a time; what comes up meanwhile goes into the next.
+    /// Proposes the pending fencing changes. Only one proposal is in flight, and changes that arise
+    /// meanwhile go into the next.
     fn propose_fencing(&mut self) {
         // A fenced or demoted broker may be unable to drain, and its partitions are stalled already.
         let only_stops = (self.fencing.values())
@@ -404,7 +402,7 @@ impl Work {
             match proposer.commit(command, urgency, within).await {
                 Ok(written) => {
                     if let Response::ChangeFencing(results) = written.response {
-                        // A broker that registered anew in the meantime, most likely.
+                        // The usual cause is that the broker has registered again meanwhile.
                         for refusal in results.into_iter().filter_map(Result::err) {
                             purlin_base::debug!(%refusal, "a fencing change was refused");
                         }
@@ -476,11 +474,11 @@ impl Work {
         match message {
             Message::Heartbeat(heartbeat, reply) => {
                 self.roll_call.account_for(heartbeat.node_id);
-                // Whoever asked may have gone meanwhile.
+                // The caller may have given up meanwhile.
                 drop(reply.send(Ok(self.heartbeat(heartbeat))));
             }
             Message::Suspected(node_id, incarnation) => {
-                // News of an earlier process says nothing of this one.
+                // A lost connection of an earlier process says nothing about the current one.
                 if self.image.broker(node_id).is_some_and(|b| b.incarnation == incarnation) {
                     self.step(Input::Suspected(node_id));
                 }

@@ -39,8 +39,8 @@ impl Turn {
         Self(Arc::new(Arc::clone(turn).lock_owned().await))
     }
 
-    /// The work keeps the turn if its caller gives up, so abandoned requests cannot fill the pool
-    /// that Raft needs for its disk.
+    /// Runs `work` on the blocking pool. The work keeps the lock if its caller gives up, so
+    /// abandoned requests cannot fill the pool that Raft needs for its disk.
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -84,7 +84,7 @@ impl Validator {
     }
 
     /// Stores the number of voters that this node aims at, unless the cluster has one. The caller
-    /// holds the turn.
+    /// holds the lock.
     async fn store_voters(&self, proposer: &Proposer) {
         if !matches!(timeout(TIMEOUT, catch_up(proposer)).await, Ok(Ok(_))) {
             return;
@@ -128,7 +128,7 @@ impl Validator {
         if let Command::UpdateFeatures(update) = &command {
             let Err(refusal) = features::check_upgrade(image.state(), update) else {
                 let written = proposer.write(command, TIMEOUT).await?;
-                // So a founder has stored its own number before another node can join.
+                // Storing it now means that a founder's number is set before another node can join.
                 self.store_voters(proposer).await;
                 return Ok(written);
             };
@@ -197,7 +197,8 @@ async fn unregister(
         }
     }
     let written = proposer.write(command, TIMEOUT).await?;
-    // By an older image, the node would get its vote back.
+    // The lock is held until the removal is applied, or `membership` would give the node its vote
+    // back.
     proposer.publisher.wait_applied(written.applied_count).await;
     Ok(written)
 }

@@ -10,13 +10,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 impl Handle {
-    /// Commits the change, and waits until it is applied here.
+    /// Commits a change of a mirror, and waits until it is applied here.
     pub async fn change_mirror(&self, change: mirror::Change) -> Result<(), Error> {
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
         self.commit(ControlCall::Mirror(change), within).await.map(drop)
     }
 
-    /// Commits the change, and waits until it is applied here.
+    /// Commits a change of the bucket's state, and waits until it is applied here.
     pub async fn change_bucket(&self, change: bucket::Change) -> Result<(), Error> {
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
         self.commit(ControlCall::Bucket(change), within).await.map(drop)

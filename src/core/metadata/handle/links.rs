@@ -6,8 +6,9 @@ use crate::raft::node_id;
 use std::sync::Arc;
 
 impl Handle {
-    /// The controller moves leaders and fences nodes by this. It resigns if most voters cannot
-    /// connect to it: its own appends still reach them, so they would never elect another.
+    /// Records the state of the links, by which the controller moves leaders and fences nodes. A
+    /// controller resigns if most voters cannot connect to it: its own appends still reach them, so
+    /// they would never elect another.
     pub fn set_links(&self, links: Links) {
         let is_lost = |id: &u64| {
             links.locked_out.contains(&node_id(*id)) && self.0.contacts.is_missed(node_id(*id))

@@ -1,4 +1,5 @@
-//! This member's part in a migration (decision 013), and the question for an older cluster's version.
+//! This member's part in migrating an older release's metadata (decision 013), and the query for an
+//! older cluster's version.
 //!
 //! Invariant: a paused member votes and replicates, but is no controller and proposes nothing except
 //! the migration's entry.

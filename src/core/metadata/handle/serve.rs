@@ -8,7 +8,7 @@ use purlin_base::types::NodeId;
 use purlin_rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler};
 
 impl Handle {
-    /// A node called; its handshake said who it is and where it is reached.
+    /// Records the address that a calling node gave in its handshake.
     pub(crate) fn heard_from(&self, caller: &Caller) {
         if let Some(node) = caller.node {
             self.found_at(node, &caller.rpc);
@@ -22,10 +22,10 @@ impl Handle {
         }
     }
 
-    /// Answers a Raft call of another member. An error means that nothing was done.
+    /// Responds to a Raft call of another member. An error means that nothing was done.
     ///
     /// # Errors
-    /// Why nothing was done.
+    /// The call was declined, and had no effect.
     pub async fn serve_raft(&self, call: RaftCall) -> Result<Payload, Declined> {
         self.0.raft_service.serve(call).await
     }
@@ -35,11 +35,10 @@ impl Handle {
         Box::pin(self.serve_raft(call))
     }
 
-    /// Answers a control call of another node. The payloads of both are the business of
-    /// `metadata::controller`.
+    /// Responds to another node's control call.
     ///
     /// # Errors
-    /// Why nothing was done.
+    /// The call was declined, and had no effect.
     pub async fn serve_control(&self, call: &Payload) -> Result<Payload, Declined> {
         let call: ControlCall = wire::unpack(call)?;
         // Voters compare their histories in an election.
@@ -57,18 +56,18 @@ impl Handle {
         Box::pin(self.serve_control(call))
     }
 
-    /// Answers the admission call of a process that has no id yet: any member asks the controller
+    /// Responds to the admission call of a process that has no id yet: any member asks the controller
     /// on its behalf. Nothing else can be asked for in this way.
     ///
     /// # Errors
-    /// Why nothing was done.
+    /// The call was declined, and had no effect.
     pub async fn serve_admission(&self, call: &Payload) -> Result<Payload, Declined> {
         let call: ControlCall = wire::unpack(call)?;
         let ControlCall::Admit(admission) = call else {
             return Err(Declined("only admission can be asked for without an id".to_owned()));
         };
-        // Until the first node has let itself in, its id is free: whoever asks comes again later.
-        // The same goes for the time of a migration.
+        // Until the founder has admitted itself, a joiner could take its id, so joiners must retry.
+        // They must also wait for a migration to end.
         if self.is_paused() || self.image().state().nodes().next().is_none() {
             let nobody = Error::NotController { here: self.0.proposer.node_id, controller: None };
             return Ok(wire::pack(&ControlResponse::failed(&nobody)));

@@ -97,7 +97,8 @@ impl Handle {
     ) -> Self {
         let cluster_id = options.cluster_id;
         let node_id = options.node_id;
-        // As long as it takes a node that does not hear of the controller to count as isolated.
+        // A leader without a quorum stops acting after the time in which a broker counts as
+        // isolated.
         let quorum_ms_max = options.controller.session_timeout_ms.saturating_mul(2);
         let engine = running.raft.clone();
         let log = running.log();
@@ -134,7 +135,8 @@ impl Handle {
         }))
     }
 
-    /// Lost connections are suspicions: of the group's leader, and of a broker.
+    /// Reports each lost connection to the voter and the controller, since the Raft leader or a
+    /// broker may have died.
     fn follow_disconnections(&self, options: &MetadataOptions) {
         let Some(mut lost) = options.peers.disconnections() else { return };
         let voter = Arc::clone(&self.0.voter);
@@ -157,7 +159,8 @@ impl Handle {
                         service.suspect(node, incarnation);
                         voter.suspect(node);
                     }
-                    // What was missed, sessions and elections find out in time.
+                    // Missed events only delay the detection until a session or an election timeout
+                    // ends.
                     Err(broadcast::error::RecvError::Lagged(_)) => {}
                     Err(broadcast::error::RecvError::Closed) => return,
                 }
@@ -171,7 +174,7 @@ impl Handle {
         let failed = |error: String| Error::Failed(error);
         let raft = &self.0.proposer.raft;
         let me = raft::raft_id(self.0.proposer.node_id);
-        // Asked of the engine itself: metrics may still be those of before it started.
+        // This reads openraft's state directly, because its metrics may predate its start.
         let voters = raft
             .with_raft_state(|state| {
                 state.membership_state.effective().membership().voter_ids().collect::<Vec<u64>>()
@@ -203,7 +206,7 @@ impl Handle {
         if self.is_paused() {
             return Ok(());
         }
-        // One task alone tells the image who the controller is; wait until it has.
+        // Only `follow_controller` sets the image's controller, so wait until it has.
         let mut changes = self.subscribe();
         let reported = async {
             while self.image().controller() != Some(self.0.proposer.node_id) {
@@ -225,7 +228,7 @@ fn follow_controller(proposer: &Arc<Proposer>) {
     spawn::spawn("metadata-controller", async move {
         loop {
             proposer.publisher.set_controller(proposer.controller());
-            // A leader that lost its quorum is told by nobody.
+            // The loop also polls, because openraft signals nothing when a leader loses its quorum.
             let look_again = Duration::from_millis(METADATA_QUORUM_LOOK_MS);
             if let Ok(Err(_)) = tokio::time::timeout(look_again, roles.changed()).await {
                 return;

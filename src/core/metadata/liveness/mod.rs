@@ -1,16 +1,22 @@
-//! Which brokers are alive, as the controller sees it: heartbeats, sessions, suspicions and probes
-//! in; fencing, unfencing and probes out.
+//! Decides which brokers are fenced, like Kafka's `BrokerHeartbeatManager`.
 //!
-//! Pure: time is a number of milliseconds on a clock that never goes back, given with each input.
-//! The controller's shell carries outputs out, and reports what was applied with
-//! [`Input::Registered`]. Outputs are repeated until it does, so a lost proposal costs time only.
+//! ```text
+//!              ready and caught up               asks to stop
+//!    fenced ----------------------> unfenced ------------------> controlled shutdown
+//!       ^                              |                                |
+//!       +------------------------------+--------------------------------+
+//!          the session expires, or a probe finds the process gone
+//! ```
 //!
-//! Invariants: every broker but the previous controller has a whole session from the start of a term,
-//! and after a stall of the controller itself; nobody is unfenced that has not seen its own registration; what a process of
-//! another registration says changes nothing.
+//! The module is pure: each input comes with a monotonic time. The controller's shell carries out
+//! the outputs, and reports what was applied with [`Input::Registered`]. Outputs are repeated until
+//! it does, so a lost proposal costs only time.
 //!
-//! Must never: read a clock, or decide anything about safety. A wrong guess here costs
-//! availability, never data.
+//! Every broker but the previous controller gets a whole session at the start of a term, and the
+//! controller's own stalls do not count against it. A broker is unfenced only once it has applied
+//! its own registration. Heartbeats of another registration change nothing.
+//!
+//! No safety rule depends on this module: a wrong guess costs availability, never data.
 
 mod fitness;
 mod sessions;
@@ -24,7 +30,7 @@ pub use sessions::Liveness;
 pub(crate) use silence::Silence;
 pub(crate) use silence::VoterTimeout;
 
-/// How patient the controller is.
+/// The timeouts of broker sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LivenessConfig {
     /// Milliseconds without a heartbeat after which a broker is fenced
@@ -39,7 +45,7 @@ pub struct LivenessConfig {
 /// A registered broker, as the applied state has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerView {
-    /// Who.
+    /// The broker.
     pub node_id: NodeId,
     /// Its registration.
     pub broker_epoch: BrokerEpoch,
@@ -54,10 +60,10 @@ pub struct BrokerView {
     pub index: u64,
 }
 
-/// What a broker says of itself, every [`LivenessConfig::heartbeat_ms`].
+/// The heartbeat that a broker sends every [`LivenessConfig::heartbeat_ms`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Beat {
-    /// Who.
+    /// The broker.
     pub node_id: NodeId,
     /// The registration that it knows of.
     pub broker_epoch: BrokerEpoch,
@@ -65,7 +71,7 @@ pub struct Beat {
     pub incarnation: IncarnationId,
     /// The Raft index that it has applied.
     pub applied_index: u64,
-    /// Whether it holds what it should and can serve.
+    /// Whether it has opened its replicas and can serve.
     pub ready: bool,
     /// Whether it wants to stop.
     pub wants_shutdown: bool,
@@ -76,37 +82,38 @@ pub struct Beat {
 pub enum ProbeOutcome {
     /// Nobody listens there: the process is gone.
     Refused,
-    /// This process answers.
+    /// This process responds.
     Alive(IncarnationId),
-    /// No answer in time, or none that tells.
+    /// The probe timed out, or was inconclusive.
     Unknown,
 }
 
-/// What happened.
+/// An event that may change a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// This node is the controller from now on; these brokers are registered.
     TermStarted(Vec<BrokerView>),
-    /// It is not the controller any more.
+    /// This node is no longer the controller.
     TermEnded,
-    /// A broker registered, or was fenced, unfenced or let go: what the applied state says now.
+    /// The applied state of a broker changed: it registered, was fenced or unfenced, or began a
+    /// controlled shutdown.
     Registered(BrokerView),
     /// A broker was unregistered.
     Unregistered(NodeId),
     /// A heartbeat.
     Heartbeat(Beat),
-    /// Something says that the process may be gone: its connections were reset or closed.
+    /// The broker's connections were reset or closed, so its process may be gone.
     Suspected(NodeId),
-    /// What a probe that was asked for has found.
+    /// The result of an [`Output::Probe`].
     Probed {
-        /// Who was probed.
+        /// The broker that was probed.
         node_id: NodeId,
         /// The registration that the probe was for.
         broker_epoch: BrokerEpoch,
         /// What it found.
         outcome: ProbeOutcome,
     },
-    /// Time has passed. Comes at least every [`LivenessConfig::heartbeat_ms`].
+    /// Time has passed. The shell sends this at least every [`LivenessConfig::heartbeat_ms`].
     Tick,
 }
 
@@ -117,32 +124,32 @@ pub enum FenceReason {
     SessionExpired,
     /// Its address refuses connections.
     Refused,
-    /// Another process answers at its address.
+    /// Another process responds at its address.
     Replaced,
 }
 
-/// What the controller is to do. All that come out of one step fit into one command.
+/// An action for the controller. All outputs of one step fit into one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Propose to fence it.
+    /// Propose to fence the broker.
     Fence {
-        /// Who.
+        /// The broker.
         node_id: NodeId,
         /// The registration that is meant.
         broker_epoch: BrokerEpoch,
-        /// Why.
+        /// The reason, for the log.
         reason: FenceReason,
     },
-    /// Propose to unfence it.
+    /// Propose to unfence the broker.
     Unfence {
-        /// Who.
+        /// The broker.
         node_id: NodeId,
         /// The registration that is meant.
         broker_epoch: BrokerEpoch,
     },
-    /// Connect to its rpc address, and report with [`Input::Probed`].
+    /// Connect to the broker's rpc address, and report with [`Input::Probed`].
     Probe {
-        /// Whom.
+        /// The broker.
         node_id: NodeId,
         /// The registration that is meant.
         broker_epoch: BrokerEpoch,
@@ -151,19 +158,19 @@ pub enum Output {
     /// with [`Input::Registered`], its heartbeats are answered with
     /// [`BeatResponse::shutdown_granted`].
     GrantShutdown {
-        /// Who.
+        /// The broker.
         node_id: NodeId,
         /// The registration that is meant.
         broker_epoch: BrokerEpoch,
     },
 }
 
-/// The answer to a heartbeat.
+/// The response to a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BeatResponse {
     /// Whether the broker is fenced.
     pub fenced: bool,
-    /// Whether it may stop now: its partitions are in other hands, as far as there are any.
+    /// Whether it may stop now, because every partition that can move has moved.
     pub shutdown_granted: bool,
     /// Whether the registration is not the current one: it has to register again.
     pub unknown: bool,

@@ -1,4 +1,7 @@
-//! The sessions themselves.
+//! The session of each registered broker, and the rules that fence or unfence it.
+//!
+//! A session is renewed only by a heartbeat with the broker epoch and incarnation of its
+//! registration.
 
 use super::silence::Silence;
 use super::{
@@ -16,7 +19,7 @@ pub(crate) const FENCING_HOLD_MS_MAX: u64 = 6_000;
 #[derive(Debug, Clone)]
 pub struct Liveness {
     config: LivenessConfig,
-    /// Nothing outside of a term.
+    /// The sessions, or `None` while this node is not the controller.
     sessions: Option<BTreeMap<NodeId, Session>>,
     /// When the last input came.
     last_ms: u64,
@@ -37,13 +40,13 @@ struct Session {
     /// Why it is to be fenced although its session has not ended, found by a probe. A heartbeat
     /// that comes later disproves it.
     gone: Option<FenceReason>,
-    /// What was asked for last, and when.
+    /// The last output for this broker and its time, so that it is not repeated too soon.
     proposed: Option<(Output, u64)>,
-    /// When it was last asked to be probed.
+    /// When the probe that is in flight was requested.
     probed_ms: Option<u64>,
 }
 
-/// What a session is judged by.
+/// The settings by which a session expires.
 #[derive(Debug, Clone, Copy)]
 struct Rules {
     config: LivenessConfig,
@@ -90,13 +93,13 @@ impl Session {
 }
 
 impl Liveness {
-    /// Nobody known yet.
+    /// Creates a tracker that knows no broker until a term starts.
     #[must_use]
     pub fn new(config: LivenessConfig) -> Self {
         Self { config, sessions: None, last_ms: 0, deaf_since_ms: None }
     }
 
-    /// Takes one input, at a time that never goes back, and says what is to be done.
+    /// Takes one input at a monotonic time, and returns the actions for the controller.
     pub fn step(&mut self, now_ms: u64, input: Input) -> Vec<Output> {
         let now_ms = now_ms.max(self.last_ms);
         self.forgive_stall(now_ms);
@@ -155,9 +158,10 @@ impl Liveness {
         }
     }
 
-    /// While this process stood still, heartbeats waited unread: that time counts for nobody.
+    /// Extends all sessions by the time for which this process was paused, since their heartbeats
+    /// waited unread.
     fn forgive_stall(&mut self, now_ms: u64) {
-        // Inputs come at least with every tick; what is a little late is normal.
+        // Inputs come at least with every tick, so only a gap of more than two ticks is a stall.
         let stalled_ms = (now_ms - self.last_ms).saturating_sub(2 * self.config.heartbeat_ms);
         for session in self.sessions.iter_mut().flat_map(BTreeMap::values_mut) {
             session.heard_ms = (session.heard_ms + stalled_ms).min(now_ms);
@@ -176,11 +180,12 @@ impl Liveness {
             Some(session) if session.view.broker_epoch > view.broker_epoch => Vec::new(),
             Some(session) if session.view.broker_epoch == view.broker_epoch => {
                 if same_status(&session.view, &view) {
-                    // Nothing new of this broker: it need not have seen a later state.
+                    // The old index stays, because the broker need not apply a state that says
+                    // nothing new of it.
                     return Vec::new();
                 }
                 session.view = view;
-                // What was asked for has happened, or something else has.
+                // The status changed, so the last output is either applied or obsolete.
                 session.proposed = None;
                 propose(session, now_ms, &rules).into_iter().collect()
             }
@@ -234,13 +239,13 @@ impl Liveness {
             ProbeOutcome::Alive(incarnation) if incarnation != session.view.incarnation => {
                 Some(FenceReason::Replaced)
             }
-            // The heartbeats will tell.
+            // The session decides, since the probe did not show that the process is gone.
             ProbeOutcome::Alive(_) | ProbeOutcome::Unknown => None,
         };
         propose(session, now_ms, &rules).into_iter().collect()
     }
 
-    /// What to answer to a heartbeat, after [`Self::step`] took it.
+    /// The response to a heartbeat that [`Self::step`] has taken.
     #[must_use]
     pub fn response(&self, node_id: NodeId, broker_epoch: BrokerEpoch) -> BeatResponse {
         let session = self.sessions.as_ref().and_then(|sessions| sessions.get(&node_id));
@@ -252,7 +257,7 @@ impl Liveness {
         let wants = self.wants_shutdown(node_id);
         BeatResponse {
             fenced: view.fenced,
-            // Who is fenced leads nothing: nobody waits for it.
+            // A fenced broker leads nothing, so it has nothing to hand over.
             shutdown_granted: wants && (view.in_controlled_shutdown || view.fenced),
             unknown: false,
         }
@@ -299,7 +304,7 @@ fn same_status(one: &BrokerView, other: &BrokerView) -> bool {
     one.fenced == other.fenced && one.in_controlled_shutdown == other.in_controlled_shutdown
 }
 
-/// What is due, unless that was asked for a moment ago.
+/// The output that is due, unless the same one was given a moment ago.
 fn propose(session: &mut Session, now_ms: u64, rules: &Rules) -> Option<Output> {
     let due = session.due(now_ms, rules)?;
     let requested = session.proposed.as_ref();

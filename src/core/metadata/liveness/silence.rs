@@ -25,9 +25,11 @@ const LATE_VOTER_MS: u64 = 5 * 60 * 1_000;
 pub(crate) struct Silence {
     /// The time since its last heartbeat, its registration or the start of the term.
     pub(crate) quiet_ms: u64,
-    /// What its last heartbeat said, if this controller has had one under this registration.
+    /// Whether its last heartbeat asked to stop, if this controller has had one under this
+    /// registration.
     pub(crate) stop_requested: Option<bool>,
-    /// What the metadata says. A broker with a bad disk has this mark too.
+    /// Whether the metadata shows a controlled shutdown. A broker with a bad disk has this mark
+    /// too.
     pub(crate) in_controlled_shutdown: bool,
 }
 
@@ -39,7 +41,8 @@ pub(crate) struct VoterTimeout {
 }
 
 impl VoterTimeout {
-    /// `is_after_outage` says that this is the first controller that its process has known.
+    /// Creates the timeout. `is_after_outage` means that this process has known no earlier
+    /// controller.
     pub(crate) fn new(session_ms: u64, is_after_outage: bool) -> Self {
         let silence_ms = session_ms.saturating_mul(SILENT_VOTER_SESSIONS).min(SILENT_VOTER_MS_MAX);
         Self { silence_ms, is_after_outage }

@@ -39,7 +39,8 @@ impl CopyCheck {
         Self { own, previous: BTreeSet::new() }
     }
 
-    /// Judges the next round. `may_wait` is false once silent seeds have had their time to start.
+    /// Evaluates the next round. `may_wait` is false once silent seeds have had their time to
+    /// start.
     pub fn observe(&mut self, round: &Round, may_wait: bool) -> CopyCheckOutcome {
         let responded = round.at_seeds.union(&round.at_stored_addresses).copied();
         let others: BTreeSet<Process> =

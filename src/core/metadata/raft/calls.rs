@@ -1,4 +1,4 @@
-//! What members send each other (docs/contributing/FORMAT.md).
+//! The messages that members of the Raft group send each other (docs/contributing/FORMAT.md).
 //!
 //! These are not openraft's messages, whose layout changes between its releases. The order of
 //! fields and variants is the format.
@@ -62,12 +62,12 @@ pub(super) struct Piece {
     pub(super) done: bool,
 }
 
-/// The answer to a [`Piece`].
+/// The response to a [`Piece`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum SnapshotPieceResponse {
     /// The member's vote. It took the piece, unless that is higher than the sender's.
     Taken(Vote),
-    /// It does not follow what came before: begin again.
+    /// The piece does not follow the previous one, so the sender must begin again.
     Mismatch(Mismatch),
 }
 
@@ -77,7 +77,7 @@ pub(super) struct Mismatch {
     pub(super) got: Position,
 }
 
-/// A place in a snapshot.
+/// A byte offset in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) snapshot_id: String,

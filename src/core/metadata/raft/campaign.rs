@@ -1,7 +1,7 @@
 //! Starts elections, in place of openraft's timer.
 //!
 //! That timer never backs off, and knows nothing of slow disks or rolled-back voters. Here a voter
-//! surveys the others first (a pre-vote), and timeouts grow with its sync time and with every
+//! polls the others first (a pre-vote), and timeouts grow with its sync time and with every
 //! election that produced no leader.
 
 use super::rules::{self, Candidate, PollResponses, PreVoteOutcome};
@@ -12,17 +12,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Milliseconds that such an election waits beyond the lease: clocks' grain, and members that
-/// heard of the leader a little later.
+/// Milliseconds that an election waits beyond the lease after the leader disconnected. This allows
+/// for timer granularity, and for members that heard the leader a little later.
 const RAFT_HASTE_MARGIN_MS: u64 = 20;
-/// Milliseconds between the elections of two members that lost the same leader: what one takes, with
-/// the votes on disk.
+/// Milliseconds between the elections of two members that lost the same leader. This is about what
+/// one election takes, including the syncs of its votes.
 const RAFT_HASTE_STAGGER_MS: u64 = 100;
-/// Leases for which a follower believes a leader that responds to surveys but sends nothing.
+/// Leases for which a follower believes a leader that responds to polls but sends nothing.
 const BUSY_LEADER_LEASES: u32 = 12;
 /// How often an election timeout doubles.
 const ELECTION_DOUBLINGS_MAX: u32 = 4;
-/// Surveys in which a voter leaves the election to one with a longer log.
+/// Polls in which a voter leaves the election to one with a longer log.
 const DEFERRALS_MAX: u32 = 3;
 
 const PAUSE: Duration = Duration::from_millis(POLL_PAUSE_MS);
@@ -55,7 +55,7 @@ impl Voter {
             if self.log().vote().committed {
                 attempts = Attempts::default();
             }
-            // Short enough to notice a disconnection before the lease ends.
+            // The interval is short enough to notice a disconnection before the lease ends.
             let look = self.timing().lease() / 4;
             let pause = left.filter(|left| *left <= look).map_or_else(|| pulse::sleep(look), sleep);
             tokio::select! {

@@ -1,4 +1,4 @@
-//! Small files that are whole or not there: votes, marks, snapshots.
+//! Checksummed files that are replaced atomically: votes, marks and snapshots.
 //!
 //! ```text
 //!  0  magic            8 bytes, one for each kind of file
@@ -19,22 +19,22 @@ use std::path::Path;
 /// Bytes in front of the payload.
 const HEADER_BYTES: usize = 20;
 
-/// What tells a file that is being written from a finished one.
+/// The suffix of a file that is still being written.
 pub(super) const TEMPORARY: &str = ".tmp";
 
-/// What a kind of file begins with.
+/// The first bytes of a file, which identify its kind.
 pub(super) type Magic = [u8; 8];
 
 /// Why a file can't be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
-    /// The disk refused.
+    /// An I/O operation failed.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The content is not what was written.
     #[error("corrupt: {0}")]
     Corrupt(String),
-    /// The content is whole, in a version that this program does not know.
+    /// The content is intact, but has a version that this release does not know.
     #[error("{0}")]
     Version(String),
 }

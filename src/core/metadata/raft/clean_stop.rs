@@ -26,7 +26,7 @@ const SKIPPED_TERMS_MAX: u64 = 1 << 20;
 const FILE: &str = "stopped";
 pub(super) const MAGIC: Magic = *b"PURLSTOP";
 
-/// Where a member stood when it stopped. The order of fields is a format.
+/// A member's term and last entry when it stopped. The order of fields is a stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CleanStop {
     term: u64,
@@ -67,7 +67,7 @@ impl CleanStop {
             && !Mutant::CleanStopIgnored.is_active()
     }
 
-    /// For `purlin log dump`.
+    /// Describes the record for `purlin log dump`.
     pub(super) fn describe(self) -> Vec<(&'static str, String)> {
         vec![
             ("stopped_at_ms", self.at.0.to_string()),

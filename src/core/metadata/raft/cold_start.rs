@@ -19,7 +19,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Lasts until this process has led, or has caught up with a leader.
+/// The phase from a process's start until it has led, or has caught up with a leader.
 #[derive(Debug, Default)]
 pub(super) struct ColdStart {
     is_over: AtomicBool,
@@ -121,7 +121,8 @@ impl ColdStart {
             return true;
         }
         let awaited = hear(voter, poll, audience, waited).await;
-        // A rival that has won meanwhile ends the others' cold starts, so their stops no longer look clean.
+        // A candidate that has won meanwhile ends the others' cold starts, so their stops no longer
+        // look clean.
         if !is_due() {
             return false;
         }

@@ -1,12 +1,10 @@
-//! Patience with a full disk.
+//! Retries metadata writes while the disk is full.
 //!
-//! The engine takes any error of its storage as final. A disk without room is not: nothing was
-//! written, and others may make room at any time. So the member's writes wait for it here. While
-//! they wait the member answers nobody, like a paused process: the rest of the group goes on, and
-//! elects another leader if it was this one.
+//! openraft treats every storage error as fatal. A full disk is not: nothing was written, and space
+//! may be freed at any time. While a write waits here, the member responds to nobody, like a paused
+//! process. The rest of the group goes on, and elects another leader if necessary.
 //!
-//! Invariants: what is tried again has changed nothing before, or may be done twice; a wait ends
-//! with the member's shutdown.
+//! Only idempotent writes, or those that changed nothing, are retried. A shutdown ends every wait.
 
 use crate::limits::METADATA_DISK_FULL_RETRY_MS;
 use std::io;
@@ -15,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Tells a full disk from a broken one, and waits for room. Clones share one shutdown.
+/// Tells a full disk from a broken one, and waits for space. Clones share one shutdown.
 #[derive(Debug, Clone)]
 pub(super) struct DiskFullRetry(Arc<Shared>);
 
@@ -26,7 +24,7 @@ struct Shared {
     waiting: AtomicUsize,
 }
 
-/// Counts one that waits, for as long as it does.
+/// Counts one waiting write until it is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl<'a> Waiting<'a> {
@@ -49,12 +47,12 @@ impl DiskFullRetry {
         Self(Arc::new(Shared { stopping, waiting }))
     }
 
-    /// Whether a write waits for room, and this member answers nobody meanwhile.
+    /// Whether a write waits for space. The member responds to nobody meanwhile.
     pub(super) fn is_waited_for(&self) -> bool {
         self.0.waiting.load(Ordering::Acquire) > 0
     }
 
-    /// Ends all waits, those to come too: what finds no room then fails.
+    /// Ends all present and future waits, so that a write to a full disk fails.
     pub(super) fn stop_waiting(&self) {
         self.0.stopping.send_replace(true);
     }
@@ -65,10 +63,10 @@ impl DiskFullRetry {
         let _ = self.0.stopping.subscribe().wait_for(|stopping| *stopping).await;
     }
 
-    /// Does `work` until there was room for it.
+    /// Repeats `work` until the disk has space for it.
     ///
     /// # Errors
-    /// What `work` failed with, unless that was for want of room; that too once waiting was ended.
+    /// Returns the error of `work`. A full disk is an error only after [`Self::stop_waiting`].
     pub(super) async fn wait_for<T, F: Future<Output = io::Result<T>>>(
         &self,
         what: &str,

@@ -55,7 +55,7 @@ pub(super) struct LocalView {
     pub(super) vote: Vote,
     pub(super) last: Option<LogId>,
     pub(super) applied: Option<LogId>,
-    /// It belongs to a quorum that works.
+    /// Whether the member belongs to a working quorum.
     pub(super) has_quorum: bool,
     pub(super) is_recovering: bool,
 }
@@ -146,7 +146,7 @@ pub(super) struct Starts {
     pub(super) registrations: BTreeMap<NodeId, (BrokerEpoch, IncarnationId)>,
     /// The registration with which that node last served.
     pub(super) served: Option<BrokerEpoch>,
-    /// That node is recorded as diverged.
+    /// Whether that node is recorded as diverged.
     pub(super) is_diverged: bool,
 }
 

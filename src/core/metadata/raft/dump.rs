@@ -1,4 +1,4 @@
-//! What the files of a member hold, for people: see `purlin log dump`.
+//! Describes a member's files and entries as text, for `purlin log dump`.
 
 use super::super::state::codec;
 use super::super::state::proposal::Proposal;
@@ -52,13 +52,13 @@ pub fn describe_file(
     };
     Some(match result {
         Ok(Some(fields)) => Ok(fields),
-        // It was there a moment ago.
+        // The file was removed after its magic was read.
         Ok(None) => Err("the file is gone".to_owned()),
         Err(error) => Err(error.to_string()),
     })
 }
 
-/// openraft's own text changes between its releases, and scripts read this.
+/// Formats a log id. openraft's own text changes between its releases, and scripts read this.
 fn of_log_id(id: LogId) -> String {
     format!("T{}-N{}-{}", id.leader_id.term, id.leader_id.node_id, id.index)
 }

@@ -36,8 +36,8 @@ type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 pub(crate) struct Raft {
     engine: Engine,
     timing: RaftTiming,
-    /// A leader's calls share it. A vote holds it alone, so that nothing renews the lease between
-    /// the check and the vote.
+    /// Appends take this lock shared. A vote takes it exclusively, so that nothing renews the lease
+    /// between the check and the vote.
     turn: Arc<RwLock<()>>,
     changes: watch::Receiver<()>,
     /// The last leadership that was given up, whose lease has therefore ended.
@@ -67,8 +67,9 @@ fn config(options: &MetadataOptions) -> openraft::Config {
         enable_elect: false,
         enable_pre_vote: Some(false),
         enable_leader_restore: Some(false),
-        // It sends the news of the commit first, and then transfers its leadership. Until the upgrade
-        // is finalised nobody is told of that, and the others elect a leader as if this one had died.
+        // A removed leader sends the commit first, and then transfers its leadership. Until the
+        // upgrade is finalised the transfer is not announced, and the others elect a leader as if
+        // this one had died.
         removed_leader_step_down: StepDownPolicy::After(heartbeat_ms),
         // `inspect` relies on a leader that syncs each entry before it writes the next.
         api_batch_capacity: Some(1),
@@ -77,13 +78,14 @@ fn config(options: &MetadataOptions) -> openraft::Config {
         broadcast_submitted_on_append: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshots.every_entries),
         max_in_snapshot_log_to_keep: options.snapshots.entries_kept,
-        // Only ever behind a new snapshot, which costs more.
+        // A purge only follows a new snapshot, which costs more, so batching would save nothing.
         purge_batch_size: 1,
         ..openraft::Config::default()
     }
 }
 
-/// openraft reports a follower's every heartbeat as a change, which would wake each watcher.
+/// Signals real role changes only. openraft reports each heartbeat to a follower as a change, which
+/// would wake every watcher.
 fn filter_changes(engine: &Engine) -> watch::Receiver<()> {
     let (changed, changes) = watch::channel(());
     let mut metrics = engine.server_metrics();
@@ -142,7 +144,7 @@ impl Raft {
         changes
     }
 
-    /// The members by the end of the log.
+    /// The latest membership in the log, which may be uncommitted.
     pub(crate) fn membership(&self) -> Arc<Membership> {
         Arc::clone(&self.engine.server_metrics().borrow_watched().membership_config)
     }

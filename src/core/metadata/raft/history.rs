@@ -30,7 +30,7 @@ impl History {
     }
 }
 
-/// The voters that had another history at the last survey.
+/// The voters that had another history at the last poll.
 #[derive(Debug, Default)]
 pub(super) struct Conflicts(Mutex<Vec<NodeId>>);
 
@@ -39,7 +39,8 @@ impl Conflicts {
         self.0.lock().clone()
     }
 
-    /// Makes voters with another history abstain. One that cannot be compared counts as silent.
+    /// Counts voters with another history as abstaining. A voter that cannot be compared counts as
+    /// silent.
     pub(super) async fn sift(&self, voter: &Voter, poll: &mut PollResponses) {
         let local_view = voter.local_view();
         let mut calls = Vec::new();

@@ -1,4 +1,6 @@
-//! Checks a member's files against each other. Never writes.
+//! Checks a member's files against each other, to find out whether durable state was lost.
+//!
+//! It never writes, so a start that is refused leaves the evidence for a repair.
 
 use super::checked_file::{self, FileError};
 use super::segments::{self, Found, Scan};

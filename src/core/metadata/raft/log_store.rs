@@ -1,8 +1,8 @@
-//! The Raft log on the engine that also holds partitions.
+//! openraft's log storage, built on the same `Log` that stores partitions.
 //!
-//! Invariants: an entry is answered only when it is durable; the log has no holes; it is cut at
-//! its beginning only behind a durable snapshot, and not beyond the oldest one kept; what was
-//! known to be flushed and is gone keeps the store from opening.
+//! An entry is acknowledged only once it is durable, and the log has no gaps. The log is purged
+//! only behind a durable snapshot, and not beyond the oldest one that is kept. If an entry that was
+//! flushed is missing, the store refuses to open.
 
 use super::super::publisher::Publisher;
 use super::activity::Activity;
@@ -68,12 +68,12 @@ struct Attached {
     overdue: Duration,
 }
 
-/// A look at the log from outside, which does not keep its thread alive.
+/// A read-only view of the log, which does not keep its writer thread alive.
 #[derive(Debug, Clone)]
 pub(crate) struct LogView(Arc<Inner>);
 
 impl LogView {
-    /// Whether this member answers nobody, because the disk is full.
+    /// Whether a write waits for disk space. The member responds to nobody meanwhile.
     pub(crate) fn waits_for_disk_space(&self) -> bool {
         self.0.disk_retry.is_waited_for()
     }
@@ -145,7 +145,7 @@ impl LogView {
 #[derive(Debug, Clone, Copy, Default)]
 struct Ends {
     vote: Option<Vote>,
-    /// The engine was told that everything up to here is gone; some of it may still be there.
+    /// The last entry that openraft considers purged. Some entries up to it may still be on disk.
     purged: Option<LogId>,
     last: Option<LogId>,
     committed: Option<LogId>,
@@ -174,8 +174,8 @@ fn log_config() -> LogConfig {
 }
 
 impl LogStore {
-    /// Opens, or makes, what lies in `dir`. Starts the writer thread, which ends when the store is
-    /// dropped; its handle is there to be joined.
+    /// Opens or creates the log in `dir`. Returns the handle of the writer thread, which ends when
+    /// the store is dropped.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         dir: PathBuf,
@@ -213,7 +213,8 @@ impl LogStore {
         let opened = Log::open(Arc::clone(&disk), &path, log_config(), Arc::clone(&clock), hints);
         let (mut log, _) = opened.map_err(|error| Error::Corrupt(error.to_string()))?;
         if log.log_end_offset() < entry::offset(first) {
-            // The mark is written before the cut: finish it.
+            // The purge mark is written before the purge, so a crash between them leaves this to
+            // do.
             log.reset_to(entry::offset(first)).map_err(|e| Error::Corrupt(e.to_string()))?;
         }
         let opened = entry::index(log.log_start_offset())..entry::index(log.log_end_offset());
@@ -241,7 +242,8 @@ impl LogStore {
             slotted: AtomicBool::new(slots.is_some()),
             attached: OnceLock::new(),
         });
-        // What has been found is what is promised from now on.
+        // Entries that were found may be acknowledged from now on, so the flush mark must cover
+        // them.
         inner.advance_flushed();
         let (writer, thread) = Writer::start().map_err(Error::io(&path))?;
         Ok((Self { inner, writer }, Opened { purged, last }, thread))
@@ -257,7 +259,7 @@ impl LogStore {
         ends.committed = ends.committed.max(committed);
     }
 
-    /// See [`super::rules::vote_at_start`].
+    /// Clears the committed flag of the stored vote: see [`super::rules::vote_at_start`].
     pub(super) fn forget_leader(&self) {
         if let Some(vote) = &mut self.inner.ends.lock().vote {
             *vote = super::rules::vote_at_start(*vote);
@@ -283,8 +285,8 @@ impl LogStore {
         Ok(self.inner.read(index, index + 1, 1)?.pop())
     }
 
-    /// Notes how far the log is flushed, so that the next start need not look, and notices if any
-    /// of it is gone. Runs behind everything that was asked for before.
+    /// Records how far the log is flushed, so that the next start can skip recovery and detect lost
+    /// entries. It runs after all writes that are queued.
     pub(super) async fn checkpoint(&self) -> io::Result<()> {
         let inner = Arc::clone(&self.inner);
         self.writer
@@ -298,7 +300,7 @@ impl LogStore {
             .await
     }
 
-    /// A look at it for others.
+    /// A read-only view of this log.
     pub(super) fn view(&self) -> LogView {
         LogView(Arc::clone(&self.inner))
     }
@@ -327,7 +329,8 @@ impl Inner {
         !self.slotted.load(Ordering::Relaxed) && self.is_migrated()
     }
 
-    /// Until then, the directory gets no file that its old release may not know.
+    /// Whether the metadata is migrated. Until then, the directory gets no file that the old
+    /// release may not know.
     fn is_migrated(&self) -> bool {
         let image = self.attached.get().map(|attached| attached.publisher.image());
         image.is_some_and(|image| !image.state().metadata_version().needs_migration())
@@ -340,7 +343,8 @@ impl Inner {
         } else {
             vote::save_vote(&*self.disk, &self.dir, vote)?;
         }
-        // Here, so that a checkpoint queued behind this write cannot save an older vote.
+        // The writer thread updates the vote, so that a checkpoint queued behind this write cannot
+        // save an older one.
         let mut ends = self.ends.lock();
         if Some(*vote) > ends.vote {
             ends.vote = Some(*vote);
@@ -382,8 +386,7 @@ impl Inner {
         let start = log.log_start_offset();
         let end = log.log_end_offset();
         let at = entry::offset(entry.log_id.index);
-        // Only into an empty log may an entry come that does not follow the last one: behind a
-        // snapshot, whose mark then says so.
+        // An entry may leave a gap only in an empty log, where it follows an installed snapshot.
         if start == end && at > end {
             log.reset_to(at).map_err(io::Error::other)?;
         }
@@ -403,7 +406,7 @@ impl Inner {
             return Ok(());
         }
         self.log.flush()?;
-        // What is cut must not be missed at the next start.
+        // Lower the flush mark first, or the next start would take the truncation for lost entries.
         self.save_flushed(target.min(self.log.lock().flushed_offset()))?;
         self.log.lock().truncate_to(target).map_err(io::Error::other)?;
         let last = match first_gone.checked_sub(1) {
@@ -423,12 +426,12 @@ impl Inner {
             ends.last = ends.last.max(Some(upto));
         }
         if entry::offset(upto.index) >= end {
-            // A snapshot from elsewhere reaches beyond this log: nothing of it is needed.
+            // The leader's snapshot reaches beyond this log, so no entry is needed any more.
             vote::save_purged(&*self.disk, &self.dir, &upto)?;
             let start = entry::offset(upto.index + 1);
             return self.log.lock().reset_to(start).map_err(io::Error::other);
         }
-        // Keep what the oldest snapshot needs behind it, should the newer ones be damaged.
+        // Keep the entries after the oldest snapshot, in case the newer ones become corrupt.
         let Some(oldest) = self.snapshots.oldest_log_id() else { return Ok(()) };
         let upto = upto.min(oldest);
         let start = entry::offset(upto.index + 1);
@@ -499,7 +502,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        // That the same candidate has won is no promise, and is not worth a sync.
+        // A vote that only becomes committed names the same candidate, so it needs no sync.
         let is_new =
             self.inner.ends.lock().vote.is_none_or(|saved| saved.leader_id != vote.leader_id);
         if is_new {
@@ -509,13 +512,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Precedes applying, so that a member still recognises a forked history after a kill.
+    /// Saves the commit mark before entries are applied, so that a member still recognises a forked
+    /// history after a kill.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.note_committed(committed);
         let inner = Arc::clone(&self.inner);
         if let Some(id) = committed.filter(|_| inner.is_migrated()) {
             let saved = self.writer.run(move || vote::save_committed(&*inner.disk, &inner.dir, id));
-            // Only a hint: the next append reports a full or hung disk.
+            // The mark is only a hint, and the next append reports a full or hung disk.
             let _ = tokio::time::timeout(COMMIT_MARK_WAIT, saved).await;
         }
         Ok(())
@@ -537,7 +541,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let vote = self.inner.ends.lock().vote;
         if let Some(vote) = vote.filter(|_| self.inner.vote_needs_upgrade()) {
-            // Now, rather than during an election.
+            // Convert the vote file now, so that no election has to wait for it.
             self.write("the vote", move |inner| inner.save_vote(&vote)).await?;
         }
         let write = self.inner.activity.begin();

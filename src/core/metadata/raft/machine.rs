@@ -1,6 +1,7 @@
 //! The state machine behind the Raft log: applies entries, publishes images, makes snapshots.
 //!
-//! The applied state lives in memory; the store is told of every step, and follows.
+//! The applied state lives in memory. The state store follows it in the background, only to shorten
+//! the next start.
 
 use super::super::publisher::Publisher;
 use super::super::state::{Delta, Response};
@@ -36,7 +37,7 @@ struct Inner {
 }
 
 impl Machine {
-    /// A machine that has applied this much already; publishes it.
+    /// Creates a state machine from an applied state, and publishes that.
     pub(super) fn new(
         cluster_id: ClusterId,
         applied: Applied,
@@ -64,12 +65,13 @@ impl Machine {
         self.0.applied.lock().clone()
     }
 
-    /// Waits until the store has everything, as well as it can.
+    /// Waits until the state store has flushed everything, unless it has failed.
     pub(super) async fn flush_store(&self) {
         self.0.store.flush().await;
     }
 
-    /// The last step: only `apply` and `install_snapshot` come here, one at a time.
+    /// Stores and publishes a new state. Only `apply` and `install_snapshot` call it, one at a
+    /// time.
     fn put(&self, after: Applied, delta: Delta) {
         let count = applied_count(after.last);
         let state = after.state.clone();
@@ -82,7 +84,7 @@ fn applied_count(last: Option<LogId>) -> u64 {
     last.map_or(0, |log_id| log_id.index + 1)
 }
 
-/// Takes one entry; pure but for the values it is given.
+/// Applies one entry. It changes nothing but its arguments.
 pub(super) fn apply_entry(applied: &mut Applied, entry: Entry, delta: &mut Delta) -> Response {
     applied.last = Some(entry.log_id);
     match entry.payload {
@@ -127,7 +129,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         });
         self.put(after.clone(), total.clone());
         self.0.store.write(Step { before, delta: total, after }).await;
-        // Only now: a proposer reads the image as soon as it has its response.
+        // Responses go out last, because a proposer reads the image as soon as it has its response.
         for (responder, response) in responses {
             responder.send(response);
         }
@@ -193,7 +195,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
             })
         });
         let (meta, payload) = built.await?;
-        // A good moment: what is flushed now need not be replayed.
+        // Flushing the store now saves the next start from replaying these entries.
         self.flush_store().await;
         Ok(meta.with_payload(payload))
     }
@@ -206,7 +208,7 @@ impl Applied {
     }
 }
 
-/// Runs what writes or encodes much outside of the runtime's workers.
+/// Runs disk writes and large encodings outside the runtime's workers.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

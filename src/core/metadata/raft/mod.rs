@@ -1,6 +1,10 @@
-//! The Raft group's shell: openraft on our log, votes, snapshots and state store.
+//! Runs openraft on this node's disk, and guards it against members that have lost state.
 //!
-//! What is where, under the directory of the group:
+//! `engine` wraps openraft, `log_store` and `machine` are its storage, and `network` and `serve`
+//! carry its calls. `voter` and `campaign` replace its election timer, by the pure rules in
+//! `rules`, `vote_check` and `divergence`.
+//!
+//! The group's directory holds these files:
 //!
 //! ```text
 //! vote, purged, flushed   small checked files (`vote`)
@@ -10,11 +14,11 @@
 //! recovering, quarantine/ only after a loss (`salvage`)
 //! ```
 //!
-//! and, in a directory of its own, the state store (`store`), which can go at any time.
+//! The state store (`store`) has a directory of its own, and can be deleted at any time.
 //!
-//! Invariants: votes and entries are durable before they are answered; whatever state a start
-//! begins with is proven to be on the log's own history; a member that has lost what it had
-//! promised to keep does not vote until it has caught up, and without peers does not start.
+//! Votes and entries are durable before they are acknowledged. A start uses only a state that is
+//! proven to lie on the log's own history. A member that has lost acknowledged state does not vote
+//! until it has caught up, and does not start if it has no peers.
 
 mod activity;
 mod calls;
@@ -85,18 +89,18 @@ use store::{Applied, OpenStore, Owner, StoreWriter};
 /// Directory of the snapshots, inside the group's.
 const SNAPSHOT_DIR: &str = "snapshots";
 
-/// Why a member can't be opened. In every case it must not go on.
+/// Why a member's files cannot be opened. The node must not start after any of these.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    /// The disk refused.
+    /// An I/O operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// Where.
+        /// The file or directory.
         path: PathBuf,
-        /// What it said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Written by a newer version of this program.
+    /// A newer release wrote the files.
     #[error("{0}. Start it with the version that wrote it")]
     Version(String),
     /// Something that was durable is gone or changed.
@@ -174,7 +178,7 @@ impl Threads {
     }
 }
 
-/// Opens what is on disk. Reads and checks everything; takes as long as that takes.
+/// Opens the member's files. It reads and checks all of them, so it blocks for a while.
 pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Result<Member, Error> {
     let dir = &options.dir;
     let owner = Owner { cluster_id: options.cluster_id, node_id: options.node_id };
@@ -284,7 +288,7 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
 fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     disk.create_dir_all(dir).map_err(Error::io(dir))?;
     // An earlier start may have been killed between making a directory and syncing its name, so
-    // that a directory that is there tells nothing.
+    // existing directories are synced too.
     for above in dir.ancestors().skip(1) {
         let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
         match disk.sync_dir(above) {
@@ -340,7 +344,7 @@ enum Fit {
 
 fn fit(log: &LogStore, ends: Opened, stored: &Applied, snapshot: &Applied) -> Result<Fit, Error> {
     if stored.last < ends.purged || stored.last < snapshot.last {
-        // Too old to be replayed from, or older than what is there anyway.
+        // The stored state is too old to replay from, or older than the snapshot.
         return Ok(Fit::Elsewhere);
     }
     if stored.last == ends.purged || stored.last == snapshot.last {
@@ -355,17 +359,17 @@ fn fit(log: &LogStore, ends: Opened, stored: &Applied, snapshot: &Applied) -> Re
     Ok(if there.is_some_and(|entry| entry.log_id == last) { Fit::OnTheLog } else { Fit::Elsewhere })
 }
 
-/// What stays in our hands when the engine has the parts.
+/// The parts of a running member that the node needs besides openraft.
 pub(super) struct Running {
-    /// The engine.
+    /// The openraft instance.
     pub(super) raft: Raft,
     /// This member's part in elections.
     pub(super) voter: Arc<Voter>,
-    /// When others were last heard of.
+    /// The addresses and last responses of the other members.
     pub(super) contacts: Arc<Contacts>,
     log: LogStore,
     machine: Machine,
-    /// The threads behind it.
+    /// The writer threads, which the shutdown joins.
     pub(super) threads: Threads,
     disk_retry: DiskFullRetry,
     stop_file: StopFile,
@@ -396,12 +400,13 @@ impl Member {
 }
 
 impl Running {
-    /// A look at the log here.
+    /// A read-only view of the log.
     pub(super) fn log(&self) -> LogView {
         self.log.view()
     }
 
-    /// Writes down what makes the next start quick. From here on nothing waits for room any more.
+    /// Writes a checkpoint that makes the next start fast. From now on, no write waits for disk
+    /// space.
     pub(super) async fn checkpoint(&self) -> io::Result<()> {
         self.disk_retry.stop_waiting();
         self.machine.flush_store().await;

@@ -1,9 +1,10 @@
-//! How members of the group reach each other: the calling side.
+//! The client side of Raft calls between members.
 //!
-//! `calls` has what the payloads hold. Calls get their deadlines here, because those that openraft
-//! suggests rule out long round trips and slow syncs.
+//! Calls get their deadlines here, because those that openraft suggests rule out long round trips
+//! and slow syncs.
 //!
-//! Must never: let openraft see that a member has lost entries, or count that member's vote.
+//! openraft assumes that no member loses entries. So this module never lets it see such a loss, and
+//! withholds the vote of a member that was rolled back.
 
 use super::super::controller::ControlCall;
 use super::super::peers::{Peers, RaftCall};
@@ -39,14 +40,13 @@ const RAFT_BACKOFF_MS: u64 = 100;
 /// Calls for one piece of a snapshot, before the transfer begins again.
 const PIECE_ATTEMPTS_MAX: u32 = 5;
 
-/// What is known of other members from their calls and answers.
+/// What is known of other members from their calls and responses.
 #[derive(Debug, Default)]
 pub(crate) struct Contacts {
-    /// When members were last heard of, for people. Kept by the leader; the wall clock's time.
+    /// When each member last responded to this leader, by the wall clock.
     heard: Mutex<BTreeMap<u64, Contact>>,
-    /// Where members say that they are reached, in the handshakes of their own connections. A
-    /// leader that lost its followers to new addresses finds them so: it can't commit those
-    /// without them.
+    /// The addresses that members gave in the handshakes of their own connections. A leader needs
+    /// them if its followers have moved, because it cannot commit their new addresses without them.
     ways: Mutex<BTreeMap<u64, Way>>,
     links: Mutex<Arc<Links>>,
     /// The voters whose heartbeats this member missed when it was last the controller.
@@ -59,16 +59,16 @@ pub(crate) struct Contacts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Way {
     address: String,
-    /// Whether to go there rather than where the membership says: that failed last.
+    /// Whether to try this address next, because the one in the membership failed last.
     preferred: bool,
 }
 
 /// When one member was last heard of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Contact {
-    /// It last answered a call.
+    /// When it last responded to a call.
     pub(crate) last_response: TimestampMs,
-    /// It last had everything that the leader had.
+    /// When it last had all of the leader's entries.
     pub(crate) caught_up: Option<TimestampMs>,
 }
 
@@ -92,7 +92,7 @@ impl Contacts {
         *self.followed.lock() = Some((leader, silence));
     }
 
-    /// The controller before this one, and how long it was silent at least. Given once per term.
+    /// Takes the previous controller, and a lower bound of its silence. Each term gets it once.
     pub(crate) fn take_predecessor(&self) -> Option<(NodeId, Duration)> {
         self.followed.lock().take()
     }
@@ -113,7 +113,7 @@ impl Contacts {
         *self.links.lock() = Arc::new(links);
     }
 
-    /// A member called, and says that it is reached there.
+    /// Records the address that a member gave when it called.
     pub(crate) fn heard_from(&self, member: u64, address: &str) {
         let mut ways = self.ways.lock();
         if ways.get(&member).is_none_or(|way| way.address != address) {
@@ -165,7 +165,7 @@ pub(super) struct Switches {
     pub(super) count_rolled_back: AtomicBool,
 }
 
-/// The way to one member.
+/// openraft's connection to one member.
 #[derive(Debug)]
 pub(super) struct Connection {
     target: u64,
@@ -173,8 +173,7 @@ pub(super) struct Connection {
     network: Network,
 }
 
-/// Every failed call is this to openraft. After other errors it asks again at once, and would spin
-/// when they come quickly.
+/// The error for every failed call. After any other error openraft retries at once, and would spin.
 type CallError = Unreachable<TypeConfig>;
 
 impl Network {
@@ -384,7 +383,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         Ok(Ok(()))
     }
 
-    /// A killed process is often back within moments, and waits for its leader.
+    /// Retries at a short, fixed interval, because a killed process is often back within moments.
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(Duration::from_millis(RAFT_BACKOFF_MS))))
     }

@@ -1,6 +1,6 @@
-//! Asks the other voters for their vote and log end, without changing either.
+//! The pre-vote: asks the other voters for their vote and log end, without changing either.
 //!
-//! A survey is a vote request for term 0, which no candidate sends. A member responds without waiting
+//! A poll is a vote request for term 0, which no candidate sends. A member responds without waiting
 //! for its disk, and sets `vote_granted` if it knows no working leader.
 
 use super::super::peers::RaftCall;
@@ -27,12 +27,13 @@ pub(super) fn waiver_request(last: Option<LogId>) -> VoteRequest {
     VoteRequest::new(Vote::new(0, 3), last)
 }
 
-/// No real vote of term 0 is committed.
+/// The vote that marks an abstention. It is unambiguous, because no real vote of term 0 is
+/// committed.
 pub(super) fn abstention() -> Vote {
     Vote::new_committed(0, 0)
 }
 
-/// A member's response to a survey.
+/// A member's response to a poll.
 pub(super) fn response(
     is_faulty: bool,
     vote: Vote,
@@ -62,7 +63,7 @@ pub(super) fn read(
 }
 
 impl Voter {
-    /// This member's response to a survey.
+    /// This member's response to a poll.
     pub(super) fn report(&self) -> VoteResponse {
         response(
             self.is_faulty(),
@@ -72,7 +73,7 @@ impl Voter {
         )
     }
 
-    /// Surveys the other voters. Once the responses are `enough`, the rest get `linger` more.
+    /// Polls the other voters. Once the responses are `enough`, the rest get `linger` more.
     pub(super) async fn poll(
         &self,
         linger: Duration,

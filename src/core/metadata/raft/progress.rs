@@ -1,4 +1,5 @@
-//! How far other members are known to have come durably. One that shows less was rolled back.
+//! Tracks what each member is known to have held durably. A member that reports less was rolled
+//! back, for example by a restored disk.
 //!
 //! The evidence needs no file of its own. Every start registers, the broker epoch is the index of
 //! that entry, and a broker is unfenced only after it has applied it. So every unfencing in the log
@@ -43,7 +44,7 @@ impl Progress {
         last_starts(state).for_each(|(node, epoch)| self.note_unfenced(node, epoch));
     }
 
-    /// A snapshot stands for entries that this member never sees.
+    /// Takes the evidence from a snapshot, which stands for entries that this member never sees.
     pub(super) fn note_snapshot(&mut self, starts: impl Iterator<Item = (NodeId, BrokerEpoch)>) {
         if !Mutant::SnapshotStartsIgnored.is_active() {
             starts.for_each(|(node, epoch)| self.note_unfenced(node, epoch));
@@ -59,7 +60,8 @@ impl Progress {
         }
     }
 
-    /// A member acknowledged everything up to `last` to this node, which leads with `vote`.
+    /// Records that a member acknowledged everything up to `last` to this node, which leads with
+    /// `vote`.
     pub(super) fn note_ack(&mut self, id: u64, vote: Vote, last: LogId, committed: Option<LogId>) {
         let member = self.0.entry(id).or_default();
         member.rolled_back &= Some(last.index) < member.held;

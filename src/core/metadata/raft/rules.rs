@@ -13,14 +13,14 @@ pub(super) type Voters = Vec<BTreeSet<u64>>;
 /// Responses of other voters. `None` is an abstention: that voter's storage is faulty.
 pub(super) type PollResponses = BTreeMap<u64, Option<Report>>;
 
-/// A voter's response to a survey.
+/// A voter's response to a poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) vote: Vote,
     pub(super) last: Option<LogId>,
-    /// It knows no working leader.
+    /// Whether the voter knows no working leader.
     pub(super) leaderless: bool,
-    /// It has less than it once had.
+    /// Whether the voter has lost entries that it once held.
     pub(super) rolled_back: bool,
 }
 
@@ -31,7 +31,7 @@ pub(super) fn is_quorum(voters: &Voters, counts: impl Fn(u64) -> bool) -> bool {
     !voters.is_empty() && voters.iter().all(majority)
 }
 
-/// The highest vote in a survey, uncommitted.
+/// The highest vote in a poll, uncommitted.
 fn highest_vote(poll: &PollResponses) -> Vote {
     let highest = poll.values().flatten().map(|report| report.vote.leader_id).max();
     Vote { leader_id: highest.unwrap_or(NO_VOTE.leader_id), committed: false }
@@ -44,7 +44,7 @@ pub(super) fn vote_to_adopt(own: Vote, poll: &PollResponses) -> Option<Vote> {
         .then(|| Vote::new(term, 0))
 }
 
-/// Whether a voter has not told its term, and so may know a term that `own` has forgotten.
+/// Whether a voter has not reported its term, and so may know a term that `own` has forgotten.
 pub(super) fn misses_a_term(own: u64, voters: &Voters, poll: &PollResponses) -> bool {
     let has_reported =
         |report: &Option<Report>| report.is_some() || Mutant::AbstainerHidesTerm.is_active();
@@ -80,11 +80,11 @@ pub(super) fn is_behind_learner(last: Option<LogId>, learner: &Report) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trust {
     Full,
-    /// They look intact, and too few voters have responded to confirm that.
+    /// The files look intact, but too few voters have responded to confirm that.
     Assumed,
-    /// They look intact, but so does an older copy.
+    /// The files look intact, but so would an older copy.
     Restarted,
-    /// They are known to lack something that was durable.
+    /// The files are known to lack something that was durable.
     Lost,
 }
 
@@ -132,7 +132,7 @@ pub(super) enum Intake {
     /// The sender may have been deposed by a vote that this member forgot. Until the other voters
     /// rule that out, the member acknowledges only entries that are committed anyway.
     Committed,
-    /// Nothing: another voter has this higher vote.
+    /// The member accepts nothing, because another voter has this higher vote.
     Deposed(Vote),
 }
 
@@ -163,7 +163,7 @@ pub(super) struct TrustStatus {
 }
 
 impl TrustStatus {
-    /// Whether the member has to survey these voters.
+    /// Whether the member has to poll these voters.
     pub(super) fn needs_target(&self, voters: &Voters) -> bool {
         let is_outdated =
             |target: &Target| target.voters != *voters && !Mutant::TargetOutlivesVoters.is_active();
@@ -246,9 +246,9 @@ pub(super) struct Candidate {
     pub(super) id: u64,
     pub(super) vote: Vote,
     pub(super) last: Option<LogId>,
-    /// It still believes a silent leader that claims to work.
+    /// Whether it still believes a silent leader that claims to work.
     pub(super) believes_leader: bool,
-    /// It still leaves the election to a voter with a longer log.
+    /// Whether it still leaves the election to a voter with a longer log.
     pub(super) defers: bool,
 }
 
@@ -292,7 +292,7 @@ impl Candidate {
     }
 }
 
-/// A member's place in the quorum, by its own log.
+/// A member's role in the quorum, according to its own log.
 ///
 /// Only a voter stands. So a member that an uncommitted change has made a learner could
 /// block the election with a longer log, while the others still need its vote.

@@ -117,7 +117,7 @@ fn quarantine_log(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.sync_dir(dir)
 }
 
-/// Durably records that this member lost state. Precedes the removal of any evidence.
+/// Durably records that this member lost state. It must precede the removal of any evidence.
 pub(super) fn begin_recovery(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.open(&dir.join(RECOVERING), OpenMode::CreateOrWrite)?.sync_data()?;
     disk.sync_dir(dir)

@@ -17,7 +17,7 @@ const BIT_SEARCH_BYTES_MAX: usize = 16 * 1024;
 /// Directory of the log, inside the member's.
 pub(super) const LOG_DIR: &str = "log";
 
-/// The shape of a log.
+/// How far a log is intact.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
     /// The index behind the intact prefix.
@@ -30,7 +30,7 @@ pub(super) struct Scan {
     pub(super) lacks_start: bool,
 }
 
-/// What a scan meets.
+/// An item that a scan finds in a segment.
 pub(super) enum Found<'a> {
     Entry(Entry),
     /// Bytes that are neither an entry nor preallocated zeros.

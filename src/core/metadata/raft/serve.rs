@@ -1,8 +1,7 @@
-//! How members of the group reach each other: the answering side.
+//! The server side of Raft calls between members, which checks each call before openraft sees it.
 //!
-//! A snapshot arrives in pieces, which are gathered in memory, up to a bound, and checked as a
-//! whole before the engine sees anything of them: a transfer that breaks off, or brings nonsense,
-//! leaves everything as it was.
+//! A snapshot arrives in pieces. They are gathered in memory, up to a limit, and validated as a
+//! whole, so an interrupted or corrupt transfer changes nothing.
 
 use super::super::peers::RaftCall;
 use super::super::wire;
@@ -25,7 +24,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Answers the calls of other members.
+/// Responds to the calls of other members.
 #[derive(Debug)]
 pub(crate) struct Service {
     voter: Arc<Voter>,
@@ -56,7 +55,7 @@ impl Service {
         Self { voter, cluster_id, gathered: Mutex::default(), undecodable: Once::new() }
     }
 
-    /// Answers one call. An error means that nothing was acknowledged.
+    /// Responds to one call. An error means that nothing was acknowledged.
     pub(crate) async fn serve(&self, call: RaftCall) -> Result<Payload, Declined> {
         match call {
             RaftCall::Append(request) => {
@@ -75,7 +74,7 @@ impl Service {
         }
     }
 
-    /// Nothing leaves openraft's queue during a stall.
+    /// Declines calls while the disk is stalled, because they would pile up in openraft's queue.
     fn require_working_disk(&self) -> Result<(), Declined> {
         match self.voter.log().is_stalled() {
             true => Err(declined("this node's metadata writes are stalled")),
@@ -208,7 +207,7 @@ impl Service {
 }
 
 impl Gathered {
-    /// A transfer that nobody goes on with must not keep its memory.
+    /// Frees the memory of a transfer that its sender has abandoned.
     fn drop_stale(&mut self) {
         let idle = Duration::from_millis(RAFT_SNAPSHOT_IDLE_MS);
         if self.0.as_ref().is_some_and(|incoming| incoming.last_piece.elapsed() > idle) {
@@ -216,8 +215,8 @@ impl Gathered {
         }
     }
 
-    /// Adds a piece. One that came before already is fine; one that doesn't follow what is there is
-    /// answered with what would.
+    /// Adds a piece, and tolerates a repeated one. After a gap, it returns the offset that it
+    /// expects.
     fn add(&mut self, piece: Piece) -> Result<Option<Mismatch>, Declined> {
         let offset = usize::try_from(piece.offset).unwrap_or(usize::MAX);
         let end = offset.saturating_add(piece.data.len());

@@ -10,9 +10,9 @@
 //! A file holds a version byte, the length of the snapshot's metadata, that metadata, and the
 //! payload, all inside a [`checked_file`]. Numbers are little-endian.
 //!
-//! Invariants: a snapshot that was announced is durable; the newest few are kept, so that a damaged
-//! one can be replaced by an older one together with the log behind it; the log is cut only up to
-//! the oldest of them.
+//! A snapshot is durable before openraft learns of it. The newest few are kept, and the log is
+//! purged only up to the oldest of them, so an older snapshot and the log can replace a corrupt
+//! one.
 
 use super::super::state::State;
 use super::super::state::codec::{self, CodecError};
@@ -40,15 +40,15 @@ pub(super) type Loaded = (SnapshotMeta, Vec<u8>);
 pub(super) struct Snapshots {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// What is known to be on disk and whole, oldest first.
+    /// The snapshots that are known to be intact on disk, oldest first.
     kept: Mutex<Vec<SnapshotMeta>>,
     /// A copy of the newest one, should its file go bad while the member runs.
     spare: Mutex<Option<Loaded>>,
 }
 
 impl Snapshots {
-    /// Looks at what is there. Damaged files are set aside, loudly: older ones take their place.
-    /// Returns the newest whole one, too.
+    /// Loads the directory, and also returns the newest intact snapshot. Corrupt files are logged
+    /// and renamed, so that older ones are used.
     pub(super) fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> io::Result<(Self, Option<Loaded>)> {
         checked_file::remove_leftovers(&*disk, &dir)?;
         let this = Self { disk, dir, kept: Mutex::default(), spare: Mutex::default() };
@@ -65,7 +65,8 @@ impl Snapshots {
                 Ok(None) => {}
                 Err(FileError::Io(error)) => return Err(error),
                 Err(FileError::Version(what)) => {
-                    // Whole, and newer than the others: going back to an older one would be wrong.
+                    // The file is intact and from a newer release, so falling back to an older one
+                    // would lose state.
                     return Err(io::Error::other(format!("{}: {what}", entry.name)));
                 }
                 Err(FileError::Corrupt(what)) => {
@@ -124,12 +125,12 @@ impl Snapshots {
         self.kept.lock().last()?.last_log_id
     }
 
-    /// What the newest snapshot reaches.
+    /// The metadata of the newest snapshot.
     pub(super) fn newest_meta(&self) -> Option<SnapshotMeta> {
         self.kept.lock().last().cloned()
     }
 
-    /// Up to where the log may be cut: what the oldest snapshot that is kept reaches.
+    /// The last entry of the oldest snapshot, up to which the log may be purged.
     pub(super) fn oldest_log_id(&self) -> Option<LogId> {
         self.kept.lock().first()?.last_log_id
     }
@@ -180,7 +181,7 @@ pub(super) fn read_at(
     Ok(Some((codec::decode(VERSION, &bytes[5..])?, payload)))
 }
 
-/// Sorts as the snapshots do: by index, then by term.
+/// The file name of a snapshot. Names sort by index, then by term.
 fn file_name(meta: &SnapshotMeta) -> String {
     let (index, term) = meta
         .last_log_id
@@ -237,7 +238,7 @@ pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<State, Strin
     loader.finish().map_err(|error| error.to_string())
 }
 
-/// Splits off the next part, which its length stands before.
+/// Splits off the next length-prefixed part.
 fn take<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, behind) = rest.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;

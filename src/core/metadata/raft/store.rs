@@ -5,9 +5,9 @@
 //! Every batch of applied entries is one atomic sled batch. A thread of its own writes and flushes
 //! (blocking flush only: sled's asynchronous one can hang), so that no runtime waits for it.
 //!
-//! Invariants: nothing here is the only copy of anything. What does not open, does not check, or
-//! does not fit the log is thrown away and made anew. A failure to write ends the store until the
-//! next start, and nothing else.
+//! The store never holds the only copy of anything. If it does not open, fails its check or does
+//! not fit the log, it is deleted and rebuilt. A failed write only disables it until the next
+//! start.
 
 use super::super::state::record::{self, Loader, RecordChange, fingerprint};
 use super::super::state::{Delta, State, codec};
@@ -34,7 +34,7 @@ const VERSION: u8 = 1;
 const META_KEY: &[u8] = b"m";
 const RECORD_PREFIX: u8 = b'r';
 
-/// What a state was applied up to.
+/// A state, with the last entry and the membership that were applied to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Applied {
     pub(super) last: Option<LogId>,
@@ -63,7 +63,7 @@ struct Meta {
     records: Records,
 }
 
-/// Sums up all records, so that a missing or changed one is noticed.
+/// A count and checksum of all records, so that a missing or changed one is noticed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Records {
     count: u64,
@@ -88,13 +88,13 @@ pub(super) enum StoreError {
     /// The directory could not be prepared.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// sled refused.
+    /// sled returned an error.
     #[error(transparent)]
     Sled(#[from] sled::Error),
-    /// sled panicked, which damaged files can make it do.
+    /// sled panicked, which corrupt files can make it do.
     #[error("it panicked")]
     Panicked,
-    /// The content does not check.
+    /// The content fails its check.
     #[error("{0}")]
     Corrupt(String),
     /// Another node, or a node of another cluster, wrote it.
@@ -126,7 +126,7 @@ impl Store {
             let config = sled::Config::new()
                 .path(dir)
                 .cache_capacity(METADATA_STORE_CACHE_BYTES)
-                // Flushing is this module's business.
+                // The store's thread decides when to flush.
                 .flush_every_ms(None);
             Ok(Self { db: config.open()?, owner, records: Records::default() })
         })
@@ -236,7 +236,7 @@ fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// From one applied state to the next.
+/// The change from one applied state to the next.
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) before: State,
@@ -255,7 +255,7 @@ enum Job {
 pub(super) struct StoreWriter(Option<mpsc::Sender<Job>>);
 
 impl StoreWriter {
-    /// A writer to nowhere: for a node whose store can't be used.
+    /// A writer that discards everything, for a node whose store can't be used.
     pub(super) fn none() -> Self {
         Self(None)
     }
@@ -268,7 +268,7 @@ impl StoreWriter {
         self.send(Job::Reset(Box::new(applied))).await;
     }
 
-    /// Waits until everything sent before is written down, as well as sled can.
+    /// Waits until sled has flushed everything that was sent before.
     pub(super) async fn flush(&self) {
         #[cfg(test)]
         let _held = super::tests::hold_clock();
@@ -282,7 +282,8 @@ impl StoreWriter {
         if let Some(sender) = &self.0 {
             #[cfg(test)]
             let _held = (sender.capacity() == 0).then(super::tests::hold_clock);
-            // The store has failed; it says so itself, and the next start makes it anew.
+            // An error means that the store has failed. Its thread logs that, and the next start
+            // rebuilds it.
             let _ = sender.send(job).await;
         }
     }
@@ -297,12 +298,12 @@ pub(super) struct OpenStore {
     pub(super) applied: Option<Applied>,
 }
 
-/// Opens the store in `dir`. One that can't be used is thrown away and begun anew; if even that
-/// fails, there is none, and the node works without.
+/// Opens the store in `dir`, and recreates it if it is unusable. If that fails too, the node runs
+/// without one.
 ///
 /// # Errors
-/// Whose store it is, when it is not `owner`'s: then the whole directory is somebody else's, or its
-/// `meta.properties` was changed, and to go on would mix two clusters.
+/// Returns the actual owner if that is not `owner`. The directory is then another node's, or its
+/// `meta.properties` was changed, and going on would mix two clusters.
 pub(super) fn open(dir: &Path, owner: Owner) -> Result<Option<OpenStore>, Owner> {
     let space = RealDisk.space(dir.parent().unwrap_or(dir));
     if space.is_ok_and(|space| space.available_bytes < STATE_STORE_FREE_BYTES_MIN) {
@@ -339,7 +340,7 @@ pub(super) fn peek(dir: &Path, owner: Owner) -> io::Result<Result<Option<Applied
         return Ok(Ok(None));
     }
     let copy = dir.with_extension("tmp");
-    // Present only if an earlier call was killed.
+    // A copy is left over only if an earlier call was killed.
     let _ = RealDisk.remove_dir_all(&copy);
     let loaded = copy_dir(dir, &copy)
         .map(|()| guarded(|| open_and_load(&copy, owner).map(|open| open.applied)));
@@ -408,7 +409,7 @@ fn run(mut store: Store, dir: &Path, reset: Option<Applied>, mut jobs: mpsc::Rec
             Job::Reset(applied) => store.reset(&applied),
             Job::Flush(done) => {
                 let flushed = store.flush();
-                // Whoever asked may have been shut down meanwhile.
+                // The caller may have been shut down meanwhile.
                 let _ = done.send(());
                 flushed
             }

@@ -21,7 +21,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The same for Raft indexes, which are the broker epochs.
+/// The Raft indexes that a forced recovery skips. They are the broker epochs, and the lost majority
+/// may have used later ones than the survivor knows.
 const FORCED_INDEX_GAP: u64 = 1 << 24;
 
 /// Everything that a node's metadata files hold.
@@ -34,7 +35,7 @@ pub struct Survivor {
     pub faults: Vec<String>,
 }
 
-/// What a running node says of its own metadata.
+/// How a running node's metadata compares with the survivor's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compared {
     Newer,

@@ -106,7 +106,7 @@ impl Voter {
         timeout(self.timing().overdue(), elected).await.ok()?
     }
 
-    /// Takes the leader's announcement.
+    /// Handles the leader's announcement that it has given up its role.
     pub(crate) fn note_release(&self, release: Release) {
         if release.ends(self.log().vote()) {
             self.raft.release(release);

@@ -1,7 +1,7 @@
-//! openraft's type parameters, filled in.
+//! The types that the metadata group gives openraft as parameters.
 //!
 //! Votes, log ids, entries and memberships are stored and sent in openraft's own encoding, which
-//! the tests in `calls` pin.
+//! the tests of the Raft messages pin.
 
 use super::super::state::Response;
 use super::super::state::proposal::Proposal;
@@ -49,7 +49,7 @@ pub(crate) struct SnapshotMeta {
 }
 
 impl SnapshotMeta {
-    /// A state applied up to one entry has one content, so its place is its name.
+    /// Names the snapshot after its last entry, which determines its content.
     pub(crate) fn new(last_log_id: Option<LogId>, last_membership: Membership) -> Self {
         let snapshot_id = last_log_id.map_or_else(
             || "empty".to_owned(),
@@ -76,12 +76,12 @@ pub(crate) fn log_id(term: u64, node: u64, index: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: node }, index)
 }
 
-/// The group's number of a node.
+/// The id that openraft uses for a node.
 pub(crate) fn raft_id(node: NodeId) -> u64 {
     u64::try_from(node.0).expect("invariant: node ids are checked when they are given out")
 }
 
-/// The node behind a number of the group.
+/// The node that has this openraft id.
 pub(crate) fn node_id(raft: u64) -> NodeId {
     NodeId(i32::try_from(raft).unwrap_or(i32::MAX))
 }

@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Voter {
-    /// Errors of the triggers are ignored: they mean that openraft has stopped.
+    /// Runs the periodic checks. It ignores the errors of openraft's triggers, which mean that it
+    /// has stopped.
     pub(super) async fn upkeep(&self) {
         loop {
             let stalled = self.log().is_stalled();

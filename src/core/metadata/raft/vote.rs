@@ -1,9 +1,9 @@
-//! The vote, and two marks on the log: what a member of the group must never forget. The commit
-//! mark is only a hint.
+//! The small files of a member: its vote, and the purge, flush and commit marks of its log. The
+//! commit mark is only a hint.
 //!
-//! Invariants: [`save_vote`] returns only once the vote survives a power cut; the engine answers a
-//! candidate only after that. The purge mark is written before anything is cut from the log's
-//! beginning. The flush mark never lies beyond what is flushed and meant to stay.
+//! [`save_vote`] returns only once the vote survives a power loss, and a candidate gets its
+//! response only after that. The purge mark is written before any entry is purged. The flush mark
+//! never lies beyond what is flushed and meant to stay.
 
 use super::super::state::codec;
 use super::checked_file::{self, FileError, Magic};
@@ -28,8 +28,8 @@ pub(super) fn save_vote(disk: &dyn Disk, dir: &Path, vote: &Vote) -> io::Result<
     checked_file::replace(disk, dir, VOTE, VOTE_MAGIC, &codec::encode(VERSION, vote))
 }
 
-/// The last vote written; nothing on a new member. A damaged one is an error, and must stay one:
-/// who forgets a vote could vote twice.
+/// Reads the last vote, or `None` on a new member. A corrupt file must be an error, because a
+/// member that forgets its vote could vote twice.
 pub(super) fn read_vote(disk: &dyn Disk, dir: &Path) -> Result<Option<Vote>, FileError> {
     read_vote_named(disk, dir, VOTE)
 }

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// A candidate that does not go by the clock skips a random number of terms, up to this.
 pub(crate) const RANDOM_TERMS_MAX: u64 = 4_096;
-/// The default wait for an absent witness: longer than a server takes to boot.
+/// The default wait for an absent node that may know of a change of voters. It is longer than a
+/// server takes to boot.
 pub(crate) const WAIT_FOR_ABSENT_NODE_MS: u64 = 300_000;
 /// How long voters that stopped at different times wait for one that outlived them. It is shorter,
 /// because no operator can accept a risk until there is a controller.
@@ -41,7 +42,7 @@ impl Audience {
     }
 }
 
-/// What a learner has told a voter in its cold start.
+/// What a learner has reported to a voter in its cold start.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Learner {
     /// Its last change of members.
@@ -62,7 +63,7 @@ pub(super) struct Responses<'a> {
     pub(super) poll: &'a PollResponses,
     /// The nodes that served when this one stopped.
     pub(super) serving: &'a BTreeSet<u64>,
-    /// Whether a voter in the survey is past its cold start.
+    /// Whether a voter in the poll is past its cold start.
     pub(super) has_running_voter: bool,
     pub(super) learners: Vec<Learner>,
     pub(super) silent_learners: Vec<u64>,
@@ -157,15 +158,17 @@ impl VoteCheck {
     }
 }
 
-/// A candidate. If its directory is an old copy, a member may know a run with the same terms and
-/// leaders, whose entries Raft would take for the new ones. Asking all voters does not rule that out:
-/// the voters may have changed since the copy, or since that run. Nor does having followed or led.
+/// The facts by which a candidate decides whether to skip terms.
+///
+/// If its directory is an old copy, a member may know a run with the same terms and leaders, whose
+/// entries Raft would take for the new ones. Asking all voters does not rule that out: the voters
+/// may have changed since the copy, or since that run. Nor does having followed or led.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TermSkip {
     pub(super) own: u64,
     pub(super) vote: Vote,
     pub(super) is_cold: bool,
-    /// Whether a member has not told its term.
+    /// Whether a member has not reported its term.
     pub(super) misses_a_term: bool,
     /// How the previous run ended, if cleanly.
     pub(super) stop: Option<CleanStop>,
@@ -183,8 +186,8 @@ impl TermSkip {
             return None;
         }
         let present = self.vote.leader_id.term;
-        // A repeated election goes on from a fresh term already, and terms are finite.
-        // One that has yielded to a rival skips again, or the two could stay in step.
+        // A repeated election goes on from a fresh term already, and terms are finite. A candidate
+        // that has yielded to another skips again, or the two could stay in step.
         let is_retry = self.stood_from.is_some_and(|term| {
             term == present || self.vote.leader_id == Vote::new(term + 1, self.own).leader_id
         });

@@ -1,4 +1,7 @@
 //! This member's part in the quorum beyond openraft: whether it trusts its storage and its leader.
+//!
+//! After a start, a voter's files may be an older copy, so it votes only as `rules` permits. A
+//! member stops following for good once a leader contradicts an entry that it has applied.
 
 use super::super::state::State;
 use super::super::{Image, RaftTiming};
@@ -44,7 +47,7 @@ pub(crate) struct Voter {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Heard {
     pub(super) at: Instant,
-    /// The leader's connections have closed since.
+    /// Whether the leader's connections have closed since.
     pub(super) disconnected: bool,
 }
 
@@ -119,7 +122,7 @@ impl Voter {
         self.membership().membership().get_joint_config().clone()
     }
 
-    /// `None` if openraft has stopped.
+    /// This member's role according to its own log, or `None` if openraft has stopped.
     pub(super) async fn seat(&self) -> Option<Seat> {
         let id = self.id;
         let last = self.log().last();
@@ -154,7 +157,8 @@ impl Voter {
         }
     }
 
-    /// The connections of a node closed. If it leads, only its lease has to be waited for.
+    /// Records that a node's connections closed. If it is the leader, an election waits only for
+    /// its lease.
     pub(crate) fn suspect(&self, node: NodeId) {
         if node_id(self.log().vote().leader_id.node_id) == node {
             self.heard().disconnected = true;
@@ -166,7 +170,7 @@ impl Voter {
         self.membership().voter_ids().any(|id| id != self.id)
     }
 
-    /// Whether most voters cannot connect to this member, so that it must not lead.
+    /// Records whether most voters cannot connect to this member, which must then not lead.
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
         self.network.switches.cut_off.store(is_cut_off, Ordering::Relaxed);
     }
@@ -297,7 +301,7 @@ impl Voter {
     /// purged, so [`Self::check_history`] cannot tell.
     pub(super) fn check_snapshot(&self, last: Option<LogId>, state: &State) -> Result<(), String> {
         let node = node_id(self.id);
-        // In this order, the image is not older than what the witness has applied.
+        // The view is read first, so that the image is not older than its applied entry.
         let local_view = self.local_view();
         let own = self.log().image().map(|image| Starts::of(image.state(), node));
         let own =
@@ -316,8 +320,8 @@ impl Voter {
         reason
     }
 
-    /// A sole voter has every entry that its learners have. If one has more, this is an older
-    /// copy, perhaps from before the others became voters, and it must not lead.
+    /// Checks a sole voter against its learners. If one has more entries, this directory is an
+    /// older copy, perhaps from before the others became voters, and must not lead.
     async fn compare_with_learners(&self) {
         // The metrics are valid once openraft responds.
         let _ = self.raft.with_raft_state(|_| ()).await;
@@ -349,7 +353,7 @@ impl Voter {
         }
     }
 
-    /// Precedes an election: see [`ColdStart::fresh_term`].
+    /// Skips terms before an election: see [`ColdStart::fresh_term`].
     pub(super) async fn skip_terms(&self, misses_a_term: bool) {
         let vote = self.log().vote();
         let now = self.network.clock.now();
@@ -392,7 +396,8 @@ impl Voter {
                 self.trust_status().target = trust_status.target_of(self.id, &voters, &poll);
             } else if let Some(trust) = trust_status.caught_up(self.log().vote(), self.log().last())
             {
-                // Runs behind the append in flight, so the entries are durable by then.
+                // This call queues behind the append in flight, so the entries are durable when it
+                // returns.
                 let current = self.raft.with_raft_state(|state| {
                     state.membership_state.effective().membership().get_joint_config().clone()
                 });

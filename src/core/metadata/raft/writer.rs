@@ -1,7 +1,6 @@
 //! The one thread that makes the Raft log durable.
 //!
-//! Everything that has to be on disk before it is answered goes through here, in the order in
-//! which it was asked for: flushes of appended entries, votes, truncations, purges.
+//! Flushes, votes, truncations and purges all run here, in the order in which they were requested.
 //!
 //! Invariant: after a sync failed, no flush ever succeeds again.
 
@@ -28,7 +27,7 @@ impl SharedLog {
         Arc::new(Self(Mutex::new(log)))
     }
 
-    /// Never held across an await, and only for moments: syncs run outside.
+    /// Locks the log. Callers hold the lock briefly, and never across an await or a sync.
     pub(super) fn lock(&self) -> MutexGuard<'_, Log> {
         // The log guards itself against half-done changes: a failed write fails it for good.
         self.0.lock()
@@ -61,7 +60,7 @@ impl SharedLog {
     }
 }
 
-/// What waits for the thread; it answers for itself.
+/// A queued write, which sends its own result.
 type Job = Box<dyn FnOnce() + Send>;
 
 /// Sends work to the thread. The thread ends when the last of these is gone.
@@ -79,7 +78,7 @@ impl Writer {
         Ok((Self(sender), thread))
     }
 
-    /// Runs `task` on the thread, after all that was asked for before, and gives its result.
+    /// Runs `task` on the thread after all earlier tasks, and returns its result.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         task: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -88,7 +87,7 @@ impl Writer {
         let _held = super::tests::hold_clock();
         let (response, result) = tokio::sync::oneshot::channel();
         let job = Box::new(move || {
-            // Whoever asked may have been shut down meanwhile.
+            // The caller may have been shut down meanwhile.
             let _ = response.send(task());
         });
         self.0.send(job).await.map_err(|_| gone())?;

@@ -39,7 +39,7 @@ pub(crate) enum Wanted {
     Survivor,
 }
 
-/// Whether the controller gives up its role unasked.
+/// Whether the controller should give up its role without an operator's order.
 pub(crate) fn should_yield(view: &View) -> bool {
     let votes = view.voters.iter().any(|voters| voters.contains(&view.own));
     !votes || (view.is_draining(view.own) && !Mutant::DrainedControllerStays.is_active())
@@ -85,7 +85,8 @@ pub(crate) fn choose(
     has_quorum.then_some(successor).ok_or(Objection::NoQuorum)
 }
 
-/// Moves the role away from this node. Every move holds the proposer's turn for changes of members.
+/// Moves the controller's role away from this node. Every move holds the proposer's membership
+/// lock.
 #[derive(Debug)]
 pub(crate) struct Succession {
     proposer: Arc<Proposer>,
@@ -105,14 +106,15 @@ impl Succession {
         cluster_view(&self.proposer, self.proposer.publisher.image().state(), self.own_voters)
     }
 
-    /// Takes the turn for an operator's order, and returns the view to judge it by.
+    /// Takes the membership lock for an operator's order, and returns the view to validate it
+    /// against.
     pub(super) async fn begin_order(&self) -> Result<(MutexGuard<'_, ()>, View), Error> {
         let within = Duration::from_millis(MEMBERSHIP_CHANGE_MS_MAX);
         let turn = timeout(within, self.proposer.membership_turn.lock()).await;
         let turn = turn.map_err(|_| Error::Overloaded)?;
-        // A deposed controller would judge by outdated voters.
+        // A deposed controller would validate the order against outdated voters.
         self.proposer.confirm_leadership(Duration::ZERO, CALL_MAX).await?;
-        // A new controller would take the members that have yet to respond for behind.
+        // A new controller would mistake the members that have yet to respond for lagging ones.
         let deadline = Instant::now() + CALL_MAX;
         loop {
             let view = self.view();
@@ -143,7 +145,7 @@ impl Succession {
         self.voter.transfer_to(successor).await
     }
 
-    /// Gives up the role if this node should, and can. The caller holds the turn.
+    /// Gives up the role if this node should, and can. The caller holds the membership lock.
     pub(super) async fn yield_if_due(&self, view: &View) {
         // A failed transfer costs an election, which this node may win again.
         let pause = Duration::from_millis(YIELD_PAUSE_MS);

@@ -1,4 +1,4 @@
-//! An operator moves a vote. [`plan`] decides and is pure.
+//! Moves a vote from one node to another on an operator's order. [`plan`] decides and is pure.
 //!
 //! The choice is stored nowhere but in the membership. It lasts because the controller changes
 //! working voters only to spread them over the racks, and a move that would cause that is refused.

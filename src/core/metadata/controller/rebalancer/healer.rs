@@ -152,7 +152,8 @@ impl Rebalancer {
 }
 
 impl Handle {
-    /// Has the nodes that are down, the crowded disks and the shared racks only on the controller.
+    /// The state of self-healing. Only the controller knows the nodes that are down, the crowded
+    /// disks and the shared racks.
     pub fn healing_status(&self) -> HealingStatus {
         let rebalancer = self.rebalancer();
         let known = self.image().state().healing_status(rebalancer.timeout_setting());

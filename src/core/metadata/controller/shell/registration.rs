@@ -14,7 +14,8 @@ use std::time::Duration;
 /// The pause before a registration that has to wait is decided again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// An entry may commit after its caller has given up. Until then, the id's holder must get no new lease.
+/// How long the controller waits for a registration's commit. The entry may commit after its caller
+/// has given up, and until then the id's holder must get no new lease.
 const COMMIT_MAX: Duration = Duration::from_secs(600);
 
 /// A request to register that has no response yet.
@@ -66,8 +67,9 @@ impl Work {
         }
     }
 
-    /// A controller without a way to others keeps no sessions. The only node is the controller itself, so
-    /// its earlier process has no lease that could matter.
+    /// Whether the broker's session is still running. A controller without a transport keeps no
+    /// sessions. If the controller is the only node, its earlier process has no lease that could
+    /// matter.
     fn has_session(&self, node: NodeId) -> bool {
         let ages = self.liveness.ages_ms(self.now_ms());
         self.peers.disconnections().is_some()
