@@ -1,8 +1,8 @@
 //! OffsetCommit and TxnOffsetCommit.
 
-use super::mirrored::{Author, arriving_offset};
+use super::mirrored::arriving_offset;
 use super::recreated::Committer;
-use super::store::OFFSET_BYTES;
+use super::store::{Author, OFFSET_BYTES};
 use super::{Claim, OffsetKey, OffsetValue, may_be_same, no_topic};
 use crate::group::Groups;
 use crate::group::api::Response;

@@ -1,8 +1,9 @@
-//! Reads offsets: OffsetFetch for one group, and the export of a whole shard in pages.
+//! Reads offsets: OffsetFetch for one group, and those of a whole shard for exports and reports.
 //!
 //! An offset that was never committed is no error: it is -1.
 
-use super::store::{Committed, OFFSET_BYTES};
+use super::store::{Author, Committed, OFFSET_BYTES};
+use super::unread::Unread;
 use super::{Offsets, may_be_same, no_topic};
 use crate::group::Groups;
 use crate::group::api::{Caller, FetchOffsets, Response};
@@ -18,7 +19,7 @@ use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchPartitionResult,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 /// Bytes that clients left with their offsets, in one answer to OffsetFetch for one group.
 const GROUP_FETCH_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -29,7 +30,49 @@ const CATALOG_PAGE_BYTES: usize = 256 * 1024;
 /// The first version whose topics are named by id.
 const BY_ID_FROM: i16 = 10;
 
+/// The offsets of one group in one topic.
+#[derive(Debug)]
+pub struct TopicOffsets {
+    pub group: Str,
+    pub topic: Str,
+    /// [`TopicId::ZERO`] if the records do not say.
+    pub topic_id: TopicId,
+    pub has_members: bool,
+    pub committed_at: TimestampMs,
+    pub partitions: Vec<(PartitionIndex, Offset, Unread)>,
+}
+
 impl Groups {
+    /// Appends whole topics to `all`, and takes their partitions off `budget`, while that lasts.
+    pub(crate) fn list_offsets(&self, all: &mut Vec<TopicOffsets>, budget: &mut usize) {
+        for (group, topic, partition, committed) in self.table.offsets.store.rows() {
+            if committed.offset < Offset::ZERO {
+                continue;
+            }
+            if all.last().is_none_or(|last| (&last.group, &last.topic) != (group, topic)) {
+                if *budget == 0 {
+                    return;
+                }
+                let reads = |its: &Group| !its.is_vacant() && its.is_subscribed(topic);
+                all.push(TopicOffsets {
+                    group: group.clone(),
+                    topic: topic.clone(),
+                    topic_id: committed.topic_id(),
+                    has_members: self.table.groups.get(group).is_some_and(reads),
+                    committed_at: TimestampMs::NONE,
+                    partitions: Vec::new(),
+                });
+            }
+            let last = all.last_mut().expect("invariant: pushed with the first partition");
+            // A mirror also renews the offsets of abandoned groups.
+            if committed.author() != Author::Mirror {
+                last.committed_at = last.committed_at.max(committed.commit_time);
+            }
+            last.partitions.push((partition, committed.offset, committed.unread()));
+            *budget = budget.saturating_sub(1);
+        }
+    }
+
     /// About what a response with all offsets of the group holds.
     pub(crate) fn offsets_size(&self, group: &str) -> Size {
         let offsets = self.table.offsets.store.of_group(group, None);

@@ -3,11 +3,11 @@
 use super::super::record::{OffsetKey, OffsetValue, Record};
 use super::super::step::{Step, Topic};
 use super::super::{Effects, Groups, Now, Topics};
+use super::store::Author;
 use crate::group::handover::{Origin, RECENT_MS};
 use crate::group::table::Group;
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
 use purlin_admin_api::positions::CommittedOffset;
-use purlin_admin_api::tags::MIRROR_TAG;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitPartition;
 use purlin_base::protocol::{ErrorCode, Str};
@@ -32,33 +32,6 @@ pub enum GroupType {
     Classic,
     Consumer,
     Streams,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Author {
-    Client,
-    Mirror,
-    /// A member of the source's group, during a handover.
-    Arrival,
-}
-
-impl Author {
-    pub(super) fn of(value: &OffsetValue) -> Self {
-        match value.unknown_tagged_fields.get(MIRROR_TAG) {
-            None => Self::Client,
-            Some(tag) if tag.is_empty() => Self::Mirror,
-            Some(_) => Self::Arrival,
-        }
-    }
-
-    pub(super) fn sign(self, value: &mut OffsetValue) {
-        let tag: &'static [u8] = match self {
-            Self::Client => return,
-            Self::Mirror => &[],
-            Self::Arrival => &[1],
-        };
-        value.unknown_tagged_fields.push(MIRROR_TAG, tag.into());
-    }
 }
 
 /// An arriving member may have read records at the source that were not copied, whose offsets other records have here.

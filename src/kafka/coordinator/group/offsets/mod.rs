@@ -37,9 +37,10 @@ pub(super) mod tests;
 mod unread;
 
 pub(super) use claim::Claim;
+pub use fetch::TopicOffsets;
 pub use mirrored::{CopyMode, GroupType};
 pub(crate) use recreated::OF_DELETED_TOPIC;
-pub use unread::{TopicOffsets, Unread};
+pub use unread::Unread;
 
 use super::Groups;
 use super::record::{OffsetKey, OffsetValue};

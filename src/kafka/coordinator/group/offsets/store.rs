@@ -6,9 +6,9 @@
 //!
 //! Invariant: a name or a set of details is kept once, and only as long as an offset has it.
 
-use super::mirrored::Author;
 use super::unread::Unread;
 use crate::group::record::{OffsetKey, OffsetValue};
+use purlin_admin_api::tags::MIRROR_TAG;
 use purlin_base::protocol::Str;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use std::borrow::Borrow;
@@ -27,6 +27,34 @@ const BLOCK_PARTITIONS: i32 = 64;
 
 /// Bytes that a name takes, roughly, besides its text. Pays for the group that a commit makes, too.
 const NAME_BYTES: usize = 512;
+
+/// Who committed an offset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Author {
+    Client,
+    Mirror,
+    /// A member of the source's group, during a handover.
+    Arrival,
+}
+
+impl Author {
+    pub(super) fn of(value: &OffsetValue) -> Self {
+        match value.unknown_tagged_fields.get(MIRROR_TAG) {
+            None => Self::Client,
+            Some(tag) if tag.is_empty() => Self::Mirror,
+            Some(_) => Self::Arrival,
+        }
+    }
+
+    pub(super) fn sign(self, value: &mut OffsetValue) {
+        let tag: &'static [u8] = match self {
+            Self::Client => return,
+            Self::Mirror => &[],
+            Self::Arrival => &[1],
+        };
+        value.unknown_tagged_fields.push(MIRROR_TAG, tag.into());
+    }
+}
 
 /// A name of a group or topic, shared by all of its offsets.
 #[derive(Debug, Clone)]

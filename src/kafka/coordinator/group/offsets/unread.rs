@@ -3,13 +3,9 @@
 //! The gap between a commit and the log start vanishes when the consumer resets. So each commit adds
 //! the gap of its predecessor to a count, which is stored with the offset.
 
-use super::super::Groups;
 use super::super::record::OffsetValue;
-use super::mirrored::Author;
-use crate::group::table::Group;
 use purlin_admin_api::tags::POSITION_TAG;
-use purlin_base::protocol::Str;
-use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{Offset, TimestampMs};
 
 /// What earlier commits of one partition have counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,50 +69,6 @@ impl Unread {
     /// When a commit last counted such a gap.
     pub fn lost_at(self) -> TimestampMs {
         self.lost_at
-    }
-}
-
-/// The offsets of one group in one topic.
-#[derive(Debug)]
-pub struct TopicOffsets {
-    pub group: Str,
-    pub topic: Str,
-    /// [`TopicId::ZERO`] if the records do not say.
-    pub topic_id: TopicId,
-    pub has_members: bool,
-    pub committed_at: TimestampMs,
-    pub partitions: Vec<(PartitionIndex, Offset, Unread)>,
-}
-
-impl Groups {
-    /// Appends whole topics to `all`, and takes their partitions off `budget`, while that lasts.
-    pub(crate) fn list_offsets(&self, all: &mut Vec<TopicOffsets>, budget: &mut usize) {
-        for (group, topic, partition, committed) in self.table.offsets.store.rows() {
-            if committed.offset < Offset::ZERO {
-                continue;
-            }
-            if all.last().is_none_or(|last| (&last.group, &last.topic) != (group, topic)) {
-                if *budget == 0 {
-                    return;
-                }
-                let reads = |its: &Group| !its.is_vacant() && its.is_subscribed(topic);
-                all.push(TopicOffsets {
-                    group: group.clone(),
-                    topic: topic.clone(),
-                    topic_id: committed.topic_id(),
-                    has_members: self.table.groups.get(group).is_some_and(reads),
-                    committed_at: TimestampMs::NONE,
-                    partitions: Vec::new(),
-                });
-            }
-            let last = all.last_mut().expect("invariant: pushed with the first partition");
-            // A mirror also renews the offsets of abandoned groups.
-            if committed.author() != Author::Mirror {
-                last.committed_at = last.committed_at.max(committed.commit_time);
-            }
-            last.partitions.push((partition, committed.offset, committed.unread()));
-            *budget = budget.saturating_sub(1);
-        }
     }
 }
 
