@@ -5,7 +5,7 @@ use purlin_base::types::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A request of the command.
+/// A request that one of these commands sends to a broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
@@ -31,7 +31,7 @@ pub enum TierCheck {
     Checksums,
 }
 
-/// What that check found.
+/// The result of a [`TierCheck`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TierStatus {
@@ -47,7 +47,7 @@ pub enum TierStatus {
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
     Partitions(Vec<Target>),
-    /// The leader has read so many bytes. Repeat the request.
+    /// The audit is still running, so the command repeats its request to poll it.
     Running {
         bytes: u64,
     },
@@ -55,7 +55,7 @@ pub enum Reply {
     /// The partitions whose loss was acknowledged.
     Acknowledged(Vec<(String, i32)>),
     NotLeader,
-    /// The cause and the next step.
+    /// The broker refused the request. The text gives the cause and the next step.
     Refused(String),
 }
 

@@ -6,10 +6,11 @@ use super::health::{Finding, Impact};
 /// One kind of finding.
 #[derive(Debug, Clone, Copy)]
 pub struct Code {
-    /// Stable, and also a metric label.
+    /// The code's name, which must not change because it is also a metric label.
     pub name: &'static str,
     impact: Impact,
-    /// It speaks of loss, corruption, a bad disk, a wrong clock or leftovers. Planned work must not cause it.
+    /// Whether it reports loss, corruption, a bad disk, a wrong clock or leftovers. Planned work
+    /// must not cause such a finding.
     pub is_alarm: bool,
     /// Its message is about the cluster, whichever node reports it.
     pub is_of_cluster: bool,
@@ -34,12 +35,12 @@ impl Code {
         Self { is_counted: true, ..self }
     }
 
-    /// `None` for a code of a later release.
+    /// Looks a code up by its name. Returns `None` for a code of a later release.
     pub fn named(name: &str) -> Option<Self> {
         ALL.iter().copied().find(|code| code.name == name)
     }
 
-    /// For a case that is milder than usual.
+    /// The same code with another impact, for a case that is milder than usual.
     #[must_use]
     pub const fn with_impact(self, impact: Impact) -> Self {
         Self { impact, ..self }
@@ -59,7 +60,7 @@ impl Code {
         EXPLANATIONS.iter().find(|row| row.code.name == self.name)
     }
 
-    /// `message` has the cause and the next step.
+    /// Makes a finding with this code. `message` gives the cause and the next step.
     pub fn finding(self, message: impl Into<String>) -> Finding {
         Finding { code: self.name.to_owned(), impact: self.impact, message: message.into() }
     }

@@ -46,7 +46,7 @@ pub struct Report {
     pub applied_count: u64,
     pub finalized: MetadataVersion,
     pub versions: Vec<NodeVersions>,
-    /// Absent from older releases.
+    /// The node's recent load. Older releases send none.
     #[serde(default)]
     pub activity: Option<Activity>,
     /// The partitions led by the node whose writes wait. Absent from older releases.
@@ -61,7 +61,7 @@ pub struct Report {
     /// The nodes that hold a history which the cluster has lost. Absent from older releases.
     #[serde(default)]
     pub diverged: Vec<NodeId>,
-    /// Absent from older releases.
+    /// The node's view of the metadata quorum. Older releases send none.
     #[serde(default)]
     pub quorum: Option<QuorumView>,
     /// The settings that finalising would store, each with its reason. Absent from older releases.
@@ -87,7 +87,7 @@ pub struct QuorumView {
 pub struct Activity {
     pub uptime_ms: u64,
     pub connections: u64,
-    /// Oldest first.
+    /// The samples, with the oldest first.
     pub samples: Vec<Sample>,
 }
 

@@ -3,7 +3,8 @@
 use purlin_base::types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-/// The offsets from `committed` to `end` that are not deleted. Not all of them need have a record.
+/// Counts the offsets from `committed` to `end` that are not deleted. Some may have no record,
+/// because compaction leaves gaps.
 pub fn lag(committed: Offset, start: Offset, end: Offset) -> i64 {
     end.since(committed.max(start)).max(0)
 }
@@ -13,14 +14,14 @@ pub fn age_ms(timestamp: TimestampMs, now: TimestampMs) -> Option<i64> {
     (timestamp.0 >= 0).then(|| now.since(timestamp).0.max(0))
 }
 
-/// Where a group stands in one partition, or in several. `None` is unknown.
+/// A group's progress in one partition, or in several. `None` means that a figure is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct GroupPosition {
     /// See [`lag`].
     pub lag: Option<i64>,
-    /// The age of the next record that it will read; 0 if there is none.
+    /// The age of the next record that the group will read; 0 if there is none.
     pub age_ms: Option<i64>,
-    /// The offsets that were deleted before it had committed them, in all its life.
+    /// How many offsets were ever deleted before the group had committed them.
     pub deleted_unread: Option<i64>,
 }
 
@@ -36,7 +37,8 @@ impl GroupPosition {
         }
     }
 
-    /// The position over several partitions. A figure is unknown if it is for any of them, or without any.
+    /// The position over several partitions. A figure is unknown if any partition lacks it, or if
+    /// there are no partitions.
     pub fn total(parts: impl IntoIterator<Item = Self>) -> Self {
         let sum = |one: Option<i64>, other| Some(one?.saturating_add(other?));
         let join = |one: Self, other: Self| Self {

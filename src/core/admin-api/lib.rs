@@ -1,4 +1,10 @@
-//! The vocabulary of `base`, and the messages of features, which change more often.
+//! The administrative messages that Purlin adds to Kafka's API.
+//!
+//! Most travel as JSON in the tagged fields of [`tags`]. Brokers, the commands and the console
+//! share these types, and the rules that they must agree on, such as [`lag`] and [`losses`].
+//!
+//! Invariant: a node and a tool may be of different releases, so a field that is added to a message
+//! needs a default.
 
 pub mod audit;
 pub mod findings;

@@ -43,7 +43,8 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// Whether it deletes the topic's records. The others need a failure, or harm another cluster.
+    /// Whether this change alone deletes the topic's records. The other kinds lose records only
+    /// after a failure, or harm another cluster.
     pub fn destroys_records(self) -> bool {
         !matches!(self, Self::UncleanElections | Self::CachedWrites | Self::AttachedObjects)
     }

@@ -5,7 +5,7 @@ use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// By group.
+/// The positions of groups, keyed by group.
 #[derive(Debug, Default)]
 pub struct Positions {
     pub offsets: BTreeMap<String, Vec<CommittedOffset>>,
@@ -15,7 +15,7 @@ pub struct Positions {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CommittedOffset {
     pub topic: String,
-    /// Zero if the commit did not record it.
+    /// The topic's id, which is zero if the commit did not record it.
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub offset: Offset,

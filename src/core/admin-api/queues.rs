@@ -16,7 +16,7 @@ pub struct QueueFigures {
     pub in_flight: u64,
     pub backing_off: u64,
     pub dead_letters_waiting: u64,
-    /// By the timestamp of the batch that has the oldest unfinished record.
+    /// The age of the oldest unfinished record, by the timestamp of its batch.
     pub oldest_age_ms: Option<u64>,
     /// This and the next two count since the leader loaded the share-partition.
     pub accepted: u64,
@@ -24,7 +24,7 @@ pub struct QueueFigures {
     pub dead_letters: u64,
     /// Why dead letters wait.
     pub problem: Option<String>,
-    /// It travels beside the others, because release 0.1.1 lacks it.
+    /// These figures travel apart from the other fields, because release 0.1.1 lacks them.
     #[serde(skip)]
     pub waits: Waits,
 }
@@ -34,14 +34,15 @@ pub struct QueueFigures {
 pub struct Waits {
     pub delayed: u64,
     pub behind_key: u64,
-    /// No more may wait, so later records are not delivered.
+    /// Whether the limit of waiting records is reached, so that later records are not delivered.
     pub is_full: bool,
     /// Why retention may delete unfinished records.
     pub retention_risk: Option<String>,
     /// Unfinished offsets that were deleted.
     pub expired: u64,
     pub has_expired_recently: bool,
-    /// The offset of a recent record whose [`DELIVER_AT`](purlin_base::types::delays::DELIVER_AT) is no time.
+    /// The offset of a recent record whose [`DELIVER_AT`](purlin_base::types::delays::DELIVER_AT)
+    /// is not a valid time.
     pub malformed_at: Option<i64>,
     /// Why the next job cannot be read from the bucket. It serves only the leader's own health, and
     /// does not travel.
@@ -49,7 +50,8 @@ pub struct Waits {
     pub unreadable: Option<String>,
 }
 
-/// With a group's name, the share group that has finished the redriven dead letters.
+/// This prefix and a group's name form the name of the share group that has finished the redriven
+/// dead letters.
 pub const REDRIVE_PREFIX: &str = "purlin-redrive-";
 
 /// The figures of all leaders.

@@ -1,4 +1,4 @@
-//! What `purlin quorum move-vote` and `move-controller` ask, and the replies.
+//! The requests and responses of `purlin quorum move-vote` and `move-controller`.
 //!
 //! They travel as JSON on the client port, and between nodes, where the order of fields and
 //! variants is the format.
@@ -6,7 +6,7 @@
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// An order to give a voter's vote to a learner.
+/// A request to give a voter's vote to a learner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteMove {
     /// The voter.
@@ -27,7 +27,7 @@ pub enum MoveOutcome {
     Refused(String),
 }
 
-/// An order to hand the controller's role to another voter.
+/// A request to hand the controller's role to another voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControllerMove {
     /// The successor. Without one, the controller chooses.
@@ -47,6 +47,6 @@ pub enum ControllerOutcome {
     },
     /// The named node is the controller already.
     Unchanged(NodeId),
-    /// The order was refused, or the successor did not take over. The text names the way out.
+    /// The request was refused, or the successor did not take over. The text gives the next step.
     Failed(String),
 }

@@ -43,7 +43,7 @@ pub enum Reply {
     Status(Status),
     Plan(Preview),
     Pins(Vec<i32>),
-    /// The cause and the next step.
+    /// The broker refused the request. The text gives the cause and the next step.
     Refused(String),
 }
 
@@ -57,7 +57,7 @@ impl Reply {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// There has been none.
+    /// The cluster has never been rebalanced.
     #[default]
     None,
     Running,
@@ -104,15 +104,15 @@ pub struct Status {
     pub automatic: bool,
     /// Whether the next join starts one.
     pub auto_enabled: bool,
-    /// Its own catch-up rate, in bytes per second and node.
+    /// The catch-up rate of this rebalance, in bytes per second and node.
     pub throttle: Option<u64>,
     pub done: Work,
-    /// Includes `moving`.
+    /// The work that is not done yet, which includes `moving`.
     pub remaining: Work,
     pub moving: Vec<MoveRow>,
-    /// What holds it up, other than copying.
+    /// What the rebalance waits for, other than copying.
     pub waiting_for: Option<String>,
-    /// Absent from older releases.
+    /// The state of automatic healing. Older releases send none.
     #[serde(default)]
     pub healing: HealingStatus,
 }
@@ -124,14 +124,15 @@ pub struct HealingStatus {
     /// The cluster's node timeout; absent if replacement is off.
     pub node_timeout_ms: Option<u64>,
     pub maintenance: Vec<NodeId>,
-    /// Only the controller knows this, `disks` and `racks`.
+    /// The nodes that are down. Only the controller knows them, and likewise `disks` and `racks`.
     pub down: Vec<DownNode>,
     /// The disks that have passed their threshold.
     pub disks: Vec<FullDisk>,
     /// The partitions that should give a replica to another rack.
     #[serde(skip_serializing_if = "Progress::is_empty")]
     pub racks: Progress,
-    /// Empty while all disks are of one size and below their thresholds.
+    /// The nodes' weights. The list is empty while all disks are of one size and below their
+    /// thresholds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub weights: Vec<DiskWeight>,
 }
@@ -151,9 +152,9 @@ pub struct DiskWeight {
 pub struct DownNode {
     pub node: NodeId,
     pub state: DownState,
-    /// While it is `waiting`: the time until it is replaced.
+    /// The time until the node is replaced, while its state is `waiting`.
     pub remaining_ms: Option<u64>,
-    /// Once it is being replaced: what is left to do.
+    /// What is left to do, once the node is being replaced.
     #[serde(flatten)]
     pub progress: Progress,
 }
@@ -162,7 +163,7 @@ pub struct DownNode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DownState {
-    /// Replacement is off.
+    /// The node keeps its replicas, because replacement is off.
     Kept,
     Maintenance,
     /// It is replaced after the node timeout, if nothing else changes.
@@ -180,7 +181,7 @@ pub struct FullDisk {
     pub node: NodeId,
     pub used_percent: u64,
     pub threshold_percent: u64,
-    /// Whether shedding is on.
+    /// Whether the cluster moves replicas off a disk that has passed its threshold.
     pub sheds: bool,
     #[serde(flatten)]
     pub progress: Progress,

@@ -1,13 +1,14 @@
 //! Share requests without a session, whose locks belong to receipts. They carry `RECEIPT_TAG`.
 
-/// Jobs that one request takes, and receipts that it acknowledges in one partition.
+/// The most jobs that one request acquires, and the most receipts that it acknowledges in one
+/// partition.
 pub const RECEIPTS_MAX: usize = 1_000;
 
 /// How long a member that hands out receipts stays in its group without a heartbeat.
 pub const MEMBER_SESSION_MS: u16 = 10_000;
 
-/// Names one delivery. The taker chooses it at random, so that it can revoke a take whose
-/// response is lost.
+/// Identifies one delivery. The caller chooses it at random, so that it can revoke an acquisition
+/// whose response is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder(pub u64);
 

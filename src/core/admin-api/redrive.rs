@@ -13,7 +13,8 @@ use purlin_base::types::{Offset, ProducerEpoch, ProducerId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// That of the runs' transactional id, so that a later run can fence it on any cluster.
+/// The producer id and epoch of the runs' transactional id, so that a later run can fence an
+/// earlier one on any cluster.
 pub type Producer = (ProducerId, ProducerEpoch);
 
 /// The offsets of one dead-letter partition that need no redrive, as ranges that do not touch.
@@ -53,7 +54,8 @@ pub struct Intent {
     pub min_offset: Offset,
     /// The offsets of the batch's dead letters, ascending.
     letters: Vec<Offset>,
-    /// Those that only earlier batches of this producer had, the last to be left out first.
+    /// The letters that only earlier batches of this producer had. The one that was left out last
+    /// comes first.
     omitted: Vec<Offset>,
 }
 
@@ -71,7 +73,7 @@ impl Intent {
         &self.letters
     }
 
-    /// The metadata of a committed offset.
+    /// Encodes the intent as the metadata of a committed offset.
     pub fn to_text(&self) -> String {
         let Self {
             target: (topic, partition),
@@ -204,7 +206,8 @@ impl Attempt {
         self.step = Step::Write;
     }
 
-    /// After a refusal, an earlier copy or a longer batch may be in the log.
+    /// Takes the result of the write. After a refusal, an earlier copy or a longer batch may still
+    /// be in the log.
     pub fn wrote(&mut self, is_accepted: bool, done: &mut Done) {
         (self.step, self.has_sent) = (Step::Search, true);
         if is_accepted {

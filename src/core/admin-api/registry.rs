@@ -16,7 +16,7 @@ pub struct Request {
     pub body: String,
 }
 
-/// Its response.
+/// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
     pub status: u16,

@@ -1,4 +1,4 @@
-//! Lengths of time, for people.
+//! Formats durations for messages that people read.
 
 /// Rounds down to one unit, such as `3 min`.
 pub fn rounded(ms: i64) -> String {

@@ -22,7 +22,7 @@ pub const KNOWN_PARTITIONS_TAG: u32 = 10_007;
 /// A partition of the response to [`HORIZON_TAG`]: which tombstones its leader has removed.
 pub const TOMBSTONES_TAG: u32 = 10_008;
 /// A partition of a Produce response that refuses a new idempotency key: the age in milliseconds of
-/// the key whose expiry makes room.
+/// the key that must expire before another fits.
 pub const KEY_AGE_TAG: u32 = 10_009;
 /// ListPartitionReassignments: a query about a rebalance. AlterPartitionReassignments: an order.
 pub const REBALANCE_TAG: u32 = 10_100;

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The tiers overlap: a record stays on the disks for a while after its upload.
+/// One partition's use of both tiers. They overlap, because a record stays on the disks for a while
+/// after its upload.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TierUsage {
     /// The first offset that replicas hold.

@@ -1,4 +1,6 @@
-//! Ids, the environment that tests replace, the Kafka wire format and metrics.
+//! The primitives that every other crate of Purlin is built on.
+//!
+//! They are the ids, the environment that tests replace, the Kafka wire format and metrics.
 //!
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
 
@@ -12,6 +14,7 @@ pub mod metrics;
 pub mod ordered;
 pub mod plot;
 pub mod protocol;
+pub mod remote_tier;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod types;

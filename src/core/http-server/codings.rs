@@ -1,4 +1,4 @@
-//! Transfer codings other than chunks.
+//! Refuses request bodies that have a transfer coding other than `chunked`.
 //!
 //! hyper removes only the chunks, so a handler would take the encoded bytes for the body.
 

@@ -27,7 +27,8 @@ const CHECK_MAX: Duration = Duration::from_millis(100);
 
 type Action = Box<dyn FnOnce() + Send>;
 
-/// What to do once a response is delivered. If the response is cut, the action is dropped instead.
+/// An action to run once a response is delivered. If the response is truncated, the action is
+/// dropped instead.
 #[derive(Clone)]
 pub struct Delivery(Arc<Mutex<Option<Action>>>);
 
@@ -36,7 +37,8 @@ impl Delivery {
         response.extensions_mut().insert(Self(Arc::new(Mutex::new(Some(Box::new(action))))));
     }
 
-    /// For whoever sends the response on, and then calls [`Self::confirm`].
+    /// Takes the delivery out of a response, for a caller that forwards the response and then calls
+    /// [`Self::confirm`].
     pub fn detach(response: &mut Response) -> Option<Self> {
         response.extensions_mut().remove()
     }
@@ -107,7 +109,7 @@ impl Flushed {
         Self { socket, buffered, waiting: Vec::new(), unsent_bytes: 0, timer: None }
     }
 
-    /// Call when hyper and TLS hold no more bytes.
+    /// Notes that hyper and TLS hold no more bytes, so that only the kernel has yet to send them.
     pub(super) fn note_flush(&mut self) {
         self.waiting.append(&mut self.buffered.0.lock());
     }
@@ -117,7 +119,8 @@ impl Flushed {
         if self.waiting.is_empty() {
             return false;
         }
-        // In this order, so that bytes which leave just before a reset still count.
+        // The socket's state is read first, so that bytes which leave just before a reset still
+        // count.
         let is_broken = socket::is_broken(self.socket);
         let unsent_bytes = socket::unsent_bytes(self.socket);
         if unsent_bytes == 0 {
@@ -154,7 +157,7 @@ impl Flushed {
 }
 
 impl Drop for Flushed {
-    /// A client may read the rest and close between two checks.
+    /// Checks once more, because a client may read the rest and close between two checks.
     fn drop(&mut self) {
         self.check();
     }

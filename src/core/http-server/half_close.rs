@@ -34,7 +34,7 @@ impl HalfClose {
         state.hides_end
     }
 
-    /// The request's body lacks bytes. If the input has ended, they will never come.
+    /// Notes that the request's body waits for bytes. If the input has ended, they will never come.
     pub(super) fn body_waits(&self) {
         if self.0.lock().reader.is_some() {
             self.reveal();

@@ -19,7 +19,7 @@ pub(super) struct Activity {
     /// A protected request holds a clone until its response ends.
     requests: Arc<()>,
     half_close: HalfClose,
-    /// Set if the latest response holds memory that others may need.
+    /// The latest response's memory pool, if the response holds memory that others may need.
     charged: Mutex<Option<Charged>>,
 }
 

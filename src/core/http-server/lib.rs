@@ -1,8 +1,14 @@
-//! The HTTP server behind the admin port, the schema registry, the HTTP port and a pipeline's metrics.
+//! The HTTP server that every HTTP port of Purlin runs on.
 //!
-//! Invariant: a port's connections, their handshakes and their request heads are bounded. A new
-//! connection replaces the one that has been idle longest, so idle ones cannot lock a probe out.
-//! A connection holds one response at a time, also if its client pipelines, and [`Responses`] pays for that.
+//! The admin port, the schema registry, the HTTP port and a pipeline's metrics bring their own
+//! routes or [`Handler`].
+//!
+//! Invariants:
+//! - A port's connections, their handshakes and their request heads are bounded.
+//! - On a full port a new connection replaces the one that has been idle longest, so idle ones
+//!   cannot lock a probe out.
+//! - A connection holds one response at a time, also if its client pipelines. [`Responses`]
+//!   reserves the memory for it.
 
 mod codings;
 mod delivery;
@@ -61,17 +67,18 @@ const LAST_LINGER: Duration = Duration::from_millis(200);
 /// The smallest buffer that hyper accepts.
 const BUFFER_BYTES_MIN: usize = 8 * 1024;
 
-/// The kernel would otherwise queue megabytes for each slow reader, which count against a container's memory.
+/// The limit on a socket's unsent bytes. The kernel would otherwise queue megabytes for each slow
+/// reader, which count against a container's memory.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// What one port allows its clients. Its routes bound the bodies.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Read for each new connection, because the limit of open files can change.
+    /// Gives the connection limit. Each new connection calls it, because the limit of open files can change.
     pub connections: fn() -> usize,
-    /// The request line and the headers.
+    /// The most bytes of the request line and the headers.
     pub head_bytes: usize,
-    /// For the TLS handshake, and for the client to read the last response.
+    /// The timeout of the TLS handshake, and of the client's read of the last response.
     pub handshake: Duration,
     /// A connection closes after this long without a byte of a response.
     pub idle: Duration,
@@ -90,7 +97,7 @@ impl Limits {
 pub struct Tls {
     /// The port's name in metrics and logs.
     pub name: &'static str,
-    /// Read for each new connection, because certificates are renewed.
+    /// Gives the TLS config. Each new connection calls it, because certificates are renewed.
     pub config: Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>,
     /// The whole response to a request without TLS. `None` serves it, as during a migration.
     pub refusal: Option<&'static [u8]>,
@@ -122,7 +129,7 @@ impl Peer {
 pub trait Handler: Send + Sync {
     fn call(self: Arc<Self>, request: Request, peer: &Peer) -> BoxFuture<'static, Response>;
 
-    /// Whether a connection keeps its place while it has a request or a response in progress.
+    /// Whether a connection is safe from eviction while it has a request or a response in progress.
     fn protects_requests(&self) -> bool {
         false
     }
@@ -143,7 +150,8 @@ pub trait Handler: Send + Sync {
         false
     }
 
-    /// Asked repeatedly once no byte of a response has moved for 2 s. True disconnects its client.
+    /// Whether to disconnect a stalled client. The server calls this repeatedly once no byte of a
+    /// response has moved for 2 s.
     fn evicts_stalled(&self, _stalled: Duration) -> bool {
         false
     }
@@ -221,7 +229,7 @@ pub fn serve_until(
 }
 
 impl Port {
-    /// A failure concerns this client alone.
+    /// Runs one connection from its handshake to its close. A failure concerns this client alone.
     async fn converse(
         &self,
         socket: TcpStream,
@@ -315,7 +323,8 @@ impl Port {
     }
 }
 
-/// Closing with unread bytes, as of a refused body, would reset the connection and lose the response.
+/// Reads to the end before it closes. Unread bytes, as of a refused body, would reset the connection
+/// and lose the response.
 async fn close(mut stream: Stream) -> Option<()> {
     let _ = stream.shutdown().await;
     copy(&mut stream, &mut sink()).await.ok().map(drop)

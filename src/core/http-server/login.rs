@@ -10,10 +10,12 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A token that lists many groups is large. This is more than SASL accepts by default.
+/// The limit on a bearer token. It exceeds SASL's default, because a token that lists many groups
+/// is large.
 const TOKEN_BYTES_MAX: usize = 48 * 1024;
 
-/// Gives `None` until a restarted node has replayed its log, because it may know a deleted user.
+/// Gives the node's access rules. It gives `None` until a restarted node has replayed its log,
+/// because the old rules may still have a deleted user.
 pub type CurrentRules<'a> = &'a (dyn Fn() -> Option<Arc<Rules>> + Sync);
 
 #[derive(Debug)]
@@ -41,9 +43,9 @@ pub struct Login {
 #[derive(Debug, Clone)]
 enum Validity {
     Unlimited,
-    /// Of a token or certificate, in milliseconds since 1970.
+    /// The login ends when its token or certificate expires, in milliseconds since 1970.
     Until(i64),
-    /// Until the user of these rules is deleted.
+    /// The login holds until its user, who is in these rules, is deleted.
     Password(Arc<Rules>),
 }
 
@@ -116,7 +118,8 @@ fn ended() -> LoginError {
 }
 
 impl Guard {
-    /// `refusal` is the whole response to a request without TLS.
+    /// The port's TLS options, if it has TLS. `refusal` is the whole response to a request without
+    /// TLS.
     pub fn to_tls(&self, refusal: &'static [u8]) -> Option<Tls> {
         let acceptor = self.tls.clone()?;
         Some(Tls {
@@ -132,7 +135,8 @@ impl Guard {
         self.tls.as_ref().is_some_and(|tls| tls.is_valid_for(name))
     }
 
-    /// `header` is the request's `Authorization`, which overrides a certificate.
+    /// Finds out who sent a request. `header` is its `Authorization`, which overrides a
+    /// certificate.
     pub async fn authenticate(
         &self,
         rules: CurrentRules<'_>,
@@ -190,8 +194,8 @@ impl Guard {
         format!("log in with {}", ways.into_iter().flatten().collect::<Vec<_>>().join(", or "))
     }
 
-    /// `None` for a kind of login that this port does not have. Clients that were set up for
-    /// another server send one, and still work on an open cluster.
+    /// Returns `None` for a kind of login that this port does not have. Clients that were set up
+    /// for another server send one, and must still work on an open cluster.
     async fn log_in(
         &self,
         rules: CurrentRules<'_>,

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
 
-/// Connections beyond the caps, which are kept only to be told so.
+/// How many connections beyond the caps are accepted, each for only one response.
 const SURPLUS_MAX: usize = 16;
 
 /// A connection's task, which ends when this is dropped.
@@ -23,7 +23,7 @@ impl Drop for Connection {
 }
 
 impl Connection {
-    /// Its descriptor is free only once its task is gone.
+    /// Waits for the connection's task to end, because only then is its descriptor free.
     async fn close(mut self) {
         self.task.abort();
         let _ = (&mut self.task).await;
@@ -37,7 +37,8 @@ pub(super) struct Open {
 }
 
 impl Open {
-    /// Whether a connection from `address` can be served, if need be in place of the idlest.
+    /// Whether a connection from `address` can be served. If need be, the one that has been idle
+    /// longest is closed for it.
     pub(super) async fn admit(&mut self, address: IpAddr, (total, each): (usize, usize)) -> bool {
         let served = &mut self.served;
         // A port with thousands of streams must not search them for each new connection.

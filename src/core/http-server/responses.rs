@@ -1,15 +1,15 @@
 //! The memory of one port's responses, where their size is known only once they are built.
 //!
 //! ```text
-//! wait for a turn → build → small, or there is room → send, and pay until it is sent
-//!        ↑            ↓ no room
-//!        └── wait for room ← drop the response
+//! wait for a turn → build → small, or it fits → send, and hold its memory until it is sent
+//!        ↑            ↓ it does not fit
+//!        └─ wait for memory ← drop the response
 //! ```
 //!
 //! Invariants:
 //! - A response that grows with the cluster is built in a turn, so few are built at once.
 //! - No turn is held while a client reads, so a small response never waits for a slow client.
-//! - A read that waits for room holds no response. Of other requests, only a few may wait.
+//! - A read that waits for memory holds no response. Of other requests, only a few may wait.
 //! - A response is charged at most half of the pool, so one slow reader cannot block the others.
 
 use axum::body::{HttpBody as _, to_bytes};
@@ -45,14 +45,14 @@ pub fn owner(user: &str, address: IpAddr) -> String {
     format!("{user}@{address}")
 }
 
-/// Responses that cannot be built again, and are kept while they wait for room.
+/// How many responses that cannot be built again are kept while they wait for memory.
 const KEPT_MAX: usize = 16;
 
 /// The admin port, the registry and the HTTP port each have a part of the pool, so that the clients
 /// of one cannot starve another.
 const PORTS: usize = 3;
 
-/// A request has waited too long for its turn, or for room.
+/// A request has waited too long for its turn, or for memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this node is busy with other large responses")]
 pub struct ResponsePoolBusy;
@@ -111,13 +111,13 @@ impl Responses {
                 return Ok(self.attach(lease, response).await);
             }
             drop(response);
-            // The next one may be a little larger.
+            // The response may be a little larger when it is built again.
             reserved = Some(self.reserve(owner, bytes + bytes / 8, deadline).await?);
         }
     }
 
-    /// Pays for the response to a request that must not run twice. After an error the request has
-    /// had its effect, and its response is lost.
+    /// Reserves memory for the response to a request that must not run twice. After an error the
+    /// request has had its effect, and its response is lost.
     pub async fn charge(
         &self,
         owner: &str,
@@ -138,7 +138,8 @@ impl Responses {
         self.pool.bytes() / 2
     }
 
-    /// `None` for a small response, and for a stream, whose source bounds what it holds.
+    /// The bytes to reserve. Returns `None` for a small response, and for a stream, whose source
+    /// bounds what it holds.
     fn price(&self, response: &Response) -> Option<usize> {
         let bytes = usize::try_from(response.body().size_hint().exact()?).ok()?;
         (bytes > UNCHARGED_BYTES_MAX).then(|| bytes.min(self.price_max()))

@@ -12,7 +12,7 @@ use tokio::time::{Instant, Sleep, sleep};
 /// How often a blocked write looks whether its client still takes bytes.
 const CHECK: Duration = Duration::from_secs(2);
 
-/// Exists while a write is blocked.
+/// Watches a socket's progress for as long as a write to it is blocked.
 pub(super) struct Stall {
     socket: RawFd,
     check: Pin<Box<Sleep>>,

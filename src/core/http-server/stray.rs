@@ -8,7 +8,7 @@ use axum::http::{Method, header};
 use purlin_base::env::sync::Mutex;
 use std::sync::Arc;
 
-/// Where the bytes end that a connection has received since it last sent any.
+/// How the bytes end that a connection has received since it last sent any.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum End {
     #[default]

@@ -36,7 +36,7 @@ impl<'a> Tap<'a> {
         Self { stream, socket, handler, activity, tail, flushed, stall: None }
     }
 
-    /// For a blocked write.
+    /// While a write is blocked, returns an error once the stalled client must be disconnected.
     fn poll_eviction(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         let stall = self.stall.get_or_insert_with(|| Stall::new(self.socket));
         loop {
@@ -90,7 +90,7 @@ impl AsyncWrite for Tap<'_> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // Afterwards, the unsent bytes would be those of the next response.
+        // The check comes before the write, after which the unsent bytes would be those of the next response.
         self.flushed.check();
         let written = Pin::new(&mut *self.stream).poll_write_vectored(context, slices);
         if written.is_pending() {
@@ -102,7 +102,7 @@ impl AsyncWrite for Tap<'_> {
         written
     }
 
-    /// Otherwise hyper copies bodies into a buffer that no budget pays for, and that never shrinks.
+    /// Always true, or hyper would copy bodies into a buffer that no budget covers and that never shrinks.
     fn is_write_vectored(&self) -> bool {
         true
     }
@@ -114,7 +114,7 @@ impl AsyncWrite for Tap<'_> {
         if !self.activity.is_busy() {
             self.activity.half_close().reveal();
         }
-        // The next request need not wait for it.
+        // The next request need not wait for the deliveries to settle.
         let _ = self.poll_settled(context);
         Poll::Ready(Ok(()))
     }

@@ -18,14 +18,15 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// So much is read, for so long, to keep the connection.
+/// The most bytes of a body that are read and discarded in order to keep the connection.
 const DISCARDED_BYTES_MAX: u64 = 64 * 1024;
 const DISCARD_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// Gets the body if the handler drops it before its end.
 pub(super) struct Unread {
     body: oneshot::Receiver<Incoming>,
-    /// Reading would ask the client to send a body that it still holds back.
+    /// Whether the client waits for `100 Continue`. Reading would then make it send a body that
+    /// nobody needs.
     awaits_continue: bool,
 }
 

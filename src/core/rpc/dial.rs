@@ -1,4 +1,7 @@
-//! Reaching another node: name, socket, handshake.
+//! Opens a connection to another node: resolves its name, connects and runs the handshake.
+//!
+//! Invariant: only the hello is sent here, so after any error the caller knows that its call was
+//! not carried out.
 
 use super::handshake::{
     self, Class, Hello, Identity, NoResponse, Reason, Refusal, VERSIONS, Welcome,
@@ -20,20 +23,20 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// What a probe found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Alive {
-    /// A node answers, of whatever cluster.
+    /// A node responds, of whatever cluster.
     Responds(Identity),
-    /// Nothing listens there: the machine answered that the port is closed.
+    /// Nothing listens there: the machine reported that the port is closed.
     Refused,
-    /// No answer in time, or one that says nothing about the process.
+    /// No response in time, or one that says nothing about the process.
     Unknown,
 }
 
-/// Our release, for people on the other side.
+/// This node's release, which the other side shows in messages.
 pub(super) fn release() -> String {
     env!("CARGO_PKG_VERSION").to_owned()
 }
 
-/// What a member of a cluster says of itself.
+/// The hello of a member of a cluster.
 pub(super) fn hello_of(own: &Own, wanted: Option<NodeId>) -> Hello {
     Hello {
         cluster_id: Some(own.cluster_id),
@@ -46,7 +49,7 @@ pub(super) fn hello_of(own: &Own, wanted: Option<NodeId>) -> Hello {
     }
 }
 
-/// What a process says that belongs to no cluster.
+/// The hello of a process that belongs to no cluster.
 pub(super) fn hello_of_nobody(incarnation: IncarnationId, rpc: &str) -> Hello {
     Hello {
         cluster_id: None,
@@ -75,7 +78,7 @@ pub(super) async fn dial(
 /// The relay to connect through; `None` to connect directly.
 type Detour<'a> = Option<(&'a Relay, Order)>;
 
-/// As [`dial`]. A detour gets twice the time.
+/// As [`dial`], optionally through a relay. A relayed connection gets twice the time.
 pub(super) async fn dial_by(
     address: &str,
     class: Class,
@@ -91,7 +94,7 @@ pub(super) async fn dial_by(
 
 type Greeted = (Socket, Result<Welcome, Refusal>);
 
-/// Why a hello got no answer.
+/// Why a hello got no response.
 enum HelloError {
     Connect(io::Error),
     /// The connection ended during the TLS handshake, as that of a plaintext node does.
@@ -139,7 +142,8 @@ pub(super) async fn greet_in_time(
     Err(Error::Unreachable { address: address.to_owned(), reason })
 }
 
-/// Says hello: over TLS with `trust`, else or as its permitted fallback in plaintext.
+/// Sends the hello and reads the response. With `trust` it uses TLS, and falls back to plaintext
+/// only where that is permitted.
 async fn greet(
     address: &str,
     class: Class,
@@ -205,7 +209,7 @@ fn identity_in(response: &Result<Welcome, Refusal>) -> &Identity {
     }
 }
 
-/// Connects to the first of the name's addresses that answers. Each gets a fair share of the time,
+/// Connects to the first of the name's addresses that responds. Each gets a fair share of the time,
 /// so that one that swallows packets does not hide the next.
 pub(super) async fn connect(address: &str, until: Instant) -> io::Result<TcpStream> {
     let addresses: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
@@ -241,7 +245,8 @@ fn range((oldest, newest): (u16, u16)) -> String {
     if oldest == newest { oldest.to_string() } else { format!("{oldest} to {newest}") }
 }
 
-/// The caller believes nothing that it can check itself.
+/// Verifies the welcome against the hello, because the caller does not rely on the other node's
+/// checks.
 fn check(address: &str, hello: &Hello, welcome: Welcome) -> Result<Welcome, Error> {
     let address = || address.to_owned();
     let (oldest, newest) = hello.versions;
@@ -266,7 +271,7 @@ fn check(address: &str, hello: &Hello, welcome: Welcome) -> Result<Welcome, Erro
     }
 }
 
-/// A refusal as this side's error.
+/// Converts the other node's refusal into this side's error.
 pub(super) fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
     let address = address.to_owned();
     match (refusal.reason(), hello.cluster_id, hello.wanted) {
@@ -288,7 +293,7 @@ pub(super) fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
     }
 }
 
-/// Asks who is at `address`, as a process that belongs to no cluster. With `trust`, the answer is
+/// Asks who is at `address`, as a process that belongs to no cluster. With `trust`, the response is
 /// authenticated.
 ///
 /// # Errors
@@ -363,8 +368,8 @@ fn probe_pause() -> Duration {
     Duration::from_millis(RPC_PROBE_MS / 25)
 }
 
-/// A port that closes without a word may be a Kafka client port: the commonest mix-up. Asks it the
-/// one question that each of them answers.
+/// Improves the error if `address` is a Kafka client port, which is the commonest mix-up. Such a
+/// port closes without a response, so this sends it an ApiVersions request.
 pub(super) async fn name_the_port(address: &str, error: Error) -> Error {
     let silent =
         matches!(&error, Error::Unreachable { reason, .. } if reason.starts_with("it closed"));

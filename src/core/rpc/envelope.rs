@@ -1,4 +1,5 @@
-//! A version byte in front of every payload.
+//! The payload of a call or response. It begins with a version byte, so that a node refuses an
+//! encoding that it does not know instead of misreading it.
 
 use super::Error;
 use bytes::Bytes;
@@ -6,7 +7,7 @@ use purlin_base::binary::{self, FIXINT};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What one call, or its answer, carries: an encoded value behind its version byte, and behind
+/// What one call, or its response, carries: an encoded value behind its version byte, and behind
 /// that raw bytes that are never encoded or copied.
 ///
 /// ```text
@@ -22,7 +23,7 @@ pub struct Payload {
 /// The newest version that this node writes and understands.
 const VERSION: u8 = 1;
 
-/// Enough for a fetch of a few partitions.
+/// The initial capacity for an encoded value, which is enough for a fetch of a few partitions.
 const USUAL_HEAD_BYTES: usize = 512;
 
 impl Payload {
@@ -46,7 +47,7 @@ impl Payload {
         self
     }
 
-    /// What came in a frame. Nothing of it is looked at before [`Payload::decode`].
+    /// Wraps the parts of a received frame. Nothing is validated before [`Payload::decode`].
     #[must_use]
     pub fn from_parts(head: Bytes, raw: Vec<Bytes>) -> Self {
         Self { head, raw }
@@ -58,7 +59,7 @@ impl Payload {
         (self.head, self.raw)
     }
 
-    /// Bytes of all of it.
+    /// The size of the encoded value and the raw bytes together.
     #[must_use]
     pub fn length(&self) -> usize {
         self.head.len() + self.raw.iter().map(Bytes::len).sum::<usize>()

@@ -1,15 +1,18 @@
 //! Why a call to another node failed.
+//!
+//! Invariant: every error says whether the call may have had an effect
+//! ([`Error::is_certainly_not_done`]), because that decides whether a retry is safe.
 
 use purlin_base::types::{ClusterId, NodeId};
 
-/// Why a call to another node failed, by what the caller does next.
+/// Why a call to another node failed. The variants differ in what the caller does next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Nobody answers at the address, or the call could not be handed over in time. Nothing was
+    /// Nobody responds at the address, or the call could not be handed over in time. Nothing was
     /// sent: try again later.
     #[error("no node responds at {address}: {reason}")]
     Unreachable {
-        /// What was tried.
+        /// The address that was tried.
         address: String,
         /// What happened.
         reason: String,
@@ -17,20 +20,20 @@ pub enum Error {
     /// The other side belongs to another cluster. Nothing was sent: never try again.
     #[error("the node at {address} belongs to cluster {theirs}, this one to {ours}")]
     OtherCluster {
-        /// What was tried.
+        /// The address that was tried.
         address: String,
         /// Its cluster.
         theirs: ClusterId,
         /// Our cluster.
         ours: ClusterId,
     },
-    /// Another node than expected answers at the address. Nothing was sent: wait for metadata that
+    /// Another node than expected responds at the address. Nothing was sent: wait for metadata that
     /// knows the right address.
     #[error("node {found} responds at {address}, where node {wanted} was expected")]
     OtherNode {
-        /// What was tried.
+        /// The address that was tried.
         address: String,
-        /// Who answers.
+        /// Who responds.
         found: NodeId,
         /// Who was expected.
         wanted: NodeId,
@@ -39,7 +42,7 @@ pub enum Error {
     /// many connections. Nothing was sent.
     #[error("the node at {address} refuses this one: {reason}")]
     Refused {
-        /// What was tried.
+        /// The address that was tried.
         address: String,
         /// Why.
         reason: String,
@@ -47,16 +50,16 @@ pub enum Error {
     /// The node was removed from the cluster. Nothing was sent: never try again.
     #[error("the node at {address} refuses this one: {reason}")]
     Removed {
-        /// What was tried.
+        /// The address that was tried.
         address: String,
-        /// Its words.
+        /// The reason that the other node gave.
         reason: String,
     },
     /// The two nodes have no protocol version in common: upgrade the older of the two. Nothing was
     /// sent.
     #[error("the node at {address} speaks protocol versions {theirs}, this one {ours}")]
     ProtocolVersion {
-        /// What was tried.
+        /// The address that was tried.
         address: String,
         /// What it speaks.
         theirs: String,
@@ -65,10 +68,10 @@ pub enum Error {
         /// Whether this side is the older of the two.
         ours_is_older: bool,
     },
-    /// What answers at the address does not speak the protocol of nodes. Nothing was sent.
+    /// What responds at the address does not speak the protocol of nodes. Nothing was sent.
     #[error("{address} is not the rpc port of a node: {reason}")]
     NotANode {
-        /// What was tried.
+        /// The address that was tried.
         address: String,
         /// What was seen.
         reason: String,
@@ -89,7 +92,7 @@ pub enum Error {
         /// Why.
         reason: String,
     },
-    /// The call was sent, or may have been, and no answer came: whether it was carried out is not
+    /// The call was sent, or may have been, and no response came: whether it was carried out is not
     /// known.
     #[error("no response from the node at {address}: {reason}")]
     Unknown {
@@ -126,7 +129,7 @@ impl Error {
             | Self::ProtocolVersion { .. }
             | Self::TooLarge { .. }
             | Self::Declined { .. } => true,
-            // An answer that cannot be read is an answer: the call was carried out.
+            // The other node did respond, although unreadably, so it has carried out the call.
             Self::Unknown { .. } | Self::Version { .. } | Self::Malformed(_) => false,
         }
     }

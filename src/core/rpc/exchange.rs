@@ -28,7 +28,7 @@ use tokio_rustls::server::TlsStream;
 
 /// Bytes of a request to join: all that is read from an unauthenticated peer after TLS.
 const JOIN_REQUEST_BYTES_MAX: usize = 256;
-/// How long a join or a CA update may take, including the connection.
+/// How long a join or a CA update may take, including the time to connect.
 const EXCHANGE_MS_MAX: u64 = 5_000;
 
 #[derive(Serialize, Deserialize)]

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! 0   length       u32  bytes that follow, at least 18
-//! 4   kind         u8   1 request, 2 cancel, 3 answer, 4 declined, 5 ping
+//! 4   kind         u8   1 request, 2 cancel, 3 response, 4 declined, 5 ping
 //! 5   call         u8   the number of the call within its service; 0 in cancels and pings
-//! 6   id           u64  which request; an answer has its request's. 0 in pings
+//! 6   id           u64  which request; a response has its request's. 0 in pings
 //! 14  deadline_ms  u32  requests: how long the caller waits from now on; else 0
 //! 18  head_length  u32
 //! 22  head              the encoded payload; of a decline, the reason in UTF-8
@@ -30,8 +30,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
 /// Bytes that are read at once of small frames between nodes; larger frames get a buffer each.
 const RPC_READ_CHUNK_BYTES: usize = 16 * 1024;
-/// Bytes that the buffer of a large frame grows by at most beyond what has arrived, until more than
-/// that has arrived.
+/// How far the buffer of a large frame may grow ahead of the bytes that have arrived, until more
+/// than this has arrived.
 pub const RPC_FRAME_BYTES_AHEAD_MAX: usize = 1024 * 1024;
 /// Bytes of buffers that a busy connection between nodes keeps, to fill them again.
 const RPC_KEPT_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -50,13 +50,13 @@ const JOINED_HEAD_BYTES_MAX: usize = 4096;
 pub enum Kind {
     /// A call.
     Request,
-    /// Nobody waits for the answer any more.
+    /// The caller no longer waits for the response.
     Cancel,
-    /// The answer to a call.
+    /// The response to a call.
     CallResponse,
     /// The call was not carried out; the head says why.
     Declined,
-    /// "I am still here."
+    /// A keep-alive, which a side sends when it has nothing else to send.
     Ping,
 }
 
@@ -90,13 +90,14 @@ pub struct Frame {
     pub kind: Kind,
     /// The number of the call within its service.
     pub call: u8,
-    /// Which request.
+    /// The id of the request, which its response repeats.
     pub id: u64,
     /// How long the caller waits, in milliseconds.
     pub deadline_ms: u32,
     /// The encoded payload.
     pub head: Bytes,
-    /// Raw bytes behind it. In any pieces when written, in one when read.
+    /// The raw bytes after the head. They may be in several pieces when written, and are in one
+    /// when read.
     pub raw: Vec<Bytes>,
 }
 
@@ -198,7 +199,7 @@ impl FrameReader {
         self.large.as_ref().map_or(0, |(_, wanted)| *wanted)
     }
 
-    /// Lets go of what was only kept to be used again.
+    /// Frees the buffers that were only kept for reuse.
     pub(super) fn rest(&mut self) {
         self.buffers.clear();
     }
@@ -209,8 +210,7 @@ impl FrameReader {
         io: &mut Io,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        // `read_buf` takes nothing out of the socket unless it is ready: it may be asked once and
-        // thrown away.
+        // `read_buf` is cancel safe, so its future may be polled once and dropped.
         match &mut self.large {
             Some((buffer, wanted)) => {
                 let missing = *wanted - buffer.len();
@@ -227,8 +227,8 @@ impl FrameReader {
         }
     }
 
-    /// Takes bytes that came some other way, as far as the next frame wants them; gives how many it
-    /// took.
+    /// Takes bytes that were not read from a socket, as many as the next frame needs. Returns how
+    /// many it took.
     pub fn feed(&mut self, bytes: &[u8]) -> usize {
         let mut source = bytes;
         let waker = futures::task::noop_waker();
@@ -282,7 +282,7 @@ impl FrameReader {
 #[derive(Debug, Default)]
 pub(super) struct FrameWriter {
     pieces: VecDeque<Bytes>,
-    /// Its memory is used again once the pieces from it are written.
+    /// The buffer for frame headers, which is reused once they are written.
     headers: BytesMut,
     bytes: usize,
 }
@@ -307,7 +307,7 @@ impl FrameWriter {
     }
 
     fn push_piece(&mut self, piece: Bytes) {
-        // The socket must never be offered nothing: its "0 bytes written" means that it is gone.
+        // An empty piece is skipped, because a write of 0 bytes would be taken for a closed socket.
         if !piece.is_empty() {
             self.bytes += piece.len();
             self.pieces.push_back(piece);

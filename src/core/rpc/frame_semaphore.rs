@@ -13,10 +13,11 @@ use tokio::time::timeout;
 
 const WAIT_MAX: Duration = Duration::from_millis(RPC_WRITE_STALL_MS_MAX / 5 * 4);
 
-/// One connection's access to the turn. The default admits every frame at once.
+/// One connection's handle on the node's semaphore for huge frames. The default admits every frame
+/// at once.
 #[derive(Default)]
 pub(super) struct FrameSemaphore {
-    /// A frame that exceeds it takes all of it. Others take nothing.
+    /// A frame that is larger than this budget leases all of it. Smaller frames need no lease.
     budget: Option<Budget>,
     turn: Turn,
 }
@@ -53,7 +54,7 @@ impl FrameSemaphore {
         matches!(self.turn, Turn::Waiting(_))
     }
 
-    /// Hands the turn to the complete frame, until its records are dropped.
+    /// Attaches the lease to the complete frame, which holds it until its records are dropped.
     pub(super) fn pass(&mut self, mut frame: Frame) -> Frame {
         if let Turn::Admitted(Some(lease)) = std::mem::take(&mut self.turn)
             && let Some(raw) = frame.raw.pop()

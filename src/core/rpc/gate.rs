@@ -46,7 +46,8 @@ impl Gate {
         *count <= HANDSHAKES_PER_ADDRESS_PER_S_MAX
     }
 
-    /// `Ok(None)` if the connection is over: it was closed unused, or carried one exchange.
+    /// Applies these checks to a new connection. Returns `Ok(None)` if the connection is over,
+    /// because it was closed unused or carried one exchange of CAs.
     pub(super) async fn pass(
         &self,
         mut socket: TcpStream,

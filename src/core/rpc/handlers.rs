@@ -1,4 +1,7 @@
-//! What the higher floors implement to answer calls.
+//! The traits that other crates implement to respond to calls.
+//!
+//! Invariant: a handler returns [`Declined`] only if the call had no effect, because the caller may
+//! then send it again.
 
 use super::replica::{
     FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
@@ -9,30 +12,31 @@ use purlin_base::types::{IncarnationId, NodeId, TimestampMs};
 use std::future::Future;
 use std::sync::Arc;
 
-/// Who calls: what its handshake said, checked.
+/// The caller, as the handshake has verified it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// The calling node. Nothing for a process that has no number yet: it may only ask for admission.
+    /// The calling node. It is `None` for a process without a node id, which may only request
+    /// admission.
     pub node: Option<NodeId>,
-    /// This start of its process.
+    /// The incarnation, which is new at each start of the process.
     pub incarnation: IncarnationId,
     /// Where it says that other nodes reach it, as `host:port`.
     pub rpc: String,
 }
 
-/// A handler's word that it did nothing with a call, and why. The caller gets it as
+/// A handler's refusal of a call, which promises that the call had no effect. The caller gets it as
 /// [`Error::Declined`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Declined(pub String);
 
 impl From<Error> for Declined {
-    /// A payload that could not be read.
+    /// Declines a call whose payload could not be decoded.
     fn from(error: Error) -> Self {
         Self(error.to_string())
     }
 }
 
-/// Answers the members of the Raft group.
+/// Responds to the members of the Raft group.
 pub trait RaftHandler: Send + Sync + 'static {
     /// Entries of the leader, or its heartbeat.
     fn append_entries(
@@ -56,7 +60,7 @@ pub trait RaftHandler: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Payload, Declined>> + Send;
 }
 
-/// Answers control calls: registration, heartbeats, forwarded proposals, admission.
+/// Responds to control calls: registration, heartbeats, forwarded proposals, admission.
 pub trait ControlHandler: Send + Sync + 'static {
     /// A call of a node of this cluster.
     fn control(
@@ -65,7 +69,7 @@ pub trait ControlHandler: Send + Sync + 'static {
         request: Payload,
     ) -> impl Future<Output = Result<Payload, Declined>> + Send;
 
-    /// A process without a number asks to be let into the cluster.
+    /// A process without a node id requests admission to the cluster.
     fn admit(
         &self,
         caller: Caller,
@@ -157,15 +161,15 @@ pub trait ControlHandler: Send + Sync + 'static {
         None
     }
 
-    /// Why a node may not talk to this one at all: it was removed from the cluster. Asked at every
-    /// handshake, so it must be quick. A node that is merely not known (yet) must be let in: this
-    /// node may be the one that lags.
+    /// Gives the reason if a node may not connect at all, because it was removed from the cluster.
+    /// Every handshake calls this, so it must be quick. A node that is merely unknown must be let
+    /// in, because this node's metadata may lag.
     fn refuses(&self, _node: NodeId) -> Option<String> {
         None
     }
 }
 
-/// Answers followers.
+/// Responds to followers.
 pub trait ReplicaHandler: Send + Sync + 'static {
     /// A follower wants records. `caller.node` is the proven sender; the handler compares it with
     /// the replica that the request names.
@@ -175,7 +179,7 @@ pub trait ReplicaHandler: Send + Sync + 'static {
         request: FetchRequest,
     ) -> impl Future<Output = FetchResponse> + Send;
 
-    /// A follower flushed.
+    /// A follower reports how far it has flushed its logs.
     fn report(&self, caller: Caller, report: Report)
     -> impl Future<Output = ReportResponse> + Send;
 
@@ -192,11 +196,11 @@ pub trait ReplicaHandler: Send + Sync + 'static {
 /// The handlers of a node.
 #[derive(Debug)]
 pub struct Handlers<R, C, P> {
-    /// Raft.
+    /// The handler of the metadata quorum's Raft calls.
     pub raft: Arc<R>,
-    /// Control.
+    /// The handler of control calls.
     pub control: Arc<C>,
-    /// Replicas.
+    /// The handler of partition replication.
     pub replica: Arc<P>,
 }
 

@@ -34,7 +34,7 @@ const LAYOUT: u8 = 1;
 /// [`Protocol`](super::Protocol) says which of them it offers.
 pub const VERSIONS: (u16, u16) = (1, 3);
 
-/// Bytes before the hello, and before its answer.
+/// Bytes before the hello, and before its response.
 const PREAMBLE_BYTES: usize = 8;
 
 /// What a connection is for. Each class has its own TCP connection, so that bulk never delays a
@@ -47,7 +47,7 @@ pub enum Class {
     Control,
     /// Records and flush reports.
     Bulk,
-    /// A question who is there, closed after the answer.
+    /// A check of which node is there. The connection closes after the response.
     Probe,
 }
 
@@ -77,34 +77,34 @@ impl Class {
 pub struct Identity {
     /// Its cluster.
     pub cluster_id: ClusterId,
-    /// Its number in the cluster.
+    /// Its node id.
     pub node_id: NodeId,
-    /// This start of its process.
+    /// The incarnation, which is new at each start of the process.
     pub incarnation: IncarnationId,
-    /// Its release, for people.
+    /// Its release, which only messages show.
     pub version: String,
 }
 
 /// What the caller says of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Its cluster; nothing for a process that belongs to none yet.
+    /// The caller's cluster; `None` for a process that belongs to none yet.
     pub cluster_id: Option<ClusterId>,
-    /// Its number; nothing for a process that has none yet.
+    /// The caller's node id; `None` for a process that has none yet.
     pub node_id: Option<NodeId>,
-    /// This start of its process.
+    /// The incarnation, which is new at each start of the process.
     pub incarnation: IncarnationId,
     /// Where other nodes reach it, as `host:port`.
     pub rpc: String,
-    /// Its release, for people.
+    /// The caller's release, which only messages show.
     pub release: String,
     /// The protocol versions that it speaks, oldest and newest.
     pub versions: (u16, u16),
-    /// Whom it expects, if it knows.
+    /// The node that the caller expects at this address, if it knows.
     pub wanted: Option<NodeId>,
 }
 
-/// What the called node says when all is well.
+/// The response by which the called node accepts a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     /// Who it is.
@@ -203,19 +203,19 @@ impl Refusal {
     }
 }
 
-/// Why a caller's first bytes led to nothing.
+/// Why a caller's hello could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
-    /// They are not ours.
+    /// The bytes are of another protocol.
     #[error("{0}")]
     Other(&'static str),
-    /// They are of a layout or class that this release does not know.
+    /// The bytes are of a layout or class that this release does not know.
     #[error("its layout or class is newer than this release")]
     TooNew,
-    /// They are ours, but make no sense.
+    /// The bytes are of this protocol, but malformed.
     #[error("its hello makes no sense: {0}")]
     Malformed(String),
-    /// They did not come.
+    /// The hello did not arrive in full.
     #[error("its first bytes did not come: {0}")]
     Incomplete(String),
 }
@@ -276,7 +276,7 @@ pub fn hello_bytes(class: Class, hello: &Hello) -> Vec<u8> {
     message(class.number(), Payload::encode(hello))
 }
 
-/// The bytes of the answer to a hello.
+/// The bytes of the response to a hello.
 #[must_use]
 pub fn response_bytes(response: &Result<Welcome, Refusal>) -> Vec<u8> {
     match response {
@@ -285,7 +285,7 @@ pub fn response_bytes(response: &Result<Welcome, Refusal>) -> Vec<u8> {
     }
 }
 
-/// Writes the answer to a hello.
+/// Writes the response to a hello.
 ///
 /// # Errors
 /// When the connection broke.
@@ -297,21 +297,21 @@ pub async fn write_response<Io: AsyncWrite + Unpin>(
     io.flush().await
 }
 
-/// Why the answer to a hello could not be read.
+/// Why the response to a hello could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum NoResponse {
     /// The connection broke or was closed before a single byte came.
     #[error("{0}")]
     Nothing(io::Error),
-    /// Something came that is no answer.
+    /// The bytes that arrived are not a node's response.
     #[error("{0}")]
     Other(String),
-    /// A node answers, but in a layout that this release does not know.
+    /// A node responds, but in a layout that this release does not know.
     #[error("it responds in a format that this release does not know")]
     TooNew,
 }
 
-/// Reads the answer to a hello.
+/// Reads the response to a hello.
 ///
 /// # Errors
 /// [`NoResponse`].
@@ -329,7 +329,8 @@ pub async fn read_response<Io: AsyncRead + Unpin>(
             Ok(0) | Err(_) => break,
             Ok(count) => have += count,
         }
-        // Who does not begin as a node does is told as soon as that shows: it may send no more.
+        // The magic is checked as it arrives, because another kind of server may send no more
+        // bytes.
         let seen = preamble.get(..have.min(MAGIC.len())).unwrap_or_default();
         if !MAGIC.starts_with(seen) {
             return Err(NoResponse::Other(who_responds_with(
@@ -358,7 +359,7 @@ pub async fn read_response<Io: AsyncRead + Unpin>(
     })
 }
 
-/// Guesses what calls a node's rpc port.
+/// Guesses which kind of client has connected to a node's rpc port, for the log.
 fn who_calls_with(bytes: [u8; PREAMBLE_BYTES]) -> &'static str {
     match bytes {
         [0x16, 0x03, ..] => "it speaks TLS, which this port does not",
@@ -377,7 +378,7 @@ fn who_calls_with(bytes: [u8; PREAMBLE_BYTES]) -> &'static str {
     }
 }
 
-/// Guesses what answers where a node's rpc port should be.
+/// Guesses which kind of server listens where a node's rpc port should be, for the error.
 fn who_responds_with(bytes: &[u8]) -> String {
     if bytes.starts_with(b"HTTP") {
         "an HTTP server listens there".to_owned()

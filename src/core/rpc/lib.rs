@@ -1,13 +1,18 @@
-//! Node-to-node calls over tarpc.
+//! Carries calls between the nodes of a cluster.
 //!
-//! Floor 1. One TCP port. Every connection begins with a handshake ([`handshake`]): what it is for,
-//! who calls, who answers, of which cluster, in which version. Then it carries the calls of one
-//! service: Raft, control or replica calls, each on a connection of its own, so that bulk never
-//! delays a heartbeat. Higher floors call through a [`Pool`], and answer through handlers that they
-//! give to a [`Server`].
+//! A node has one TCP port for them. Every connection begins with a [`handshake`], which states its
+//! class, both nodes, the cluster and the protocol version. It then carries the calls of one tarpc
+//! service, so that replication never delays a heartbeat. Other crates call through a [`Pool`], and
+//! respond through the handlers that they give to a [`Server`].
+//!
+//! ```text
+//! RaftPeer    ── Class::Raft ────▶ RaftHandler      the metadata quorum
+//! ControlPeer ── Class::Control ─▶ ControlHandler   heartbeats, proposals, features
+//! BulkPeer    ── Class::Bulk ────▶ ReplicaHandler   fetches and flush reports
+//! ```
 //!
 //! Invariants:
-//! - No call is made or answered on a connection whose two sides have not proved to be of one
+//! - No call is made or served on a connection whose two sides have not proved to be of one
 //!   cluster, and to be whom the other expects.
 //! - On a secure node the proof is mutual TLS, and a hello must match the caller's certificate.
 //! - A call that failed says whether it was certainly not carried out; a deadline that passed is
@@ -17,7 +22,7 @@
 //! - Frames, connections, handshakes, calls in flight and waits are bounded; memory follows the
 //!   bytes that arrived, never a length that was announced.
 //!
-//! Must never: decide anything, or know what metadata or a partition is; it carries calls.
+//! This crate decides nothing about metadata or partitions. It only carries the calls.
 
 mod bulk;
 mod calls;

@@ -15,7 +15,7 @@ pub const RPC_FRAME_BYTES_MAX: usize = METADATA_ENTRY_BYTES_MAX + 8 * 1024 * 102
 /// Bytes of one frame on a connection for records: the largest batch that a client can send, and
 /// what goes around it.
 pub const RPC_BULK_FRAME_BYTES_MAX: usize = REQUEST_BYTES_MAX + 8 * 1024 * 1024;
-/// Bytes of the hello of a connection between nodes, and of its answer.
+/// Bytes of the hello of a connection between nodes, and of its response.
 pub const RPC_HELLO_BYTES_MAX: usize = 1024;
 /// Bytes of an rpc address, as `host:port`.
 pub const RPC_ADDRESS_BYTES_MAX: usize = 300;
@@ -24,21 +24,22 @@ pub const RPC_REASON_BYTES_MAX: usize = 500;
 /// Record bytes of a small group, whose cost is mostly wake-ups. A larger one is bulk traffic, whose
 /// transfers, flushes and reads should overlap.
 pub const SMALL_GROUP_BYTES_MAX: usize = 64 * 1024;
-/// Connections from one address: all nodes of a local cluster share theirs.
+/// The most connections from one address. It is generous, because all nodes of a local cluster
+/// share an address.
 pub const RPC_CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
-/// Connections from other nodes that have not said yet who they are.
+/// The most connections that have not finished their handshake.
 pub const RPC_HANDSHAKES_MAX: usize = 512;
-/// Of them, from one address: one stranger alone cannot keep all others out.
+/// The most unfinished handshakes from one address, so that one host cannot keep all others out.
 pub const RPC_HANDSHAKES_PER_ADDRESS_MAX: usize = 64;
 /// How long the first bytes of a connection may take, in milliseconds.
 pub const RPC_HANDSHAKE_MS_MAX: u64 = 3_000;
 /// Calls in flight on one connection between nodes.
 pub const RPC_CALLS_PER_CONNECTION_MAX: usize = 256;
-/// Calls in flight on one connection for records: each may hold an answer of many bytes.
+/// Calls in flight on one connection for records: each may hold a response of many bytes.
 pub const RPC_BULK_CALLS_PER_CONNECTION_MAX: usize = 16;
 /// How long connecting to a node may take, handshake included.
 pub const RPC_CONNECT_MS_MAX: u64 = 2_000;
-/// How long a probe asks whether a process is there.
+/// How long a probe waits to learn whether a process is there.
 pub const RPC_PROBE_MS: u64 = 250;
 /// The longest deadline that a call may have, in milliseconds.
 pub const RPC_DEADLINE_MS_MAX: u64 = 600_000;
@@ -46,11 +47,11 @@ pub const RPC_DEADLINE_MS_MAX: u64 = 600_000;
 pub const RPC_BACKOFF_MS_MIN: u64 = 20;
 /// The longest such pause.
 pub const RPC_BACKOFF_MS_MAX: u64 = 500;
-/// A connection on which nothing was said for so long gets a sign of life.
+/// A connection that has sent nothing for this long sends a ping.
 pub const RPC_PING_MS: u64 = 500;
-/// A connection on which nothing was heard for so long is closed.
+/// A connection that has received nothing for this long is closed.
 pub const RPC_SILENCE_MS_MAX: u64 = 3_000;
-/// A connection on which nothing was taken for so long, although something waits, is closed.
+/// A connection whose queued bytes have not moved for this long is closed.
 pub const RPC_WRITE_STALL_MS_MAX: u64 = 5_000;
 /// How long a joining node asks its seeds before it gives up.
 pub const JOIN_MS_MAX: u64 = 15_000;

@@ -15,10 +15,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 
-/// News of lost connections that a reader may leave unread.
+/// How many disconnections a subscriber may leave unread before it loses the oldest.
 const RPC_EVENTS_MAX: usize = 1_024;
 
-/// A connection with another node ended, by its hand or by the network, not by ours.
+/// The other node or the network has ended a connection. Those that this node closes are not
+/// reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disconnected {
     /// The other node.
@@ -31,7 +32,7 @@ pub struct Disconnected {
     pub class: Class,
 }
 
-/// The table.
+/// The table of open connections by node, with the settings that all connections share.
 #[derive(Debug)]
 pub(super) struct Live {
     table: Mutex<Table>,
@@ -47,7 +48,7 @@ pub(super) struct Live {
 #[derive(Debug, Default)]
 struct Table {
     next: u64,
-    /// Shared by the turnstiles of all connections.
+    /// The budget that the frame semaphores of all connections share.
     huge_frames: Option<Budget>,
     nodes: BTreeMap<NodeId, Entry>,
 }
@@ -66,7 +67,7 @@ pub(super) struct CompetingIncarnation {
     pub(super) rpc: String,
 }
 
-/// A connection's place in the table; given back when it is dropped.
+/// A connection's entry in the table, which is removed when this is dropped.
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
     live: Arc<Live>,
@@ -74,7 +75,7 @@ pub(super) struct ConnectionSlot {
     news: Disconnected,
 }
 
-/// The reason of an end that this side decided on: nobody has to be told.
+/// The reason that is recorded when this node closes a connection. Such an end is not reported.
 pub(super) const OURS: &str = "closed by this node";
 
 impl Live {
@@ -102,7 +103,7 @@ impl Live {
         self.events.subscribe()
     }
 
-    /// Enters a connection with `node`, unless another incarnation has open ones.
+    /// Registers a connection with `node`, unless another incarnation has open ones.
     pub(super) fn claim(
         self: &Arc<Self>,
         node: NodeId,
@@ -163,7 +164,7 @@ impl ConnectionSlot {
         FrameSemaphore::new(self.live.table.lock().huge_frames.clone())
     }
 
-    /// Tells that the connection ended, unless it was this side that ended it.
+    /// Removes the entry, and reports the disconnection unless this node caused it.
     pub(super) fn vacate(self, end: &End) {
         if end.reason() != Some(OURS) {
             // Nobody listens while the node starts or stops.

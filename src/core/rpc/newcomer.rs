@@ -1,6 +1,8 @@
-//! The rpc port of a node that has no cluster yet, and the question that it answers.
+//! The rpc port of a node that has no cluster yet, and the query by which other new nodes find that
+//! out.
 //!
-//! The answer is a refusal as busy whose cluster id is zero, so any other caller tries again later.
+//! Its response is a refusal as busy with a cluster id of zero, so any other caller tries again
+//! later.
 
 use super::dial::{self, greet_in_time, hello_of_nobody, name_the_port, refused};
 use super::handshake::{Class, Identity, Reason, Refusal, read_hello, write_response};
@@ -10,7 +12,7 @@ use futures::future::BoxFuture;
 use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 
-/// A newcomer has no node id, and says in its place what it waits for.
+/// A newcomer has no node id, so that field of its response says what it waits for.
 const WOULD_FOUND: NodeId = NodeId(-2);
 const WOULD_JOIN: NodeId = NodeId(-1);
 
@@ -39,7 +41,7 @@ impl Newcomer {
 
     async fn serve_connection(self, mut socket: TcpStream) -> Option<()> {
         let (class, hello) = read_hello(&mut socket).await.ok()?;
-        // Members probe without an incarnation, and would take any answer for that of a node.
+        // Members probe without an incarnation, and would take any response for that of a node.
         if class == Class::Probe && hello.incarnation == IncarnationId::ZERO {
             return None;
         }
@@ -53,7 +55,7 @@ impl Newcomer {
         write_response(&mut socket, &Err(refusal)).await.ok()
     }
 
-    /// Asks the process at `address` for its cluster. The answer is not authenticated.
+    /// Asks the process at `address` for its cluster. The response is not authenticated.
     ///
     /// # Errors
     /// See [`Error`]. No error says whether there is a cluster.

@@ -1,4 +1,8 @@
 //! Calls to one node over one connection, which is made again when it is lost.
+//!
+//! Invariants:
+//! - One attempt to connect runs at a time, and failed attempts back off.
+//! - A call is retried only if it was never sent, so this module delivers no call twice.
 
 use super::dial::{dial_by, hello_of, probe};
 use super::handshake::{Class, Hello, Identity};
@@ -42,7 +46,7 @@ struct Link<Req, Resp> {
 
 type Dialled<Req, Resp> = Result<Arc<Link<Req, Resp>>, Error>;
 
-/// A place for one connection.
+/// Holds the connection of one class to one node, and opens it again when it is lost.
 #[derive(Debug)]
 pub(super) struct Slot<Req, Resp> {
     pub(super) node: NodeId,
@@ -111,7 +115,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         }
     }
 
-    /// The node is there: what waits for the next attempt need not wait any longer.
+    /// Resets the backoff, because the node is known to be up.
     pub(super) fn encourage(&self) {
         let mut state = self.state.lock();
         state.backoff.reset();
@@ -165,7 +169,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
                 return Step::Use(Arc::clone(link));
             }
             Phase::Open(link) => {
-                // One that never lasts must not become a storm of attempts.
+                // A connection that ended early counts as a failure, or it would cause a storm of attempts.
                 let lasted = link.since.elapsed() >= Duration::from_millis(RPC_BACKOFF_MS_MAX);
                 state.phase = Phase::Idle;
                 if lasted {
@@ -184,7 +188,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         let (sender, outcome) = watch::channel(None);
         state.phase = Phase::Dialling(outcome.clone());
         drop(state);
-        // A task of its own, so that the attempt goes on when the call that began it gives up.
+        // The attempt has its own task, so that it goes on when the call that began it gives up.
         let slot = Arc::clone(self);
         spawn::spawn("rpc connect", async move {
             let (via, dialled) = loop {
@@ -259,7 +263,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
             let outcome =
                 call_over(&link.channel, &self.address, &payload, until, make, take).await;
             match outcome {
-                // It was lost unnoticed since the last call, and this one was never sent.
+                // The connection was lost unnoticed, and this call was never sent, so a retry is safe.
                 Err(Error::Unreachable { .. }) if !retried && Instant::now() < until => {
                     link.end.set("its calls go nowhere".to_owned());
                     retried = true;
@@ -273,7 +277,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
 impl<Req, Resp> State<Req, Resp> {
     fn fail(&mut self) {
         let pause_ms = self.backoff.step().as_millis() as u64;
-        // A quarter of chance, so that many nodes do not knock at once.
+        // Jitter shortens the pause by up to a quarter, so that nodes do not all reconnect at once.
         let jitter_ms = rng::positive_i32().unsigned_abs() as u64 % (pause_ms / 4 + 1);
         self.not_before = Instant::now() + Duration::from_millis(pause_ms - jitter_ms);
     }
@@ -281,7 +285,7 @@ impl<Req, Resp> State<Req, Resp> {
 
 /// Refuses what the other side would refuse to read.
 pub(super) fn fits(payload: &Payload, class: Class) -> Result<(), Error> {
-    // A little is left for the frame around it.
+    // The margin is for the frame's header.
     let bytes = payload.length();
     let bytes_max = frame_bytes_max(class) - 1024;
     if bytes > bytes_max { Err(Error::TooLarge { bytes, bytes_max }) } else { Ok(()) }
@@ -295,8 +299,8 @@ pub fn is_duplicate(error: &Error) -> bool {
     matches!(error, Error::Refused { reason, .. } if reason.contains(DUPLICATE))
 }
 
-/// Enters a connection into the table of live incarnations. Where another incarnation is in the way
-/// it is asked whether it lives.
+/// Registers a connection in the table of live incarnations. If another incarnation holds the node
+/// id, it is probed, and evicted unless it responds.
 pub(super) async fn claim(
     live: &Arc<Live>,
     node: NodeId,
@@ -305,7 +309,7 @@ pub(super) async fn claim(
     class: Class,
     end: &End,
 ) -> Result<ConnectionSlot, String> {
-    // Once for the rival, and once more for one that came meanwhile.
+    // The claim is repeated, because another incarnation may register during the probe.
     for _ in 0..3 {
         let competitor = match live.claim(node, incarnation, rpc, class, end.clone()) {
             Ok(slot) => return Ok(slot),
@@ -349,7 +353,7 @@ pub(super) fn start<Req: WireRequest, Resp: WireResponse>(
             () = dispatch => {}
             () = end.wait() => {}
         }
-        // Nobody calls any more, if nothing else was said.
+        // If no reason is recorded yet, this node has dropped its last handle.
         end.set(OURS.to_owned());
         purlin_base::debug!(?class, reason = end.reason(), "a connection to a node ended");
         if let Some(slot) = slot {
@@ -415,7 +419,7 @@ pub struct ControlPeer(pub(super) Arc<Slot<ClusterRequest, ClusterResponse>>);
 #[derive(Debug, Clone)]
 pub struct BulkPeer(pub(super) Arc<Slot<ReplicaRequest, ReplicaResponse>>);
 
-/// Makes a call and takes its own kind of answer.
+/// Makes a call and extracts the matching variant of the response.
 macro_rules! call {
     ($slot:expr, $payload:expr, $deadline:expr, $request:ident, $response:ident, $call:ident) => {
         $slot
@@ -526,7 +530,7 @@ impl ControlPeer {
         by_service!(Audit Bucket Delivery Lag Login Mirror Registry Transaction)
     }
 
-    /// Asks the node who it is: a round trip through all of it, unlike a probe.
+    /// Asks the node who it is: a call on the pooled connection, unlike a probe.
     ///
     /// # Errors
     /// As [`RaftPeer::append_entries`].

@@ -1,4 +1,7 @@
-//! Connections to other nodes, made when they are used.
+//! A node's connections to other nodes, which are opened when they are first used.
+//!
+//! Invariant: the pool has at most one connection of each class to a node, apart from the direct
+//! ones that relaying needs.
 
 use super::dial::{self, Alive, dial, hello_of_nobody, name_the_port};
 use super::handshake::{Class, Identity};
@@ -23,14 +26,14 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
-/// Who this process is to other nodes.
+/// The identity and address that this process gives to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Own {
     /// Its cluster.
     pub cluster_id: ClusterId,
-    /// Its number.
+    /// Its node id.
     pub node_id: NodeId,
-    /// This start of its process.
+    /// The incarnation, which is new at each start of the process.
     pub incarnation: IncarnationId,
     /// Where other nodes reach it, as `host:port`.
     pub rpc: String,
@@ -62,12 +65,13 @@ impl<Req, Resp> Default for SlotsOf<Req, Resp> {
     }
 }
 
-/// Who connects, and by which routes; without any, always directly.
+/// What a slot needs to connect: the identity, the connection table and the routes. Without routes
+/// it always connects directly.
 pub(super) type Origin<'a> = (&'a Arc<Own>, &'a Arc<Live>, Option<&'a Arc<Relay>>);
 
 impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
-    /// The node's slot. One for another address takes the place of the old one, whose connection is
-    /// closed.
+    /// Returns the node's slot. If the node's address has changed, a new slot replaces the old one,
+    /// whose connection is closed.
     pub(super) fn of(
         &self,
         node: NodeId,
@@ -206,7 +210,7 @@ impl Pool {
         BulkPeer(self.slots.bulk.of(node, address, Class::Bulk, self.origin()))
     }
 
-    /// News of connections that ended. A reader that falls behind loses the oldest news.
+    /// Subscribes to lost connections. A subscriber that falls behind loses the oldest events.
     #[must_use]
     pub fn disconnections(&self) -> broadcast::Receiver<Disconnected> {
         self.live.events()
@@ -217,7 +221,7 @@ impl Pool {
         dial::probe(address, self.live.trust.as_deref()).await
     }
 
-    /// Closes all connections with a node, in both directions. Nobody is told.
+    /// Closes all connections with a node, in both directions. No disconnection is reported.
     pub fn forget(&self, node: NodeId) {
         self.slots.raft.forget(node);
         self.slots.control.forget(node);
@@ -231,7 +235,7 @@ impl Pool {
         self.live.all()
     }
 
-    /// A node that just connected can be connected to again, whatever failed before.
+    /// Resets the backoff towards a node that has just connected, because it is evidently up.
     pub(super) fn encourage(&self, node: NodeId) {
         self.slots.raft.encourage(node);
         self.slots.control.encourage(node);
@@ -240,8 +244,8 @@ impl Pool {
     }
 }
 
-/// Asks the node at `seed` to be let into its cluster: for a process that has no number (and knows
-/// no cluster id) yet. Gives the seed's identity and the answer of its
+/// Asks the node at `seed` to be let into its cluster: for a process that has no node id (and knows
+/// no cluster id) yet. Gives the seed's identity and the response of its
 /// [`ControlHandler::admit`](super::ControlHandler::admit). With `trust`, the call uses mutual TLS.
 ///
 /// # Errors

@@ -9,7 +9,7 @@
 //! The calls are the same in all three.
 //!
 //! Invariant: a node that may migrate its cluster, or whose cluster is finalised, has no version in
-//! common with an older release. Only a probe is answered in any version.
+//! common with an older release. Only a probe gets a response in any version.
 
 use super::handshake::{Identity, Refusal, VERSIONS, Welcome};
 use purlin_base::types::version::{MetadataVersion, VersionGate};

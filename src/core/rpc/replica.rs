@@ -1,10 +1,9 @@
-//! What followers and leaders of partitions tell each other: the typed values of the `Replica`
-//! service.
+//! The messages of partition replication: the requests and responses of the `Replica` service.
 //!
-//! A follower asks with its end and the epoch of its last record; the leader answers with records,
-//! or with the place where the two logs part (KIP-595's form of truncation by epoch). Fetch sessions
-//! are incremental, as KIP-227's: after the first request only partitions whose numbers changed are
-//! named.
+//! A follower fetches with its log end offset and the epoch of its last record. The leader responds
+//! with records, or with the point at which the two logs diverge, as in KIP-595. Fetch sessions are
+//! incremental, as in KIP-227: after the first request, only partitions whose state changed are
+//! named. Unlike in Kafka, a follower also sends a [`Report`] of what it has flushed.
 //!
 //! Record bytes are no part of the encoded values. They travel raw behind them
 //! ([`Payload`]), so that the leader's cached batches go to the socket, and from the
@@ -16,8 +15,8 @@ use bytes::{Bytes, BytesMut};
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
-/// Record bytes of one partition that are copied out of a much larger frame, rather than keeping the
-/// frame alive.
+/// Up to this many record bytes of one partition are copied out of a much larger frame, so that
+/// they do not keep the frame in memory.
 const RPC_COPIED_RECORD_BYTES_MAX: usize = 16 * 1024;
 
 /// A follower's request for everything new in the partitions that it copies from one leader node.
@@ -25,13 +24,13 @@ const RPC_COPIED_RECORD_BYTES_MAX: usize = 16 * 1024;
 pub struct FetchRequest {
     /// The follower.
     pub replica: NodeId,
-    /// Its registration, so that a fetch from before its restart counts for nothing.
+    /// The follower's broker epoch, so that the leader ignores a fetch from before its restart.
     pub broker_epoch: BrokerEpoch,
     /// The session that this continues; 0 to begin one.
     pub session_id: i32,
     /// The number of this request within the session; 0 for the first, which names every partition.
     pub session_epoch: i32,
-    /// Bytes of records that the answer may have; one batch is sent even where it is larger.
+    /// Bytes of records that the response may have; one batch is sent even where it is larger.
     pub bytes_max: u32,
     /// Milliseconds that the leader may wait for something new.
     pub wait_ms_max: u32,
@@ -41,7 +40,7 @@ pub struct FetchRequest {
     pub forgotten: Vec<(TopicId, PartitionIndex)>,
 }
 
-/// Where a follower stands in one partition.
+/// A follower's state in one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchPartition {
     /// The topic.
@@ -51,11 +50,11 @@ pub struct FetchPartition {
     pub partition: PartitionIndex,
     /// The leader epoch in which the follower follows.
     pub leader_epoch: LeaderEpoch,
-    /// The end of the follower's log: what it wants next.
+    /// The follower's log end offset, which is the fetch offset.
     pub end: Offset,
     /// The epoch of the follower's last record; [`LeaderEpoch::NONE`] when it has none.
     pub last_epoch: LeaderEpoch,
-    /// Up to where the follower's log is on its disk.
+    /// The offset up to which the follower has flushed its log.
     pub flushed: Offset,
     /// Where the follower's log starts.
     pub log_start: Offset,
@@ -63,7 +62,7 @@ pub struct FetchPartition {
     pub high_watermark: Offset,
 }
 
-/// A leader's answer to a [`FetchRequest`].
+/// A leader's response to a [`FetchRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchResponse {
     /// Why the whole request was refused; the rest is empty then.
@@ -72,7 +71,7 @@ pub struct FetchResponse {
     pub session_id: i32,
     /// The number of the request that this answers.
     pub session_epoch: i32,
-    /// Partitions with news.
+    /// The partitions that have new records, new offsets or an error.
     pub partitions: Vec<FetchedPartition>,
     /// The record bytes of all partitions, in their order and in any pieces: partition by partition
     /// they add up to its [`Fetched::record_bytes`]. See [`FetchResponse::into_partitions`].
@@ -88,38 +87,39 @@ pub struct FetchedPartition {
     pub topic_id: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
-    /// The news, or why there are none.
+    /// What was fetched, or why nothing was.
     pub outcome: Result<Fetched, ReplicaError>,
 }
 
-/// News of one partition.
+/// The result of a fetch for one partition. Its records travel apart from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetched {
     /// The leader's high watermark.
     pub high_watermark: Offset,
     /// Where the leader's log starts.
     pub log_start: Offset,
-    /// How many of the answer's record bytes belong to this partition.
+    /// How many of the response's record bytes belong to this partition.
     pub record_bytes: u32,
-    /// The logs differ: the largest epoch of the leader that is not above the follower's last one,
-    /// and where that epoch ends at the leader. No records come with it. For a tiered partition,
-    /// the bytes are a producer snapshot as of `log_start`, and an unknown epoch means that the
-    /// follower is out of range.
+    /// Set if the logs diverge: the leader's largest epoch that is not above the follower's last
+    /// one, and that epoch's end offset on the leader. No records come with it. For a tiered
+    /// partition, the bytes are a producer snapshot as of `log_start`, and an unknown epoch means
+    /// that the follower is out of range.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// The follower's end as the leader counts it, where the follower is in neither the maximal
-    /// ISR nor the ELR: what it has above that is needed by nobody, and if it is damaged it may be
-    /// cut.
+    /// The follower's end offset as the leader counts it, if the follower is in neither the maximal
+    /// ISR nor the ELR. Nobody depends on its records above that offset, so it may truncate them if
+    /// they are corrupt.
     pub spared_above: Option<Offset>,
 }
 
-/// A follower's word that more of its logs is on its disk, sent as soon as it is.
+/// A follower's report that it has flushed more of its logs. It is sent at once, without waiting
+/// for the next fetch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// The follower.
     pub replica: NodeId,
-    /// Its registration.
+    /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// What was flushed.
+    /// The partitions whose flushed offset has advanced.
     pub partitions: Vec<ReportPartition>,
 }
 
@@ -135,11 +135,11 @@ pub struct ReportPartition {
     pub leader_epoch: LeaderEpoch,
     /// The end of the follower's log.
     pub end: Offset,
-    /// Up to where it is on the follower's disk.
+    /// The offset up to which the follower has flushed its log.
     pub flushed: Offset,
 }
 
-/// A leader's answer to a [`Report`]: only what it did not accept.
+/// A leader's response to a [`Report`]: only what it did not accept.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportResponse {
     /// Why the whole report was refused.
@@ -175,13 +175,13 @@ impl RangeRequest {
     }
 }
 
-/// Why a leader does not answer a follower, by what the follower does next.
+/// Why a leader refuses a follower's request. Each variant says what the follower does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum ReplicaError {
     /// The request is of an older leader epoch: wait for the metadata.
     #[error("the request is of an older leader epoch")]
     FencedLeaderEpoch,
-    /// The request is of a newer leader epoch than this node knows: ask again.
+    /// The request is of a newer leader epoch than this node knows: retry.
     #[error("the request is of a leader epoch that this node does not know yet")]
     UnknownLeaderEpoch,
     /// This node does not lead the partition: wait for the metadata.
@@ -190,13 +190,13 @@ pub enum ReplicaError {
     /// This node has no such partition (yet): wait for the metadata.
     #[error("this node has no such partition")]
     UnknownPartition,
-    /// The asking node is no replica of the partition: wait for the metadata.
+    /// The calling node is not a replica of the partition: wait for the metadata.
     #[error("the asking node is not a replica of the partition")]
     NotReplica,
-    /// The asking node's registration is not the current one.
+    /// The calling node's broker epoch is not its current one.
     #[error("the asking node's broker epoch is not the current one")]
     StaleBrokerEpoch,
-    /// The wanted offset is not in the leader's log: begin at its start, or cut to its end.
+    /// The fetch offset is not in the leader's log: begin at its start, or truncate to its end.
     #[error("the wanted offset is not in the leader's log, which spans {start} to {end}")]
     OffsetOutOfRange {
         /// The leader's log start offset.
@@ -217,13 +217,13 @@ pub enum ReplicaError {
     /// name it again.
     #[error("the partition's replicas changed: name it again")]
     NameAgain,
-    /// The leader has its hands full, or is starting or stopping: ask again later.
+    /// The leader is overloaded, starting or stopping: retry later.
     #[error("the leader is busy")]
     Busy,
 }
 
 impl Report {
-    /// As [`FetchRequest::decode`].
+    /// Decodes a report. It is compiled here for the same reason as [`FetchRequest::decode`].
     #[inline(never)]
     pub(super) fn decode(payload: &Payload) -> Result<Self, Error> {
         payload.decode()
@@ -231,13 +231,14 @@ impl Report {
 }
 
 impl FetchRequest {
-    /// Compiled here, and not with the generic server in a crate that is optimised for size.
+    /// Decodes a request. This wrapper is compiled here, and not with the generic server in a crate
+    /// that is optimised for size.
     #[inline(never)]
     pub(super) fn decode(payload: &Payload) -> Result<Self, Error> {
         payload.decode()
     }
 
-    /// The request as it travels.
+    /// Encodes the request for the wire.
     #[must_use]
     pub fn encode(&self) -> Payload {
         Payload::encode(self)
@@ -245,7 +246,7 @@ impl FetchRequest {
 }
 
 impl FetchResponse {
-    /// An answer that refuses the whole request.
+    /// A response that refuses the whole request.
     #[must_use]
     pub fn refused(error: ReplicaError) -> Self {
         Self {
@@ -257,7 +258,8 @@ impl FetchResponse {
         }
     }
 
-    /// The answer as it travels: the record bytes behind the rest, not copied.
+    /// Encodes the response for the wire. The record bytes follow the encoded value, and are not
+    /// copied.
     #[must_use]
     pub fn encode(mut self) -> Payload {
         let records = std::mem::take(&mut self.records);
@@ -344,7 +346,7 @@ struct Pieces {
 }
 
 impl Pieces {
-    /// The next `wanted` bytes, in one piece; nothing when there are fewer.
+    /// Takes the next `wanted` bytes in one piece. Returns `None` if there are fewer.
     fn take(&mut self, wanted: usize) -> Option<Bytes> {
         while self.current.is_empty() && wanted > 0 {
             self.current = self.rest.next()?;

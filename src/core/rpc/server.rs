@@ -1,4 +1,10 @@
-//! The listening side.
+//! The rpc port: accepts connections, checks their handshakes and passes their calls to the
+//! handlers.
+//!
+//! Invariants:
+//! - No call is read before the caller's hello and certificate have been checked.
+//! - Connections are bounded in all and per address, and more tightly until they have identified
+//!   themselves.
 
 use super::gate::{Gate, Passed};
 use super::handshake::{
@@ -39,10 +45,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime;
 use tokio::time::{Instant, timeout_at};
 
-/// Warnings about strangers on the rpc port are at least so far apart, in milliseconds.
+/// The least time between two warnings about unknown callers on the rpc port, in milliseconds.
 const RPC_BAD_HELLO_WARNING_MS: u64 = 10_000;
 
-/// Answers other nodes on the rpc port.
+/// Responds to other nodes on the rpc port.
 #[derive(Debug)]
 pub struct Server<R, C, P>(Arc<Inner<R, C, P>>);
 
@@ -60,24 +66,24 @@ struct Inner<R, C, P> {
 #[derive(Debug, Default, Clone, Copy)]
 struct Count {
     open: usize,
-    /// Of them, those that have not said yet who they are.
+    /// Those of the connections that have not identified themselves yet.
     nameless: usize,
 }
 
-/// Who is connected, by number only.
+/// The counts of open connections, by which the port enforces its limits.
 #[derive(Debug, Default)]
 struct Crowd {
     /// The port's share of the descriptors, if it has one.
     share: Option<usize>,
     all: Count,
     by_address: BTreeMap<IpAddr, Count>,
-    /// When a stranger was last warned of.
+    /// When the last warning about an unknown caller was logged.
     warned: Option<Instant>,
 }
 
 impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     /// A server for the node that `pool` speaks for. The two share the table of live incarnations
-    /// and the news of lost connections.
+    /// and the events of lost connections.
     #[must_use]
     pub fn new(pool: Pool, handlers: Handlers<R, C, P>) -> Self {
         let identity = Arc::new(pool.identity());
@@ -121,7 +127,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
             match accepted {
                 Ok((socket, from)) => self.take(socket, from, &shutdown),
                 Err(error) => {
-                    // Out of descriptors, most likely: breathe, or this loop would spin.
+                    // The process is most likely out of descriptors. Without a pause, this loop would spin.
                     purlin_base::warn!(%error, "cannot accept a node's connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
@@ -138,7 +144,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
             }
             Err(reason) => {
                 inner.warn(from, reason);
-                // As far as the socket takes it at once; nobody waits for one too many.
+                // The refusal is written without blocking, because a surplus connection is not worth a wait.
                 let refusal = Refusal::new((*inner.identity).clone(), Reason::Busy, reason);
                 let _ = socket.try_write(&response_bytes(&Err(refusal)));
             }
@@ -146,7 +152,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     }
 }
 
-/// A connection's place in the crowd.
+/// A connection's share of the port's limits, which is released when it is dropped.
 struct Seat<R, C, P> {
     inner: Arc<Inner<R, C, P>>,
     address: IpAddr,
@@ -158,7 +164,7 @@ impl<R, C, P> Seat<R, C, P> {
         let mut crowd = inner.crowd.lock();
         let here = crowd.by_address.get(&address).copied().unwrap_or_default();
         let share = crowd.share.unwrap_or(RPC_CONNECTIONS_MAX);
-        // Pings and relays need more. Strangers cannot use that part.
+        // Pings and relays need more. Unidentified callers cannot use that part.
         if crowd.all.open >= share + share / 2 {
             return Err("there are too many connections of nodes");
         }
@@ -205,7 +211,7 @@ impl Crowd {
 }
 
 impl<R, C, P> Inner<R, C, P> {
-    /// Says that somebody was turned away, at bounded cost: hostile callers must not fill the log.
+    /// Logs a refused connection, at bounded cost: hostile callers must not fill the log.
     fn warn(&self, from: SocketAddr, reason: &str) {
         let mut crowd = self.crowd.lock();
         let quiet = Duration::from_millis(RPC_BAD_HELLO_WARNING_MS);
@@ -220,8 +226,8 @@ impl<R, C, P> Inner<R, C, P> {
     }
 }
 
-/// Where a caller is reached: a listener on every address of its machine is reached at the one that
-/// it called from.
+/// The address at which a caller can be reached. One that listens on all interfaces is reached at
+/// the address that it called from.
 fn reachable(rpc: String, from: SocketAddr) -> String {
     match rpc.parse::<SocketAddr>() {
         Ok(listens) if listens.ip().is_unspecified() => {
@@ -231,9 +237,9 @@ fn reachable(rpc: String, from: SocketAddr) -> String {
     }
 }
 
-/// Answers the calls of one connection until it ends. Dropping this takes the calls with it that
-/// are being answered. (A macro, because only for a known service the compiler sees that its futures
-/// may change threads.)
+/// Serves the calls of one connection until it ends. Dropping the future cancels the calls in
+/// progress. This is a macro, because the compiler sees that a service's futures are `Send` only if
+/// it knows the service.
 macro_rules! run {
     ($socket:expr, $class:expr, $end:expr, $serve:expr, $request:ty, $response:ty) => {{
         let transport = Transport::<_, ClientMessage<$request>, Response<$response>>::new(
@@ -300,7 +306,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         });
     }
 
-    /// Shakes hands, and serves whoever passes.
+    /// Runs the handshake, and serves the caller if it passes.
     async fn greet(
         self: Arc<Self>,
         socket: TcpStream,
@@ -341,7 +347,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
             return self.serve(socket, class, caller, slot, end, seat, shutdown).await;
         };
         let _inside = runtime.enter();
-        // Registered anew, or this runtime would have to wake that one for each frame.
+        // The socket is registered again, or this runtime would have to wake the other one for each
+        // frame.
         match socket.move_here() {
             Ok(()) => {
                 let connection = self.serve(socket, class, caller, slot, end, seat, shutdown);
@@ -351,7 +358,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         }
     }
 
-    /// The handshake. `Ok(None)` when the answer was all that the caller wanted.
+    /// Runs the handshake. Returns `Ok(None)` if the caller wanted only the response, as a probe
+    /// does.
     async fn shake(
         &self,
         socket: &mut Socket,
@@ -406,7 +414,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         Refusal { versions, ..Refusal::new((*self.identity).clone(), reason, text) }
     }
 
-    /// Who may come in, as far as the hello and the certificate tell. Gives the version to speak.
+    /// Checks whether the hello and the certificate allow this caller in, and returns the protocol
+    /// version to use.
     fn look_at(&self, class: Class, hello: &Hello, peer: Option<&Subject>) -> Result<u16, Refusal> {
         let own = self.pool.own();
         let (oldest, newest) = self.pool.live.versions();

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use tarpc::context::{self, Context};
 use tarpc::{ClientMessage, Request, Response};
 
-/// Whether a call was handed to the connection. The side that waits and the side that writes agree
-/// on it, so that "never sent" is certain when it is said.
+/// Whether a call was handed to the connection. The caller and the writer decide that atomically,
+/// so that a call which is reported as never sent is never sent later.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Ticket(Arc<AtomicU8>);
 
@@ -43,17 +43,17 @@ pub(super) struct Call {
     pub(super) ticket: Ticket,
 }
 
-/// What comes back.
+/// The response to a call, or the handler's refusal.
 pub(super) type CallResponse = Result<Payload, Declined>;
 
-/// Between any two nodes.
+/// The control calls, which any two nodes may exchange.
 #[tarpc::service(derive = [])]
 pub(super) trait Cluster {
-    /// Who are you?
+    /// Returns the called node's identity.
     async fn identify(call: Call) -> CallResponse;
     /// Registration, heartbeats, forwarded proposals.
     async fn control(call: Call) -> CallResponse;
-    /// Admission of a process without a number.
+    /// Admits a process that has no node id.
     async fn admit(call: Call) -> CallResponse;
     /// Verification of transactional writes, and markers.
     async fn transaction(call: Call) -> CallResponse;
@@ -79,7 +79,7 @@ pub(super) trait Cluster {
     async fn lag(call: Call) -> CallResponse;
 }
 
-/// Between members of the Raft group.
+/// The calls between members of the metadata quorum.
 #[tarpc::service(derive = [])]
 pub(super) trait Raft {
     /// Entries, or a heartbeat.
@@ -90,12 +90,12 @@ pub(super) trait Raft {
     async fn install_snapshot(call: Call) -> CallResponse;
 }
 
-/// From followers to leaders of partitions.
+/// The calls of partition replication.
 #[tarpc::service(derive = [])]
 pub(super) trait Replica {
-    /// Records, please.
+    /// A follower's fetch.
     async fn fetch(call: Call) -> CallResponse;
-    /// This much is flushed.
+    /// A follower's report of what it has flushed.
     async fn report(call: Call) -> CallResponse;
     /// Batches for a repair, from any replica.
     async fn read_range(call: Call) -> CallResponse;
@@ -108,7 +108,7 @@ pub(super) trait WireRequest: tarpc::RequestName + Sized + Send + 'static {
     fn from_parts(number: u8, call: Call) -> Option<Self>;
 }
 
-/// A service's answers on the wire.
+/// A service's responses on the wire.
 pub(super) trait WireResponse: Sized + Send + 'static {
     fn into_parts(self) -> (u8, CallResponse);
     fn from_parts(number: u8, reply: CallResponse) -> Option<Self>;
@@ -146,7 +146,7 @@ numbered!(ReplicaRequest, ReplicaResponse, { 1 => Fetch, 2 => Report, 3 => ReadR
 
 /// What a connection writes.
 pub(super) trait Outgoing {
-    /// Nothing when the call was withdrawn.
+    /// Returns `None` if the call was withdrawn.
     fn into_frame(self) -> Option<Frame>;
 }
 

@@ -1,7 +1,8 @@
 //! The rpc port of a node that does not know yet whether it may start.
 //!
-//! It tells who it is, so that nodes that start together neither wait for each other nor miss each
-//! other. It accepts no call, so no other node counts it as the owner of its id.
+//! The port gives the node's identity, so that nodes that start together neither wait for each
+//! other nor miss each other. It accepts no call, so no other node counts this one as the owner of
+//! its id.
 
 use super::gate::Gate;
 use super::handshake::{Class, Identity, Reason, Refusal, Welcome, read_hello, write_response};

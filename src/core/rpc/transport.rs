@@ -1,8 +1,8 @@
 //! Frames over a socket, as the stream and sink that tarpc works on.
 //!
-//! Both sides say that they live when they have nothing else to say; a side that hears nothing for
-//! `RPC_SILENCE_MS_MAX`, or gets nothing out for `RPC_WRITE_STALL_MS_MAX`, ends the connection. So
-//! half-open connections go away on both sides, however quiet they are.
+//! Each side sends a ping when it has nothing else to send. It ends the connection if it receives
+//! nothing for `RPC_SILENCE_MS_MAX`, or can write nothing for `RPC_WRITE_STALL_MS_MAX`. Both sides
+//! thus close a half-open connection, even an idle one.
 //!
 //! A broken connection is a stream that ends; [`End`] says why.
 
@@ -25,7 +25,7 @@ use tokio::time::{Instant, Sleep, sleep};
 /// Bytes that may wait on a connection between nodes before no further message is queued.
 const RPC_WRITE_QUEUE_BYTES_MAX: usize = 256 * 1024;
 
-/// That a connection ended, and why. Shared by the transport and whoever started it.
+/// Records that a connection has ended, and why. The transport and its owner share it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct End(Arc<Ended>);
 
@@ -36,7 +36,7 @@ struct Ended {
 }
 
 impl End {
-    /// Why it ended; nothing while it lives.
+    /// Why the connection ended; `None` while it is open.
     pub(super) fn reason(&self) -> Option<&str> {
         self.0.reason.get().map(String::as_str)
     }
@@ -64,11 +64,11 @@ pub(super) struct Transport<Io, In, Out> {
     writer: FrameWriter,
     length_max: usize,
     beat: Pin<Box<Sleep>>,
-    /// Beats since something was heard.
+    /// Ping intervals since a byte was received.
     quiet: u64,
-    /// Beats since something went out although something waits.
+    /// Ping intervals for which queued bytes have not moved.
     stuck: u64,
-    /// Whether anything was written since the last beat.
+    /// Whether anything was written in this ping interval.
     spoke: bool,
     end: End,
     types: PhantomData<fn(Out) -> In>,
@@ -107,7 +107,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         self.writer.bytes() >= RPC_WRITE_QUEUE_BYTES_MAX
     }
 
-    /// Ends the stream at the next look at it.
+    /// Ends the stream at its next poll.
     fn break_off(&mut self, reason: impl std::fmt::Display, cx: &mut Context<'_>) {
         self.end.set(reason.to_string());
         cx.waker().wake_by_ref();
@@ -151,7 +151,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         }
     }
 
-    /// The next frame that is not a ping; nothing at the end.
+    /// The next frame that is not a ping; `None` once the connection has ended.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame>> {
         loop {
             match self.reader.next_frame() {
@@ -179,14 +179,15 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         }
     }
 
-    /// Keeps the beat. `read` says that all that had arrived was read before: only then is silence
-    /// held against the other side, and not time in which this process itself stood still.
+    /// Sends pings and checks the timeouts. `read` says that all bytes that had arrived were read.
+    /// Only then does silence count, so that a pause of this process is not blamed on the other
+    /// side.
     fn poll_beat(&mut self, cx: &mut Context<'_>, read: bool) {
         while self.beat.as_mut().poll(cx).is_ready() {
             self.beat.as_mut().reset(Instant::now() + BEAT);
             if read {
                 self.quiet += 1;
-                // Nothing came since the last beat: this is no time to hold on to memory.
+                // The connection is idle, so it frees its spare buffers.
                 if self.quiet > 1 {
                     self.reader.rest();
                 }
@@ -264,7 +265,7 @@ where
         }
         let full = this.is_full();
         if full {
-            // Whoever waits here may not read meanwhile: the beat must go on.
+            // A task that waits here may not read meanwhile, so pings must be sent from here too.
             this.poll_beat(cx, false);
         }
         if full && this.end.reason().is_none() { Poll::Pending } else { Poll::Ready(Ok(())) }
@@ -273,14 +274,15 @@ where
     fn start_send(self: Pin<&mut Self>, message: Out) -> Result<(), Infallible> {
         let this = self.get_mut();
         if this.end.reason().is_some() {
-            // Not looked at, so a call counts as not sent.
+            // The message is dropped before its ticket is marked, so a call counts as not sent.
             return Ok(());
         }
         let Some(frame) = message.into_frame() else { return Ok(()) };
         let length = frame.length();
         if length > this.length_max {
-            // Requests are measured before they get here. An answer of this size is a mistake of
-            // a handler; the caller must not wait for it, nor take the call for not done.
+            // Requests are measured before they get here, so this is a handler's oversized
+            // response. The caller must neither wait for it nor conclude that the call had no
+            // effect.
             purlin_base::error!(length, this.length_max, "a response exceeds the frame limit");
             this.end.set(format!("a response of {length} bytes exceeds the frame limit"));
             return Ok(());

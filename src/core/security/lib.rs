@@ -1,4 +1,7 @@
-//! Credentials, certificates, ACL decisions and quotas.
+//! Decides what the other end of a connection may do.
+//!
+//! [`tls`] and [`login`] authenticate clients, [`trust`] authenticates nodes, and [`access`]
+//! applies ACLs and quotas.
 //!
 //! Secrets never reach logs, metrics or error messages. All cryptography comes from libraries.
 

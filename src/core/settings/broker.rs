@@ -1,7 +1,8 @@
 //! The broker configs that tools read or change.
 //!
-//! Not all of Kafka's: those that clients, operators' tools and dashboards ask for, and those that
-//! stand behind topic configs. Some of these change nothing here, and their text says so.
+//! The table has those of Kafka's configs that clients, operators' tools and dashboards ask for,
+//! and those that give topic configs their defaults. Some have no effect here, and their text says
+//! so.
 
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
 use super::Valid::{Any, AtLeast, Between, BetweenFractions, DefaultOrBetween, ListOf, OneOf};
@@ -635,7 +636,7 @@ super::key::table! {
     SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR: ReadOnly<usize> = define("share.coordinator.state.topic.replication.factor", Short, Some("3"), FROM_1,
         "Replicas of __share_group_state: one per node, up to this number.")
         .unset(Unset::Replicas);
-    // Only closed segments are compacted, so it bounds replay.
+    // Only closed segments are compacted, so this size bounds how much a new leader replays.
     SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES: ReadOnly<i32> = define("share.coordinator.state.topic.segment.bytes", Int, Some("16777216"), FROM_1,
         "Segment size of __share_group_state when it is created.");
     SOCKET_RECEIVE_BUFFER_BYTES: ReadOnly<i32> = define("socket.receive.buffer.bytes", Int, Some("102400"), Any,

@@ -1,7 +1,7 @@
 //! What happens when Kafka's config API changes a broker setting.
 //!
-//! The verdict follows from the setting's row. Kafka's changeable settings that have no row here are
-//! in [`ABSENT`]. The differential test of Kafka's tools fails if one is in neither table.
+//! The outcome follows from the setting's row. Kafka's changeable settings that have no row here
+//! are in [`ABSENT`]. The differential test of Kafka's tools fails if one is in neither table.
 
 use super::{Dynamic, Owner, Setting};
 
@@ -11,7 +11,7 @@ pub enum ChangeOutcome {
     Works,
     /// The value is stored and described, and changes nothing.
     Ignored,
-    /// The text says what to do instead.
+    /// The change is refused, and the text says what to do instead.
     Refused(&'static str),
 }
 
@@ -66,7 +66,7 @@ pub static ABSENT: &[(&str, &str)] = &[
 ];
 
 impl Setting {
-    /// For a broker setting.
+    /// What a change of this broker setting does to a running node.
     pub fn change_outcome(&self) -> ChangeOutcome {
         match self.dynamic {
             Dynamic::ReadOnly => ChangeOutcome::Refused(self.instead.unwrap_or(match self.owner {
@@ -82,7 +82,8 @@ impl Setting {
     }
 }
 
-/// The verdict on a broker setting, also with the prefix of a listener. `None` if the name is unknown.
+/// The outcome of changing a broker setting, whose name may have a listener's prefix. Returns
+/// `None` if the name is unknown.
 pub fn change_outcome(name: &str) -> Option<ChangeOutcome> {
     let Some(prefixed) = name.strip_prefix("listener.name.") else { return plain(name) };
     let (_listener, name) = prefixed.split_once('.')?;

@@ -1,15 +1,15 @@
 //! Settings of a node: flags, then `PURLIN_*` environment, then Kafka's variables, then a TOML or
 //! properties file, then what is saved in the data directory, then the image's defaults.
 //!
-//! Floor 0. Reads text, gives values. The addresses and the identity are settings of our own; all
-//! else goes by Kafka's broker config names (`num.partitions`, `log.retention.ms` …), which the
-//! caller brings along as a list.
+//! This module turns text into a [`NodeConfig`]. The addresses and the identity are Purlin's own
+//! settings. All others have Kafka's broker config names, such as `num.partitions`, which the
+//! caller passes in as a list.
 //!
 //! Invariants:
 //! - No key is ignored silently. A misspelled one is an error with a suggestion, in every source.
 //! - A key that is removed from the config file does not stay in force through `node.toml`.
 //!
-//! Must never: bind, create or look at anything but the settings files.
+//! Loading never binds a port or creates a file, and reads only the settings files.
 
 mod broker;
 pub mod client_file;
@@ -109,7 +109,7 @@ pub enum Error {
     /// No data directory in any source.
     #[error("no data directory given; add --data-dir DIR (or set PURLIN_DATA_DIR)")]
     NoDataDir,
-    /// `node join` without anyone to ask.
+    /// `node join` was given no seed to contact.
     #[error(
         "no seed given; add --seed HOST:PORT (or set PURLIN_SEED) with the rpc address of a node \
          that is in the cluster: its `ready` line names it"
@@ -143,7 +143,7 @@ pub struct HostPort {
 }
 
 impl HostPort {
-    /// Reads `host:port`, with brackets around an IPv6 address. Nothing for any other text.
+    /// Reads `host:port`, with brackets around an IPv6 address. Returns `None` for any other text.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (host, port) = text.rsplit_once(':')?;
@@ -173,9 +173,9 @@ impl fmt::Display for HostPort {
 /// All that a node needs to know before it starts.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// New or existing.
+    /// Whether the node creates a cluster, joins one or restarts.
     pub mode: StartMode,
-    /// Where everything of the node lies.
+    /// The directory that holds all of the node's data.
     pub data_dir: PathBuf,
     /// The wanted node id. `None`: the kept one, [`NODE_ID_DEFAULT`] for a new cluster's first node, or
     /// the next free one for a node that joins.
@@ -192,8 +192,8 @@ pub struct NodeConfig {
     pub advertise_rpc: Option<HostPort>,
     /// The failure domain that this node is in.
     pub rack: Option<String>,
-    /// Nodes of the cluster to join, by their rpc addresses; for `init`, nodes of which none may
-    /// be in a cluster, and of which a majority, with this node, must say so.
+    /// The rpc addresses of nodes of the cluster to join. For `init`, none of them may be in a
+    /// cluster yet, and enough must confirm that to form a majority with this node.
     pub seeds: Vec<HostPort>,
     /// Settings under Kafka's broker config names.
     pub broker: BrokerConfig,

@@ -1,4 +1,6 @@
 //! Typed keys, and the one way to read them: `KEY.get(&source)`.
+//!
+//! Invariant: a key's type fits its row, which is checked at compile time.
 
 use super::{ConfigKind, Dynamic, Setting, entries};
 use purlin_base::types::direct_writes::DirectWrites;
@@ -35,12 +37,12 @@ pub trait Scope {
     const DYNAMIC: Dynamic = Dynamic::ClusterWide;
 }
 
-/// Only in a node's settings.
+/// The scope of a key that only a node's own settings can set.
 #[derive(Debug, Clone, Copy)]
 pub enum ReadOnly {}
-/// Also in the metadata, for one broker.
+/// The scope of a key that the metadata can also set, for one broker.
 pub enum PerBroker {}
-/// Also in the metadata, for one broker or for all.
+/// The scope of a key that the metadata can also set, for one broker or for all.
 pub enum ClusterWide {}
 pub enum Topic {}
 pub enum Group {}
@@ -55,7 +57,7 @@ impl Scope for ClusterWide {}
 impl Scope for Topic {}
 impl Scope for Group {}
 
-/// Sees every place in which a key of scope `S` can be set.
+/// Looks a value up in every layer in which a key of scope `S` can be set.
 pub trait Source<S> {
     /// The value with the highest precedence, unless it is set nowhere.
     fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>>;

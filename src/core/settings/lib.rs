@@ -1,5 +1,11 @@
-//! The tables of broker settings, topic configs and group configs. Each row declares the [`Key`] that
-//! reads it. Every list of them, every default and the reference derive from the rows.
+//! Defines every setting of a node, a topic or a group.
+//!
+//! The modules `broker`, `topic` and `group` each have a table. A row declares the typed [`Key`]
+//! that reads it. [`config`] loads a node's own settings from flags, variables and files.
+//!
+//! Invariants:
+//! - Every list of settings, every default and the reference derive from the rows.
+//! - Each table is sorted by name, because [`find`] searches it by bisection.
 
 pub mod address_limits;
 pub mod broker;

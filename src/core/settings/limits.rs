@@ -1,4 +1,5 @@
-//! The limits that this crate uses.
+//! The defaults and bounds of broker settings that other code depends on. The assertions at the end
+//! keep them consistent with each other.
 
 use purlin_base::limits::{CLIENT_CONNECTIONS_MAX_DEFAULT, REQUEST_BYTES_MAX};
 

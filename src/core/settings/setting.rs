@@ -1,4 +1,6 @@
-//! One row of the table: a definition, and what follows from it elsewhere.
+//! One row of a table of settings: Kafka's definition of a config, and the properties that Purlin adds.
+//!
+//! Code that treats some settings specially reads a property of the row, not a list of names.
 
 use super::{ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid};
 use purlin_base::types::version::Feature;
@@ -23,19 +25,19 @@ pub struct Setting {
     pub synonyms: &'static [Synonym],
     /// For a broker setting, whether it can change while the broker runs.
     pub dynamic: Dynamic,
-    /// What it does, for people.
+    /// The description that DescribeConfigs and the manual show.
     pub doc: Str,
     pub listed: Listed,
     pub owner: Owner,
     /// What the metadata version must support to store it, if the previous release lacks it.
     pub since: Option<Feature>,
-    /// Set if it decides what is deleted.
+    /// For a setting that decides what is deleted, which value applies while the nodes disagree.
     pub safer: Option<Safer>,
-    /// Accepted only for the sake of Kafka's tools and templates.
+    /// Whether it is accepted only for the sake of Kafka's tools and templates.
     pub is_unused: bool,
     /// What to do instead of changing a read-only broker setting, where a restart is not the answer.
     pub(super) instead: Option<Str>,
-    /// A topic config for replication, durability or tiering, which each cluster decides.
+    /// Whether it is a topic config for replication, durability or tiering, which each cluster decides.
     pub is_local: bool,
     /// Whether `listener.name.<name>.<key>` overrides it.
     pub is_per_listener: bool,
@@ -60,7 +62,7 @@ pub struct Setting {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unset {
     Default,
-    /// This, while the definition shows Kafka's default.
+    /// This value applies, while the definition shows Kafka's default.
     Lower(usize),
     /// The minimum of in-sync replicas that fits their number.
     InsyncMin,
@@ -78,7 +80,7 @@ pub enum Listed {
     Always,
     /// Kafka lacks it, so DescribeConfigs shows it only where it is set.
     WhereSet,
-    /// The same, and it is not meant for users.
+    /// As `WhereSet`, for a setting that is not meant for users.
     Internal,
     /// A node publishes it for the other nodes, or the cluster keeps it for itself.
     Never,
@@ -94,7 +96,7 @@ pub enum Owner {
     Cluster,
     /// Elections and acknowledgements both depend on it, so one node has no say (KIP-966).
     TopicOrCluster,
-    /// This command.
+    /// Only this command sets it.
     Command(&'static str),
 }
 
@@ -105,7 +107,7 @@ pub enum Safer {
     Largest { unlimited: i64 },
     /// The entries of a list that all nodes have.
     Shared,
-    /// That of most nodes, because each value can destroy something.
+    /// The value that most nodes have, because each value can destroy something.
     Majority { tie: &'static str },
 }
 
@@ -195,7 +197,7 @@ impl Setting {
         Self { since: Some(feature), ..self }
     }
 
-    /// For a broker setting that decides what is deleted. Its topic config then does too.
+    /// Marks a broker setting that decides what is deleted. Its topic config then does too.
     pub(super) const fn deletes(self, safer: Safer) -> Self {
         Self { safer: Some(safer), ..self }
     }
@@ -220,12 +222,12 @@ impl Setting {
         Self { is_local: true, ..self }
     }
 
-    /// For a broker setting that is read at each use. The defaults of topic configs always are.
+    /// Marks a broker setting that is read at each use. The defaults of topic configs always are.
     pub(super) const fn reloadable(self) -> Self {
         Self { is_reloadable: true, ..self }
     }
 
-    /// For a topic config that decides which batches are accepted, or how they are stored.
+    /// Marks a topic config that decides which batches are accepted, or how they are stored.
     pub(super) const fn pinned(self) -> Self {
         Self { is_pinned: true, ..self }
     }

@@ -1,4 +1,6 @@
-//! Kafka's topic configs (4.x), and ours.
+//! The table of topic configs: those of Kafka 4.x, and Purlin's own.
+//!
+//! As in Kafka, a config with a broker synonym takes its default from that broker setting.
 
 use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
 use super::Valid::{Any, AtLeast, OneOf, PartitionRates, ThrottledReplicas};

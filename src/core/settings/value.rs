@@ -1,9 +1,11 @@
-//! Checking one value against its definition.
+//! Validates a value against its row.
+//!
+//! A few settings have checks of their own here, so this module depends on the tables.
 
 use super::{ConfigKind, Setting, Valid};
 use purlin_base::types::PartitionIndex;
 
-/// Why a value is refused, in words for people: tools show it as it stands.
+/// Validates a value. The error is a whole message, because tools show it unchanged.
 pub(super) fn check(definition: &Setting, value: &str) -> Result<(), String> {
     let refuse = |why: String| Err(format!("{} cannot be '{value}': {why}", definition.name));
     if definition.name == super::broker::HTTP_ALLOWED_ORIGINS.name && !entries(value).all(is_origin)
@@ -27,7 +29,7 @@ pub(super) fn check(definition: &Setting, value: &str) -> Result<(), String> {
     }
 }
 
-/// Whether a path can be appended to it. An empty one counts as not set.
+/// Whether `text` is a URL to which a path can be appended. An empty one counts as not set.
 fn is_base_url(text: &str) -> bool {
     let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
     let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"?#@".contains(&byte);
@@ -36,7 +38,7 @@ fn is_base_url(text: &str) -> bool {
     })
 }
 
-/// Anything else would never match a `Host` header.
+/// Whether `entry` is a host name or a wildcard. Anything else would never match a `Host` header.
 fn is_host(entry: &str) -> bool {
     let name = entry.strip_prefix("*.").unwrap_or(entry);
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
@@ -44,7 +46,8 @@ fn is_host(entry: &str) -> bool {
         || (!name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain))
 }
 
-/// Anything else would never equal an `Origin` header, or be `null`, which any page can send.
+/// Whether `entry` is an origin as a browser sends it. Anything else would never equal an `Origin`
+/// header, or be `null`, which any page can send.
 fn is_origin(entry: &str) -> bool {
     let entry = entry.to_ascii_lowercase();
     let Some((scheme, host)) = entry.split_once("://") else { return ["*", ""].contains(&&*entry) };
@@ -181,7 +184,7 @@ mod tests {
         check(definition, value)
     }
 
-    /// Section 9: brokers that refused values which Kafka takes broke clients' test suites.
+    /// Brokers that refused values which Kafka takes broke clients' test suites.
     #[test]
     fn trap_9_create_full_ranges_of_values_are_taken() {
         for (name, value) in [

@@ -37,7 +37,8 @@ struct Call<Resp> {
     caller: oneshot::Sender<Result<Resp, RpcError>>,
 }
 
-/// Owned by the connection's task, so that its end closes the socket and fails the calls.
+/// The connection's state. Its task owns it, so that the task's end closes the socket and fails the
+/// calls.
 struct State<Req, Resp> {
     transport: Wire<Req, Resp>,
     /// The socket and the timer wake only this task, whoever has used them.
@@ -50,7 +51,7 @@ struct State<Req, Resp> {
     end: End,
 }
 
-/// Dropping it ends the connection.
+/// Makes calls on one bulk connection. Dropping it ends the connection.
 pub(crate) struct Client<Req, Resp> {
     state: Weak<Mutex<State<Req, Resp>>>,
     permits: Semaphore,
@@ -70,7 +71,7 @@ impl<Req, Resp> Drop for Client<Req, Resp> {
 }
 
 impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
-    /// The future has to run for as long as the connection.
+    /// Returns the client, and a future that must be polled for as long as the connection is used.
     pub(crate) fn new(
         transport: Wire<Req, Resp>,
         end: End,
@@ -152,7 +153,8 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
     }
 
     fn give_up(&mut self, request_id: u64) {
-        // Its request stays queued without a place, so the queue could grow without bound.
+        // A cancelled call no longer counts as in flight while its request stays queued, so the
+        // queue could grow without bound.
         if self.transport.is_full() {
             self.end.set("the peer reads requests too slowly".to_owned());
         }

@@ -35,9 +35,10 @@ struct Call {
 pub(crate) struct Connection {
     transport: Transport<Socket, ClientMessage<ReplicaRequest>, Response<ReplicaResponse>>,
     service: Service,
-    /// In order of arrival.
+    /// The calls in progress, in order of arrival.
     calls: Vec<Call>,
-    /// Responses since the write queue last had room. They count as calls.
+    /// The responses that were queued since the write queue last had capacity. They count as calls
+    /// in flight.
     unsent: usize,
     /// The waker of all calls.
     signal: Arc<Signal>,
@@ -88,7 +89,7 @@ impl Connection {
         })) {
             Ok(Poll::Pending) => return true,
             Ok(Poll::Ready(outcome)) => self.respond(id, outcome),
-            // No response: a refusal would say that nothing was done.
+            // The call gets no response, because a refusal would claim that it had no effect.
             Err(panic) => spawn::count_panic("rpc call", &*panic),
         }
         self.calls.remove(index);

@@ -59,7 +59,7 @@ pub(super) struct Tunnel {
 }
 
 struct Stream {
-    /// Bounded by [`Flow::unread`].
+    /// The bytes for the stream's reader, which [`Flow::unread`] bounds.
     inbox: mpsc::Sender<Bytes>,
     flow: Arc<Flow>,
 }
@@ -168,7 +168,7 @@ impl Tunnel {
     /// Starts a stream, and returns its user's end.
     fn attach(self: &Arc<Self>, stream: u64) -> Option<Pipe> {
         let flow = Arc::new(Flow { credit: Semaphore::new(WINDOW_BYTES), unread: 0.into() });
-        // Never full: each frame has at least one byte of the window.
+        // The channel never fills, because each frame takes at least one byte of the window.
         let (inbox, arrivals) = mpsc::channel(WINDOW_BYTES);
         let (near, far) = Pipe::pair();
         let mut streams = self.streams.lock();

@@ -11,13 +11,14 @@ use std::collections::BTreeMap;
 
 const PREFIX: &str = "PURLIN_";
 
-/// The container image sets it.
+/// The variable that the container image sets, so that a node knows that it runs there.
 pub const IMAGE_VARIABLE: &str = "PURLIN_IN_IMAGE";
 
-/// The Helm chart sets it to the id of the pod.
+/// The variable that the Helm chart sets to the id of the pod.
 pub const POD_VARIABLE: &str = "PURLIN_POD_UID";
 
-/// The Helm chart sets it to the rpc addresses of first pods that it does not create yet.
+/// The variable that the Helm chart sets to the rpc addresses of first pods that it does not create
+/// yet.
 pub const LATER_SEEDS_VARIABLE: &str = "PURLIN_LATER_SEEDS";
 
 /// Variables of other commands under our prefix.
@@ -37,7 +38,7 @@ const OTHER_VARIABLES: &[&str] = &[
     "PURLIN_SCHEMA_REGISTRY_URL",
 ];
 
-/// Read by the node commands, and never saved.
+/// The variables for security, which the node commands read and never save.
 const SECURITY_VARIABLES: &[&str] = &[
     "PURLIN_ADMIN_PASSWORD",
     "PURLIN_ADMIN_PASSWORD_FILE",
@@ -59,8 +60,8 @@ pub(super) fn variable_of(key: &str) -> String {
     key.replace(['.', '-'], "_").to_ascii_uppercase()
 }
 
-/// A misspelled setting is an error. Any other unknown variable may belong to a deployment tool,
-/// so it only gets a warning.
+/// Reads the settings among the variables. A misspelled setting is an error. Any other unknown
+/// variable may belong to a deployment tool, so it only gets a warning.
 pub(super) fn read(
     environment: impl IntoIterator<Item = (String, String)>,
     names: &[&str],

@@ -1,4 +1,4 @@
-//! What a shell or a template would have expanded, in values that none has seen.
+//! Handles a `~` or a placeholder in a value that no shell or template has expanded.
 
 use super::layer::{Layer, Problems, excerpt};
 use purlin_base::types::text::{UNEXPANDED_PATH, has_placeholder, is_unexpanded_path};

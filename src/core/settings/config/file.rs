@@ -8,10 +8,10 @@ use std::borrow::Cow;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-/// Bytes that are read of a settings file.
+/// The most bytes that are read from a settings file.
 const SETTINGS_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Several times the number of keys that Kafka has.
+/// The most entries of a settings file: several times the number of keys that Kafka has.
 const ENTRIES_MAX: usize = 2_000;
 
 /// Keys and values. A key may repeat.

@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) struct History {
     pub(super) origins: BTreeMap<String, Origin>,
     pub(super) provisions: Provisions,
-    /// Shared by all clones. `None` is a setting that was removed.
+    /// The values that reloads have changed, which all clones share. `None` is a setting that was
+    /// removed.
     reloaded: Arc<RwLock<BTreeMap<String, Option<String>>>>,
     reloads: Arc<AtomicU64>,
 }

@@ -14,17 +14,17 @@ use crate::entries as items;
 use purlin_security::login::Protocol;
 use std::net::IpAddr;
 
-/// Client listeners of one node.
+/// The most client listeners that one node can have.
 const LISTENERS_MAX: usize = 16;
 
 /// One listener's settings.
 #[derive(Debug, Clone)]
 pub struct ListenerConfig {
-    /// In upper case.
+    /// The listener's name, in upper case.
     pub name: String,
     pub protocol: Protocol,
     pub bind: HostPort,
-    /// `None`: derived from the bound address.
+    /// The address that clients are given. With `None`, it is derived from the bound address.
     pub advertise: Option<HostPort>,
     pub security: ListenerSecurity,
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub struct Provisions {
     /// Defaults that all nodes must agree on. `None` if this node's settings have no say in them.
     pub cluster_defaults: Option<BTreeMap<String, String>>,
-    /// Created at each start, unless they exist.
+    /// The topics that the node creates at each start, unless they exist.
     pub topics: Vec<WantedTopic>,
     /// The id that a new node takes if it is free.
     pub preferred_id: Option<NodeId>,

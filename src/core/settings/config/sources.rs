@@ -68,8 +68,8 @@ pub fn optional_listener(usual_port: u16) -> impl Fn(&str) -> Result<String, Str
     }
 }
 
-/// The broker settings that exist, and what their values must look like. The definitions live
-/// with the metadata; this floor only gets to see names and a check.
+/// The broker settings that exist, and what their values must look like. The caller supplies them,
+/// so that loading needs only their names and a check.
 #[derive(Clone, Copy)]
 pub struct KnownBrokerKeys<'a> {
     /// Every name.
@@ -94,7 +94,7 @@ impl KnownBrokerKeys<'_> {
 
 /// What a process was given. It is read once, because the file may be a pipe.
 pub struct Sources {
-    /// Flags over variables.
+    /// The flags and the variables, merged so that a flag wins.
     overrides: Layer,
     kafka: KafkaVariables,
     kafka_files: KafkaFiles,
@@ -629,7 +629,7 @@ fn apply(
     Ok(())
 }
 
-/// A list of addresses, separated by commas; nothing when one of them is none.
+/// Parses a list of addresses, separated by commas. Returns `None` if any entry is not an address.
 fn seeds(text: &str) -> Option<Vec<HostPort>> {
     text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(HostPort::parse).collect()
 }

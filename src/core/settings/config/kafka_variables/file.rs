@@ -28,7 +28,8 @@ const PATHS: [&str; 13] = [
 pub struct KafkaFiles(pub(super) Vec<PathBuf>);
 
 impl KafkaFiles {
-    /// A file that cannot be looked at counts, so that reading it reports why.
+    /// Finds the mounted files. One that cannot be inspected counts as present, so that reading it
+    /// reports why.
     pub fn find() -> Self {
         let is_there = |path: &PathBuf| match path.metadata() {
             Ok(_) => true,
@@ -37,7 +38,8 @@ impl KafkaFiles {
         Self(PATHS.into_iter().map(PathBuf::from).filter(is_there).collect())
     }
 
-    /// The data directories that they name. The start reports a file that cannot be read.
+    /// The data directories that the files name. An unreadable file is skipped, because the start
+    /// reports it.
     pub fn log_dirs(&self) -> Vec<PathBuf> {
         let mut dirs = Vec::new();
         for (key, setting) in self.0.iter().flat_map(|path| read(path).unwrap_or_default()) {

@@ -18,13 +18,13 @@ use super::{Provisions, WantedTopic, kafka_names};
 use crate::entries as items;
 use purlin_base::types::{NodeId, TopicName};
 
-/// Bitnami's comes first, because it wins.
+/// The prefixes of Kafka's variables. Bitnami's comes first, because it wins.
 const PREFIXES: [&str; 2] = ["KAFKA_CFG_", "KAFKA_"];
 
 /// The cluster id of Apache's and Confluent's images.
 const CLUSTER_ID: &str = "CLUSTER_ID";
 
-/// Those of one process, by name.
+/// The variables of Kafka's images that one process has, by name.
 #[derive(Debug, Default)]
 pub(super) struct KafkaVariables(Vec<(String, String)>);
 
@@ -38,7 +38,7 @@ fn known_key(short: &str, names: &[&str]) -> Option<String> {
     key.map(|key| (*key).to_owned()).or_else(|| listener_key_of_variable(short))
 }
 
-/// Whether Kubernetes sets it for a Service whose name begins with `kafka`.
+/// Whether Kubernetes sets this variable for a Service whose name begins with `kafka`.
 fn is_service_link(name: &str, value: &str) -> bool {
     let is_port = |(_, rest): (&str, &str)| rest.starts_with(|first: char| first.is_ascii_digit());
     name.contains("_SERVICE_HOST")
@@ -62,7 +62,8 @@ impl KafkaVariables {
         self.0.iter().all(|(name, _)| name == CLUSTER_ID)
     }
 
-    /// For a node that does not read them. They may be meant for a Kafka broker in the same environment.
+    /// Warns of variables that name settings, on a node that does not read them. That is no error,
+    /// because they may be meant for a Kafka broker in the same environment.
     pub(super) fn warn_of_settings(
         &self,
         overrides: &Layer,
@@ -83,7 +84,7 @@ impl KafkaVariables {
         }
     }
 
-    /// The settings that they stand for, with those of the `properties` file. `names` are the broker
+    /// Translates the variables and the `properties` file into settings. `names` are the broker
     /// settings that exist.
     pub(super) fn translate(
         &self,

@@ -5,7 +5,7 @@ use crate::config::Error;
 use crate::config::layer::{Layer, Setting};
 use crate::entries as items;
 
-/// Beginnings of keys. The last ones are Bitnami's own.
+/// The prefixes of Kafka's keys for security. The last ones are Bitnami's own.
 const ABOUT_SECURITY: &[&str] = &[
     "alter.config.policy.",
     "authorizer.",
