@@ -4,7 +4,8 @@
 //! All files share one. Only a record that the sink accepts ends a run. A record that the filter
 //! drops shows that the filter works, but says nothing about the sink.
 
-use super::record::{FaultStage, Origin, Record};
+use super::origin::Origin;
+use super::record::{FaultStage, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -4,11 +4,11 @@
 //! `purlin connect delete`, because a sink keeps the rows of a deleted capture, and its successor must
 //! replace them.
 
-use super::connector::Positions;
 use super::error::Error;
-use super::pipeline::{TABLE_PLACEHOLDER, topic_part};
+use super::names::{TABLE_PLACEHOLDER, topic_part};
+use super::positions::Positions;
 use super::store::{self, Entry, View};
-use super::{postgres, topics};
+use super::topics;
 use purlin_base::types::Offset;
 use purlin_client_core::Cluster;
 use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
@@ -21,8 +21,8 @@ use std::time::Duration;
 const NOTES: &str = "_captures";
 
 /// With a table or [`ALL_TABLES`], the position by which a capture is asked for a new copy.
-const REQUEST_PREFIX: &str = "recopy/";
-const ALL_TABLES: &str = "*";
+pub(super) const REQUEST_PREFIX: &str = "recopy/";
+pub(super) const ALL_TABLES: &str = "*";
 
 /// How often a running source looks whether one of its topics was created again.
 const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -255,53 +255,4 @@ impl Requests {
     pub(super) fn take_keys(&mut self) -> impl Iterator<Item = String> + use<> {
         std::mem::take(&mut self.0).into_iter().map(|table| format!("{REQUEST_PREFIX}{table}"))
     }
-}
-
-/// What [`recopy`] has asked for.
-#[derive(Debug, Clone, Serialize)]
-pub struct Recopy {
-    /// The pipeline.
-    pub name: String,
-    /// The tables that it has captured so far, and will copy again.
-    pub tables: Vec<String>,
-}
-
-/// Asks a PostgreSQL source to send all rows of `tables` again, or of all its tables if that is empty.
-/// Returns `None` if the pipeline has no stored position.
-pub async fn recopy(
-    cluster: &Arc<Cluster>,
-    name: &str,
-    tables: &[String],
-) -> Result<Option<Recopy>, Error> {
-    let stored = store::load(cluster, name, View::Uncommitted).await?;
-    if stored.is_empty() {
-        return Ok(None);
-    }
-    let Some(mut captured) = postgres::captured_tables(&stored.positions) else {
-        return Err(Error::Fatal(format!(
-            "pipeline {name} has captured no PostgreSQL tables; name the one whose source is the \
-             database, which `purlin connect list` shows"
-        )));
-    };
-    let is_named = |label: &str, table: &str| {
-        label == table || label.split_once('.').is_some_and(|(_, bare)| bare == table)
-    };
-    if let Some(table) =
-        tables.iter().find(|table| !captured.iter().any(|label| is_named(label, table)))
-    {
-        return Err(Error::Fatal(format!(
-            "pipeline {name} has not copied a table {table}; its tables are: {}",
-            captured.join(", ")
-        )));
-    }
-    let mut requested = vec![ALL_TABLES.to_owned()];
-    if !tables.is_empty() {
-        captured.retain(|label| tables.iter().any(|table| is_named(label, table)));
-        requested.clone_from(&captured);
-    }
-    let request =
-        |table| store::set(name, Entry::Position(&format!("{REQUEST_PREFIX}{table}")), &true);
-    let records = Vec::from_iter(requested.iter().map(request));
-    store::write(cluster, records).await?;
-    Ok(Some(Recopy { name: name.to_owned(), tables: captured }))
 }

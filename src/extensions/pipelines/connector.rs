@@ -10,8 +10,10 @@
 use super::captures::Captures;
 use super::error::Error;
 use super::events::Dialect;
+use super::positions::{PositionChanges, Positions};
 use super::record::Record;
 use super::report::Report;
+use super::settings::Settings;
 use crate::limits::connect as limits;
 use futures::future::BoxFuture;
 use purlin_base::types::{Offset, TopicId};
@@ -27,12 +29,6 @@ const COMMIT_INTERVAL_MS_DEFAULT: u64 = 100;
 
 /// The result of a connector's asynchronous method.
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
-
-/// How far a source has been read, under keys of its own choice. `describe` shows them.
-pub(crate) type Positions = BTreeMap<String, serde_json::Value>;
-
-/// Changes to [`Positions`]. `None` removes a key.
-pub(crate) type PositionChanges = BTreeMap<String, Option<serde_json::Value>>;
 
 /// What a connector knows of its pipeline.
 #[derive(Debug, Clone)]
@@ -383,3 +379,9 @@ impl From<Error> for WriteError {
         Self::Failed(error)
     }
 }
+
+/// Parses the settings of a connector.
+pub type Parse<C> = fn(&mut Settings<'_>) -> Result<Box<C>, Error>;
+
+/// Sinks by their `type`.
+pub type Sinks = &'static [(&'static str, Parse<dyn SinkConnector>)];

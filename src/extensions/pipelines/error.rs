@@ -1,6 +1,7 @@
 //! Failures of a pipeline, by what the runner does next.
 
-use super::record::Origin;
+use super::origin::Origin;
+use crate::limits::connect::CAUSE_CHARS_MAX;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::TransactionError;
 
@@ -109,4 +110,12 @@ fn is_permanent(error: &purlin_client_core::Error) -> bool {
                 | ErrorCode::InvalidTopicException
         )
     )
+}
+
+/// The start of a cause, which may quote a large record.
+pub(super) fn shorten(cause: &str) -> String {
+    match cause.char_indices().nth(CAUSE_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &cause[..end]),
+        None => cause.to_owned(),
+    }
 }

@@ -3,14 +3,14 @@
 //! Each table stores the offsets of its topic with its rows, so the tables need not commit together.
 
 use super::connector::{
-    Advance, Bookmark, CommitInterval, Context, Partition, Reply, Rewrite, Rewritten, Sink,
+    Advance, Bookmark, CommitInterval, Context, Parse, Partition, Reply, Rewrite, Rewritten, Sink,
     SinkConnector, StoredTopics, WriteError,
 };
 use super::error::Error;
 use super::events::Dialect;
-use super::pipeline::TABLE_PLACEHOLDER;
-use super::record::{Origin, Record};
-use super::registry::Parse;
+use super::names::TABLE_PLACEHOLDER;
+use super::origin::Origin;
+use super::record::Record;
 use super::report::Report;
 use super::settings::Settings;
 use crate::limits::connect as limits;

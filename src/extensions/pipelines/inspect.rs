@@ -1,7 +1,7 @@
 //! Lists and describes pipelines from their stored state.
 
-use super::connector::Positions;
 use super::error::Error;
+use super::positions::Positions;
 use super::report::{State, Status};
 use super::store::{self, Stored, View};
 use crate::limits::connect as limits;

@@ -1,7 +1,8 @@
-//! Connectors: pipelines between topics, files, PostgreSQL and webhooks, run as a client.
+//! Runs the pipelines that move records between topics and other systems.
 //!
 //! `pipeline` parses a pipeline file, and `run` executes it. `connector` is the interface of a source
-//! or sink. Apart from the cluster's own schema registry, only standard Kafka APIs are used, so any
+//! or sink, which `file` and `postgres` implement; `webhook` posts records over HTTP. A pipeline is
+//! a client. Apart from the cluster's own schema registry, it uses only standard Kafka APIs, so any
 //! compatible cluster works.
 
 mod bad_runs;
@@ -20,15 +21,21 @@ mod manage;
 mod metrics;
 #[cfg(test)]
 mod mutations;
+mod names;
+mod origin;
 mod pipeline;
 mod placeholders;
+mod positions;
 mod postgres;
+mod recopy;
 mod record;
 mod registry;
+mod rejections;
 mod reload;
 mod repeats;
 mod report;
 mod retention;
+mod retention_configs;
 mod run;
 mod schemas;
 mod settings;
@@ -38,31 +45,22 @@ mod topics;
 mod webhook;
 
 pub use bad_runs::BadRuns;
-pub use captures::{Recopy, recopy};
 pub use connector::{
-    Advance, Basis, Bookmark, CommitInterval, Context, Partition, Reply, Rewrite, Rewritten, Sink,
-    SinkConnector, StoredTopics, WriteError,
+    Advance, Basis, Bookmark, CommitInterval, Context, Parse, Partition, Reply, Rewrite, Rewritten,
+    Sink, SinkConnector, Sinks, StoredTopics, WriteError,
 };
 pub use error::Error;
-pub use inspect::Description;
-pub use inspect::describe;
-pub use inspect::list;
+pub use inspect::{Description, describe, list};
 pub use jq::serve_jq;
-pub use manage::Deleted;
-pub use manage::Finding;
-pub use manage::check;
-pub use manage::delete;
-pub use manage::rewrite;
+pub use manage::{Deleted, Finding, check, delete, rewrite};
 pub use metrics::serve as serve_metrics;
+pub use names::check_name;
+pub use origin::Origin;
 pub use pipeline::Pipeline;
-pub use pipeline::check_name;
-pub use record::{FaultStage, KeyHistory, Origin, Record, WriterSchema};
-pub use registry::{Parse, Sinks};
-pub use report::Report;
-pub use report::State;
-pub use report::{Status, Stuck, StuckRecord};
-pub use run::Options;
-pub use run::Runner;
-pub use run::sample::check_rejections as check_sample_rejections;
+pub use recopy::{Recopy, recopy};
+pub use record::{FaultStage, KeyHistory, Record, WriterSchema};
+pub use rejections::check_rejections as check_sample_rejections;
+pub use report::{Report, State, Status, Stuck, StuckRecord};
+pub use run::{Options, Runner};
 pub use settings::{LiveSecret, Secret, Settings};
 pub use store::STATE_TOPIC;

@@ -1,10 +1,11 @@
 //! Checks a pipeline before it runs, rewrites its files, and deletes its state afterwards.
 
 use super::connector::{Context, Rewrite, Rewritten};
-use super::error::Error;
-use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER, TopicSink, TopicSource};
+use super::error::{Error, shorten};
+use super::names::TABLE_PLACEHOLDER;
+use super::pipeline::{Pipeline, Route, TopicSink, TopicSource};
 use super::record::Record;
-use super::report::{Status, shorten};
+use super::report::Status;
 use super::retention::{Keeper, Sources};
 use super::run::{self, sample, writer};
 use super::steps::Steps;

@@ -1,10 +1,11 @@
 //! The pipeline file: one source, an optional transform, and one sink.
 
-use super::connector::{CommitInterval, SinkConnector, SourceConnector};
+use super::connector::{CommitInterval, Parse, SinkConnector, Sinks, SourceConnector};
 use super::error::Error;
 use super::fanout::Fanout;
 use super::jq;
-use super::registry::{self, Parse, Sinks};
+use super::names::{TABLE_PLACEHOLDER, check_name};
+use super::registry;
 use super::schemas::Schemas;
 use super::settings::{self, Settings};
 use super::store::STATE_TOPIC;
@@ -23,9 +24,6 @@ use std::time::Duration;
 const RECORD_BYTES_DEFAULT: usize = 1024 * 1024;
 /// Dead letters in a row of a keyed sink, unless `max_consecutive` is set.
 const KEYED_BAD_RUN_DEFAULT: u64 = 100;
-
-/// In a sink's topic, this stands for the table that a record came from.
-pub(super) const TABLE_PLACEHOLDER: &str = "{table}";
 
 /// A valid pipeline.
 pub struct Pipeline {
@@ -250,29 +248,6 @@ impl Route {
             Self::Post(_, webhook) => (topics(), format!("http {}", webhook.origin())),
         }
     }
-}
-
-/// What [`TABLE_PLACEHOLDER`] stands for in the topic of `table`.
-pub(super) fn topic_part(table: &str) -> String {
-    table.replace(|character| !is_name_char(character), "_")
-}
-
-/// Checks the name of a pipeline or an instance. The error continues a sentence about the name.
-pub fn check_name(name: &str) -> Result<(), String> {
-    let is_valid = name.len() <= limits::NAME_CHARS_MAX
-        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.chars().all(is_name_char);
-    is_valid.then_some(()).ok_or_else(|| {
-        format!(
-            "must start with an ASCII letter or digit, and have at most {} of those, '.', '_' and '-'",
-            limits::NAME_CHARS_MAX
-        )
-    })
-}
-
-/// Whether a character may be part of a pipeline's or topic's name.
-pub(super) fn is_name_char(character: char) -> bool {
-    character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-')
 }
 
 fn parse_route(

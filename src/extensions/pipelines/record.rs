@@ -1,11 +1,10 @@
 //! A record on its way through a pipeline.
 
-use super::error::Error;
-use super::report::shorten;
+use super::error::{Error, shorten};
+use super::origin::Origin;
 use bytes::Bytes;
 use purlin_base::protocol::records::Header;
 use purlin_schema::SchemaId;
-use std::fmt;
 use std::sync::Arc;
 
 /// One record.
@@ -126,49 +125,5 @@ impl Record {
     pub(super) fn to_error(&self) -> Error {
         let cause = shorten(self.fault.as_deref().unwrap_or_default());
         Error::Record { origin: self.origin.clone(), cause }
-    }
-}
-
-/// A record's position in its source, for errors and dead letters.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
-    /// A line of a file, by its first byte.
-    File { path: Arc<str>, byte: u64 },
-    /// A record of a topic.
-    Topic { topic: Arc<str>, partition: i32, offset: i64 },
-    /// A row of `schema.table`, with the LSN of its commit or snapshot.
-    Table { table: Arc<str>, lsn: u64 },
-}
-
-impl Origin {
-    /// The topic and the partition, if it is from one.
-    pub fn partition(&self) -> Option<(&Arc<str>, i32)> {
-        match self {
-            Self::Topic { topic, partition, .. } => Some((topic, *partition)),
-            Self::File { .. } | Self::Table { .. } => None,
-        }
-    }
-
-    /// The file's path, the topic or the table.
-    pub(super) fn name(&self) -> &str {
-        match self {
-            Self::File { path: name, .. }
-            | Self::Topic { topic: name, .. }
-            | Self::Table { table: name, .. } => name,
-        }
-    }
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File { path, byte } => write!(f, "{path} at byte {byte}"),
-            Self::Topic { topic, partition, offset } => {
-                write!(f, "{topic}-{partition} at offset {offset}")
-            }
-            Self::Table { table, lsn } => {
-                write!(f, "table {table} at LSN {:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff)
-            }
-        }
     }
 }

@@ -1,14 +1,6 @@
 //! The connectors, by the `type` that selects them in a pipeline file.
 
-use super::connector::{SinkConnector, SourceConnector};
-use super::error::Error;
-use super::settings::Settings;
-
-/// Parses the settings of a connector.
-pub type Parse<C> = fn(&mut Settings<'_>) -> Result<Box<C>, Error>;
-
-/// Sinks by their `type`.
-pub type Sinks = &'static [(&'static str, Parse<dyn SinkConnector>)];
+use super::connector::{Parse, Sinks, SourceConnector};
 
 /// The sources besides `topic`.
 pub(super) const SOURCES: &[(&str, Parse<dyn SourceConnector>)] = &[

@@ -6,8 +6,9 @@
 use super::columns::{Repetition, SUPERSEDED_HEADER, copy_of};
 use super::error::Error;
 use super::events::{is_raw_truncation_copy, table_of};
+use super::origin::Origin;
 use super::pipeline::Pipeline;
-use super::record::{Origin, Record};
+use super::record::Record;
 use super::store::{self, View};
 use purlin_base::types::Offset;
 use purlin_client_core::Cluster;

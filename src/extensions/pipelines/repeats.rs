@@ -3,8 +3,9 @@
 use super::columns::Repetition;
 use super::error::Error;
 use super::events::is_truncation_copy;
+use super::origin::Origin;
 use super::pipeline::{Pipeline, RepeatedRows};
-use super::record::{Origin, Record};
+use super::record::Record;
 use super::store::{self, View};
 use super::topics;
 use purlin_base::types::Offset;

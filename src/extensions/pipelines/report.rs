@@ -1,9 +1,9 @@
 //! What a running instance tells about itself: to the terminal, the metrics and the state topic.
 
 use super::bad_runs::BadRuns;
-use super::error::Error;
+use super::error::{Error, shorten};
 use super::record::Record;
-use crate::limits::connect::{BAD_RUN_WARNED, CAUSE_CHARS_MAX};
+use crate::limits::connect::BAD_RUN_WARNED;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::sync::Mutex;
 use serde::{Deserialize, Serialize};
@@ -301,13 +301,5 @@ impl Report {
             status.last_error = Some(shorten(cause));
             status.last_error_ms = Some(SystemClock.now().0);
         });
-    }
-}
-
-/// The start of a cause, which may quote a large record.
-pub(super) fn shorten(cause: &str) -> String {
-    match cause.char_indices().nth(CAUSE_CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &cause[..end]),
-        None => cause.to_owned(),
     }
 }

@@ -5,81 +5,19 @@
 //! at once although its source keeps it.
 
 use super::error::Error;
+use super::origin::Origin;
 use super::pipeline::{Pipeline, TopicSink};
-use super::record::{Origin, Record};
+use super::record::Record;
+use super::retention_configs::{Limit, Retention, UNLIMITED};
 use super::topics::{self, Topic};
 use purlin_base::types::pauses::{PAUSES_CONFIG, Pauses};
-use purlin_base::types::retention::RetentionTime;
 use purlin_base::types::{Offset, PartitionIndex, TimestampMs};
 use purlin_client_core::Cluster;
-use purlin_client_core::admin::{ConfigEntry, NewTopic};
+use purlin_client_core::admin::NewTopic;
 use std::sync::Arc;
-
-/// A limit that never applies. Topics spell it -1.
-const UNLIMITED: i64 = i64::MAX;
 
 /// Dead letters wait for a person, so their topic takes no retention below Kafka's default.
 const DEAD_LETTERS_MS_MIN: i64 = 7 * 86_400_000;
-
-/// What a copy of a compacted topic takes from it.
-const COMPACTION_CONFIGS: [&str; 3] =
-    ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
-
-/// What the configs of one topic say.
-#[derive(Debug, Clone)]
-pub(super) struct Retention {
-    ms: Limit,
-    /// For each partition.
-    bytes: Limit,
-    /// Empty unless the topic is compacted.
-    compaction: Vec<(String, String)>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Limit {
-    value: i64,
-    /// Whether it is the topic's own. Otherwise a new topic gets it from the cluster anyway.
-    is_own: bool,
-}
-
-impl Limit {
-    fn config(self, key: &str) -> Option<(String, String)> {
-        let value = if self.value == UNLIMITED { -1 } else { self.value };
-        self.is_own.then(|| (key.to_owned(), value.to_string()))
-    }
-}
-
-impl Retention {
-    /// `None` if the configs are missing, as without the permission to read them.
-    pub(super) fn of(configs: &[ConfigEntry]) -> Option<Self> {
-        let entry = |key: &str| configs.iter().find(|entry| entry.name == key);
-        let policy = entry("cleanup.policy")?.value.as_deref()?;
-        let limit = |key: &str| {
-            if !policy.contains("delete") {
-                return Some(Limit { value: UNLIMITED, is_own: true });
-            }
-            let entry = entry(key)?;
-            let value: i64 = entry.value.as_deref()?.parse().ok()?;
-            let value = if value < 0 { UNLIMITED } else { value };
-            Some(Limit { value, is_own: entry.source == "topic" })
-        };
-        let compaction = COMPACTION_CONFIGS
-            .into_iter()
-            .filter_map(entry)
-            .filter(|entry| policy.contains("compact") && entry.source == "topic")
-            .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)));
-        Some(Self {
-            ms: limit("retention.ms")?,
-            bytes: limit("retention.bytes")?,
-            compaction: compaction.collect(),
-        })
-    }
-
-    /// `None` if records do not expire by their age.
-    pub(super) fn time(&self) -> Option<RetentionTime> {
-        RetentionTime::of(self.ms.value, self.ms.value != UNLIMITED)
-    }
-}
 
 /// The topics that a pipeline reads.
 #[derive(Default)]

@@ -385,7 +385,7 @@ fn replace(record: &mut Record, parts: impl IntoIterator<Item = (Part, Bytes)>) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Origin;
+    use crate::origin::Origin;
 
     #[test]
     fn a_replaced_part_loses_only_its_own_schema_header() {

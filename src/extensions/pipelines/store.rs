@@ -3,8 +3,8 @@
 //! A key is `PIPELINE/KIND/NAME`, and a value is JSON. Positions and owners are written in
 //! transactions, statuses outside of them.
 
-use super::connector::Positions;
 use super::error::Error;
+use super::positions::Positions;
 use super::report::Status;
 use super::topics;
 use crate::limits::connect as limits;

@@ -1,7 +1,7 @@
 //! Finds and creates the topics that a pipeline writes to, and reads topics' configs.
 
 use super::error::Error;
-use super::retention::Retention;
+use super::retention_configs::Retention;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
 use purlin_client_core::admin::{NewTopic, Resource};

@@ -115,7 +115,7 @@ fn prefix(record: &Record) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Origin;
+    use crate::origin::Origin;
 
     fn record(partition: i32, id: &str) -> Record {
         let origin = Origin::Topic { topic: "t".into(), partition, offset: 0 };

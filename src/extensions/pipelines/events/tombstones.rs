@@ -5,7 +5,8 @@
 //! that it has seen one.
 
 use super::Truncations;
-use crate::record::{KeyHistory, Origin, Record};
+use crate::origin::Origin;
+use crate::record::{KeyHistory, Record};
 
 /// The rules for one table. The evidence is stored among its [`Truncations`].
 #[derive(Debug, Clone, Copy)]

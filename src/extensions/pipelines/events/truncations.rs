@@ -14,7 +14,8 @@
 
 use super::log_position::{LogPosition, Side};
 use super::{Action, Event, Name, Object, Sequence, SourcePosition, table_of};
-use crate::record::{Origin, Record};
+use crate::origin::Origin;
+use crate::record::Record;
 use purlin_base::protocol::records::Header;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -3,7 +3,8 @@
 use super::rows::HELD;
 use crate::connector::Context;
 use crate::error::Error;
-use crate::record::{Origin, Record};
+use crate::origin::Origin;
+use crate::record::Record;
 use purlin_base::env::descriptors::has_writer;
 use purlin_records::typed::csv::{Options, Reader, Row, RowSpan};
 use std::cell::RefCell;

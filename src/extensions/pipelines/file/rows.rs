@@ -6,7 +6,8 @@
 use super::position::{self, Position};
 use crate::error::Error;
 use crate::limits::connect as limits;
-use crate::record::{Origin, Record};
+use crate::origin::Origin;
+use crate::record::Record;
 use crate::settings::Settings;
 use bytes::Bytes;
 use purlin_records::typed::csv::{self, Options, Reader};

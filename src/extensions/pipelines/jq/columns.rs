@@ -61,7 +61,7 @@ fn stop(record: &Record, old: &str, new: Option<&str>) -> Error {
 mod tests {
     use super::*;
     use crate::columns::GONE_HEADER;
-    use crate::record::Origin;
+    use crate::origin::Origin;
     use purlin_records::jq::program::member_names;
 
     fn passes(code: &str, may_be_absent: &[&str]) -> bool {

@@ -5,8 +5,8 @@
 
 use super::Program;
 use super::filter::{Filters, Input};
+use crate::error::shorten;
 use crate::limits::connect as limits;
-use crate::report::shorten;
 use purlin_records::jq::frame;
 use purlin_records::jq::sandbox::Sandbox;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Reads ranges of a topic that the pipeline's own reader has yet to reach.
 
-use super::Attempt;
+use super::attempt::Attempt;
 use super::reader::{self, Reader};
 use crate::error::Error;
 use crate::limits::connect as limits;

@@ -1,11 +1,11 @@
 //! What every route does about bad records: it warns of a run of them, and lets none grow too long.
 
-use super::{Runner, stop_at};
+use super::attempt::stop_at;
+use super::runner::Runner;
 use crate::bad_runs::source_of;
-use crate::error::Error;
+use crate::error::{Error, shorten};
 use crate::limits::connect as limits;
 use crate::record::Record;
-use crate::report::shorten;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,9 +1,10 @@
 //! From topics to a topic. Records and the group's offsets are committed in one transaction.
 
+use super::attempt::Attempt;
 use super::offset_copy::OffsetCopy;
 use super::reader::{Mode, Reader};
+use super::start;
 use super::writer::{Targets, Writer};
-use super::{Attempt, start};
 use crate::error::Error;
 use crate::limits::connect as limits;
 use crate::pipeline::{TopicSink, TopicSource};

@@ -3,12 +3,13 @@
 //! They are committed before the sink is. An instance remembers them until then, so only a crash
 //! between the two commits repeats them, and an outage does not.
 
-use super::Attempt;
+use super::attempt::Attempt;
 use super::reader::{Offsets, Reader};
 use super::writer::{Writer, open_dead_letters};
 use crate::connector::{Advance, Sink, WriteError};
 use crate::error::Error;
-use crate::record::{Origin, Record};
+use crate::origin::Origin;
+use crate::record::Record;
 use purlin_base::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 

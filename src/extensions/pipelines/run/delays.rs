@@ -4,7 +4,7 @@
 
 use crate::error::Error;
 use crate::record::Record;
-use crate::retention::Retention;
+use crate::retention_configs::Retention;
 use crate::topics;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::types::TimestampMs;
@@ -65,7 +65,7 @@ fn fault(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Origin;
+    use crate::origin::Origin;
     use purlin_base::protocol::records::Header;
 
     #[test]

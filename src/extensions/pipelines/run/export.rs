@@ -5,14 +5,15 @@
 
 mod keyed;
 
+use super::attempt::{Attempt, stop_at};
 use super::dead_letters::{DeadLetters, Sent, write_good};
 use super::forks::{self, Proof, Spot};
 use super::lineage::{Forebear, Lineage};
 use super::order::KeyOrder;
 use super::reader::{self, Mode, Offsets, Reader};
+use super::start;
 use super::status::CompetingWriters;
 use super::superseded::Superseded;
-use super::{Attempt, start, stop_at};
 use crate::connector::{Advance, Basis, Context, Partition, Sink, SinkConnector, WriteError};
 use crate::error::Error;
 use crate::limits::connect as limits;

@@ -4,8 +4,9 @@
 //! other records. So does an election that loses records. The leader tells the fork as the end of an
 //! earlier leader epoch (KIP-320).
 
+use super::attempt::Attempt;
 use super::reader::explain;
-use super::{Attempt, best_effort};
+use super::task::best_effort;
 use crate::connector::Partition;
 use crate::error::Error;
 use crate::pipeline::TopicSource;

@@ -1,13 +1,16 @@
 //! From a source to topics. Records and positions are committed in one transaction (KIP-618).
 
+use super::attempt::Attempt;
+use super::runner::Runner;
+use super::task::Task;
 use super::writer::{Identity, Targets, Writer};
-use super::{Attempt, Runner, Task};
 use crate::captures::Captures;
-use crate::connector::{Batch, Context, PositionChanges, Positions, Rest, Source, SourceConnector};
+use crate::connector::{Batch, Context, Rest, Source, SourceConnector};
 use crate::error::Error;
 use crate::jq::Program;
 use crate::limits::connect::CLIENT_RETRY_MS;
 use crate::pipeline::TopicSink;
+use crate::positions::{PositionChanges, Positions};
 use crate::store::{self, Entry, View};
 use crate::topics;
 use purlin_base::env::rng;

@@ -4,7 +4,7 @@
 //! once, without waiting for their timeouts.
 
 use crate::error::Error;
-use crate::pipeline::is_name_char;
+use crate::names::is_name_char;
 use purlin_base::env::{lock, platform};
 use std::io;
 use std::os::fd::OwnedFd;

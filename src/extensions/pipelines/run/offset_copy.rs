@@ -3,7 +3,7 @@
 //! Apache Kafka forgets the offsets of a group that has been empty for a week. A pipeline to a topic
 //! or a webhook has no other position, so it would deliver everything again.
 
-use super::Attempt;
+use super::attempt::Attempt;
 use super::reader::{Offsets, Reader};
 use crate::error::Error;
 use crate::pipeline::TopicSource;

@@ -7,16 +7,19 @@
 //! Past `max_consecutive`, a bad record counts as a failed request. That pauses the pipeline as an
 //! outage does, until the receiver accepts a record.
 
+use super::attempt::Attempt;
 use super::bad_records::too_many;
 use super::dead_letters::{DeadLetters, Sent};
 use super::offset_copy::OffsetCopy;
 use super::reader::{self, Mode, Reader};
-use super::{Attempt, Task, start};
-use crate::error::Error;
+use super::start;
+use super::task::Task;
+use crate::error::{Error, shorten};
 use crate::limits::connect as limits;
+use crate::origin::Origin;
 use crate::pipeline::TopicSource;
-use crate::record::{Origin, Record};
-use crate::report::{State, Stuck, StuckRecord, Work, shorten};
+use crate::record::Record;
+use crate::report::{State, Stuck, StuckRecord, Work};
 use crate::store;
 use crate::webhook::{Endpoint, PostOutcome, Schedule, TopicPartition, Webhook, Window};
 use futures::future::BoxFuture;

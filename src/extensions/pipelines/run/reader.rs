@@ -1,11 +1,14 @@
 //! Reads committed records from topics: a share of the partitions in a group, or all of them alone.
 
-use super::{Attempt, best_effort, expired};
+use super::attempt::Attempt;
+use super::expired;
+use super::task::best_effort;
 use crate::connector::Partition;
 use crate::error::Error;
 use crate::limits::connect as limits;
+use crate::origin::Origin;
 use crate::pipeline::TopicSource;
-use crate::record::{Origin, Record};
+use crate::record::Record;
 use crate::store;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::consumer::{Batch, Isolation, Lookup, OffsetQuery, list_offsets};

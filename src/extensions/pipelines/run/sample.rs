@@ -1,11 +1,13 @@
 //! The first records of the source topics, from which `check` learns what a sink would get.
 
-use super::{best_effort, reader};
+use super::reader;
+use super::task::best_effort;
 use crate::error::Error;
 use crate::limits::connect as limits;
+use crate::origin::Origin;
 use crate::pipeline::TopicSource;
-use crate::record::{Origin, Record};
-use crate::report::shorten;
+use crate::record::Record;
+use crate::rejections::{rows, summarize_bad};
 use crate::steps::Steps;
 use crate::store;
 use purlin_base::types::Offset;
@@ -143,34 +145,4 @@ impl Sample {
         });
         Ok(self.records)
     }
-}
-
-/// Describes the records of a sample that a sink has rejected, by index and cause. A few fail no
-/// check, but a pipeline that would write no row is broken.
-pub fn check_rejections(
-    sample: &[Record],
-    bad: &[(usize, String)],
-) -> Result<Option<String>, Error> {
-    let Some((first, cause)) = bad.iter().min_by_key(|(index, _)| *index) else { return Ok(None) };
-    let is_hopeless = rows(bad.iter().map(|(index, _)| &sample[*index])) >= rows(sample)
-        && (rows(sample) > 0 || bad.len() == sample.len());
-    summarize_bad(sample.len(), bad.len(), &sample[*first], cause, is_hopeless).map(Some)
-}
-
-/// Tombstones pass nearly every step, so they do not show that a pipeline works.
-fn rows<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
-    records.into_iter().filter(|record| record.value.is_some()).count()
-}
-
-fn summarize_bad(
-    all: usize,
-    bad: usize,
-    first: &Record,
-    cause: &str,
-    is_hopeless: bool,
-) -> Result<String, Error> {
-    let origin = &first.origin;
-    let cause = shorten(cause);
-    let line = format!("bad records among the first {all}: {bad}; the first is {origin}: {cause}");
-    if is_hopeless { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(line) }
 }

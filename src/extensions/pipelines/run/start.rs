@@ -3,8 +3,9 @@
 //! The offsets are found once, and stored in the state topic before anything is read. A restart before
 //! the first commit would otherwise find a later end, and skip records.
 
+use super::attempt::Attempt;
+use super::expired;
 use super::offset_copy::OffsetCopy;
-use super::{Attempt, expired};
 use crate::error::Error;
 use crate::pipeline::TopicSource;
 use crate::reload::Reload;

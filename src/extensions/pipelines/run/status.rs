@@ -1,6 +1,6 @@
 //! Stores an instance's status in the state topic. A failure here never stops the pipeline.
 
-use super::{Task, best_effort};
+use super::task::{Task, best_effort};
 use crate::connector::Context;
 use crate::error::{self, Error};
 use crate::inspect::{partition_lags, total_lag};

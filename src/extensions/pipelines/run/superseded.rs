@@ -5,14 +5,16 @@
 //! record that a sink refuses does not matter if such a truncation follows it in its partition.
 
 use super::ahead::ReadAhead;
+use super::attempt::Attempt;
 use super::reader::{self, Reader};
-use super::{Attempt, best_effort};
+use super::task::best_effort;
 use crate::columns::{Alteration, SUPERSEDED_HEADER};
 use crate::connector::WriteError;
 use crate::error::Error;
 use crate::events::{is_raw_truncation_copy, is_truncation_copy, table_of};
+use crate::origin::Origin;
 use crate::pipeline::Pipeline;
-use crate::record::{Origin, Record};
+use crate::record::Record;
 use crate::steps::Steps;
 use purlin_base::types::Offset;
 use purlin_client_core::Cluster;

@@ -1,13 +1,17 @@
 //! Writes records and dead letters to topics, in transactions.
 
-use super::{Attempt, best_effort, delays, stop_at};
-use crate::error::Error;
+use super::attempt::{Attempt, stop_at};
+use super::delays;
+use super::task::best_effort;
+use crate::error::{Error, shorten};
 use crate::events::{is_raw_truncation_copy, is_truncation_copy};
 use crate::jq::Program;
 use crate::limits::connect as limits;
-use crate::pipeline::{TABLE_PLACEHOLDER, TopicSink, topic_part};
-use crate::record::{Origin, Record};
-use crate::report::{Counts, shorten};
+use crate::names::{TABLE_PLACEHOLDER, topic_part};
+use crate::origin::Origin;
+use crate::pipeline::TopicSink;
+use crate::record::Record;
+use crate::report::Counts;
 use crate::retention::{Keeper, Sources};
 use crate::topics::{self, Topic};
 use bytes::Bytes;

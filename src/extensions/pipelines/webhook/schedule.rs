@@ -206,7 +206,8 @@ fn backoff(failures: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{Origin, Record};
+    use crate::origin::Origin;
+    use crate::record::Record;
     use purlin_base::env::rng::Seeded;
 
     /// A request's milliseconds, and the `Retry-After` of a failure in milliseconds.

@@ -7,7 +7,8 @@
 //! - Partitions that cannot move on do not take the memory of the others. Each can have its part of
 //!   [`RESERVED_BYTES`], so only records that are larger than those parts can fill the window.
 
-use crate::record::{Origin, Record};
+use crate::origin::Origin;
+use crate::record::Record;
 use bytes::Bytes;
 use purlin_base::types::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -6,9 +6,10 @@ use super::debezium::Producer;
 use crate::events::{
     self, Arrival, DELETED, Dialect, Event, Key, Name, Object, Scales, SourcePosition, StandIns,
 };
+use crate::origin::Origin;
 use crate::postgres::catalog::{Table, list};
 use crate::postgres::values::Documents;
-use crate::record::{Origin, Record};
+use crate::record::Record;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 

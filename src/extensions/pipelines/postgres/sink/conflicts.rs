@@ -1,8 +1,8 @@
 //! The errors for changes that the sink could not apply in full, although their records are good.
 
 use crate::error::Error;
+use crate::origin::Origin;
 use crate::postgres::catalog::{Table, list, quote};
-use crate::record::Origin;
 
 pub(super) fn identity(table: &Table, origin: &Origin) -> Error {
     let clause = |index: usize| {

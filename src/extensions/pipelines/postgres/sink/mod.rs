@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::events::{self, Dialect, Scales};
 use crate::limits::postgres as limits;
 use crate::record::Record;
-use crate::run::sample;
+use crate::rejections::check_rejections;
 use crate::settings::Settings;
 use changes::{Action, Change, Decoder, Mode};
 use futures::future::{BoxFuture, join_all, try_join_all};
@@ -149,7 +149,7 @@ impl SinkConnector for Connector {
             }
             findings.push(state::check(&connection).await?);
             let bad = rehearsal::bad_records(&connection, &decoder, &context.sample).await?;
-            findings.extend(sample::check_rejections(&context.sample, &bad)?);
+            findings.extend(check_rejections(&context.sample, &bad)?);
             Ok(findings)
         })
     }

@@ -5,8 +5,9 @@ use crate::columns::{
     Alteration, COPY_HEADER, Description, GONE_HEADER, Neighbour, Repetition, SUPERSEDED_HEADER,
 };
 use crate::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER, truncation_key};
+use crate::origin::Origin;
 use crate::postgres::values::{self, Format, Kind};
-use crate::record::{Origin, Record};
+use crate::record::Record;
 use bytes::Bytes;
 use pg_walstream::ColumnData;
 use purlin_base::protocol::records::Header;

@@ -5,8 +5,8 @@
 
 use super::alterations::Alterations;
 use super::seal::Seal;
-use crate::connector::{PositionChanges, Positions};
 use crate::error::Error;
+use crate::positions::{PositionChanges, Positions};
 use crate::postgres::catalog::Table;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

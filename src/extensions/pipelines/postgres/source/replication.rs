@@ -4,9 +4,9 @@
 
 use super::position::{Lsn, Position};
 use super::walsender::WalSender;
-use crate::connector::Positions;
 use crate::error::Error;
 use crate::limits::postgres as limits;
+use crate::positions::Positions;
 use crate::postgres::database::{Database, Task};
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};

@@ -3,7 +3,7 @@
 use crate::columns::Description;
 use crate::connector::Context;
 use crate::error::Error;
-use crate::pipeline::{TABLE_PLACEHOLDER, topic_part};
+use crate::names::{TABLE_PLACEHOLDER, topic_part};
 use purlin_records::schema_client::{Config, Registry, optional};
 use purlin_schema::{Format, Source};
 

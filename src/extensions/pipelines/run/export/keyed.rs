@@ -2,11 +2,12 @@
 
 use super::super::growths::Growths;
 use super::super::reader::Offsets;
-use super::super::{best_effort, tombstones};
+use super::super::tombstones;
 use super::Export;
 use crate::connector::Partition;
 use crate::error::Error;
 use crate::record::Record;
+use crate::run::task::best_effort;
 use purlin_base::types::Offset;
 use std::collections::VecDeque;
 

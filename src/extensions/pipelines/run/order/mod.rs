@@ -20,7 +20,7 @@ mod moves;
 mod scan;
 mod topic;
 
-use super::Attempt;
+use super::attempt::Attempt;
 use super::reader::{Offsets, Reader};
 use crate::connector::Sink;
 use crate::error::Error;

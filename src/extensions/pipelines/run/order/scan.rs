@@ -6,14 +6,15 @@
 //! A truncation concerns every key. It is in each partition that its writer knew, so only the rows of
 //! partitions that were added later could overtake it.
 
-use super::super::Attempt;
 use super::super::ahead::ReadAhead;
 use super::super::reader::Reader;
 use super::gates::Gates;
 use super::moves::{Identity, Moves, Rules, Runs, Sighting};
 use crate::error::Error;
 use crate::events::{self, Action, is_raw_truncation_copy, table_of};
-use crate::record::{Origin, Record};
+use crate::origin::Origin;
+use crate::record::Record;
+use crate::run::attempt::Attempt;
 use purlin_base::types::Offset;
 use purlin_client_core::partitioner::{Partitioner, murmur2};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

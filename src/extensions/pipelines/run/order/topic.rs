@@ -1,6 +1,5 @@
 //! Opens one window of a topic after the other.
 
-use super::super::best_effort;
 use super::super::forks::unless_transient;
 use super::super::growths::{Era, Extent, Growths};
 use super::gates::OPEN;
@@ -10,6 +9,7 @@ use crate::connector::Sink;
 use crate::error::Error;
 use crate::pipeline::MovedKeys;
 use crate::record::Record;
+use crate::run::task::best_effort;
 use futures::future::join_all;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::types::{Offset, TimestampMs};

@@ -1,0 +1,34 @@
+//! Decides whether the bad records of a sample fail `check`, or only deserve a warning.
+
+use super::error::{Error, shorten};
+use super::record::Record;
+
+/// Describes the records of a sample that a sink has rejected, by index and cause. A few fail no
+/// check, but a pipeline that would write no row is broken.
+pub fn check_rejections(
+    sample: &[Record],
+    bad: &[(usize, String)],
+) -> Result<Option<String>, Error> {
+    let Some((first, cause)) = bad.iter().min_by_key(|(index, _)| *index) else { return Ok(None) };
+    let is_hopeless = rows(bad.iter().map(|(index, _)| &sample[*index])) >= rows(sample)
+        && (rows(sample) > 0 || bad.len() == sample.len());
+    summarize_bad(sample.len(), bad.len(), &sample[*first], cause, is_hopeless).map(Some)
+}
+
+/// Tombstones pass nearly every step, so they do not show that a pipeline works.
+pub(super) fn rows<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
+    records.into_iter().filter(|record| record.value.is_some()).count()
+}
+
+pub(super) fn summarize_bad(
+    all: usize,
+    bad: usize,
+    first: &Record,
+    cause: &str,
+    is_hopeless: bool,
+) -> Result<String, Error> {
+    let origin = &first.origin;
+    let cause = shorten(cause);
+    let line = format!("bad records among the first {all}: {bad}; the first is {origin}: {cause}");
+    if is_hopeless { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(line) }
+}

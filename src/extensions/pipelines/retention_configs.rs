@@ -1,0 +1,67 @@
+//! The retention of one topic, as its configs give it.
+
+use purlin_base::types::retention::RetentionTime;
+use purlin_client_core::admin::ConfigEntry;
+
+/// A limit that never applies. Topics spell it -1.
+pub(super) const UNLIMITED: i64 = i64::MAX;
+
+/// What a copy of a compacted topic takes from it.
+const COMPACTION_CONFIGS: [&str; 3] =
+    ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
+
+/// What the configs of one topic say.
+#[derive(Debug, Clone)]
+pub(super) struct Retention {
+    pub(super) ms: Limit,
+    /// For each partition.
+    pub(super) bytes: Limit,
+    /// Empty unless the topic is compacted.
+    pub(super) compaction: Vec<(String, String)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Limit {
+    pub(super) value: i64,
+    /// Whether it is the topic's own. Otherwise a new topic gets it from the cluster anyway.
+    pub(super) is_own: bool,
+}
+
+impl Limit {
+    pub(super) fn config(self, key: &str) -> Option<(String, String)> {
+        let value = if self.value == UNLIMITED { -1 } else { self.value };
+        self.is_own.then(|| (key.to_owned(), value.to_string()))
+    }
+}
+
+impl Retention {
+    /// `None` if the configs are missing, as without the permission to read them.
+    pub(super) fn of(configs: &[ConfigEntry]) -> Option<Self> {
+        let entry = |key: &str| configs.iter().find(|entry| entry.name == key);
+        let policy = entry("cleanup.policy")?.value.as_deref()?;
+        let limit = |key: &str| {
+            if !policy.contains("delete") {
+                return Some(Limit { value: UNLIMITED, is_own: true });
+            }
+            let entry = entry(key)?;
+            let value: i64 = entry.value.as_deref()?.parse().ok()?;
+            let value = if value < 0 { UNLIMITED } else { value };
+            Some(Limit { value, is_own: entry.source == "topic" })
+        };
+        let compaction = COMPACTION_CONFIGS
+            .into_iter()
+            .filter_map(entry)
+            .filter(|entry| policy.contains("compact") && entry.source == "topic")
+            .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)));
+        Some(Self {
+            ms: limit("retention.ms")?,
+            bytes: limit("retention.bytes")?,
+            compaction: compaction.collect(),
+        })
+    }
+
+    /// `None` if records do not expire by their age.
+    pub(super) fn time(&self) -> Option<RetentionTime> {
+        RetentionTime::of(self.ms.value, self.ms.value != UNLIMITED)
+    }
+}

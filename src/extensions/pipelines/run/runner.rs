@@ -1,0 +1,101 @@
+//! The state of an instance that outlasts its attempts.
+
+use super::instance::Instance;
+use crate::connector::Context;
+use crate::error::Error;
+use crate::jq::Program;
+use crate::names::TABLE_PLACEHOLDER;
+use crate::pipeline::{Pipeline, Route};
+use crate::report::Report;
+use futures::future::BoxFuture;
+use purlin_base::env::shutdown::Shutdown;
+use purlin_client_core::Cluster;
+use std::cell::Cell;
+use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+/// Reaches the cluster.
+pub(crate) type Connect =
+    Box<dyn Fn() -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client_core::Error>>>;
+
+/// How an instance runs.
+pub struct Options {
+    /// Its name; the host's name and a number if `None`.
+    pub instance: Option<String>,
+    /// Whether to stop once the source has been read to its end.
+    pub exit_at_end: bool,
+    /// Called until it succeeds.
+    pub connect: Connect,
+    /// Asks for a last commit and an end.
+    pub shutdown: Shutdown,
+}
+
+/// One instance of a pipeline.
+pub struct Runner {
+    pub(super) pipeline: Pipeline,
+    pub(super) options: Options,
+    pub(super) context: Context,
+    pub(super) instance: Instance,
+    pub(super) cluster: OnceCell<Arc<Cluster>>,
+    /// A webhook has a last commit to make even while some of its requests are being retried.
+    pub(super) is_posting: Cell<bool>,
+    /// When the log may next warn of a run of bad records.
+    pub(super) run_warning_due: Cell<tokio::time::Instant>,
+}
+
+/// What a connector learns about `pipeline`.
+pub(crate) fn context(pipeline: &Pipeline) -> Context {
+    let context = Context {
+        pipeline: pipeline.name.clone(),
+        record_bytes_max: pipeline.record_bytes_max,
+        has_topic_per_table: pipeline
+            .route
+            .topic_sink()
+            .is_some_and(|sink| sink.topic.contains(TABLE_PLACEHOLDER)),
+        sink_topic: pipeline.route.topic_sink().map(|sink| sink.topic.clone()),
+        captures: None,
+        has_dead_letters: pipeline.dead_letter.is_some(),
+        types_cells: pipeline.schemas.types_cells(),
+        preview: None,
+        report: Arc::default(),
+        topics: pipeline.route.topics().to_vec(),
+        decodes: pipeline.schemas.decodes_values(),
+        transforms: pipeline.transform.as_ref().is_some_and(Program::sets_value),
+        registry: None,
+        sample: Vec::new(),
+    };
+    let external_state = match &pipeline.route {
+        Route::Import(source, _) => source.external_state(&context),
+        Route::Export(_, sink) => sink.external_state(&context),
+        Route::Copy(..) | Route::Post(..) => None,
+    };
+    context.report.update(|status| {
+        (status.source, status.sink) = pipeline.route.summaries();
+        status.topics = pipeline.route.topics().to_vec();
+        status.external_state = external_state;
+    });
+    context
+}
+
+impl Runner {
+    /// Chooses the instance's name.
+    pub fn new(pipeline: Pipeline, options: Options) -> Result<Self, Error> {
+        let instance = Instance::claim(&pipeline.name, options.instance.as_deref())?;
+        let context = context(&pipeline);
+        context.report.update(|status| status.instance.clone_from(&instance.name));
+        Ok(Self {
+            pipeline,
+            options,
+            context,
+            instance,
+            cluster: OnceCell::new(),
+            is_posting: Cell::new(false),
+            run_warning_due: Cell::new(tokio::time::Instant::now()),
+        })
+    }
+
+    /// The instance's status, kept current.
+    pub fn report(&self) -> Arc<Report> {
+        self.context.report.clone()
+    }
+}
