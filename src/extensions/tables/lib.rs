@@ -1,4 +1,4 @@
-//! The Parquet and Iceberg sinks.
+//! Writes a pipeline's records to tables, as Parquet files with or without Iceberg's metadata.
 //!
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
 
@@ -10,4 +10,7 @@ mod sink;
 mod store;
 mod types;
 
-pub use sink::SINKS;
+use purlin_pipelines::Sinks;
+
+/// The sinks, by the `type` that selects them in a pipeline file.
+pub const SINKS: Sinks = &[("iceberg", sink::iceberg::parse), ("parquet", sink::parquet::parse)];

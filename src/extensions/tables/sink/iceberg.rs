@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 const INDEX_BYTES_DEFAULT: u64 = 256 << 20;
 
-pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector>, Error> {
+pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector>, Error> {
     let location = Arc::new(Location::parse(settings)?);
     let options = Options::parse(settings, true)?;
     let index_bytes_max = settings.integer("max_index_bytes", 1 << 10..=1 << 40)?;

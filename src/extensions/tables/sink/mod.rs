@@ -7,21 +7,18 @@ mod alterations;
 mod check;
 mod conversion;
 mod encoding;
-mod iceberg;
+pub(super) mod iceberg;
 mod inventory;
 mod mapper;
 mod merge;
 mod open_files;
 mod options;
-mod parquet;
+pub(super) mod parquet;
 mod rewrite;
 mod stored_file;
 mod upsert;
 
-use purlin_pipelines::{Error, Sinks};
-
-/// The sinks, by the `type` that selects them in a pipeline file.
-pub const SINKS: Sinks = &[("iceberg", iceberg::parse), ("parquet", parquet::parse)];
+use purlin_pipelines::Error;
 
 /// A data file ends at this size.
 const FILE_BYTES: u64 = 128 << 20;

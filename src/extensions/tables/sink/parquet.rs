@@ -25,7 +25,7 @@ const SEGMENT_BYTES_MAX: usize = 255;
 /// Of a partition's path. S3 allows 1,024 bytes with the prefix and the file's name.
 const PATH_BYTES_MAX: usize = 600;
 
-pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector>, Error> {
+pub(crate) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector>, Error> {
     let url = settings.string("url")?;
     let url = url.ok_or_else(|| settings.missing("url", "url = \"s3://lake/orders\""))?;
     Ok(Box::new(Connector {
