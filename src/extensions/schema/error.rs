@@ -1,6 +1,6 @@
 //! The module's error, and the parts of its messages.
 
-use super::source::Reference;
+use super::reference::Reference;
 use crate::limits::QUOTED_CHARS_MAX;
 
 /// Why a schema or a payload was refused.

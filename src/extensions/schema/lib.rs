@@ -1,21 +1,24 @@
-//! Avro, Protobuf and JSON Schema: parsing, compatibility and payloads.
+//! Interprets schemas that are written in Avro, Protobuf or JSON Schema.
 //!
-//! The broker, the client and the console share this module. Its invariants:
+//! A [`Schema`] checks, encodes and decodes payloads, and can be compared with an earlier version.
+//! The broker, the client and the console share this crate. Its invariants:
 //! - A reference resolves only to what the caller supplies, never to the network or a file.
 //! - The stored text of a schema parses, and prints as itself.
-//! - Stack, memory and time are bounded for any schema and payload, by `limits::schema`.
+//! - Stack, memory and time are bounded for any schema and payload, by [`limits`].
 
 mod avro;
 mod budget;
 mod cell_format;
 mod cells;
 mod compatibility;
+mod decimal;
 mod diff;
 mod document;
 mod error;
 mod json;
 pub mod limits;
 mod protobuf;
+mod reference;
 mod rest;
 mod shape;
 mod source;
@@ -29,26 +32,17 @@ pub use avro::Temporal;
 pub use budget::{Exceeded, WorkBudget};
 pub use cell_format::{CellFormat, DecimalMark, Syntax, parse_time_format, parse_time_zone};
 pub use cells::{is_same_name, parse_boolean};
-pub use compatibility::Level;
-pub use compatibility::Policy;
-pub use diff::Change;
-pub use diff::diff;
-pub use diff::pretty;
-pub use diff::unified;
+pub use compatibility::{Level, Policy};
+pub use diff::{Change, diff, pretty, unified};
 pub use error::{Error, shortened};
+pub use reference::Reference;
 pub use rest::Dialect;
 pub use shape::Shape;
-pub use source::Format;
-pub use source::Guid;
-pub use source::Reference;
-pub use source::Source;
+pub use source::{Format, Guid, Source};
 pub use text::text_of_file;
 pub use value::{Encoded, Input, Json, parse_float, parse_unscaled};
 pub(crate) use wire::Body;
-pub use wire::Framed;
-pub use wire::KEY_HEADER;
-pub use wire::SchemaId;
-pub use wire::VALUE_HEADER;
+pub use wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 
 use crate::limits::MESSAGES_MAX;
 use compatibility::Findings;
@@ -258,6 +252,60 @@ impl Schema {
         let encoded = self.encode_node(id, &node, size, path, budget);
         let Encoded { bytes, warning } = encoded.map_err(|error| typing.explain(error))?;
         Ok(Encoded { bytes, warning: warning.or(typing.warning()) })
+    }
+
+    /// As [`Self::encode_within`], for a valid JSON value of the REST API.
+    pub fn encode_standard(
+        &self,
+        id: i32,
+        json: &str,
+        dialect: Dialect,
+        budget: &WorkBudget<'_>,
+    ) -> Result<Vec<u8>, Error> {
+        let node = || document::parse_payload(json.as_bytes());
+        let payload = match (&self.0.model, dialect) {
+            (Model::Avro(avro), _) => avro.encode_standard(&node()?, json.len())?,
+            (Model::Protobuf(protobuf), _) => protobuf.encode(&node()?, &[], dialect)?,
+            (Model::Json(schema), Dialect::Confluent) => {
+                let bytes = dialect.json(json, budget)?;
+                let result = schema.validate(&bytes, budget);
+                budget.check().and(result)?;
+                bytes
+            }
+            (Model::Json(_), Dialect::Native) => {
+                let input = Input::Json(json.as_bytes());
+                return Ok(self.encode_within(id, input, &[], budget)?.bytes);
+            }
+        };
+        Ok([wire::prefix(id, self.format(), &[]), payload].concat())
+    }
+
+    /// As [`Self::decode_within`], for the REST API.
+    pub fn decode_standard(
+        &self,
+        body: &Body<'_>,
+        dialect: Dialect,
+        bytes_max: usize,
+    ) -> Result<Json, Error> {
+        match &self.0.model {
+            Model::Avro(avro) => avro.decode_standard(body.payload, dialect),
+            Model::Protobuf(protobuf) => {
+                protobuf.decode(body, dialect, &WorkBudget::new(bytes_max, &|| false))
+            }
+            Model::Json(_) => self.decode_within(body, bytes_max),
+        }
+    }
+
+    /// The shape of this schema's values. `path` selects a Protobuf message; empty is the first.
+    pub fn shape(&self, path: &[u32]) -> Result<Shape, Error> {
+        let mut descent = shape::Descent::default();
+        let shape = match &self.0.model {
+            Model::Avro(avro) => avro.shape(&mut descent),
+            Model::Protobuf(protobuf) => protobuf.shape(path, &mut descent)?,
+            Model::Json(json) => json.shape(&mut descent),
+        };
+        descent.check_size()?;
+        Ok(shape)
     }
 
     /// `size` is that of the node's JSON.

@@ -1,6 +1,6 @@
 //! The form that a schema's values have in the typed view, whatever the schema's format.
 
-use super::{Error, Model, Schema};
+use super::Error;
 
 /// Deeper values are described as [`Shape::Json`].
 const DEPTH_MAX: usize = 24;
@@ -45,24 +45,6 @@ pub enum Shape {
     Labelled(String, Box<Shape>),
 }
 
-impl Schema {
-    /// The shape of this schema's values. `path` selects a Protobuf message; empty is the first.
-    pub fn shape(&self, path: &[u32]) -> Result<Shape, Error> {
-        let mut descent = Descent::default();
-        let shape = match &self.0.model {
-            Model::Avro(avro) => avro.shape(&mut descent),
-            Model::Protobuf(protobuf) => protobuf.shape(path, &mut descent)?,
-            Model::Json(json) => json.shape(&mut descent),
-        };
-        if descent.parts > PARTS_MAX {
-            return Err(Error::TooLarge(format!(
-                "the schema has more than {PARTS_MAX} fields, counting each use of a nested type"
-            )));
-        }
-        Ok(shape)
-    }
-}
-
 impl Shape {
     /// The shape without its label.
     pub fn bare(&self) -> &Shape {
@@ -104,6 +86,16 @@ pub(super) struct Descent {
 }
 
 impl Descent {
+    /// Fails if the description was cut short because the schema has too many parts.
+    pub(super) fn check_size(&self) -> Result<(), Error> {
+        if self.parts > PARTS_MAX {
+            return Err(Error::TooLarge(format!(
+                "the schema has more than {PARTS_MAX} fields, counting each use of a nested type"
+            )));
+        }
+        Ok(())
+    }
+
     /// Describes the type that `identity` stands for.
     pub(super) fn enter(
         &mut self,

@@ -2,6 +2,7 @@
 
 use super::document;
 use super::error::{Error, quoted};
+use super::reference::Reference;
 use crate::limits::{REFERENCE_DEPTH_MAX, REFERENCES_MAX, TEXT_BYTES_MAX};
 use md5::{Digest, Md5};
 use purlin_base::encoding::text_without_bom;
@@ -82,17 +83,6 @@ impl fmt::Display for Format {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
     }
-}
-
-/// A schema's use of another one.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Reference {
-    /// The Avro type's full name, the Protobuf import path, or the JSON `$ref`.
-    pub name: String,
-    /// The subject that holds the other schema.
-    pub subject: String,
-    /// Its version there.
-    pub version: i32,
 }
 
 /// A schema as it is sent or stored.

@@ -1,7 +1,7 @@
 //! The values that go into an encoder, and come out of a decoder.
 
-use super::avro::Decimal;
 use super::cell_format::CellFormat;
+use super::decimal::Decimal;
 use super::document::write_string;
 use std::fmt::{Debug, Display, Write as _};
 use std::ops::{Deref, DerefMut};

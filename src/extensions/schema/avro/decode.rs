@@ -2,8 +2,9 @@
 //! allocation.
 
 use super::encode::{Encoder, Notation};
-use super::logical::{DURATION_PARTS, Decimal};
+use super::logical::DURATION_PARTS;
 use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
+use crate::decimal::Decimal;
 use crate::document::{self, write_string};
 use crate::error::Mismatch;
 use crate::limits::{DECIMAL_DIGITS_MAX, DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};

@@ -1,7 +1,8 @@
 //! Encodes JSON values and defaults as Avro data.
 
-use super::logical::{DURATION_PARTS, Decimal};
+use super::logical::DURATION_PARTS;
 use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
+use crate::decimal::Decimal;
 use crate::document::{Node, Value};
 use crate::error::{Error, Mismatch, quoted};
 use crate::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};

@@ -13,7 +13,6 @@ mod resolution;
 mod shape;
 mod standard;
 
-pub(super) use logical::Decimal;
 pub(super) use model::Avro;
 pub use model::Temporal;
 

@@ -2,7 +2,7 @@
 
 mod jackson;
 
-use super::{Body, Error, Input, Json, Model, Schema, WorkBudget, document, wire};
+use super::{Error, WorkBudget};
 
 /// How a value is spelled where JSON or Protobuf leave a choice. The bytes of a key choose its
 /// partition, so neither dialect may ever change.
@@ -35,48 +35,4 @@ fn without_white_space(json: &str) -> Vec<u8> {
         in_string || !byte.is_ascii_whitespace()
     });
     bytes
-}
-
-impl Schema {
-    /// As [`Self::encode_within`], for a valid JSON value of the REST API.
-    pub fn encode_standard(
-        &self,
-        id: i32,
-        json: &str,
-        dialect: Dialect,
-        budget: &WorkBudget<'_>,
-    ) -> Result<Vec<u8>, Error> {
-        let node = || document::parse_payload(json.as_bytes());
-        let payload = match (&self.0.model, dialect) {
-            (Model::Avro(avro), _) => avro.encode_standard(&node()?, json.len())?,
-            (Model::Protobuf(protobuf), _) => protobuf.encode(&node()?, &[], dialect)?,
-            (Model::Json(schema), Dialect::Confluent) => {
-                let bytes = dialect.json(json, budget)?;
-                let result = schema.validate(&bytes, budget);
-                budget.check().and(result)?;
-                bytes
-            }
-            (Model::Json(_), Dialect::Native) => {
-                let input = Input::Json(json.as_bytes());
-                return Ok(self.encode_within(id, input, &[], budget)?.bytes);
-            }
-        };
-        Ok([wire::prefix(id, self.format(), &[]), payload].concat())
-    }
-
-    /// As [`Self::decode_within`], for the REST API.
-    pub fn decode_standard(
-        &self,
-        body: &Body<'_>,
-        dialect: Dialect,
-        bytes_max: usize,
-    ) -> Result<Json, Error> {
-        match &self.0.model {
-            Model::Avro(avro) => avro.decode_standard(body.payload, dialect),
-            Model::Protobuf(protobuf) => {
-                protobuf.decode(body, dialect, &WorkBudget::new(bytes_max, &|| false))
-            }
-            Model::Json(_) => self.decode_within(body, bytes_max),
-        }
-    }
 }
