@@ -1,4 +1,7 @@
-//! Typed records, jq filters, copies of batches and the registry client.
+//! Converts records between their stored bytes and the forms in which clients use them.
+//!
+//! `typed` and `json_record` turn records into text and back, with the schemas that `schema_client`
+//! fetches. `jq` filters that text, and `copying` rewrites batches for another log.
 //!
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
 
