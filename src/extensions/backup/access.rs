@@ -3,7 +3,7 @@
 //! A restore only adds. It keeps the target's own users and quotas, so that it never changes the
 //! password that it is logged in with.
 
-use super::plan::listed;
+use super::error::listed;
 use super::{Error, Session};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -52,3 +52,15 @@ impl Error {
         Self::Refused { cause: cause.into(), next: next.into() }
     }
 }
+
+/// Names that an error lists.
+const LISTED_MAX: usize = 5;
+
+/// `'a', 'b' and 3 more`.
+pub(super) fn listed(names: &[&str]) -> String {
+    let shown: Vec<_> = names.iter().take(LISTED_MAX).map(|name| format!("'{name}'")).collect();
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}

@@ -1,4 +1,6 @@
-//! Backup and restore of a running cluster, as an ordinary client (docs/operating/BACKUP.md).
+//! Keeps restorable copies of a running cluster.
+//!
+//! Both backup and restore work as ordinary clients (docs/operating/BACKUP.md).
 //!
 //! A directory or bucket holds snapshots. Each is a manifest that names immutable chunk files, most of which
 //! it shares with the snapshot before it.
@@ -20,13 +22,18 @@ mod identity;
 pub mod inventory;
 mod kept;
 mod key_bytes;
+mod key_setting;
 pub(crate) mod limits;
 mod lineage;
 mod load;
 mod meter;
+mod missing;
+mod options;
+mod origin;
 mod plan;
 mod quota;
 mod remote;
+mod report;
 mod restore;
 mod retention;
 mod schemas;
@@ -42,18 +49,15 @@ mod verify;
 
 pub use error::Error;
 pub use format::Summary;
-pub use meter::Meter;
-pub use meter::Progress;
+pub use meter::{Meter, Progress};
+pub use options::{Later, RestoreOptions};
 pub use quota::{Quota, THROTTLED_MAX};
-pub use restore::Later;
-pub use restore::RestoreOptions;
-pub use restore::RestoreReport;
+pub use report::RestoreReport;
 pub use restore::restore;
 pub use selection::TopicFilter;
 pub use session::Session;
 pub use store::Store;
-pub use take::BackupOptions;
-pub use take::backup;
+pub use take::{BackupOptions, backup};
 pub use verify::verify;
 
 #[cfg(test)]

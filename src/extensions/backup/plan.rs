@@ -1,7 +1,8 @@
 //! Comparing a snapshot with the target cluster, without changing it.
 
+use super::error::listed;
 use super::format::{Snapshot, Topic};
-use super::{Error, RestoreOptions, Session, kept, key_bytes};
+use super::{Error, RestoreOptions, Session, kept, key_bytes, key_setting};
 use purlin_base::env::rng;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
@@ -39,9 +40,6 @@ pub(super) const NEEDS_BUCKET: &str = "start the target's nodes with --set purli
 
 /// Begins the marker of a topic that is copied from a tier.
 pub(super) const COPY_MARKER: &str = "copy:";
-
-/// Names that an error lists.
-const LISTED_MAX: usize = 5;
 
 /// The target's brokers.
 #[derive(Debug, Clone, Copy)]
@@ -82,15 +80,6 @@ pub(super) struct Plan<'a> {
     pub(super) configs: Vec<Change>,
     pub(super) access: super::access::Additions<'a>,
     pub(super) warnings: Vec<String>,
-}
-
-/// `'a', 'b' and 3 more`.
-pub(super) fn listed(names: &[&str]) -> String {
-    let shown: Vec<_> = names.iter().take(LISTED_MAX).map(|name| format!("'{name}'")).collect();
-    match names.len() - shown.len() {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
 }
 
 pub(super) fn is_true(value: &str) -> bool {
@@ -191,7 +180,9 @@ impl<'a> Job<'a> {
         let mut warnings = Vec::new();
         let mut configs = self.config_changes(&mut warnings).await?;
         session.alter(&configs, true).await?;
-        if let Some(change) = key_bytes::plan(self, &target.id, &mut warnings).await? {
+        if let Some(change) =
+            key_setting::plan(self.session, self.snapshot, &target.id, &mut warnings).await?
+        {
             // A request may name a resource only once.
             match configs.iter_mut().find(|other| other.resource == change.resource) {
                 Some(other) => other.values.extend(change.values),

@@ -3,101 +3,27 @@
 //! The target holds all state of a run: the markers say which topics belong to it, and the log ends
 //! say how far it is. Every step can be repeated.
 
-use super::format::{Snapshot, Summary, Topic};
+use super::error::listed;
+use super::format::{Snapshot, Topic};
 use super::inventory::{INVENTORY, Kind};
 use super::load::{Loaded, Loader};
-use super::plan::{Job, Plan, listed, topic_marker};
+use super::options::RestoreOptions;
+use super::origin::Origin;
+use super::plan::{Job, Plan, topic_marker};
+use super::report::{RestoreReport, RestoredOffsets};
 use super::retention::source_defaults;
-use super::tier::{Attachments, TierReport};
 use super::transactions::warn_unless_atomic;
 use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
-use super::{Error, Session, Store, TopicFilter};
+use super::{Error, Session, Store};
 use futures::future::LocalBoxFuture;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
+use purlin_base::types::TopicId;
 use purlin_base::types::restore::RESTORE_CONFIG;
-use purlin_base::types::{Offset, TimestampMs, TopicId};
 use purlin_client_core::bulk::{Resource, concurrently, described, offset_of};
 use purlin_client_core::requests::none_if;
 use purlin_settings::broker::ACL_GROUPS_ENABLE;
-use serde::Serialize;
 use std::collections::{BTreeSet, HashSet};
-
-/// How to restore.
-#[derive(Debug)]
-pub struct RestoreOptions {
-    /// `None` selects the newest.
-    pub snapshot: Option<u32>,
-    /// For a tier: copy the records that its topics had at this time.
-    pub at: Option<TimestampMs>,
-    /// Accept that the tier lacks records.
-    pub allow_missing: bool,
-    /// Accept a target that counts the age of the backup towards retention.
-    pub allow_expired: bool,
-    /// For a tier: which records from after its restore point to take.
-    pub later: Later,
-    /// `None` keeps each topic's, up to the number of brokers.
-    pub replication_factor: Option<i16>,
-    /// Set on every topic, over the saved configs.
-    pub topic_configs: Vec<(String, String)>,
-    /// The topics to restore.
-    pub topics: TopicFilter,
-    /// A new name for the one selected topic.
-    pub rename: Option<String>,
-    /// Leave out group offsets.
-    pub without_groups: bool,
-    /// Leave out users, ACLs and quotas.
-    pub without_access: bool,
-    /// Leave out the schema registry.
-    pub without_schemas: bool,
-    /// Check the backup and the target, and change nothing.
-    pub dry_run: bool,
-}
-
-/// The records that were uploaded after a tier's restore point.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Later {
-    None,
-    /// Those of partitions without a later transaction.
-    Plain,
-    All,
-}
-
-/// A finished restore.
-#[derive(Debug, Serialize)]
-pub struct RestoreReport {
-    #[serde(flatten)]
-    pub summary: Summary,
-    pub target_cluster: String,
-    pub(crate) sent_bytes: u64,
-    /// Transactions that were open in the snapshot, counted in each of their partitions.
-    pub aborted_transactions: usize,
-    /// An interrupted run was continued.
-    pub resumed: bool,
-    pub dry_run: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tier: Option<TierReport>,
-    pub offsets: Vec<RestoredOffsets>,
-    /// Why the command fails, although it has restored what it could.
-    #[serde(skip)]
-    pub shortfall: Option<Error>,
-}
-
-/// The source's offsets `start..end` that a partition has got.
-#[derive(Debug, Serialize)]
-pub struct RestoredOffsets {
-    pub topic: String,
-    partition: i32,
-    pub start: Offset,
-    pub end: Offset,
-}
-
-/// Where the records are.
-#[derive(Clone, Copy)]
-pub(super) enum Origin<'a> {
-    Backup(&'a Store),
-    Tier(&'a Attachments<'a>),
-}
 
 /// Loads a snapshot into the cluster.
 pub fn restore<'a>(
@@ -134,14 +60,14 @@ async fn restore_unboxed(
     };
     // Verifying may take hours: report a conflict before, and look again after.
     job.plan().await?;
-    job.check_retention(Origin::Backup(store)).await?;
+    job.check_retention(store).await?;
     verify_snapshot(store, &snapshot, session.meter, &mut HashSet::new()).await?;
     let plan = job.plan().await?;
     warn_of_pending(store, session.meter).await;
     job.warn(&plan);
     warn_unless_atomic(&snapshot, session.meter);
     warn_unless_caught_up(&snapshot, session.meter);
-    job.finish(Origin::Backup(store), plan).await
+    job.finish(store, plan).await
 }
 
 /// Renames the selected topic, and drops what the options leave out.
@@ -202,7 +128,7 @@ impl<'a> Job<'a> {
     /// Carries out the plan, unless this is a dry run.
     pub(super) async fn finish(
         &self,
-        origin: Origin<'_>,
+        origin: &impl Origin,
         plan: Plan<'a>,
     ) -> Result<RestoreReport, Error> {
         let dry_run = self.options.dry_run;
@@ -226,7 +152,7 @@ impl<'a> Job<'a> {
         })
     }
 
-    async fn run(&self, origin: Origin<'_>, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
+    async fn run(&self, origin: &impl Origin, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
         let session = self.session;
         let mut topics = Vec::new();
         let mut loaded = Vec::new();
@@ -256,7 +182,7 @@ impl<'a> Job<'a> {
 
     async fn load_topics(
         &self,
-        origin: Origin<'_>,
+        origin: &impl Origin,
         plan: &Plan<'a>,
     ) -> Result<(Vec<&'a Topic>, Vec<Loaded>), Error> {
         let session = self.session;
@@ -269,21 +195,13 @@ impl<'a> Job<'a> {
 
         let summary = self.snapshot.summary();
         let ends = &ends;
-        match origin {
-            Origin::Backup(_) => session.meter.begin("restoring", summary.bytes),
-            Origin::Tier(_) => session.meter.begin("attaching", summary.partitions as u64),
-        }
+        origin.begin_loading(session.meter, &summary);
         let loaded = concurrently(loading.iter().flat_map(|&(topic, target_id)| {
             (0..).zip(&topic.partitions).map(move |(index, partition)| async move {
                 let restored = offset_of(ends, &topic.name, index)?;
                 let marker = &topic_marker(&self.marker, topic);
                 let loader = Loader { session, marker, topic, target_id, index, keeps_keys };
-                match origin {
-                    Origin::Backup(store) => loader.run(store, partition, restored).await,
-                    Origin::Tier(tier) => {
-                        tier.load(&loader, restored).await.inspect(|_| session.meter.advance(1, 0))
-                    }
-                }
+                origin.load_partition(loader, partition, restored).await
             })
         }))
         .await?;

@@ -4,9 +4,10 @@
 //! target that keep less than those of the source.
 
 use super::Error;
+use super::error::listed;
 use super::format::{Snapshot, Topic};
-use super::plan::{Job, has_flag, listed};
-use super::restore::Origin;
+use super::origin::Origin;
+use super::plan::{Job, has_flag};
 use purlin_admin_api::losses::{self, Values};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
@@ -101,7 +102,7 @@ impl Job<'_> {
 
     /// Refuses a target that cannot store pauses, if records would lose more than half of their
     /// remaining time by that.
-    pub(super) async fn check_retention(&self, origin: Origin<'_>) -> Result<(), Error> {
+    pub(super) async fn check_retention(&self, origin: &impl Origin) -> Result<(), Error> {
         if self.options.topic_configs.iter().any(|(key, _)| key == RETENTION_MS.name) {
             return Ok(());
         }
@@ -152,15 +153,12 @@ impl Job<'_> {
 }
 
 /// The first offset and the latest timestamp of each saved piece of a partition that has one.
-fn pieces(origin: Origin<'_>, topic: &Topic, index: PartitionIndex) -> Vec<(Offset, TimestampMs)> {
-    let mut pieces = match origin {
-        Origin::Backup(_) => {
-            let partition = topic.partitions.get(index.0.unsigned_abs() as usize);
-            let chunks = partition.into_iter().flat_map(|partition| &partition.chunks);
-            chunks.map(|chunk| (chunk.first, chunk.max_timestamp)).collect()
-        }
-        Origin::Tier(tier) => tier.pieces(topic.id, index),
-    };
+fn pieces(
+    origin: &impl Origin,
+    topic: &Topic,
+    index: PartitionIndex,
+) -> Vec<(Offset, TimestampMs)> {
+    let mut pieces = origin.pieces(topic, index);
     pieces.retain(|(_, newest)| *newest > TimestampMs::NONE);
     pieces
 }

@@ -1,8 +1,8 @@
 //! Checking every byte of a snapshot.
 
 use super::chunk::ChunkReader;
+use super::error::listed;
 use super::format::{Partition, Snapshot, Summary, Topic};
-use super::plan::listed;
 use super::{Error, Meter, Store};
 use purlin_client_core::bulk::concurrently;
 use purlin_settings::topic::CLEANUP_POLICY;

@@ -1,8 +1,9 @@
 //! What `--at` lacks although no offset shows it: whole topics, and the last records of deleted ones.
 
 use super::catalog::{Catalog, CatalogReceipt};
-use super::undo::{Missing, Undo};
+use super::undo::Undo;
 use crate::TopicFilter;
+use crate::missing::Missing;
 use purlin_base::types::tier::TopicFacts;
 use purlin_base::types::{Offset, TopicId};
 

@@ -4,16 +4,17 @@
 
 use super::contents::{Contents, Key};
 use super::extent::Extent;
-use crate::Error;
-use crate::format::Topic;
+use crate::format::{Partition, Summary, Topic};
 use crate::load::{Loaded, Loader};
+use crate::origin::Origin;
 use crate::source::{Fetched, Source};
+use crate::{Error, Meter};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::{BatchHeader, BatchIter, ControlKind};
 use purlin_base::types::idempotency::CLOCK_SLACK_MS;
 use purlin_base::types::tier::Attachment;
-use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::types::{Offset, PartitionIndex, TimestampMs};
 use purlin_client_core::bulk::{Resource, described};
 use purlin_client_core::requests::none_if;
 use purlin_records::copying::{Rewriter, overlapping};
@@ -23,32 +24,39 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The partitions to attach.
-pub(crate) struct Attachments<'a> {
+pub(super) struct Attachments<'a> {
     pub(super) contents: &'a Contents<'a>,
     /// By an earlier run.
     pub(super) attached: BTreeSet<Key>,
 }
 
-impl Attachments<'_> {
-    /// The first offset and the latest timestamp of each block or page of a partition.
-    pub(crate) fn pieces(
-        &self,
-        topic: TopicId,
-        index: PartitionIndex,
-    ) -> Vec<(Offset, TimestampMs)> {
-        let uploaded = self.contents.partitions.get(&(topic, index)).into_iter();
-        let copied = self.contents.extents.get(&(topic, index)).into_iter();
+impl Origin for Attachments<'_> {
+    /// The pieces are the partition's blocks and pages.
+    fn pieces(&self, topic: &Topic, index: PartitionIndex) -> Vec<(Offset, TimestampMs)> {
+        let uploaded = self.contents.partitions.get(&(topic.id, index)).into_iter();
+        let copied = self.contents.extents.get(&(topic.id, index)).into_iter();
         let entries = uploaded.flat_map(|uploaded| uploaded.manifest.entries());
         let entries = entries.chain(copied.flat_map(Extent::copied_blocks));
         entries.map(|entry| (entry.start, entry.max_timestamp)).collect()
     }
 
-    /// `restored` is the end of the target's log.
-    pub(crate) async fn load(
+    fn begin_loading(&self, meter: &Meter<'_>, summary: &Summary) {
+        meter.begin("attaching", summary.partitions as u64);
+    }
+
+    async fn load_partition(
         &self,
-        loader: &Loader<'_>,
+        loader: Loader<'_>,
+        _partition: &Partition,
         restored: Offset,
     ) -> Result<Loaded, Error> {
+        self.load(&loader, restored).await.inspect(|_| loader.session.meter.advance(1, 0))
+    }
+}
+
+impl Attachments<'_> {
+    /// `restored` is the end of the target's log.
+    async fn load(&self, loader: &Loader<'_>, restored: Offset) -> Result<Loaded, Error> {
         let Contents { url, cluster, extents, .. } = self.contents;
         let key = (loader.topic.id, PartitionIndex(loader.index));
         let Some(extent) = extents

@@ -6,7 +6,7 @@
 
 use super::catalog::Catalog;
 use super::point::{Point, positions};
-use crate::plan::listed;
+use crate::error::listed;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};

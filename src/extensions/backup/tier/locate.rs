@@ -3,7 +3,7 @@
 use super::catalog::Catalog;
 use super::report::age;
 use crate::Error;
-use crate::plan::listed;
+use crate::error::listed;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::text::shell_word;
 use purlin_base::types::tier::Head;

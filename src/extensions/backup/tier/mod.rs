@@ -25,23 +25,23 @@ mod resume;
 mod shortfall;
 mod undo;
 
-pub(super) use attach::Attachments;
 pub use list::{Listing, list};
 pub use locate::{Tier, read_heads};
-pub(crate) use report::TierReport;
 
 use super::format::Snapshot;
+use super::missing::Missing;
 use super::plan::{COPY_MARKER, Job, NEEDS_BUCKET, is_true};
-use super::restore::{Origin, RestoreReport, apply_options};
+use super::report::{RestoreReport, TierReport};
+use super::restore::apply_options;
 use super::retention::source_defaults;
 use super::{Error, RestoreOptions, Session};
+use attach::Attachments;
 use contents::Contents;
 use futures::future::LocalBoxFuture;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::PartitionIndex;
 use purlin_base::types::tier::ATTACH_MARKER;
 use purlin_settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
-use undo::Missing;
 
 /// Missing ranges that a refusal names.
 const MISSING_SHOWN_MAX: usize = 10;
@@ -116,12 +116,11 @@ async fn restore_unboxed(
 
     let job = Job { session, snapshot: &snapshot, options, marker, source_defaults, withheld };
     let attachments = Attachments { contents: &contents, attached };
-    let origin = Origin::Tier(&attachments);
     let plan = job.plan().await?;
-    job.check_retention(origin).await?;
+    job.check_retention(&attachments).await?;
     job.warn(&plan);
     let tier = Some(TierReport::new(&job, &contents, missing, replaying, is_own));
-    Ok(RestoreReport { tier, shortfall, ..job.finish(origin, plan).await? })
+    Ok(RestoreReport { tier, shortfall, ..job.finish(&attachments, plan).await? })
 }
 
 /// The target's name in a bucket: its cluster id, unless it has left its original.

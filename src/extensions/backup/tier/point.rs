@@ -4,6 +4,7 @@
 use super::catalog::Catalog;
 use super::lag::Lag;
 use crate::format::Snapshot;
+use crate::report::Replaying;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::point::{OffsetSnapshot, Saved};
 use purlin_base::types::restore::LINEAGE_CONFIG;
@@ -13,9 +14,6 @@ use purlin_client_core::bulk::{Group, ShareGroup};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
-
-/// By group and topic, the partitions in which a point has no position.
-pub(super) type Replaying = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Point {

@@ -2,15 +2,15 @@
 
 use super::contents::Contents;
 use super::extent::Departure;
-use super::point::Replaying;
-use super::undo::Missing;
+use crate::error::listed;
 use crate::format::Topic;
-use crate::plan::{Job, listed};
+use crate::missing::Missing;
+use crate::plan::Job;
+use crate::report::{Replaying, TierReport};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::types::text::shell_word;
 use purlin_base::types::tier::Head;
 use purlin_base::types::{PartitionIndex, TimestampMs};
-use serde::Serialize;
 use std::mem::discriminant;
 
 /// A cluster that wrote to its bucket more recently may be alive: twice the default upload interval.
@@ -22,32 +22,6 @@ const NOT_RESTORED: &str = "not restored: records that were not uploaded, produc
 const COPIED: &str = "the records are copied without group offsets, and by default never expire";
 const TRANSACTIONS: &str = "transactions: read_committed consumers get no aborted or undecided \
     record, but a committed transaction may be restored in part";
-
-/// The part of a restore's report that only a tier has.
-#[derive(Debug, Serialize)]
-pub struct TierReport {
-    pub(crate) url: String,
-    pub(crate) attached_partitions: usize,
-    pub attached_bytes: u64,
-    /// When the source last changed its catalog.
-    catalog_ms: Option<TimestampMs>,
-    /// The time of the restore point; with `at_ms`, of the last one up to then.
-    pub point_ms: Option<TimestampMs>,
-    pub at_ms: Option<TimestampMs>,
-    missing: Vec<Missing>,
-    /// Groups that begin at a log start, because the point has no position for them.
-    replaying_groups: Replaying,
-    /// Offsets that were uploaded after it, and are not restored.
-    left_out_offsets: i64,
-    /// Of snapshots, and of other records that do not stay in the bucket.
-    pub copied_bytes: u64,
-    /// The earliest and the latest of the partitions' last writes.
-    oldest_head_ms: Option<TimestampMs>,
-    newest_head_ms: Option<TimestampMs>,
-    /// Topics without a tier or a snapshot.
-    empty_topics: Vec<String>,
-    pub notes: Vec<String>,
-}
 
 /// The time since `time`, such as `3 min`.
 pub(super) fn age(time: TimestampMs) -> String {

@@ -1,8 +1,9 @@
 //! Continuing an interrupted restore, although a live source may have moved on since.
 
 use super::contents::{Contents, Key};
+use crate::error::listed;
 use crate::format::{Snapshot, Topic};
-use crate::plan::{listed, topic_marker};
+use crate::plan::topic_marker;
 use crate::{Error, Session};
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;

@@ -4,8 +4,8 @@
 //! a missing state, and the same command with `--allow-missing` resumes the restore.
 
 use super::contents::Contents;
-use super::undo::Missing;
 use crate::format::{Snapshot, Topic};
+use crate::missing::Missing;
 use purlin_base::types::restore::RESTORE_CONFIG;
 use purlin_base::types::{PartitionIndex, TopicId};
 

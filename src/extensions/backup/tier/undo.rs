@@ -13,6 +13,7 @@ use super::extent::{Extent, Source};
 use super::live::Live;
 use super::past::{Past, Stage, unless_lost};
 use super::patchwork::Patchwork;
+use crate::missing::Missing;
 use crate::plan::has_flag;
 use crate::{Later, Meter, TopicFilter};
 use purlin_base::ordered::{SortDyn as _, Tree as _};
@@ -22,48 +23,12 @@ use purlin_base::types::tier::{Head, TopicFacts};
 use purlin_base::types::{Offset, PartitionIndex, TimestampMs, TopicId};
 use purlin_client_core::bulk::concurrently;
 use purlin_settings::{Only, topic};
-use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::ops::Range;
 
 const GONE: &str = "their grace period is over, or they were deleted before an upload, or are lost";
 const COMPACTED: &str = "some were compacted before an upload";
 const NOT_UPLOADED: &str = "they are not uploaded";
-
-/// Records that were asked for, and that the bucket lacks.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(super) struct Missing {
-    topic: String,
-    partition: Option<i32>,
-    start: Option<Offset>,
-    /// Exclusive.
-    end: Option<Offset>,
-    cause: String,
-}
-
-impl Missing {
-    pub(super) fn of_topic(topic: &str, cause: impl Into<String>) -> Self {
-        let topic = topic.to_owned();
-        let cause = cause.into();
-        Self { topic, partition: None, start: None, end: None, cause }
-    }
-}
-
-impl fmt::Display for Missing {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { topic, cause, .. } = self;
-        match (self.partition.zip(self.start), self.end) {
-            (None, _) => write!(f, "'{topic}' ({cause})"),
-            (Some((index, start)), None) => {
-                write!(f, "{topic}-{index} any offsets from {start} on ({cause})")
-            }
-            (Some((index, start)), Some(end)) => {
-                write!(f, "{topic}-{index} offsets {start} to {} ({cause})", end.plus(-1))
-            }
-        }
-    }
-}
 
 /// One request for the topics of an earlier time.
 pub(super) struct Undo<'a> {

@@ -1,0 +1,44 @@
+//! The choices for a restore, from a backup or from a tier.
+
+use super::TopicFilter;
+use purlin_base::types::TimestampMs;
+
+/// How to restore.
+#[derive(Debug)]
+pub struct RestoreOptions {
+    /// `None` selects the newest.
+    pub snapshot: Option<u32>,
+    /// For a tier: copy the records that its topics had at this time.
+    pub at: Option<TimestampMs>,
+    /// Accept that the tier lacks records.
+    pub allow_missing: bool,
+    /// Accept a target that counts the age of the backup towards retention.
+    pub allow_expired: bool,
+    /// For a tier: which records from after its restore point to take.
+    pub later: Later,
+    /// `None` keeps each topic's, up to the number of brokers.
+    pub replication_factor: Option<i16>,
+    /// Set on every topic, over the saved configs.
+    pub topic_configs: Vec<(String, String)>,
+    /// The topics to restore.
+    pub topics: TopicFilter,
+    /// A new name for the one selected topic.
+    pub rename: Option<String>,
+    /// Leave out group offsets.
+    pub without_groups: bool,
+    /// Leave out users, ACLs and quotas.
+    pub without_access: bool,
+    /// Leave out the schema registry.
+    pub without_schemas: bool,
+    /// Check the backup and the target, and change nothing.
+    pub dry_run: bool,
+}
+
+/// The records that were uploaded after a tier's restore point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Later {
+    None,
+    /// Those of partitions without a later transaction.
+    Plain,
+    All,
+}

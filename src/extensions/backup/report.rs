@@ -1,0 +1,66 @@
+//! What a finished restore reports, as text or as JSON.
+
+use super::Error;
+use super::format::Summary;
+use super::missing::Missing;
+use purlin_base::types::{Offset, TimestampMs};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// A finished restore.
+#[derive(Debug, Serialize)]
+pub struct RestoreReport {
+    #[serde(flatten)]
+    pub summary: Summary,
+    pub target_cluster: String,
+    pub(crate) sent_bytes: u64,
+    /// Transactions that were open in the snapshot, counted in each of their partitions.
+    pub aborted_transactions: usize,
+    /// An interrupted run was continued.
+    pub resumed: bool,
+    pub dry_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tier: Option<TierReport>,
+    pub offsets: Vec<RestoredOffsets>,
+    /// Why the command fails, although it has restored what it could.
+    #[serde(skip)]
+    pub shortfall: Option<Error>,
+}
+
+/// The source's offsets `start..end` that a partition has got.
+#[derive(Debug, Serialize)]
+pub struct RestoredOffsets {
+    pub topic: String,
+    pub(super) partition: i32,
+    pub start: Offset,
+    pub end: Offset,
+}
+
+/// By group and topic, the partitions in which a point has no position.
+pub(super) type Replaying = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
+
+/// The part of a restore's report that only a tier has.
+#[derive(Debug, Serialize)]
+pub struct TierReport {
+    pub(crate) url: String,
+    pub(crate) attached_partitions: usize,
+    pub attached_bytes: u64,
+    /// When the source last changed its catalog.
+    pub(super) catalog_ms: Option<TimestampMs>,
+    /// The time of the restore point; with `at_ms`, of the last one up to then.
+    pub point_ms: Option<TimestampMs>,
+    pub at_ms: Option<TimestampMs>,
+    pub(super) missing: Vec<Missing>,
+    /// Groups that begin at a log start, because the point has no position for them.
+    pub(super) replaying_groups: Replaying,
+    /// Offsets that were uploaded after it, and are not restored.
+    pub(super) left_out_offsets: i64,
+    /// Of snapshots, and of other records that do not stay in the bucket.
+    pub copied_bytes: u64,
+    /// The earliest and the latest of the partitions' last writes.
+    pub(super) oldest_head_ms: Option<TimestampMs>,
+    pub(super) newest_head_ms: Option<TimestampMs>,
+    /// Topics without a tier or a snapshot.
+    pub(super) empty_topics: Vec<String>,
+    pub notes: Vec<String>,
+}
