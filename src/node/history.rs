@@ -26,9 +26,10 @@ pub(super) async fn run_retention(services: Arc<Services>, mut shutdown: Shutdow
     let metadata = &services.metadata;
     let interval = Duration::from_millis(services.config.retention_check_interval_ms());
     while super::maintenance::sleep(interval, &mut shutdown).await {
+        let is_disk_full = services.vitals.conditions.is_disk_full();
         let saved = tokio::select! {
             () = shutdown.wait() => return,
-            saved = retention_limits(&services) => saved,
+            saved = retention_limits(&services.catalog, is_disk_full) => saved,
         };
         let node = Arc::clone(reconciler);
         let handle = metadata.clone();

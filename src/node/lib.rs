@@ -58,7 +58,7 @@ mod registry;
 pub mod release;
 mod replenish;
 mod running;
-mod saving;
+pub mod saving;
 pub mod secure;
 mod seeds;
 mod services;

@@ -244,9 +244,11 @@ impl RunningNode {
                 && parts.metadata.image().state().broker_count() == 1
             {
                 // No other leader uploads what has arrived since.
-                let _ =
-                    tokio::time::timeout_at(flush_deadline, super::catalog::flush(&parts.services))
-                        .await;
+                let _ = tokio::time::timeout_at(
+                    flush_deadline,
+                    super::catalog::flush(&parts.services.catalog),
+                )
+                .await;
             }
             parts.background.begin();
             for task in parts.tasks {
@@ -359,7 +361,7 @@ async fn flush_to_bucket(services: &Arc<Services>, deadline: Instant) {
     let linger =
         tokio::time::sleep(Duration::from_millis(if is_needed { FLUSH_LINGER_MS } else { 0 }));
     let flushed = async {
-        super::catalog::flush(services).await;
+        super::catalog::flush(&services.catalog).await;
         linger.await;
     };
     tokio::select! {

@@ -1,7 +1,7 @@
 //! The limits that this crate uses.
 
 pub(crate) mod audit;
-pub(crate) mod backup;
+pub mod backup;
 pub(crate) mod links;
 pub(crate) mod login;
 pub(crate) mod recovery;

@@ -3,6 +3,7 @@
 use super::admin::Vitals;
 use super::audit::Auditor;
 use super::broker::Broker;
+use super::catalog::CatalogService;
 use super::clock::CheckedClock;
 use super::http::Gateway;
 use super::http_topics::LocalTopics;
@@ -30,7 +31,7 @@ pub(super) struct Services {
     pub(super) delivery: Arc<Delivery>,
     pub(super) mirrors: Arc<purlin_mirror::Node>,
     pub(super) tiering: Arc<Tiering>,
-    pub(super) catalog: super::catalog::Shared,
+    pub(super) catalog: Arc<CatalogService>,
     pub(super) auditor: Arc<Auditor>,
     pub(super) clock: Arc<CheckedClock>,
     pub(super) links: Arc<super::links::Monitor>,
@@ -64,8 +65,8 @@ impl Services {
         let logs = Arc::clone(&reconciler.shared);
         let topics = LocalTopics::new(Arc::clone(&control.handles), Arc::clone(&pools), logs);
         Self {
+            catalog: CatalogService::new(Arc::clone(&control.handles), Arc::clone(&tiering)),
             tiering,
-            catalog: Default::default(),
             handles: Arc::clone(&control.handles),
             vitals: Vitals::new(started),
             http: Gateway::new(&control.handles, Arc::clone(&kafka), topics),

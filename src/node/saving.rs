@@ -1,11 +1,11 @@
 //! Puts what a deletion or retention removes into the bucket first, so that it can be undone.
 
-use super::catalog::{prepare_removals, saved_ends};
-use super::running::Services;
+use super::catalog::{CatalogService, prepare_removals, saved_ends};
 use futures::future::{BoxFuture, join_all};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
-use purlin_broker::tiering::{Removal, Saver, Saving};
+use purlin_broker::kafka::tiered_storage::{Removal, Saver};
+use purlin_broker::tiering::Saving;
 use purlin_metadata::Image;
 use purlin_metadata::state::receipts::{Coverage, Obstacle, Receipt, Receipts};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,9 +21,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 const COMMIT_TIME: Duration = Duration::from_secs(2);
 
 /// Where partitions end in the stored restore point.
-pub(super) type SavedEnds = BTreeMap<(TopicId, PartitionIndex), Offset>;
+pub type SavedEnds = BTreeMap<(TopicId, PartitionIndex), Offset>;
 
-impl Saver for Services {
+impl Saver for CatalogService {
     fn save(
         self: Arc<Self>,
         mut removals: Vec<Removal>,
@@ -42,7 +42,7 @@ impl Saver for Services {
             let states =
                 removals.into_iter().map(|removal| (removal, Saving::Blocked(Obstacle::NoLeader)));
             let mut job = Job {
-                services: self,
+                service: self,
                 deadline,
                 states: states.collect_tree(),
                 ends: SavedEnds::new(),
@@ -73,7 +73,7 @@ fn topics_with_traces(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> 
 
 /// The removals of one request.
 struct Job {
-    services: Arc<Services>,
+    service: Arc<CatalogService>,
     deadline: Instant,
     states: BTreeMap<Removal, Saving>,
     ends: SavedEnds,
@@ -95,8 +95,8 @@ impl Job {
     }
 
     async fn query_leaders(&mut self) {
-        let services = &self.services;
-        let image = self.services.metadata.image();
+        let service = &self.service;
+        let image = self.service.metadata.image();
         let mut by_leader = BTreeMap::<NodeId, Vec<Removal>>::new();
         self.states.retain(|removal, _| image.topic_by_id(removal.topic).is_some());
         for removal in self.states.keys() {
@@ -107,7 +107,7 @@ impl Job {
         }
         let closed = self.deadline.saturating_duration_since(Instant::now()) + COMMIT_TIME;
         let calls = by_leader.into_iter().map(|(leader, removals)| async move {
-            let states = prepare_removals(services, leader, removals.clone(), closed).await;
+            let states = prepare_removals(service, leader, removals.clone(), closed).await;
             let silent = || vec![Saving::Blocked(Obstacle::NoLeader); removals.len()];
             let states = states.unwrap_or_else(|_| silent());
             removals.into_iter().zip(states)
@@ -124,7 +124,7 @@ impl Job {
                 }
                 _ => None,
             }));
-        let ends = ends_in_point(&self.services, wanted).await;
+        let ends = ends_in_point(&self.service, wanted).await;
         self.ends.extend(ends);
     }
 
@@ -143,8 +143,8 @@ impl Job {
 
     /// For the `deleted` topics, and for all whose records were not saved.
     fn receipts(&self, deleted: &BTreeSet<TopicId>) -> Receipts {
-        let image = self.services.metadata.image();
-        let at = self.services.reconciler.clock.now();
+        let image = self.service.metadata.image();
+        let at = self.service.clock.now();
         let awaited = BTreeSet::of(self.states.keys().map(|removal| removal.topic));
         let unsaved = self
             .obstacles()
@@ -167,13 +167,13 @@ impl Job {
 /// Has a point taken unless the stored one reaches these offsets. Empty if the keeper cannot tell,
 /// which has findings of its own.
 async fn ends_in_point(
-    services: &Arc<Services>,
+    service: &Arc<CatalogService>,
     wanted: Vec<(TopicId, PartitionIndex, Offset)>,
 ) -> SavedEnds {
     if wanted.is_empty() {
         return SavedEnds::new();
     }
-    let ends = saved_ends(services, wanted.clone()).await.unwrap_or_default();
+    let ends = saved_ends(service, wanted.clone()).await.unwrap_or_default();
     wanted
         .into_iter()
         .zip(ends)
@@ -183,17 +183,20 @@ async fn ends_in_point(
 
 /// How far retention may go in the led partitions that have snapshots; `None` if it need not wait.
 /// It causes no restore point: the next one lets retention go on.
-pub(super) async fn retention_limits(services: &Arc<Services>) -> Option<SavedEnds> {
-    let image = services.metadata.image();
+pub async fn retention_limits(
+    service: &Arc<CatalogService>,
+    is_disk_full: bool,
+) -> Option<SavedEnds> {
+    let image = service.metadata.image();
     let mut wanted = Vec::new();
-    services.tiering.saves_deletions(&image).then_some(())?;
+    service.tiering.saves_deletions(&image).then_some(())?;
     for topic in image.topics().filter(|topic| image.has_snapshots(topic)) {
-        let led = topic.partitions().filter(|(_, state)| state.leader == Some(services.node));
+        let led = topic.partitions().filter(|(_, state)| state.leader == Some(service.node));
         wanted.extend(led.map(|(index, _)| (topic.id, index, Offset::ZERO)));
     }
-    if !wanted.is_empty() && services.vitals.conditions.is_disk_full() {
+    if !wanted.is_empty() && is_disk_full {
         purlin_base::warn!("the disk is full, so retention does not wait for restore points");
         return None;
     }
-    Some(ends_in_point(services, wanted).await)
+    Some(ends_in_point(service, wanted).await)
 }

@@ -55,7 +55,7 @@ impl ControlHandler for ControlService {
     async fn bucket(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let starting = || Declined("this node is starting".to_owned());
         super::catalog::serve_peer(
-            &self.services.get().and_then(Weak::upgrade).ok_or_else(starting)?,
+            &self.services.get().and_then(Weak::upgrade).ok_or_else(starting)?.catalog,
             &request,
         )
         .await

@@ -405,6 +405,7 @@ impl Startup {
         );
         let services = Arc::clone(probes.services.get_or_init(|| Arc::new(services)));
         services.http.topics().use_registry(&registry.registry);
+        services.catalog.use_registry(&registry.registry);
         services.registry.get_or_init(|| registry);
         let trust = self.trust();
         let accepts = services.outage.accepts_clients.subscribe();
@@ -837,8 +838,8 @@ impl Startup {
             reporter: Some(Arc::<Services>::clone(&parts.services)),
             trust: upkeep.map(|upkeep| upkeep as _),
             delivery: Some(Arc::clone(&parts.services.delivery)),
-            tiering: Some(Arc::clone(&parts.services.tiering)),
-            saver: Some(Arc::<Services>::clone(&parts.services)),
+            tiering: Some(Arc::clone(&parts.services.tiering) as _),
+            saver: Some(Arc::clone(&parts.services.catalog) as _),
             tap: self.tap.take(),
         };
         let mut accepts = parts.services.outage.accepts_clients.subscribe();
@@ -997,7 +998,10 @@ impl Launched {
                 spawn::spawn("groups", Arc::clone(&handles.coordinators).oversee_boxed(stop())),
                 spawn::spawn("share-partitions", Arc::clone(delivery).oversee()),
                 spawn::spawn("mirrors", Arc::clone(mirrors).run(stop())),
-                spawn::spawn("catalog", super::catalog::maintain(services(), stop())),
+                spawn::spawn(
+                    "catalog",
+                    super::catalog::maintain(Arc::clone(&services().catalog), stop()),
+                ),
             ]);
         }
         // Another listener may advertise a port that only a host or a load balancer forwards.

@@ -255,7 +255,7 @@ where
     let stopped = || Error("the node is starting or stopping".to_owned());
     let tiering = task.node.tiering.get().and_then(Weak::upgrade).ok_or_else(stopped)?;
     // Connections to the bucket must outlive this command's thread.
-    let (_, runtime) = task.node.host.table.remote().link()?;
+    let runtime = tiering.runtime()?;
     Ok(spawn::run_on(&runtime, "mirror", work(tiering)).await.ok_or_else(stopped)??)
 }
 

@@ -1,11 +1,12 @@
 //! A block: record batches as the log has them, then the aborted transactions that overlap them.
 //! So one request serves any reader.
 
-use super::format::{self, Aborted, Entry, Unfinished};
+use super::format::{self, Entry, Unfinished};
 use super::key_spans::KeySpan;
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::remote_tier::Aborted;
 use purlin_base::types::restore::RESTORED_PRODUCER_MIN;
 use purlin_base::types::tier::ObjectId;
 use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};

@@ -6,16 +6,16 @@
 //! - An unread item is held for a while. More readers than the cache holds therefore take turns,
 //!   and do not evict each other's downloads.
 
-use super::Error;
-use crate::limits::{LOAD_WAIT_MS, SLICE_IDLE_MS};
+use crate::limits::SLICE_IDLE_MS;
 use purlin_base::env::sync::Mutex;
+use purlin_base::remote_tier::{Error, LOAD_WAIT_MS, Miss};
 use purlin_base::types::TopicId;
 use purlin_base::types::tier::ObjectId;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 /// Downloads in flight, for each of the two caches.
 const DOWNLOADS_MAX: usize = 64;
@@ -34,37 +34,6 @@ const FAILURE_MS: u64 = 1_000;
 
 /// The reading topic, the object, the position in it, and for a slice its position in the block.
 pub(super) type Key = (TopicId, ObjectId, u32, Option<u32>);
-
-/// Why an item is not at hand.
-#[derive(Debug)]
-pub enum Miss {
-    /// The channel closes when the download ends.
-    Loading(watch::Receiver<()>),
-    Failed(Error),
-}
-
-impl From<Error> for Miss {
-    fn from(error: Error) -> Self {
-        Self::Failed(error)
-    }
-}
-
-fn too_slow() -> Error {
-    Error::Unavailable("downloads from the bucket take too long".to_owned())
-}
-
-/// Repeats `attempt` after each download that it starts.
-pub async fn settled<T>(mut attempt: impl FnMut() -> Result<T, Miss>) -> Result<T, Error> {
-    let deadline = Instant::now() + Duration::from_millis(LOAD_WAIT_MS);
-    while Instant::now() < deadline {
-        match attempt() {
-            Ok(found) => return Ok(found),
-            Err(Miss::Failed(error)) => return Err(error),
-            Err(Miss::Loading(mut done)) => drop(timeout_at(deadline, done.changed()).await),
-        }
-    }
-    Err(too_slow())
-}
 
 /// The order of eviction: finished items first, then by last use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -209,14 +178,14 @@ impl<T> Cache<T> {
             return Err(error.clone().into());
         }
         if state.loading.len() >= LOADS_MAX {
-            return Err(too_slow().into());
+            return Err(Error::too_slow().into());
         }
         let bytes = bytes.max(CACHED_BYTES_MIN);
         let (sender, done) = watch::channel(());
         state.loading.insert(key, sender);
         state.wanted += speculative(&key, bytes);
         drop(state);
-        let outcome = Some(Err(too_slow()));
+        let outcome = Some(Err(Error::too_slow()));
         start(Load { cache: Arc::clone(self), key, bytes, is_reserved: false, outcome });
         Err(Miss::Loading(done))
     }

@@ -162,15 +162,6 @@ impl Entry {
     }
 }
 
-/// An aborted transaction that overlaps a block.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Aborted {
-    pub producer_id: ProducerId,
-    pub first_offset: Offset,
-    /// Of its marker.
-    pub last_offset: Offset,
-}
-
 /// A decided transaction with uploaded records, whose marker is not uploaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unfinished {

@@ -11,7 +11,6 @@
 
 mod block;
 mod cache;
-mod error;
 pub mod format;
 pub mod heads;
 mod key_spans;
@@ -20,6 +19,7 @@ mod manifest;
 mod objects;
 mod pace;
 mod read;
+mod reader;
 mod readers;
 mod rebuild;
 mod search;
@@ -30,17 +30,15 @@ mod tests;
 
 pub use block::BlockBuilder;
 pub use block::Summary;
-pub use cache::Miss;
-pub use cache::settled;
-pub use error::Error;
 pub use format::Entry;
 pub use format::Home;
 pub use format::Unfinished;
 pub use manifest::Manifest;
 pub use objects::{Inventory, Objects};
+pub use purlin_base::remote_tier::{Error, Miss, settled};
 pub use read::Remote;
 pub use read::Source;
-pub use read::Wake;
+pub use reader::Reader;
 pub use rebuild::{newest_pointer, rebuild};
 pub use store::Counts;
 pub use store::Store;

@@ -17,9 +17,6 @@ pub(crate) const SLOW_AHEAD_BYTES_MAX: u64 = 24 * MIB;
 /// Positions of readers that are remembered for one partition.
 pub(crate) const MARKS_MAX: usize = 16;
 
-/// How long a look-up waits for a download, and a download for its turn.
-pub const LOAD_WAIT_MS: u64 = 30_000;
-
 /// How long a request may take, besides the time for its bytes.
 pub(crate) const REQUEST_MS: u64 = 10_000;
 

@@ -13,8 +13,9 @@ use bytes::Bytes;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::remote_tier::{Batches, TierRef, Wake};
 use purlin_base::types::tier::{Pointer, TierSettings};
-use purlin_base::types::{Offset, PartitionIndex, ProducerId, TopicId};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
 use purlin_bucket::{Bucket, ConnectOptions};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -27,11 +28,6 @@ const SLICE_BYTES_MIN: u64 = 256 * 1024;
 
 /// A decoded page is about this many times as large as its object.
 const PAGE_GROWTH: u64 = 3;
-
-/// Is told when a download ends. Must not block.
-pub trait Wake: Send + Sync {
-    fn wake(&self);
-}
 
 #[derive(Debug)]
 pub(super) struct CachedBlock {
@@ -76,21 +72,17 @@ impl Remote {
         self.usage.count(|counts| Counts { cache_bytes, ..*counts })
     }
 
+    /// Reads `tier` through this node's caches.
+    pub fn source(self: &Arc<Self>, tier: TierRef) -> Source {
+        let TierRef { topic, index, pointer, reader } = tier;
+        Source { remote: Arc::clone(self), topic, index, pointer, reader }
+    }
+
     /// The store, and the runtime for its requests.
     pub fn link(&self) -> Result<(Store, Handle), Error> {
         let link = self.link.lock().clone();
-        link.ok_or_else(|| Error::Unavailable("this node has no access to the bucket".to_owned()))
+        link.ok_or_else(Error::no_access)
     }
-}
-
-/// Batches from one block.
-#[derive(Debug)]
-pub struct Batches {
-    pub bytes: Bytes,
-    /// The aborted transactions that overlap them, with their first offsets.
-    pub aborted: Vec<(ProducerId, Offset)>,
-    /// The offset to read next.
-    pub next: Offset,
 }
 
 /// One partition's remote tier, as of one manifest.

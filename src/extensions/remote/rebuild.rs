@@ -3,11 +3,12 @@
 //! An orphan may hold records that an unclean election discarded. So only the last leader of a
 //! generation counts, and a later generation replaces the offsets that it overlaps.
 
-use super::format::{self, Aborted, object_id};
+use super::format::{self, object_id};
 use super::{BlockBuilder, Entry, Error, Manifest, Objects, Summary};
 use bytes::Bytes;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::remote_tier::Aborted;
 use purlin_base::types::tier::{ObjectId, Pointer};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use std::collections::BTreeMap;

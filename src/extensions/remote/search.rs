@@ -5,12 +5,10 @@ use purlin_base::env::spawn;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::records::{BatchIter, scan_records};
-use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_base::remote_tier::Found;
+use purlin_base::types::{Offset, TimestampMs};
 use std::cmp::Reverse;
 use std::ops::Range;
-
-/// A record's timestamp, offset and leader epoch.
-pub(crate) type Found = (TimestampMs, Offset, LeaderEpoch);
 
 impl Source {
     /// The first record among `offsets` whose timestamp is `target` or later.

@@ -4,11 +4,12 @@
 //! and the leader epoch. Those are compared with the manifest.
 
 use super::block::Block;
-use super::format::{self, Aborted};
+use super::format;
 use super::readers::Mark;
 use super::{Entry, Error, Objects};
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::remote_tier::Aborted;
 
 /// A cut-off batch is completed if it is more than this part of the download.
 const WASTE_DIVISOR: usize = 8;

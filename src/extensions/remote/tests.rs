@@ -6,6 +6,7 @@ use crate::manifest::PAGE_ENTRIES;
 use bytes::Bytes;
 use purlin_base::env::rng::Seeded;
 use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::remote_tier::Wake;
 use purlin_base::types::tier::{Head, ObjectId, TierSettings};
 use purlin_base::types::{ClusterId, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use purlin_bucket::ConnectOptions;
@@ -15,7 +16,9 @@ use std::time::Duration;
 
 const INDEX: PartitionIndex = PartitionIndex(0);
 
-impl Wake for () {
+struct NoReader;
+
+impl Wake for NoReader {
     fn wake(&self) {}
 }
 
@@ -65,7 +68,7 @@ async fn tier(blocks: impl IntoIterator<Item = Vec<i64>>, fetch_rate_max: u64) -
     }
     let (pointer, bytes) = manifest.seal(home.cluster, ids.next().unwrap());
     store.put(&home.object(INDEX, &Entry::root(&pointer)), vec![bytes]).await.unwrap();
-    Source { remote, topic: home.topic, index: INDEX, pointer, reader: Weak::<()>::new() }
+    Source { remote, topic: home.topic, index: INDEX, pointer, reader: Weak::<NoReader>::new() }
 }
 
 async fn first_batch(source: &Source, offset: i64) -> Bytes {

@@ -110,12 +110,7 @@ impl Auditor {
                 return drop(sender.send(Reply::NotLeader));
             };
             // Checksums of downloads would delay Raft.
-            let runtime = this
-                .reconciler
-                .table
-                .remote()
-                .link()
-                .map_or_else(|_| this.host.peers.data().clone(), |link| link.1);
+            let runtime = tier.0.runtime().unwrap_or_else(|_| this.host.peers.data().clone());
             let _inside = runtime.enter();
             spawn::spawn("requested audit", async move {
                 sender.send_replace(Reply::Done(with_tier(outcome, key.0, tier, &pacer).await));

@@ -3,7 +3,7 @@
 //! The order is the guarantee: a group commits an offset after it has written the output for it, so
 //! ends that are read later include that output.
 
-use super::super::running::Services;
+use super::CatalogService;
 use super::failure::Failure;
 use super::peers::{Call, Reply, call};
 use super::ties;
@@ -90,12 +90,12 @@ impl Leaders {
 
     pub(super) async fn poll(
         &self,
-        services: &Arc<Services>,
+        service: &Arc<CatalogService>,
         point: Option<u64>,
     ) -> Result<OffsetPoll, String> {
         let requests = self.partitions.iter().map(async |(node, led)| {
             let rows =
-                call(services, *node, |reply| Call::OffsetPoll(point, led.clone(), reply)).await?;
+                call(service, *node, |reply| Call::OffsetPoll(point, led.clone(), reply)).await?;
             Ok::<_, String>(Vec::from_iter(
                 led.iter().zip(rows).map(|(led, row)| (*led, (*node, row))),
             ))
@@ -104,9 +104,9 @@ impl Leaders {
     }
 
     /// Waits for all responses, as [`notify`] does.
-    async fn pause(&self, services: &Arc<Services>, point: u64) -> Result<Ends, Failure> {
+    async fn pause(&self, service: &Arc<CatalogService>, point: u64) -> Result<Ends, Failure> {
         let calls = self.transactions.iter().map(|(node, led)| {
-            call(services, *node, move |reply| {
+            call(service, *node, move |reply| {
                 Call::PauseBeside(point, led.clone(), self.lag.topic_names(), reply)
             })
         });
@@ -120,7 +120,7 @@ impl Leaders {
     /// The transactions that committed between two cuts.
     pub(super) async fn ties(
         &self,
-        services: &Arc<Services>,
+        service: &Arc<CatalogService>,
         from: &Ends,
         upto: &Ends,
     ) -> Result<BTreeSet<Tie>, String> {
@@ -129,7 +129,7 @@ impl Leaders {
             for shard in shards {
                 let [start, end] = [from, upto]
                     .map(|offsets| offsets.get(&shard.index.0).copied().unwrap_or_default());
-                ties::read(services, *node, *shard, start..end, &mut found).await?;
+                ties::read(service, *node, *shard, start..end, &mut found).await?;
             }
             Ok::<_, String>(found)
         });
@@ -141,46 +141,46 @@ impl Leaders {
 
     pub(super) async fn cut(
         &self,
-        services: &Arc<Services>,
+        service: &Arc<CatalogService>,
         point: u64,
     ) -> Result<Reading, Failure> {
         if self.is_empty() {
             return Ok(Default::default());
         }
         let read = async {
-            let transaction_ends = self.pause(services, point).await?;
-            let groups = services
+            let transaction_ends = self.pause(service, point).await?;
+            let groups = service
                 .coordinators
                 .export_offsets()
                 .await
                 .ok_or_else(|| "a group coordinator is unavailable".to_owned())?;
-            Ok(Reading { groups, poll: self.poll(services, Some(point)).await?, transaction_ends })
+            Ok(Reading { groups, poll: self.poll(service, Some(point)).await?, transaction_ends })
         };
         let read: Result<_, Failure> = read.await;
         let resumed =
-            notify(services, &self.transactions, |reply| Call::ResumeCommits(point, reply)).await;
+            notify(service, &self.transactions, |reply| Call::ResumeCommits(point, reply)).await;
         read.and_then(|read| resumed.map(|()| read).map_err(Failure::Other))
     }
 
     /// Fails unless those who responded were the leaders throughout.
-    pub(super) async fn confirm(&self, services: &Services) -> Result<(), String> {
-        let image = super::current_image(services).await?;
+    pub(super) async fn confirm(&self, service: &CatalogService) -> Result<(), String> {
+        let image = super::current_image(service).await?;
         (Self::of(&image, self.lag.clone(), self.unsaved.clone())? == *self)
             .then_some(())
             .ok_or_else(|| "leaders or topics keep changing".to_owned())
     }
 
     /// Lets the leaders compact again. Those that do not hear it give up by themselves.
-    pub(super) async fn abandon(&self, services: &Arc<Services>, point: u64) {
-        let _ = notify(services, &self.partitions, |reply| Call::Abandon(point, reply)).await;
+    pub(super) async fn abandon(&self, service: &Arc<CatalogService>, point: u64) {
+        let _ = notify(service, &self.partitions, |reply| Call::Abandon(point, reply)).await;
     }
 }
 
 /// Waits for all responses, so that a later call cannot overtake this one.
 async fn notify(
-    services: &Arc<Services>,
+    service: &Arc<CatalogService>,
     nodes: &ByLeader,
     message: impl Fn(Reply) -> Call,
 ) -> Result<(), String> {
-    join_all(nodes.keys().map(|node| call(services, *node, &message))).await.into_iter().collect()
+    join_all(nodes.keys().map(|node| call(service, *node, &message))).await.into_iter().collect()
 }

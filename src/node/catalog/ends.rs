@@ -1,6 +1,6 @@
 //! Tells any node how far the stored restore point reaches.
 
-use super::super::running::Services;
+use super::CatalogService;
 use super::peers::{Call, call};
 use purlin_backup::tier::point::Point;
 use purlin_base::env::sync::Mutex;
@@ -45,22 +45,22 @@ impl StoredPoint {
 
 /// Where each partition ends in the point. If one falls short, the keeper takes a point first.
 pub(crate) async fn saved_ends(
-    services: &Arc<Services>,
+    service: &Arc<CatalogService>,
     wanted: Wanted,
 ) -> Result<Vec<Offset>, String> {
-    let keeper = services.metadata.image().bucket_keeper().ok_or("there is no controller")?;
-    call(services, keeper, |reply| Call::SavedEnds(wanted, reply)).await
+    let keeper = service.metadata.image().bucket_keeper().ok_or("there is no controller")?;
+    call(service, keeper, |reply| Call::SavedEnds(wanted, reply)).await
 }
 
-pub(super) async fn serve(services: &Services, wanted: &Wanted) -> Vec<Offset> {
-    let stored = &services.catalog.stored;
+pub(super) async fn serve(service: &CatalogService, wanted: &Wanted) -> Vec<Offset> {
+    let stored = &service.shared.stored;
     let falls_short =
         || stored.ends(wanted).iter().zip(wanted).any(|(end, (.., wanted))| end < wanted);
     if falls_short() {
         let mut rests_until = stored.rests_until.lock().await;
         if falls_short() {
             sleep_until(rests_until.unwrap_or_else(Instant::now)).await;
-            super::flush_here(services).await;
+            super::flush_here(service).await;
             *rests_until = Some(Instant::now() + REST);
         }
     }

@@ -18,21 +18,25 @@ mod sweep;
 mod ties;
 mod writer;
 
-pub(super) use ends::saved_ends;
-pub(super) use peers::{prepare_removals, serve_peer};
+pub(crate) use ends::saved_ends;
+pub(crate) use peers::prepare_removals;
+pub use peers::serve_peer;
 
-use super::running::Services;
 use crate::limits::backup::{CATALOG_LOOK_MS, CATALOG_PAUSE_MS_MAX};
 use peers::Call;
 use purlin_base::env::shutdown::Shutdown;
-use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
+use purlin_base::env::{pulse, spawn};
 use purlin_base::types::tier::TierSettings;
+use purlin_broker::handles::Handles;
 use purlin_broker::limits::remote::LOOK_MS;
+use purlin_broker::tiering::Tiering;
 use purlin_metadata::Image;
 use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
-use std::sync::Arc;
+use purlin_registry::Registry;
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -45,19 +49,48 @@ const CATALOG_PAUSE_FACTOR: u32 = 10;
 /// moved, so the coordinators may still be loading.
 const FLUSH_RETRY_MS: u64 = 6_000;
 
+/// A node's part in the catalog and the restore points. [`maintain`] runs it.
+#[derive(Debug)]
+pub struct CatalogService {
+    handles: Arc<Handles>,
+    tiering: Arc<Tiering>,
+    /// The registry is set later, because it starts after this service is made.
+    registry: OnceLock<Arc<Registry>>,
+    pub shared: Shared,
+}
+
+impl CatalogService {
+    pub fn new(handles: Arc<Handles>, tiering: Arc<Tiering>) -> Arc<Self> {
+        Arc::new(Self { handles, tiering, registry: OnceLock::new(), shared: Shared::default() })
+    }
+
+    /// Names the registry whose schemas the catalog includes.
+    pub fn use_registry(&self, registry: &Arc<Registry>) {
+        self.registry.get_or_init(|| Arc::clone(registry));
+    }
+}
+
+impl Deref for CatalogService {
+    type Target = Handles;
+
+    fn deref(&self) -> &Handles {
+        &self.handles
+    }
+}
+
 /// What the catalog's task shares with the rest of the node.
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub struct Shared {
     /// The next update reads the stored catalog first.
     is_unverified: AtomicBool,
     stored: ends::StoredPoint,
-    pub(super) updates: Backlog,
-    pub(super) points: Backlog,
-    pub(super) removals: Backlog,
+    pub updates: Backlog,
+    pub points: Backlog,
+    pub removals: Backlog,
     /// How to load what only an earlier snapshot has.
-    pub(super) last_copies: Backlog,
+    pub last_copies: Backlog,
     /// Why this node alone cannot use the bucket.
-    pub(super) reach: Backlog,
+    pub reach: Backlog,
     /// How many updates were asked for.
     requested: watch::Sender<u64>,
     /// How many of those have ended, and whether the last succeeded.
@@ -66,14 +99,14 @@ pub(super) struct Shared {
 
 impl Shared {
     /// Has the keeper check the stored catalog, and replace a damaged one.
-    pub(super) fn mark_unverified(&self) {
+    pub fn mark_unverified(&self) {
         self.is_unverified.store(true, Ordering::Relaxed);
     }
 }
 
 /// Since when no attempt has succeeded, and why.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub struct Backlog {
     since: Mutex<Option<(Instant, String)>>,
 }
 
@@ -82,7 +115,7 @@ impl Backlog {
         self.since.lock()
     }
 
-    pub(super) fn get(&self) -> Option<(Duration, String)> {
+    pub fn get(&self) -> Option<(Duration, String)> {
         self.lock().as_ref().map(|(since, cause)| (since.elapsed(), cause.clone()))
     }
 
@@ -98,52 +131,52 @@ impl Backlog {
 }
 
 /// The settings, while this node has to write the catalog.
-fn duty(services: &Services) -> Option<TierSettings> {
-    let image = services.metadata.image();
-    let node = services.broker.node_id();
-    (image.bucket_keeper() == Some(node) && services.tiering.bucket().is_some())
-        .then(|| image.tier_settings(node, &services.reconciler.statics()))
+fn duty(service: &CatalogService) -> Option<TierSettings> {
+    let image = service.metadata.image();
+    let node = service.node;
+    (image.bucket_keeper() == Some(node) && service.tiering.bucket().is_some())
+        .then(|| image.tier_settings(node, &service.statics()))
 }
 
 /// The metadata with all that was committed before the call.
-async fn current_image(services: &Services) -> Result<Arc<Image>, String> {
+async fn current_image(service: &CatalogService) -> Result<Arc<Image>, String> {
     let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-    let barrier = services.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
-    barrier.await.map(|()| services.metadata.image()).map_err(|error| error.to_string())
+    let barrier = service.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
+    barrier.await.map(|()| service.metadata.image()).map_err(|error| error.to_string())
 }
 
 /// Has a restore point taken, and uploads this node's records. The caller bounds the wait.
-pub(super) async fn flush(services: &Arc<Services>) {
-    let (is_taken, ()) = tokio::join!(request_point(services), services.tiering.flush());
+pub async fn flush(service: &Arc<CatalogService>) {
+    let (is_taken, ()) = tokio::join!(request_point(service), service.tiering.flush());
     if !is_taken {
         purlin_base::warn!("stopping without a new restore point");
     }
-    services.tiering.flush().await;
+    service.tiering.flush().await;
 }
 
-async fn forward_verification(services: &Arc<Services>) {
-    let image = services.metadata.image();
-    if let Some(keeper) = image.bucket_keeper().filter(|_| services.tiering.bucket().is_some()) {
+async fn forward_verification(service: &Arc<CatalogService>) {
+    let image = service.metadata.image();
+    if let Some(keeper) = image.bucket_keeper().filter(|_| service.tiering.bucket().is_some()) {
         // Otherwise its next sweep does.
-        let _ = peers::call(services, keeper, Call::Verify).await;
+        let _ = peers::call(service, keeper, Call::Verify).await;
     }
 }
 
 /// Passes this node's requests for a restore point on to the keeper.
-async fn relay_requests(services: &Arc<Services>) {
+async fn relay_requests(service: &Arc<CatalogService>) {
     loop {
-        services.tiering.points().serve_requests(request_point(services)).await;
+        service.tiering.points().serve_requests(request_point(service)).await;
     }
 }
 
 /// Returns whether the point is current. The keeper may be changing, because another node
 /// has just stopped.
-async fn request_point(services: &Arc<Services>) -> bool {
+async fn request_point(service: &Arc<CatalogService>) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_millis(FLUSH_RETRY_MS) {
-        let keeper = services.metadata.image().bucket_keeper();
+        let keeper = service.metadata.image().bucket_keeper();
         if let Some(keeper) = keeper
-            && peers::call(services, keeper, Call::Flush).await.is_ok()
+            && peers::call(service, keeper, Call::Flush).await.is_ok()
         {
             return true;
         }
@@ -153,36 +186,40 @@ async fn request_point(services: &Arc<Services>) -> bool {
 }
 
 /// Updates the catalog now. Returns false if that failed, or is not this node's duty.
-async fn flush_here(services: &Services) -> bool {
-    let Some(settings) = duty(services) else { return false };
-    let Shared { requested, done, .. } = &services.catalog;
+async fn flush_here(service: &CatalogService) -> bool {
+    let Some(settings) = duty(service) else { return false };
+    let Shared { requested, done, .. } = &service.shared;
     requested.send_modify(|count| *count += 1);
     let ticket = *requested.borrow();
     let mut done = done.subscribe();
     tokio::select! {
         ended = done.wait_for(|outcome| outcome.0 >= ticket) => ended.is_ok_and(|outcome| outcome.1),
-        () = relieved(services, &settings) => false,
+        () = relieved(service, &settings) => false,
     }
 }
 
 /// Runs until the shutdown, on the data runtime.
-pub(super) async fn maintain(services: Arc<Services>, stop: Shutdown) {
+pub async fn maintain(service: Arc<CatalogService>, stop: Shutdown) {
     tokio::select! {
-        () = keep(Arc::clone(&services), stop) => {}
-        () = reach::watch(&services) => {}
-        () = relay_requests(&services) => {}
+        () = keep(Arc::clone(&service), stop) => {}
+        () = reach::watch(&service) => {}
+        () = relay_requests(&service) => {}
     }
 }
 
-async fn keep(services: Arc<Services>, mut stop: Shutdown) {
-    while super::maintenance::next_round(Duration::from_millis(LOOK_MS), &mut stop).await {
-        let Some(settings) = duty(&services) else {
-            if services.catalog.is_unverified.swap(false, Ordering::Relaxed) {
-                forward_verification(&services).await;
+async fn keep(service: Arc<CatalogService>, mut stop: Shutdown) {
+    loop {
+        tokio::select! {
+            () = stop.wait() => return,
+            () = pulse::sleep(Duration::from_millis(LOOK_MS)) => {}
+        }
+        let Some(settings) = duty(&service) else {
+            if service.shared.is_unverified.swap(false, Ordering::Relaxed) {
+                forward_verification(&service).await;
             }
             continue;
         };
-        let own = Arc::clone(&services);
+        let own = Arc::clone(&service);
         let mut stop = stop.clone();
         let runtime = Handle::current();
         // A runtime that is abandoned drops this task before its timers, which would panic.
@@ -200,30 +237,30 @@ async fn keep(services: Arc<Services>, mut stop: Shutdown) {
             });
         };
         spawn::blocking("catalog", serving).await;
-        services.catalog.updates.end(None);
-        services.catalog.points.end(None);
-        services.catalog.removals.end(None);
-        services.catalog.stored.clear();
-        services.catalog.last_copies.end(None);
+        service.shared.updates.end(None);
+        service.shared.points.end(None);
+        service.shared.removals.end(None);
+        service.shared.stored.clear();
+        service.shared.last_copies.end(None);
     }
 }
 
-async fn relieved(services: &Services, settings: &TierSettings) {
-    let prefix = || services.metadata.image().bucket_prefix();
+async fn relieved(service: &CatalogService, settings: &TierSettings) {
+    let prefix = || service.metadata.image().bucket_prefix();
     let before = prefix();
-    while duty(services).is_some_and(|now| now.url == settings.url) && prefix() == before {
+    while duty(service).is_some_and(|now| now.url == settings.url) && prefix() == before {
         sleep(Duration::from_millis(LOOK_MS)).await;
     }
 }
 
-async fn serve(services: &Arc<Services>) {
-    let Shared { updates, requested, done, .. } = &services.catalog;
+async fn serve(service: &Arc<CatalogService>) {
+    let Shared { updates, requested, done, .. } = &service.shared;
     let mut writer = None;
     let mut ticket = 0;
     let mut requested = requested.subscribe();
     let is_taking_point =
         |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
-    while let Some(settings) = duty(services) {
+    while let Some(settings) = duty(service) {
         // A request needs a cut that is made after it.
         if !is_taking_point(&writer) {
             ticket = *requested.borrow();
@@ -234,9 +271,9 @@ async fn serve(services: &Arc<Services>) {
         let update = async {
             let writer = match &mut writer {
                 Some(writer) => writer,
-                none => none.insert(Writer::take_over(services, &settings).await?),
+                none => none.insert(Writer::take_over(service, &settings).await?),
             };
-            writer.update(services, is_requested, &mut busy).await
+            writer.update(service, is_requested, &mut busy).await
         };
         updates.end(update.await.err());
         if !is_taking_point(&writer) {

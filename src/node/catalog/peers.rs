@@ -1,13 +1,14 @@
 //! Calls between nodes about restore points and the bucket.
 
-use super::super::running::Services;
+use super::CatalogService;
 use super::ends::{self, Wanted};
 use super::ties;
 use purlin_base::env::spawn;
 use purlin_base::types::point::Saved;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_broker::kafka::tiered_storage::Removal;
 use purlin_broker::limits::remote::FLUSH_MS_MAX;
-use purlin_broker::tiering::{Copied, Led, Order, Outcome, PolledOffsets, Removal, Saving};
+use purlin_broker::tiering::{Copied, Led, Order, Outcome, PolledOffsets, Saving};
 use purlin_rpc::{Declined, Message, Payload, Request, Service};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -63,42 +64,40 @@ impl Message for Call {
 
 /// Calls any node, also this one.
 pub(super) async fn call<T: DeserializeOwned>(
-    services: &Arc<Services>,
+    service: &Arc<CatalogService>,
     node: NodeId,
     call: impl FnOnce(Reply<T>) -> Call,
 ) -> Result<T, String> {
     let request = Request::new(call);
-    let response = match node == services.node {
-        true => request.serve_by(async |request| serve_peer(services, &request).await.ok()).await,
-        false => services.peers.call(node, request).await.ok(),
+    let response = match node == service.node {
+        true => request.serve_by(async |request| serve_peer(service, &request).await.ok()).await,
+        false => service.peers.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| Err(format!("node {node} does not respond")))
 }
 
 /// Has a leader upload what is about to be deleted.
 pub(crate) async fn prepare_removals(
-    services: &Arc<Services>,
+    service: &Arc<CatalogService>,
     leader: NodeId,
     removals: Vec<Removal>,
     closed: Duration,
 ) -> Result<Vec<Saving>, String> {
-    call(services, leader, |reply| {
-        Call::PrepareRemovals(removals, closed.as_millis() as u32, reply)
-    })
-    .await
+    call(service, leader, |reply| Call::PrepareRemovals(removals, closed.as_millis() as u32, reply))
+        .await
 }
 
-pub(crate) async fn serve_peer(
-    services: &Arc<Services>,
+pub async fn serve_peer(
+    service: &Arc<CatalogService>,
     request: &Payload,
 ) -> Result<Payload, Declined> {
     let call: Call = request.decode()?;
-    services.peers.serve(call.limit(), respond(Arc::clone(services), call)).await
+    service.peers.serve(call.limit(), respond(Arc::clone(service), call)).await
 }
 
-async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
-    let transactions = services.coordinators.transactions();
-    let tiering = Arc::clone(&services.tiering);
+async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {
+    let transactions = service.coordinators.transactions();
+    let tiering = Arc::clone(&service.tiering);
     let unless = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
     Some(match call {
         Call::PauseCommits(.., reply) => reply.with(&Err(RETIRED.to_owned())),
@@ -108,13 +107,13 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
             if !transactions.pause_commits(point, &shards, &lagging).await {
                 return Some(reply.with(&Ok(None)));
             }
-            let own = Arc::clone(&services);
+            let own = Arc::clone(&service);
             let ends =
                 move || led.iter().map(|shard| ties::end(&own, *shard)).collect::<Result<_, _>>();
             reply.with(&spawn::blocking("restore point", ends).await?.map(Some))
         }
         Call::Ties(shard, offsets, reply) => {
-            let own = Arc::clone(&services);
+            let own = Arc::clone(&service);
             let read = move || ties::page(&own, shard, offsets).map_err(|error| error.to_string());
             reply.with(&spawn::blocking("restore point", read).await?)
         }
@@ -143,17 +142,17 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
             };
             reply.with(&Ok(spawn::blocking("removals", prepare).await?))
         }
-        Call::SavedEnds(wanted, reply) => reply.with(&Ok(ends::serve(&services, &wanted).await)),
+        Call::SavedEnds(wanted, reply) => reply.with(&Ok(ends::serve(&service, &wanted).await)),
         Call::Abandon(point, reply) => {
             tiering.points().abandon(point);
             reply.with(&Ok(()))
         }
         Call::Verify(reply) => {
-            services.catalog.mark_unverified();
+            service.shared.mark_unverified();
             reply.with(&Ok(()))
         }
         Call::Flush(reply) => {
-            reply.with(&unless(super::flush_here(&services).await, "no restore point was taken"))
+            reply.with(&unless(super::flush_here(&service).await, "no restore point was taken"))
         }
         Call::Probe(reply) => reply.with(&tiering.probe().await.map_err(|error| error.to_string())),
     })

@@ -1,6 +1,6 @@
 //! Takes restore points: decides when, cuts, and waits until the leaders have uploaded the cut.
 
-use super::super::running::Services;
+use super::CatalogService;
 use super::consistent_cut::{Leaders, OffsetPoll, Reading, saved_topics};
 use super::failure::Failure;
 use super::laggards::Laggards;
@@ -89,14 +89,14 @@ fn is_of_history(point: &Point, committed: u64) -> bool {
     point.id == committed || point.id as u32 == (committed >> 32) as u32
 }
 
-fn upload_interval(services: &Services, image: &Image) -> Duration {
-    let settings = image.tier_settings(services.broker.node_id(), &services.reconciler.statics());
+fn upload_interval(service: &CatalogService, image: &Image) -> Duration {
+    let settings = image.tier_settings(service.node, &service.statics());
     Duration::from_millis(settings.upload_interval_ms)
 }
 
 /// What the next point is made of, besides offsets.
 struct Basis<'a> {
-    services: &'a Arc<Services>,
+    service: &'a Arc<CatalogService>,
     image: &'a Image,
     leaders: Leaders,
     /// Unless it may be of another history, whose snapshots have other records at the same offsets.
@@ -112,7 +112,7 @@ impl Basis<'_> {
             self.image.topic_by_id(id).is_some_and(|topic| self.image.has_snapshots(topic))
         });
         if let Some((lag, last)) = self.lag.clone().zip(self.last.as_ref()) {
-            let shard_of = |group: &str| self.services.coordinators.partition_of(group);
+            let shard_of = |group: &str| self.service.coordinators.partition_of(group);
             point.hold_back(lag, last, catalog, ties, &shard_of);
         }
         point
@@ -125,14 +125,14 @@ impl Basis<'_> {
         catalog: &mut Catalog,
         cut: Result<Reading, Failure>,
     ) -> Result<(Point, Orders), Failure> {
-        let Self { services, leaders, last, .. } = self;
-        let cut_ms = services.reconciler.clock.now();
-        leaders.confirm(services).await?;
+        let Self { service, leaders, last, .. } = self;
+        let cut_ms = service.clock.now();
+        leaders.confirm(service).await?;
         let Reading { groups, poll, transaction_ends } = cut?;
         let mut ends =
             last.as_ref().map(|point| point.transaction_ends.clone()).unwrap_or_default();
         let ties = match self.lag {
-            Some(_) => leaders.ties(services, &ends, &transaction_ends).await?,
+            Some(_) => leaders.ties(service, &ends, &transaction_ends).await?,
             None => BTreeSet::new(),
         };
         if !leaders.is_empty() {
@@ -194,17 +194,17 @@ impl Taker {
     /// Begins or continues a point, and puts a complete one into the catalog.
     pub(super) async fn step(
         &mut self,
-        services: &Arc<Services>,
+        service: &Arc<CatalogService>,
         look: Look<'_>,
         catalog: &mut Catalog,
         busy: &mut Duration,
     ) {
-        self.follow_slow_topics(services).await;
+        self.follow_slow_topics(service).await;
         if self.pending.is_none()
             && (look.is_requested || self.rests_until.is_none_or(|until| until <= Instant::now()))
         {
             let begun = Instant::now();
-            self.failure = self.begin(services, look, catalog).await.err();
+            self.failure = self.begin(service, look, catalog).await.err();
             if let Some(cause) = &self.failure {
                 self.laggards.note_failure(cause);
             }
@@ -215,10 +215,10 @@ impl Taker {
             };
         }
         let Some(pending) = self.pending.take() else { return };
-        match self.complete(services, &pending).await.map_err(Failure::Other) {
+        match self.complete(service, &pending).await.map_err(Failure::Other) {
             Ok(None) => {
-                if self.set_slow_topics_aside(services, look.image, &pending).await {
-                    pending.leaders.abandon(services, pending.point.id).await;
+                if self.set_slow_topics_aside(service, look.image, &pending).await {
+                    pending.leaders.abandon(service, pending.point.id).await;
                     self.failure = Some("some topics upload too slowly".to_owned().into());
                 } else {
                     self.pending = Some(pending);
@@ -239,7 +239,7 @@ impl Taker {
                 catalog.set_point(point, pending.continues);
             }
             Err(cause) => {
-                pending.leaders.abandon(services, pending.point.id).await;
+                pending.leaders.abandon(service, pending.point.id).await;
                 self.rest(pending.begun.elapsed());
                 self.laggards.note_failure(&cause);
                 self.failure = Some(cause);
@@ -250,16 +250,16 @@ impl Taker {
     /// Returns whether the point is to be given up, for one without the topics that still upload.
     async fn set_slow_topics_aside(
         &mut self,
-        services: &Arc<Services>,
+        service: &Arc<CatalogService>,
         image: &Image,
         pending: &Pending,
     ) -> bool {
         let Pending { point, orders, begun, allows_lag, .. } = pending;
-        let interval = upload_interval(services, image);
+        let interval = upload_interval(service, image);
         if !*allows_lag || begun.elapsed() < SlowTopics::usual_wait(interval) {
             return false;
         }
-        let query = |node: &NodeId| call(services, *node, |reply| Call::Uploading(point.id, reply));
+        let query = |node: &NodeId| call(service, *node, |reply| Call::Uploading(point.id, reply));
         // The next step notices a leader that fails.
         let Ok(running) = try_join_all(orders.keys().map(query)).await else { return false };
         let running = running.into_iter().flatten().collect_tree();
@@ -267,13 +267,13 @@ impl Taker {
             return false;
         }
         // The leaders must hear of it before the point is abandoned.
-        self.follow_slow_topics(services).await;
+        self.follow_slow_topics(service).await;
         true
     }
 
     /// Keeps the uploads of slow topics running, and collects those that have ended.
-    async fn follow_slow_topics(&mut self, services: &Arc<Services>) {
-        let image = services.metadata.image();
+    async fn follow_slow_topics(&mut self, service: &Arc<CatalogService>) {
+        let image = service.metadata.image();
         let is_led = |led: Led| {
             let decided = image.topic_by_id(led.topic).and_then(|topic| topic.partition(led.index));
             decided.is_some_and(|decided| decided.leader_epoch == led.epoch)
@@ -283,7 +283,7 @@ impl Taker {
         let jobs = self.slow.jobs();
         let calls = jobs
             .iter()
-            .map(|(node, jobs)| call(services, *node, |reply| Call::Follow(jobs.clone(), reply)));
+            .map(|(node, jobs)| call(service, *node, |reply| Call::Follow(jobs.clone(), reply)));
         // A leader that does not respond is asked again, until its leadership ends.
         for ((node, jobs), outcomes) in jobs.iter().zip(join_all(calls).await) {
             for ((_, topic), outcome) in jobs.iter().zip(outcomes.unwrap_or_default()) {
@@ -312,12 +312,12 @@ impl Taker {
 
     async fn begin(
         &mut self,
-        services: &Arc<Services>,
+        service: &Arc<CatalogService>,
         look: Look<'_>,
         catalog: &mut Catalog,
     ) -> Result<(), Failure> {
         let Look { image, has_all_groups, is_requested } = look;
-        let interval = upload_interval(services, image);
+        let interval = upload_interval(service, image);
         let longest_pause = interval.min(Duration::from_millis(CATALOG_PAUSE_MS_MAX));
         self.laggards.retry_after(if is_requested { Duration::ZERO } else { longest_pause });
         let committed = image.state().bucket().point();
@@ -346,9 +346,9 @@ impl Taker {
         }
 
         let leaders = Leaders::of(image, lag.clone().unwrap_or_default(), unsaved)?;
-        let basis = Basis { services, image, leaders, last, lag, slow: &self.slow };
+        let basis = Basis { service, image, leaders, last, lag, slow: &self.slow };
         let leaders = &basis.leaders;
-        let poll = basis.leaders.poll(services, None).await?;
+        let poll = basis.leaders.poll(service, None).await?;
         if let Some(last) =
             basis.last.as_ref().filter(|point| !self.is_owed && point.id == committed)
         {
@@ -380,11 +380,11 @@ impl Taker {
         let id = new_id(basis.last.as_ref(), self.stored);
         let begun = Instant::now();
         self.is_owed = true;
-        let cut = leaders.cut(services, id).await;
+        let cut = leaders.cut(service, id).await;
         let pause = begun.elapsed();
         let drafted = basis.point(id, catalog, cut).await;
         if drafted.is_err() {
-            leaders.abandon(services, id).await;
+            leaders.abandon(service, id).await;
         }
         let leaders = basis.leaders;
         let continues = basis.last.is_some();
@@ -396,17 +396,17 @@ impl Taker {
 
     async fn complete(
         &mut self,
-        services: &Arc<Services>,
+        service: &Arc<CatalogService>,
         pending: &Pending,
     ) -> Result<Option<Point>, String> {
         let mut point = pending.point.clone();
         let calls = pending.orders.iter().map(|(node, orders)| {
-            call(services, *node, |reply| Call::Copy(pending.point.id, orders.clone(), reply))
+            call(service, *node, |reply| Call::Copy(pending.point.id, orders.clone(), reply))
         });
         let Some(saved) = try_join_all(calls).await?.into_iter().collect::<Option<Vec<_>>>() else {
             return Ok(None);
         };
-        let now = services.reconciler.clock.now();
+        let now = service.clock.now();
         for (order, mut copied) in
             pending.orders.values().flatten().zip(saved.into_iter().flatten())
         {
@@ -424,7 +424,7 @@ impl Taker {
             return Err("records that a group needs are deleted before their upload".to_owned());
         }
         self.overtaken = 0;
-        services
+        service
             .metadata
             .change_bucket(Change::Point(point.id))
             .await

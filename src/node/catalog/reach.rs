@@ -1,7 +1,7 @@
 //! Records that this node alone cannot use the bucket. The controller then moves its leaders of
 //! tiered partitions away. An outage of the whole bucket moves nothing.
 
-use super::super::running::Services;
+use super::CatalogService;
 use super::peers::{Call, call};
 use purlin_metadata::state::bucket::Change;
 use std::sync::Arc;
@@ -14,34 +14,34 @@ const PROBE_REST_MS: u64 = 30_000;
 /// Probes in a row that have to fail, or to succeed, before leaders move.
 const PROBES_NEEDED: u32 = 2;
 
-pub(super) async fn watch(services: &Arc<Services>) {
-    let node = services.broker.node_id();
+pub(super) async fn watch(service: &Arc<CatalogService>) {
+    let node = service.node;
     let mut streak = 0;
     let mut errors = 0;
     loop {
         sleep(Duration::from_millis(PROBE_MS)).await;
         let (is_recorded, can_yield) = {
-            let image = services.metadata.image();
+            let image = service.metadata.image();
             let state = image.state();
             (state.bucket().is_cut_off(node), state.broker_count() > 1)
         };
-        if !(is_recorded || (can_yield && has_trouble(services, &mut errors))) {
+        if !(is_recorded || (can_yield && has_trouble(service, &mut errors))) {
             streak = 0;
             continue;
         }
-        let cause = services
+        let cause = service
             .tiering
             .probe()
             .await
             .err()
             .filter(|error| error.is_unavailable())
             .map(|error| error.to_string());
-        let is_cut_off = cause.is_some() && (is_recorded || another_reaches(services).await);
+        let is_cut_off = cause.is_some() && (is_recorded || another_reaches(service).await);
 
-        services.catalog.reach.end(cause.clone().filter(|_| is_cut_off));
+        service.shared.reach.end(cause.clone().filter(|_| is_cut_off));
         streak = if is_cut_off == is_recorded { 0 } else { streak + 1 };
         if streak >= PROBES_NEEDED
-            && services.metadata.change_bucket(Change::CutOff(node, is_cut_off)).await.is_ok()
+            && service.metadata.change_bucket(Change::CutOff(node, is_cut_off)).await.is_ok()
         {
             purlin_base::warn!(is_cut_off, cause, "this node's access to the bucket has changed");
             streak = 0;
@@ -52,23 +52,23 @@ pub(super) async fn watch(services: &Arc<Services>) {
 }
 
 /// Whether a request has failed since the last look, which saw so many `errors`.
-fn has_trouble(services: &Services, errors: &mut u64) -> bool {
-    let status = services.tiering.status();
+fn has_trouble(service: &CatalogService, errors: &mut u64) -> bool {
+    let status = service.tiering.status();
     status.counts.errors > std::mem::replace(errors, status.counts.errors)
         || status.problem.is_some()
-        || services
-            .catalog
+        || service
+            .shared
             .updates
             .get()
             .is_some_and(|backlog| backlog.0 > Duration::from_millis(PROBE_MS))
 }
 
-async fn another_reaches(services: &Arc<Services>) -> bool {
-    let image = services.metadata.image();
+async fn another_reaches(service: &Arc<CatalogService>) -> bool {
+    let image = service.metadata.image();
     let others = image
         .brokers()
         .map(|broker| broker.id)
-        .filter(|id| *id != services.broker.node_id() && image.is_alive(*id));
-    let probes = Vec::from_iter(others.map(|id| call(services, id, Call::Probe)));
+        .filter(|id| *id != service.node && image.is_alive(*id));
+    let probes = Vec::from_iter(others.map(|id| call(service, id, Call::Probe)));
     futures::future::join_all(probes).await.iter().any(Result::is_ok)
 }

@@ -1,6 +1,6 @@
 //! Deletes the snapshots and parts that neither the catalog nor a kept restore point names.
 
-use super::super::running::Services;
+use super::CatalogService;
 use crate::limits::backup::CATALOG_STALE_MS;
 use purlin_backup::Error;
 use purlin_backup::tier::catalog::Catalog;
@@ -66,7 +66,7 @@ impl Sweeper {
     /// `stored` is in the bucket, and no point is being taken. Sends no request unless something is due.
     pub(super) async fn sweep(
         &mut self,
-        services: &Services,
+        service: &CatalogService,
         stored: &Catalog,
         parts: &Parts,
         grace_ms: u64,
@@ -74,14 +74,14 @@ impl Sweeper {
         let Some(point) = &stored.point else { return };
         if self.failed.is_none_or(|at| at.elapsed() > Duration::from_millis(CATALOG_STALE_MS)) {
             let removed = match self.follow(stored, parts).await {
-                Ok(()) => self.remove(services, point.id, grace_ms).await,
+                Ok(()) => self.remove(service, point.id, grace_ms).await,
                 failed => failed,
             };
             // The versions until the next attempt go unseen.
             self.may_have_orphans |= removed.is_err();
             self.failed = removed.is_err().then(Instant::now);
 
-            services.catalog.removals.end(removed.err());
+            service.shared.removals.end(removed.err());
         }
     }
 
@@ -125,7 +125,7 @@ impl Sweeper {
 
     async fn remove(
         &mut self,
-        services: &Services,
+        service: &CatalogService,
         point: u64,
         grace_ms: u64,
     ) -> Result<(), String> {
@@ -143,13 +143,11 @@ impl Sweeper {
             return Ok(());
         }
         // After the listing, so that it has nothing that a successor's point needs.
-        let image = super::current_image(services).await?;
-        if point != image.state().bucket().point()
-            || image.bucket_keeper() != Some(services.broker.node_id())
-        {
+        let image = super::current_image(service).await?;
+        if point != image.state().bucket().point() || image.bucket_keeper() != Some(service.node) {
             return Ok(());
         }
-        if !services.tiering.may_delete(self.cluster).await.map_err(|error| error.to_string())? {
+        if !service.tiering.may_delete(self.cluster).await.map_err(|error| error.to_string())? {
             return Ok(());
         }
         let removals = due.iter().map(async |snapshot| {

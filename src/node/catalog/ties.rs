@@ -1,7 +1,7 @@
 //! Reads from the coordinators' logs which topics and groups were committed to together. The logs
 //! outlast the node whose loss makes a topic lag.
 
-use super::super::running::Services;
+use super::CatalogService;
 use super::peers::{Call, call};
 use purlin_backup::tier::lag::Tie;
 use purlin_base::protocol::records::{BatchIter, decode_records};
@@ -26,24 +26,24 @@ pub(super) const TIES_MAX: usize = 100_000;
 /// Ties, and the offset at which the next page begins.
 pub(super) type Page = (BTreeSet<Tie>, Offset);
 
-fn partition(services: &Services, shard: Led) -> Result<Arc<Partition>, &'static str> {
-    services.table.by_id(shard.topic, shard.index).ok_or("a transaction coordinator has moved")
+fn partition(service: &CatalogService, shard: Led) -> Result<Arc<Partition>, &'static str> {
+    service.table.by_id(shard.topic, shard.index).ok_or("a transaction coordinator has moved")
 }
 
 /// The high watermark of a shard that this node leads. May wait for the disk.
-pub(super) fn end(services: &Services, shard: Led) -> Result<Offset, String> {
-    let cut = partition(services, shard)?.cut(shard.epoch, false);
+pub(super) fn end(service: &CatalogService, shard: Led) -> Result<Offset, String> {
+    let cut = partition(service, shard)?.cut(shard.epoch, false);
     cut.map(|(cut, _)| cut.end).map_err(|error| format!("a transaction coordinator: {error}"))
 }
 
 /// The first commits among these offsets of a shard that this node leads. May wait for the disk.
 pub(super) fn page(
-    services: &Services,
+    service: &CatalogService,
     shard: Led,
     offsets: Range<Offset>,
 ) -> Result<Page, Box<dyn Error>> {
     const COMPACTED: &str = "their records are compacted";
-    let partition = partition(services, shard)?;
+    let partition = partition(service, shard)?;
     let mut next = offsets.start;
     let read = partition.uploads(shard.epoch).read(offsets.clone(), PAGE_BYTES, Queueing::Wait)?;
     let batches = read.ok_or("other jobs hold the memory")?;
@@ -75,7 +75,7 @@ pub(super) fn page(
 
 /// Adds the commits among these offsets of a shard that `node` leads.
 pub(super) async fn read(
-    services: &Arc<Services>,
+    service: &Arc<CatalogService>,
     node: NodeId,
     shard: Led,
     mut offsets: Range<Offset>,
@@ -87,7 +87,7 @@ pub(super) async fn read(
             return Err("they are too many".to_owned());
         }
         let (found, next) =
-            call(services, node, |reply| Call::Ties(shard, offsets.clone(), reply)).await?;
+            call(service, node, |reply| Call::Ties(shard, offsets.clone(), reply)).await?;
         ties.extend(found);
         offsets.start = next;
     }

@@ -1,6 +1,6 @@
 //! One keeper's versions of the catalog.
 
-use super::super::running::Services;
+use super::CatalogService;
 use super::describe::describe;
 use super::point::{Look, Taker};
 use super::sweep::Sweeper;
@@ -49,7 +49,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) async fn take_over(
-        services: &Services,
+        service: &CatalogService,
         settings: &TierSettings,
     ) -> Result<Self, String> {
         // With connections of its own, because they run on the runtime that opens them.
@@ -58,19 +58,19 @@ impl Writer {
             retry_timeout: Duration::from_millis(RETRY_MS),
         };
         let bucket = Bucket::open(settings.url.as_deref().unwrap_or_default(), options)?;
-        let cluster = services.metadata.image().bucket_prefix();
+        let cluster = service.metadata.image().bucket_prefix();
         let corrupt = std::cell::OnceCell::new();
         let skipped = |name: &str| drop(corrupt.set(name.to_owned()));
         let known = Catalog::newest(&bucket, cluster, skipped).await;
         let known = known.map_err(|error| error.to_string())?.unwrap_or_default();
         if let Some(name) = corrupt.get() {
             // The download may be at fault, and an older state would give up the restore point.
-            let is_lasting = services
-                .catalog
+            let is_lasting = service
+                .shared
                 .updates
                 .get()
                 .is_some_and(|backlog| backlog.0 > Duration::from_millis(CATALOG_STALE_MS));
-            if !is_lasting || services.tiering.probe().await.is_err() {
+            if !is_lasting || service.tiering.probe().await.is_err() {
                 return Err(format!("{name} is corrupt"));
             }
             purlin_base::warn!(name, "a version of the catalog is corrupt");
@@ -86,7 +86,7 @@ impl Writer {
         let mut taker = Taker::default();
         taker.note_stored(&known);
         // This puts its names beyond every predecessor's.
-        super::current_image(services).await?;
+        super::current_image(service).await?;
         let snapshots = Store::standalone(bucket.clone(), options).snapshots(cluster);
         Ok(Self {
             bucket: bucket.clone(),
@@ -115,34 +115,34 @@ impl Writer {
     /// Stores what has changed, and fails if that is not all. Adds its working time to `busy`.
     pub(super) async fn update(
         &mut self,
-        services: &Arc<Services>,
+        service: &Arc<CatalogService>,
         is_requested: bool,
         busy: &mut Duration,
     ) -> Result<(), String> {
         let schemas = async {
             let begun = Instant::now();
-            let entries = services.registry.get()?.registry.entries().await.ok()?;
+            let entries = service.registry.get()?.entries().await.ok()?;
             Some((entries, begun.elapsed()))
         };
-        let now = services.reconciler.clock.now();
-        let (groups, schemas) = tokio::join!(services.coordinators.export(), schemas);
+        let now = service.clock.now();
+        let (groups, schemas) = tokio::join!(service.coordinators.export(), schemas);
         let unread = match (groups.is_complete(), &schemas) {
             (false, _) => Some("a group coordinator is unavailable"),
             (true, None) => Some("the schema registry is unavailable"),
             (true, Some(_)) => None,
         };
         let begun = Instant::now();
-        let image = services.metadata.image();
-        let node = services.broker.node_id();
+        let image = service.metadata.image();
+        let node = service.node;
         if image.bucket_keeper() != Some(node) {
             return Ok(());
         }
         let TierSettings { url, grace_ms, sweep_interval_ms, upload_interval_ms, .. } =
-            image.tier_settings(node, &services.reconciler.statics());
+            image.tier_settings(node, &service.statics());
         let known = &self.known;
-        let mut next = describe(&image, node, &services.reconciler.statics(), now);
+        let mut next = describe(&image, node, &service.statics(), now);
         next.set_groups(&groups.positions, known, |group| {
-            groups.lacks(&services.coordinators, group)
+            groups.lacks(&service.coordinators, group)
         });
         let (schemas, reading) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
         (next.schemas, next.taken_ms) = (schemas, now);
@@ -159,7 +159,7 @@ impl Writer {
         *busy += groups.busy.max(reading) + begun.elapsed();
 
         let look = Look { image: &image, has_all_groups: groups.is_complete(), is_requested };
-        self.update_points(services, look, &mut next, grace_ms, busy).await;
+        self.update_points(service, look, &mut next, grace_ms, busy).await;
         next.taken_ms = self.known.taken_ms;
         // Offsets wait for the next point, unless points fail.
         let is_late = now.0.abs_diff(self.known.taken_ms.0) >= upload_interval_ms;
@@ -168,7 +168,7 @@ impl Writer {
             (_, true, false) => Difference::Groups,
             (_, false, _) => Difference::Contents,
         };
-        let is_unverified = services.catalog.is_unverified.swap(false, Ordering::Relaxed);
+        let is_unverified = service.shared.is_unverified.swap(false, Ordering::Relaxed);
         let checks = is_requested
             || is_unverified
             || self.checked.elapsed() >= Duration::from_millis(sweep_interval_ms);
@@ -182,7 +182,7 @@ impl Writer {
             self.note_deleted(&mut next).await;
             next.deleted.extend(in_grace());
             (self.known, self.is_stored) = (next, false);
-            services.tiering.permit_write(self.cluster).await?;
+            service.tiering.permit_write(self.cluster).await?;
             self.sequence += 1;
             let name = catalog::version(
                 self.cluster,
@@ -195,15 +195,15 @@ impl Writer {
                 .inspect_err(|_| self.sweeper.expect_orphans())
                 .map_err(|error| error.to_string())?;
         }
-        let own_point = services.metadata.image().state().bucket().point();
+        let own_point = service.metadata.image().state().bucket().point();
         if let Some(point) = self.known.point.as_ref().filter(|point| point.id == own_point) {
-            services.catalog.stored.set(point);
+            service.shared.stored.set(point);
         }
         let url = format!("{}/{}", url.unwrap_or_default(), self.cluster);
-        services.catalog.last_copies.end(self.known.last_copies(&url));
+        service.shared.last_copies.end(self.known.last_copies(&url));
         if self.taker.delay().is_none() {
             self.sweeper.spare_orphans(self.taker.has_unnamed_uploads());
-            self.sweeper.sweep(services, &self.known, &self.parts, grace_ms).await;
+            self.sweeper.sweep(service, &self.known, &self.parts, grace_ms).await;
         }
         unread.map_or(Ok(()), |cause| Err(cause.to_owned()))
     }
@@ -211,18 +211,18 @@ impl Writer {
     /// Gives `next` the known restore points, and a new one if that is complete.
     async fn update_points(
         &mut self,
-        services: &Arc<Services>,
+        service: &Arc<CatalogService>,
         look: Look<'_>,
         next: &mut Catalog,
         grace_ms: u64,
         busy: &mut Duration,
     ) {
         let known = &self.known;
-        let backlog = &services.catalog.points;
-        let now = services.reconciler.clock.expiry_time(next.taken_ms);
+        let backlog = &service.shared.points;
+        let now = service.clock.expiry_time(next.taken_ms);
         next.keep_points(known, grace_ms, now);
         backlog.begin();
-        self.taker.step(services, look, next, busy).await;
+        self.taker.step(service, look, next, busy).await;
         next.history.expire(grace_ms, now);
         if self.taker.has_failed() {
             self.sweeper.expect_orphans();

@@ -9,8 +9,9 @@ use std::time::Duration;
 pub(super) fn findings(services: &Services) -> Option<Finding> {
     let held = super::remote::held_retention(services);
     let limit = Duration::from_millis(CATALOG_STALE_MS);
-    let Some((age, cause)) = services.catalog.updates.get().filter(|(age, _)| *age > limit) else {
-        let (age, cause) = services.catalog.points.get().filter(|(age, _)| *age > limit)?;
+    let Some((age, cause)) = services.catalog.shared.updates.get().filter(|(age, _)| *age > limit)
+    else {
+        let (age, cause) = services.catalog.shared.points.get().filter(|(age, _)| *age > limit)?;
         let message = format!(
             "no restore point has saved every topic for {} s, so a restore would lack later \
              transactions, group offsets and snapshots: {cause}; check the other findings{held}",

@@ -317,7 +317,7 @@ impl Reporter for Services {
 
     fn verify(&self, request: Request) -> BoxFuture<'static, Reply> {
         if matches!(request, Request::List { .. }) {
-            self.catalog.mark_unverified();
+            self.catalog.shared.mark_unverified();
         }
         Box::pin(Arc::clone(&self.auditor).serve_command(Arc::clone(&self.tiering), request))
     }

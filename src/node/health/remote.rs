@@ -21,12 +21,13 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let mut status = services.tiering.status();
     if services.metadata.image().state().bucket().is_cut_off(services.broker.node_id()) {
         // It may have no partitions left that would report it.
-        status.problem = status.problem.or(services.catalog.reach.get().map(|backlog| backlog.1));
+        status.problem =
+            status.problem.or(services.catalog.shared.reach.get().map(|backlog| backlog.1));
     }
     status.uncollected =
-        status.uncollected.or(services.catalog.removals.get().map(|backlog| backlog.1));
+        status.uncollected.or(services.catalog.shared.removals.get().map(|backlog| backlog.1));
     let mut all = of_status(&status);
-    all.extend(services.catalog.last_copies.get().map(|(_, advice)| {
+    all.extend(services.catalog.shared.last_copies.get().map(|(_, advice)| {
         codes::SNAPSHOT_LAST_COPY.finding(format!("until its grace period ends, {advice}"))
     }));
     all.extend(unsaved_deletions(services));

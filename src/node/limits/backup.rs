@@ -7,6 +7,6 @@ pub(crate) const CATALOG_LOOK_MS: u64 = 5_000;
 pub(crate) const CATALOG_PAUSE_MS_MAX: u64 = 60_000;
 
 /// Time without a complete update after which the catalog counts as stale.
-pub(crate) const CATALOG_STALE_MS: u64 = 60_000;
+pub const CATALOG_STALE_MS: u64 = 60_000;
 
 const _: () = assert!(CATALOG_LOOK_MS <= CATALOG_PAUSE_MS_MAX);

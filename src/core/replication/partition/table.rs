@@ -4,9 +4,10 @@ use super::Partition;
 use super::activity::Active;
 use super::rejected::Rejected;
 use super::serve::Key;
+use super::tiers::ReaderSlot;
 use purlin_base::env::sync::RwLock;
+use purlin_base::remote_tier::RemoteReader;
 use purlin_base::types::{PartitionIndex, TopicId, TopicPartition};
-use purlin_remote::Remote;
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -24,7 +25,7 @@ pub struct Table {
     inner: RwLock<Inner>,
     /// Counts the insertions, for those who wait for one.
     version: watch::Sender<u64>,
-    remote: Arc<Remote>,
+    remote: Arc<ReaderSlot>,
     rejected: Box<Rejected>,
     active: Arc<Active>,
 }
@@ -65,9 +66,9 @@ impl Table {
         &self.rejected
     }
 
-    /// Where its partitions read their remote tiers.
-    pub fn remote(&self) -> &Remote {
-        &self.remote
+    /// Lets all partitions, present and future, read their remote tiers. Only the first call counts.
+    pub fn set_remote_reader(&self, reader: Box<dyn RemoteReader>) {
+        self.remote.get_or_init(|| reader);
     }
 
     /// The partition of that name.

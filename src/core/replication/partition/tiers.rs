@@ -15,11 +15,10 @@ use super::{
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
-use purlin_base::protocol::records::BatchIter;
+use purlin_base::remote_tier::{self, Batches, Miss, RemoteReader, TierRef, settled};
 use purlin_base::types::point::Snapshot;
 use purlin_base::types::tier::Pointer;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
-use purlin_remote::{Entry, Home, Miss, Objects, Remote, Source, settled};
 use purlin_storage::Log;
 use purlin_storage::compact::occupied::{Audience, Occupied, occupied};
 use std::ops::Range;
@@ -29,10 +28,13 @@ use tokio::time::{Instant, timeout_at};
 /// Blocks without records that one read skips.
 const EMPTY_BLOCKS_MAX: usize = 8;
 
+/// Holds a node's reader. It is empty at first, because partitions open before tiering starts.
+pub(super) type ReaderSlot = OnceLock<Box<dyn RemoteReader>>;
+
 /// A partition's access to the remote tier.
 #[derive(Debug, Default)]
 pub struct Tiers {
-    pub(super) remote: OnceLock<Arc<Remote>>,
+    pub(super) remote: OnceLock<Arc<ReaderSlot>>,
     fault: Mutex<Option<Box<Fault>>>,
 }
 
@@ -40,7 +42,7 @@ pub struct Tiers {
 #[derive(Debug)]
 struct Fault {
     offset: Offset,
-    error: purlin_remote::Error,
+    error: remote_tier::Error,
 }
 
 /// The offsets that only the bucket has.
@@ -53,16 +55,16 @@ pub(super) struct Evicted {
 /// Checks the replica's role and the offset for one kind of read.
 pub(super) type Admit = for<'a> fn(&'a Inner, &ReadRequest) -> Result<&'a Log, Error>;
 
-impl From<purlin_remote::Error> for Error {
-    fn from(error: purlin_remote::Error) -> Self {
+impl From<remote_tier::Error> for Error {
+    fn from(error: remote_tier::Error) -> Self {
         match error {
-            purlin_remote::Error::Unavailable(cause) => Self::Storage(cause),
+            remote_tier::Error::Unavailable(cause) => Self::Storage(cause),
             lost => Self::Corrupt(lost.to_string()),
         }
     }
 }
 
-impl purlin_remote::Wake for Partition {
+impl remote_tier::Wake for Partition {
     fn wake(&self) {
         self.finish(DeferredActions { wake: true, ..DeferredActions::default() });
     }
@@ -87,14 +89,23 @@ pub struct TieredLog<'a>(&'a Partition);
 
 impl TieredLog<'_> {
     /// The remote tier as `pointer` describes it.
-    pub fn source(self, pointer: Pointer) -> Source {
-        Source {
-            remote: Arc::clone(self.0.tiers.remote.get_or_init(Arc::default)),
+    pub fn at(self, pointer: Pointer) -> TierRef {
+        TierRef {
             topic: self.0.topic_id,
             index: self.0.name.partition,
             pointer,
             reader: self.0.myself.clone(),
         }
+    }
+
+    fn read_remote(
+        self,
+        pointer: Pointer,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Result<Batches, Miss> {
+        self.0.tiers.reader()?.read(self.at(pointer), offsets, bytes_max, at_least_one)
     }
 
     fn evicted(self) -> Option<Evicted> {
@@ -109,8 +120,8 @@ impl TieredLog<'_> {
 
     /// The size of the block that holds `offset`, if reading there would wait for the bucket.
     pub fn missing_bytes(self, offset: Offset) -> Option<u64> {
-        self.source(self.evicted().filter(|evicted| evicted.offsets.contains(&offset))?.pointer)
-            .missing_bytes(offset)
+        let evicted = self.evicted().filter(|evicted| evicted.offsets.contains(&offset))?;
+        self.0.tiers.reader().ok()?.missing_bytes(self.at(evicted.pointer), offset)
     }
 
     /// As [`Partition::read`], but waits for the download of remote records.
@@ -128,8 +139,9 @@ impl TieredLog<'_> {
         let pointer =
             self.0.lock().history.bounds().pointer().filter(|pointer| offsets.end <= pointer.end);
         let Some(pointer) = pointer else { return self.read_snapshot(offsets).await };
-        let source = self.source(pointer);
-        let read = settled(|| source.read(offsets.clone(), REPAIR_READ_BYTES_MAX, true)).await;
+        let read =
+            settled(|| self.read_remote(pointer, offsets.clone(), REPAIR_READ_BYTES_MAX, true))
+                .await;
         Some(read.ok()?.bytes).filter(|batches| !batches.is_empty())
     }
 
@@ -139,19 +151,7 @@ impl TieredLog<'_> {
         let first = self.0.horizon()?.offset.max(pointer.first.0);
         (epoch == self.0.leader_epoch() && first <= offsets.start && offsets.end <= pointer.end)
             .then_some(())?;
-        let store = &self.0.tiers.remote.get()?.link().ok()?.0.snapshots(prefix).ok()?;
-        let objects = Objects {
-            store,
-            home: &Home::new(pointer.cluster, self.0.topic_id),
-            index: self.0.name.partition,
-        };
-        let blocks = objects.within(&[Entry::root(&pointer)], offsets.clone()).await.ok()?.blocks;
-        let block = objects.batches(blocks.first()?).await.ok()?;
-        let wanted = BatchIter::new(&block)
-            .flatten()
-            .filter(|(batch, _)| offsets.contains(&batch.last_offset()));
-        Some(Bytes::from(Vec::from_iter(wanted.map(|batch| batch.1)).concat()))
-            .filter(|bytes| !bytes.is_empty())
+        self.0.tiers.reader().ok()?.read_snapshot(self.at(pointer), prefix, offsets).await
     }
 
     /// Reads from the tier that has the offset. While remote records are on their way, the answer
@@ -185,9 +185,10 @@ impl TieredLog<'_> {
             if request.bytes_max == 0 && !request.at_least_one {
                 return Ok((response, None));
             }
-            let source = self.source(evicted.pointer);
             let offsets = request.offset..evicted.offsets.end;
-            let batches = match source.read(offsets, request.bytes_max, request.at_least_one) {
+            let read =
+                self.read_remote(evicted.pointer, offsets, request.bytes_max, request.at_least_one);
+            let batches = match read {
                 Ok(batches) => batches,
                 Err(Miss::Failed(error)) => return Err(self.note_fault(request.offset, error)),
                 Err(loading) => return Ok((response, Some(loading))),
@@ -225,10 +226,14 @@ impl TieredLog<'_> {
         let Some(evicted) = evicted.filter(|evicted| evicted.max_timestamp >= min_timestamp) else {
             return Ok(local);
         };
-        let source = self.source(evicted.pointer);
-        let found = match spec {
-            OffsetSpec::MaxTimestamp => source.newest(min_timestamp, &evicted.offsets).await,
-            _ => source.first_since(min_timestamp, &evicted.offsets).await,
+        let tier = self.at(evicted.pointer);
+        let offsets = evicted.offsets.clone();
+        let found = match (self.0.tiers.reader(), spec) {
+            (Ok(reader), OffsetSpec::MaxTimestamp) => {
+                reader.newest(tier, min_timestamp, offsets).await
+            }
+            (Ok(reader), _) => reader.first_since(tier, min_timestamp, offsets).await,
+            (Err(error), _) => Err(error),
         };
         let listed =
             |(timestamp, offset, leader_epoch)| ListedOffset { offset, timestamp, leader_epoch };
@@ -255,15 +260,16 @@ impl TieredLog<'_> {
         let Some(evicted) = evicted.filter(|evicted| requested < evicted.pointer.last_epoch) else {
             return local;
         };
-        let source = self.source(evicted.pointer);
-        match timeout_at(deadline, settled(|| source.manifest())).await {
-            Ok(Ok(manifest)) => manifest.epoch_end(requested).unwrap_or(local),
+        let Ok(reader) = self.0.tiers.reader() else { return local };
+        let lookup = settled(|| reader.epoch_end(self.at(evicted.pointer), requested));
+        match timeout_at(deadline, lookup).await {
+            Ok(Ok(end)) => end.unwrap_or(local),
             _ => local,
         }
     }
 
     /// Makes health report a remote offset until it can be read.
-    pub fn note_fault(self, offset: Offset, error: purlin_remote::Error) -> Error {
+    pub fn note_fault(self, offset: Offset, error: remote_tier::Error) -> Error {
         let fault = Fault { offset, error: error.clone() };
         if self.0.tiers.fault.lock().replace(Box::new(fault)).is_none() {
             // For the leader's task, which repeats the read.
@@ -277,14 +283,8 @@ impl TieredLog<'_> {
     pub async fn probe_reads(self) {
         if let Some(Evicted { pointer, offsets, .. }) =
             self.evicted().filter(|_| self.0.tiers.fault.lock().is_none())
-            && let Ok((store, _)) = self.source(pointer).remote.link()
-            && let Err(error @ purlin_remote::Error::Unavailable(_)) = store
-                .page(
-                    &Home::new(pointer.cluster, self.0.topic_id),
-                    self.0.name.partition,
-                    &Entry::root(&pointer),
-                )
-                .await
+            && let Ok(reader) = self.0.tiers.reader()
+            && let Some(error) = reader.probe(self.at(pointer)).await
         {
             self.note_fault(offsets.start, error);
         }
@@ -295,11 +295,10 @@ impl TieredLog<'_> {
         let Some(offset) = self.0.tiers.fault.lock().as_ref().map(|fault| fault.offset) else {
             return;
         };
-        if let Some(evicted) = self.evicted().filter(|evicted| evicted.offsets.contains(&offset)) {
-            let source = self.source(evicted.pointer);
-            if source.read(offset..offset.next(), 0, false).is_err() {
-                return;
-            }
+        if let Some(evicted) = self.evicted().filter(|evicted| evicted.offsets.contains(&offset))
+            && self.read_remote(evicted.pointer, offset..offset.next(), 0, false).is_err()
+        {
+            return;
         }
         self.0.tiers.clear_fault(offset..offset.next());
     }
@@ -320,6 +319,11 @@ impl History {
 }
 
 impl Tiers {
+    fn reader(&self) -> Result<&dyn RemoteReader, remote_tier::Error> {
+        let reader = self.remote.get().and_then(|slot| slot.get());
+        Ok(reader.ok_or_else(remote_tier::Error::no_access)?.as_ref())
+    }
+
     /// Fails if the last download of `offset` did, even while it is being repeated.
     pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
         let fault = self.fault.lock();

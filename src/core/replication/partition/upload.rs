@@ -2,10 +2,10 @@
 
 use super::{Error, Partition};
 use bytes::Bytes;
+use purlin_base::remote_tier::Aborted;
 use purlin_base::types::pauses::PartitionPauses;
 use purlin_base::types::tier::{Retention, TierConfig};
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
-use purlin_remote::format::Aborted;
 use purlin_storage::{Log, Position, Queueing};
 use std::ops::Range;
 

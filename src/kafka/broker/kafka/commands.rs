@@ -3,6 +3,7 @@
 
 use super::dispatch::{Broker, Call};
 use super::errors;
+use super::tiered_storage::TierError;
 use futures::future::BoxFuture;
 use purlin_admin_api::{audit, rebalance};
 use purlin_base::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
@@ -185,18 +186,16 @@ pub(super) async fn move_controller(Input { broker, json, is_dry_run, .. }: Inpu
 
 pub(super) async fn restore_point(Input { broker, .. }: Input<'_>) -> Outcome {
     let Some(tiering) = &broker.hooks.tiering else { return Ok(None) };
-    reply(&tiering.points().take_now().await)
+    reply(&tiering.take_restore_point().await)
 }
 
 pub(super) async fn bucket(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
     let (Some(tiering), Ok(choice)) = (&broker.hooks.tiering, serde_json::from_slice(json)) else {
         return Err((ErrorCode::InvalidRequest, "this node does not know that choice".to_owned()));
     };
-    match crate::tiering::resolve(tiering, choice, is_dry_run).await {
+    match tiering.resolve(choice, is_dry_run).await {
         Ok(effects) => reply(&serde_json::json!(effects)),
-        Err(error) if error.is_retriable() => {
-            Err((ErrorCode::KafkaStorageError, error.to_string()))
-        }
-        Err(error) => Err((ErrorCode::PolicyViolation, error.to_string())),
+        Err(TierError::Retriable(cause)) => Err((ErrorCode::KafkaStorageError, cause)),
+        Err(TierError::Refused(cause)) => Err((ErrorCode::PolicyViolation, cause)),
     }
 }

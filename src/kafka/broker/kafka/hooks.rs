@@ -1,5 +1,6 @@
 //! What the client port shares with the node's health checks.
 
+use super::tiered_storage::{Saver, TieredStorage};
 use futures::future::BoxFuture;
 use purlin_admin_api::audit;
 use purlin_admin_api::health::Report;
@@ -26,9 +27,9 @@ pub struct Hooks {
     /// Serves share groups.
     pub delivery: Option<Arc<crate::delivery::Delivery>>,
     /// Attaches the tiers of restored topics.
-    pub tiering: Option<Arc<crate::tiering::Tiering>>,
+    pub tiering: Option<Arc<dyn TieredStorage>>,
     /// Puts records into the bucket before they are deleted.
-    pub saver: Option<Arc<dyn crate::tiering::Saver>>,
+    pub saver: Option<Arc<dyn Saver>>,
     pub tap: Option<Arc<dyn super::Tap>>,
 }
 

@@ -49,6 +49,7 @@ mod tap;
 #[cfg(test)]
 mod testing;
 mod throttle;
+pub mod tiered_storage;
 mod trust;
 mod view;
 

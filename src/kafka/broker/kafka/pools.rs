@@ -6,7 +6,7 @@ use super::cost::{Builders, builder_threads};
 use super::decoders::Decoders;
 use super::intake::Intake;
 use super::responses::Responses;
-use crate::limits::remote::LOOKUPS_MAX;
+use crate::kafka::tiered_storage::LOOKUPS_MAX;
 use purlin_base::env::turns::Turns;
 use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::net::SocketAddr;

@@ -17,12 +17,6 @@ pub(crate) const READ_BYTES: u64 = MIB;
 /// Partitions of a node that change their tier at once.
 pub(crate) const ROUNDS_MAX: usize = 64;
 
-/// How long a fetch without any records waits for a download, if it asked for less.
-pub(crate) const FETCH_WAIT_MS: u64 = 500;
-
-/// Partitions of one request that are looked up at once.
-pub(crate) const LOOKUPS_MAX: usize = 32;
-
 /// How long the store's client retries a request.
 pub const RETRY_MS: u64 = 2_000;
 

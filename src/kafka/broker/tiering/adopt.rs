@@ -14,7 +14,7 @@ use std::sync::Arc;
 impl Tiering {
     /// Makes another cluster's records the first offsets of a partition that is being restored.
     /// Repeating it changes nothing.
-    pub(crate) async fn attach(
+    pub(super) async fn attach_tier(
         &self,
         partition: &Arc<Partition>,
         attachment: &Attachment,

@@ -9,7 +9,7 @@ use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::tier::{ObjectId, Pointer};
 use purlin_base::types::{ClusterId, LeaderEpoch, Offset, PartitionIndex};
 use purlin_metadata::state::bounds::Bound;
-use purlin_remote::{Entry, Home, Manifest, Objects, Store, settled};
+use purlin_remote::{Entry, Home, Manifest, Objects, Source, Store, settled};
 use purlin_replication::partition::Partition;
 use std::sync::Arc;
 
@@ -85,10 +85,14 @@ impl<'a> Target<'a> {
         Ok(self.store.page(&self.home, self.index, entry).await?)
     }
 
+    fn source(&self, pointer: Pointer) -> Source {
+        self.tiering.remote.source(self.partition.tiered().at(pointer))
+    }
+
     /// The committed manifest; an empty one before the first upload.
     pub(super) async fn manifest(&self) -> Result<Arc<Manifest>, Error> {
         let Some(pointer) = self.bounds.pointer() else { return Ok(Arc::default()) };
-        let source = self.partition.tiered().source(pointer);
+        let source = self.source(pointer);
         Ok(settled(|| source.manifest()).await?)
     }
 
@@ -165,7 +169,7 @@ impl Change<'_> {
     pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
         let target = self.target;
         let pointer = self.store().await?;
-        let source = target.partition.tiered().source(pointer);
+        let source = target.source(pointer);
         source.remember(self.manifest);
 
         let mut bounds = vec![Bound::Pointer(target.bounds.generation(), Some(pointer))];
@@ -175,7 +179,7 @@ impl Change<'_> {
             return Err(Error::Superseded);
         }
         if let Some(before) = target.bounds.pointer() {
-            target.partition.tiered().source(before).forget();
+            target.source(before).forget();
             self.garbage.push(Entry::root(&before));
         }
         Ok(self.garbage)

@@ -5,7 +5,8 @@
 
 use super::adopt::check_replacement;
 use super::{Error, Tiering, dispute};
-use crate::limits::remote::{CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS, LOOKUPS_MAX};
+use crate::kafka::tiered_storage::LOOKUPS_MAX;
+use crate::limits::remote::{CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::tier::{Effects, Resolution};

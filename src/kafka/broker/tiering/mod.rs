@@ -24,6 +24,7 @@ mod point;
 mod policy;
 mod quorum;
 mod removal;
+mod requests;
 mod snapshot;
 mod supervise;
 mod sweep;
@@ -36,7 +37,7 @@ pub use fence::resolve;
 pub use jobs::Outcome;
 pub use point::{Copied, Led, Order, Points, PolledOffsets};
 pub use quorum::{Proposal, Quorum};
-pub use removal::{Removal, Saver, Saving};
+pub use removal::Saving;
 pub use verify::verify;
 
 use crate::handles::Core;
@@ -47,7 +48,7 @@ use purlin_bucket::Bucket;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{ClusterId, PartitionIndex, TopicId, TopicPartition};
 use purlin_metadata::state::bucket;
-use purlin_remote::Store;
+use purlin_remote::{Reader, Remote, Store};
 use purlin_replication::partition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,6 +153,7 @@ struct Access {
 pub struct Tiering {
     host: Arc<Core>,
     metadata: Arc<dyn Quorum>,
+    remote: Arc<Remote>,
     access: Mutex<Access>,
     leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), handle::Handle>>,
     commits: commit::Commits,
@@ -168,12 +170,16 @@ pub struct Tiering {
 }
 
 impl Tiering {
+    /// Also gives the partitions of `host` their reader. Nothing runs until [`Self::run`].
     pub fn new(host: Arc<Core>, metadata: Arc<dyn Quorum>) -> Arc<Self> {
         let upload_bytes_max =
             host.config.memory_budget().share(Pool::UPLOADS).max(OBJECT_BYTES as usize);
+        let remote = Arc::<Remote>::default();
+        host.table.set_remote_reader(Box::new(Reader(Arc::clone(&remote))));
         Arc::new(Self {
             host,
             metadata,
+            remote,
             access: Mutex::default(),
             leaders: Mutex::default(),
             commits: commit::Commits::default(),
@@ -208,6 +214,11 @@ impl Tiering {
     /// The root of `purlin.remote.url`, once this node may write there.
     pub fn bucket(&self) -> Option<Bucket> {
         self.store().ok().map(|store| store.bucket().clone())
+    }
+
+    /// The runtime for requests to the bucket, once this node has connected to it.
+    pub fn runtime(&self) -> Result<tokio::runtime::Handle, purlin_remote::Error> {
+        self.remote.link().map(|(_, runtime)| runtime)
     }
 
     fn store(&self) -> Result<Store, Error> {
@@ -279,7 +290,7 @@ impl Tiering {
             })
         });
         let partitions = partitions.collect();
-        let counts = self.host.table.remote().counts();
+        let counts = self.remote.counts();
         let Access { url, problem, fenced, unwatched, uncollected, .. } =
             self.access.lock().clone();
         let is_disputed = self.competitors.is_disputed();

@@ -240,8 +240,7 @@ impl Points {
         let by_topic = || orders.chunk_by(|one, other| one.led.topic == other.led.topic);
         let topics = Vec::from_iter(by_topic().map(|orders| orders[0].led.topic));
         {
-            let (_, runtime) =
-                tiering.host.table.remote().link().map_err(|error| error.to_string())?;
+            let runtime = tiering.runtime().map_err(|error| error.to_string())?;
             let mut current = self.current.lock();
             let current = current
                 .as_mut()

@@ -2,51 +2,11 @@
 //! between nodes, so the order of their fields and variants is a format.
 
 use super::{Error, Tiering};
-use futures::future::BoxFuture;
-use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use crate::kafka::tiered_storage::Removal;
+use purlin_base::types::Offset;
 use purlin_metadata::Image;
-use purlin_metadata::state::Topic;
-use purlin_metadata::state::receipts::{Obstacle, Receipts};
+use purlin_metadata::state::receipts::Obstacle;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
-use std::time::Duration;
-
-/// Kafka Streams deletes what it has consumed of these topics twice a minute. That is no mistake
-/// to undo, and saving it would cost an upload or a restore point each time.
-const PURGED_SUFFIX: &str = "-repartition";
-
-/// Puts records into the bucket, whichever nodes lead them.
-pub trait Saver: std::fmt::Debug + Send + Sync {
-    /// Returns the receipts to store before the deletion.
-    fn save(
-        self: Arc<Self>,
-        removals: Vec<Removal>,
-        within: Duration,
-    ) -> BoxFuture<'static, Receipts>;
-}
-
-/// What a deletion takes from one partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Removal {
-    pub topic: TopicId,
-    pub index: PartitionIndex,
-    /// `None` if the topic is deleted.
-    pub upto: Option<Offset>,
-}
-
-impl Removal {
-    pub fn of_topic(topic: &Topic) -> Vec<Self> {
-        topic.partitions().map(|(index, _)| Self { topic: topic.id, index, upto: None }).collect()
-    }
-
-    /// Whether the bucket should be able to undo it.
-    pub fn is_undoable(&self, image: &Image) -> bool {
-        image.topic_by_id(self.topic).is_some_and(|topic| {
-            let is_purge = self.upto.is_some() && topic.name.as_str().ends_with(PURGED_SUFFIX);
-            image.uses_bucket(topic) && !is_purge && image.running_restore(&topic.name).is_none()
-        })
-    }
-}
 
 /// How far the records of a [`Removal`] are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -135,7 +135,7 @@ impl Tiering {
         let runtime = if is_simulated { Handle::current() } else { threads.handle()? };
         self.points.maintain(image, self.host.node);
         let _inside = runtime.enter();
-        self.host.table.remote().maintain(&settings);
+        self.remote.maintain(&settings);
         if settings.url != self.access.lock().url {
             connection.take().inspect(AbortHandle::abort);
             *self.access.lock() = Access { url: settings.url.clone(), ..Access::default() };
@@ -193,7 +193,7 @@ impl Tiering {
             sleep(Duration::from_millis(BACKOFF_MS_MAX)).await;
         };
         // Reads verify what they get, so they need not wait for the marker.
-        let store = self.host.table.remote().connect(bucket, options, Handle::current());
+        let store = self.remote.connect(bucket, options, Handle::current());
         self.access.lock().link = Some(store.clone());
         let mut held = None;
         loop {

@@ -7,7 +7,7 @@ use super::saving::{Shortfall, image_for_deletion};
 use super::{common, mutations};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::tiering::Removal;
+use crate::kafka::tiered_storage::Removal;
 use purlin_admin_api::tags::UNSAVED_TAG;
 use purlin_base::protocol::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,

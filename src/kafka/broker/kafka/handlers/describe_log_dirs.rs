@@ -81,8 +81,7 @@ fn row(partition: &Partition) -> DescribeLogDirsPartition {
 
 /// The bytes that are not uploaded, of the tiered partitions that this node leads.
 fn pending_bytes(broker: &Broker) -> BTreeMap<TopicPartition, u64> {
-    let led = broker.hooks.tiering.iter().flat_map(|tiering| tiering.status().partitions);
-    led.map(|partition| (partition.name, partition.lag_bytes)).collect_tree()
+    broker.hooks.tiering.as_ref().map(|tiering| tiering.pending_bytes()).unwrap_or_default()
 }
 
 fn tier_usage(

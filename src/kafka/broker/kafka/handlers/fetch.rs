@@ -18,6 +18,7 @@ use crate::kafka::fetch_session::{
 };
 use crate::kafka::fetch_watch::Due;
 use crate::kafka::metrics::Metrics;
+use crate::kafka::tiered_storage;
 use crate::kafka::view::NodeAddress;
 use crate::kafka::{errors, read_only};
 use crate::limits;
@@ -315,7 +316,7 @@ async fn fetch(
     pass.refer_idle(&reader);
     let is_long = u64::from(wait_ms) > limits::read_only::END_LINGER_MS;
     let yields = is_long && !read_only::is_without_quorum(broker);
-    let load_deadline = Instant::now() + Duration::from_millis(limits::remote::FETCH_WAIT_MS);
+    let load_deadline = Instant::now() + Duration::from_millis(tiered_storage::FETCH_WAIT_MS);
     loop {
         // A client that asks for no wait would otherwise spin until the download ends.
         let is_loading = !limits.is_over_quota && pass.has_only_downloads();

@@ -10,17 +10,17 @@ use super::common;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::read_only::{self, Mode};
-use crate::limits::remote::LOOKUPS_MAX;
+use crate::kafka::tiered_storage::LOOKUPS_MAX;
 use purlin_admin_api::tags::{HORIZON_TAG, TOMBSTONES_TAG};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
+use purlin_base::remote_tier::LOAD_WAIT_MS;
 use purlin_base::types::{NodeId, PartitionIndex};
 use purlin_coordinator::roles::Role;
 use purlin_metadata::Image;
-use purlin_remote::limits::LOAD_WAIT_MS;
 use purlin_replication::partition::{Isolation, ListedOffset, OffsetSpec};
 
 /// The replica id of tools that compare replicas. Any replica responds, from its whole log.

@@ -8,7 +8,7 @@ use super::common;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::read_only::Mode;
-use crate::limits::remote::FETCH_WAIT_MS;
+use crate::kafka::tiered_storage::FETCH_WAIT_MS;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,

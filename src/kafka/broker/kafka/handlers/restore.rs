@@ -15,6 +15,7 @@ use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
+use crate::kafka::tiered_storage::TierError;
 use crate::limits;
 use purlin_admin_api::tags::{ATTACH_TAG, RESTORE_TAG};
 use purlin_base::protocol::messages::produce::{
@@ -172,11 +173,9 @@ fn attach(
     let call = call.clone();
     Ok(Box::pin(async move {
         let attached = timeout_at(deadline, tiering.attach(&partition, &attachment)).await;
-        attached.map_err(|_| ErrorCode::RequestTimedOut)?.map_err(|error| {
-            match error.is_retriable() {
-                true => failure(ErrorCode::KafkaStorageError, error.to_string()),
-                false => failure(ErrorCode::PolicyViolation, error.to_string()),
-            }
+        attached.map_err(|_| ErrorCode::RequestTimedOut)?.map_err(|error| match error {
+            TierError::Retriable(cause) => failure(ErrorCode::KafkaStorageError, cause),
+            TierError::Refused(cause) => failure(ErrorCode::PolicyViolation, cause),
         })?;
         let image = metadata.image();
         let name = partition.topic_partition();

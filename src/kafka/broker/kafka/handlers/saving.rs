@@ -3,7 +3,7 @@
 
 use crate::kafka::dispatch::Broker;
 use crate::kafka::errors;
-use crate::tiering::Removal;
+use crate::kafka::tiered_storage::Removal;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::TopicId;

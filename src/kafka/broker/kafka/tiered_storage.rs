@@ -1,0 +1,90 @@
+//! What the handlers ask of tiered storage. Extensions implement these traits, so the broker knows
+//! no object store.
+
+use futures::future::BoxFuture;
+use purlin_base::types::tier::{Attachment, Effects, Resolution};
+use purlin_base::types::{Offset, PartitionIndex, TopicId, TopicPartition};
+use purlin_metadata::Image;
+use purlin_metadata::state::Topic;
+use purlin_metadata::state::receipts::Receipts;
+use purlin_replication::partition::Partition;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a fetch without any records waits for a download, if it asked for less.
+pub(crate) const FETCH_WAIT_MS: u64 = 500;
+
+/// Partitions of one request that are looked up at once.
+pub const LOOKUPS_MAX: usize = 32;
+
+/// Kafka Streams deletes what it has consumed of these topics twice a minute. That is no mistake
+/// to undo, and saving it would cost an upload or a restore point each time.
+const PURGED_SUFFIX: &str = "-repartition";
+
+/// Serves the requests that concern the bucket.
+pub trait TieredStorage: std::fmt::Debug + Send + Sync {
+    /// Makes another cluster's records the first offsets of a partition that is being restored.
+    fn attach<'a>(
+        &'a self,
+        partition: &'a Arc<Partition>,
+        attachment: &'a Attachment,
+    ) -> BoxFuture<'a, Result<(), TierError>>;
+
+    /// Has the cluster take a restore point. Returns whether that succeeded in time.
+    fn take_restore_point(&self) -> BoxFuture<'_, bool>;
+
+    /// Carries out an operator's choice about a bucket that is ahead, and returns its effects.
+    fn resolve(
+        &self,
+        choice: Resolution,
+        is_dry_run: bool,
+    ) -> BoxFuture<'_, Result<Effects, TierError>>;
+
+    /// The bytes that are not uploaded, of the tiered partitions that this node leads.
+    fn pending_bytes(&self) -> BTreeMap<TopicPartition, u64>;
+}
+
+/// Why tiered storage did not serve a request. Each variant holds the message for the client.
+#[derive(Debug)]
+pub enum TierError {
+    /// The same request may succeed later.
+    Retriable(String),
+    /// An operator has to act.
+    Refused(String),
+}
+
+/// Puts records into the bucket, whichever nodes lead them.
+pub trait Saver: std::fmt::Debug + Send + Sync {
+    /// Returns the receipts to store before the deletion.
+    fn save(
+        self: Arc<Self>,
+        removals: Vec<Removal>,
+        within: Duration,
+    ) -> BoxFuture<'static, Receipts>;
+}
+
+/// What a deletion takes from one partition. It travels between nodes, so the order of its fields
+/// is a format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Removal {
+    pub topic: TopicId,
+    pub index: PartitionIndex,
+    /// `None` if the topic is deleted.
+    pub upto: Option<Offset>,
+}
+
+impl Removal {
+    pub fn of_topic(topic: &Topic) -> Vec<Self> {
+        topic.partitions().map(|(index, _)| Self { topic: topic.id, index, upto: None }).collect()
+    }
+
+    /// Whether the bucket should be able to undo it.
+    pub fn is_undoable(&self, image: &Image) -> bool {
+        image.topic_by_id(self.topic).is_some_and(|topic| {
+            let is_purge = self.upto.is_some() && topic.name.as_str().ends_with(PURGED_SUFFIX);
+            image.uses_bucket(topic) && !is_purge && image.running_restore(&topic.name).is_none()
+        })
+    }
+}

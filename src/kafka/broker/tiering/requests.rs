@@ -1,0 +1,51 @@
+//! Serves the requests of clients that the broker hands to tiering.
+
+use super::{Error, Tiering, fence};
+use crate::kafka::tiered_storage::{TierError, TieredStorage};
+use futures::future::BoxFuture;
+use purlin_base::ordered::CollectTree as _;
+use purlin_base::types::TopicPartition;
+use purlin_base::types::tier::{Attachment, Effects, Resolution};
+use purlin_replication::partition::Partition;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+impl From<Error> for TierError {
+    fn from(error: Error) -> Self {
+        match error.is_retriable() {
+            true => Self::Retriable(error.to_string()),
+            false => Self::Refused(error.to_string()),
+        }
+    }
+}
+
+impl TieredStorage for Tiering {
+    fn attach<'a>(
+        &'a self,
+        partition: &'a Arc<Partition>,
+        attachment: &'a Attachment,
+    ) -> BoxFuture<'a, Result<(), TierError>> {
+        Box::pin(
+            async move { self.attach_tier(partition, attachment).await.map_err(TierError::from) },
+        )
+    }
+
+    fn take_restore_point(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.points.take_now())
+    }
+
+    fn resolve(
+        &self,
+        choice: Resolution,
+        is_dry_run: bool,
+    ) -> BoxFuture<'_, Result<Effects, TierError>> {
+        Box::pin(
+            async move { fence::resolve(self, choice, is_dry_run).await.map_err(TierError::from) },
+        )
+    }
+
+    fn pending_bytes(&self) -> BTreeMap<TopicPartition, u64> {
+        let led = self.status().partitions.into_iter();
+        led.map(|partition| (partition.name, partition.lag_bytes)).collect_tree()
+    }
+}
