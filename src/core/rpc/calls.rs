@@ -3,7 +3,7 @@
 //! A feature declares its calls as an enum. Each variant has a [`Reply`] field, which takes no bytes on
 //! the wire, and ties the caller and the handler to one type of response.
 
-use super::{Carries, Declined, Delegate, Error, Payload, Pool, tunnel};
+use super::{Carries, Declined, Delegate, Error, Payload, Pool, Service};
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
 use purlin_base::types::NodeId;
@@ -17,19 +17,6 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
-
-/// The handler that gets a call.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Service {
-    Audit,
-    Bucket,
-    Delivery,
-    Lag,
-    Login,
-    Mirror,
-    Registry,
-    Transaction,
-}
 
 /// The calls of one service. Variants are only ever appended.
 pub trait Message: Serialize {
@@ -179,7 +166,9 @@ impl Peers {
             }
             let address = self.addresses.rpc_address(node);
             let address = address.ok_or_else(|| io::Error::other("it is not registered"))?;
-            let opened = tunnel::open(&self.pool, (node, address), &self.data, carries, caller);
+            let origin = self.pool.origin();
+            let opened =
+                self.pool.tunnels.open(origin, (node, address), &self.data, carries, caller);
             opened.await.map_err(io::Error::other)
         })
     }

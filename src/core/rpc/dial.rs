@@ -3,15 +3,15 @@
 //! Invariant: only the hello is sent here, so after any error the caller knows that its call was
 //! not carried out.
 
+use super::Error;
 use super::handshake::{
     self, Class, Hello, Identity, NoResponse, Reason, Refusal, VERSIONS, Welcome,
 };
 use super::protocol::Sighting;
 use super::relay::{Order, Relay};
 use super::tls::{self, Socket};
-use super::{Error, Own};
 use crate::limits::{RPC_CONNECT_MS_MAX, RPC_PROBE_MS};
-use purlin_base::types::{IncarnationId, NodeId};
+use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use purlin_security::trust::Trust;
 use std::io;
 use std::net::SocketAddr;
@@ -19,6 +19,19 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
+
+/// The identity and address that this process gives to other nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Own {
+    /// Its cluster.
+    pub cluster_id: ClusterId,
+    /// Its node id.
+    pub node_id: NodeId,
+    /// The incarnation, which is new at each start of the process.
+    pub incarnation: IncarnationId,
+    /// Where other nodes reach it, as `host:port`.
+    pub rpc: String,
+}
 
 /// What a probe found.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,7 +7,6 @@
 use super::dial::{dial_by, hello_of, probe};
 use super::handshake::{Class, Hello, Identity};
 use super::live::{ConnectionSlot, Live, OURS};
-use super::pool::Origin;
 use super::relay::{self, Order, Relay};
 use super::service::{
     Call, CallResponse, ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest,
@@ -24,6 +23,7 @@ use purlin_base::env::backoff::Backoff;
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::{rng, spawn};
 use purlin_base::types::{IncarnationId, NodeId, TimestampMs};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tarpc::client::RpcError;
@@ -280,6 +280,64 @@ impl<Req, Resp> State<Req, Resp> {
         // Jitter shortens the pause by up to a quarter, so that nodes do not all reconnect at once.
         let jitter_ms = rng::positive_i32().unsigned_abs() as u64 % (pause_ms / 4 + 1);
         self.not_before = Instant::now() + Duration::from_millis(pause_ms - jitter_ms);
+    }
+}
+
+/// The slots of one class of connection, by node.
+#[derive(Debug)]
+pub(super) struct SlotsOf<Req, Resp>(Mutex<BTreeMap<NodeId, Arc<Slot<Req, Resp>>>>);
+
+impl<Req, Resp> Default for SlotsOf<Req, Resp> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+/// What a slot needs to connect: the identity, the connection table and the routes. Without routes
+/// it always connects directly.
+pub(super) type Origin<'a> = (&'a Arc<Own>, &'a Arc<Live>, Option<&'a Arc<Relay>>);
+
+impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
+    /// Returns the node's slot. If the node's address has changed, a new slot replaces the old one,
+    /// whose connection is closed.
+    pub(super) fn of(
+        &self,
+        node: NodeId,
+        address: &str,
+        class: Class,
+        origin: Origin<'_>,
+    ) -> Arc<Slot<Req, Resp>> {
+        let mut slots = self.0.lock();
+        if let Some(slot) = slots.get(&node) {
+            if slot.address == address {
+                return Arc::clone(slot);
+            }
+            slot.close();
+        }
+        let slot = Slot::new(node, address, class, origin);
+        slots.insert(node, Arc::clone(&slot));
+        slot
+    }
+
+    pub(super) fn encourage(&self, node: NodeId) {
+        let slots = self.0.lock();
+        if let Some(slot) = slots.get(&node) {
+            slot.encourage();
+        }
+    }
+
+    pub(super) fn reroute(&self, node: NodeId) {
+        let slots = self.0.lock();
+        if let Some(slot) = slots.get(&node) {
+            slot.reroute();
+        }
+    }
+
+    pub(super) fn forget(&self, node: NodeId) {
+        let mut slots = self.0.lock();
+        if let Some(slot) = slots.remove(&node) {
+            slot.close();
+        }
     }
 }
 

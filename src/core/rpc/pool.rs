@@ -3,41 +3,26 @@
 //! Invariant: the pool has at most one connection of each class to a node, apart from the direct
 //! ones that relaying needs.
 
-use super::dial::{self, Alive, dial, hello_of_nobody, name_the_port};
+use super::dial::{self, Alive, Own, dial, hello_of_nobody, name_the_port};
 use super::handshake::{Class, Identity};
 use super::live::{Disconnected, Live};
-use super::peer::{BulkPeer, ControlPeer, RaftPeer, Slot, call_over, fits, start};
+use super::peer::{BulkPeer, ControlPeer, Origin, RaftPeer, SlotsOf, call_over, fits, start};
 use super::protocol::Protocol;
 use super::relay::{Hop, Relay};
 use super::service::{
     ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest, ReplicaResponse,
-    WireRequest, WireResponse,
 };
 use super::transport::End;
 use super::tunnel::Tunnels;
 use super::{Error, Payload};
-use purlin_base::env::sync::Mutex;
 use purlin_base::types::memory::{self, MemoryBudget};
-use purlin_base::types::{ClusterId, IncarnationId, NodeId};
+use purlin_base::types::{IncarnationId, NodeId};
 use purlin_security::trust::Trust;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
-
-/// The identity and address that this process gives to other nodes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Own {
-    /// Its cluster.
-    pub cluster_id: ClusterId,
-    /// Its node id.
-    pub node_id: NodeId,
-    /// The incarnation, which is new at each start of the process.
-    pub incarnation: IncarnationId,
-    /// Where other nodes reach it, as `host:port`.
-    pub rpc: String,
-}
 
 /// Connections to other nodes. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -54,63 +39,6 @@ struct Slots {
     raft: SlotsOf<RaftRequest, RaftResponse>,
     control: SlotsOf<ClusterRequest, ClusterResponse>,
     bulk: SlotsOf<ReplicaRequest, ReplicaResponse>,
-}
-
-#[derive(Debug)]
-pub(super) struct SlotsOf<Req, Resp>(Mutex<BTreeMap<NodeId, Arc<Slot<Req, Resp>>>>);
-
-impl<Req, Resp> Default for SlotsOf<Req, Resp> {
-    fn default() -> Self {
-        Self(Mutex::default())
-    }
-}
-
-/// What a slot needs to connect: the identity, the connection table and the routes. Without routes
-/// it always connects directly.
-pub(super) type Origin<'a> = (&'a Arc<Own>, &'a Arc<Live>, Option<&'a Arc<Relay>>);
-
-impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
-    /// Returns the node's slot. If the node's address has changed, a new slot replaces the old one,
-    /// whose connection is closed.
-    pub(super) fn of(
-        &self,
-        node: NodeId,
-        address: &str,
-        class: Class,
-        origin: Origin<'_>,
-    ) -> Arc<Slot<Req, Resp>> {
-        let mut slots = self.0.lock();
-        if let Some(slot) = slots.get(&node) {
-            if slot.address == address {
-                return Arc::clone(slot);
-            }
-            slot.close();
-        }
-        let slot = Slot::new(node, address, class, origin);
-        slots.insert(node, Arc::clone(&slot));
-        slot
-    }
-
-    fn encourage(&self, node: NodeId) {
-        let slots = self.0.lock();
-        if let Some(slot) = slots.get(&node) {
-            slot.encourage();
-        }
-    }
-
-    fn reroute(&self, node: NodeId) {
-        let slots = self.0.lock();
-        if let Some(slot) = slots.get(&node) {
-            slot.reroute();
-        }
-    }
-
-    fn forget(&self, node: NodeId) {
-        let mut slots = self.0.lock();
-        if let Some(slot) = slots.remove(&node) {
-            slot.close();
-        }
-    }
 }
 
 impl Pool {
@@ -144,7 +72,7 @@ impl Pool {
         self.live.older_caller.lock().clone()
     }
 
-    fn origin(&self) -> Origin<'_> {
+    pub(super) fn origin(&self) -> Origin<'_> {
         (&self.own, &self.live, Some(&self.relay))
     }
 

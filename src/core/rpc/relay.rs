@@ -19,8 +19,7 @@
 
 use super::handshake::Class;
 use super::live::Live;
-use super::peer::ControlPeer;
-use super::pool::SlotsOf;
+use super::peer::{ControlPeer, SlotsOf};
 use super::service::{ClusterRequest, ClusterResponse};
 use super::{Declined, Own, dial};
 use crate::limits::RPC_ADDRESS_BYTES_MAX;

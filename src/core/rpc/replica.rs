@@ -69,7 +69,7 @@ pub struct FetchResponse {
     pub error: Option<ReplicaError>,
     /// The session to continue; 0 when the leader keeps none.
     pub session_id: i32,
-    /// The number of the request that this answers.
+    /// The number of the request that this responds to.
     pub session_epoch: i32,
     /// The partitions that have new records, new offsets or an error.
     pub partitions: Vec<FetchedPartition>,

@@ -6,6 +6,7 @@
 //! - Connections are bounded in all and per address, and more tightly until they have identified
 //!   themselves.
 
+use super::dispatch::Calls;
 use super::gate::{Gate, Passed};
 use super::handshake::{
     Class, Hello, HelloError, Reason, Refusal, VERSIONS, Welcome, read_hello, response_bytes,
@@ -14,7 +15,7 @@ use super::handshake::{
 use super::live::{ConnectionSlot, OURS};
 use super::peer::claim;
 use super::service::{
-    Calls, Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
+    Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
     Replica as _, ReplicaRequest,
 };
 use super::tls::{self, Io as _, Socket};

@@ -7,13 +7,13 @@
 
 mod streams;
 
+use super::Payload;
 use super::dial::{dial_by, hello_of};
 use super::handshake::{Class, Hello};
-use super::peer::claim;
+use super::peer::{Origin, claim};
 use super::relay::Order;
 use super::tls::Socket;
 use super::transport::End;
-use super::{Payload, Pool};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -107,52 +107,62 @@ impl Tunnels {
             streams::close(&end);
         }
     }
-}
 
-/// Opens a connection to `node`. Its tunnel works on `runtime`.
-pub(super) async fn open(
-    pool: &Pool,
-    (node, address): (NodeId, String),
-    runtime: &Handle,
-    carries: Carries,
-    caller: &Session,
-) -> Result<Pipe, String> {
-    let dialling = {
-        let mut outgoing = pool.tunnels.outgoing.lock();
-        outgoing.retain(|_, (end, _)| end.reason().is_none());
-        let (_, dialling) = outgoing.entry(node).or_insert_with(|| {
-            let pool = pool.clone();
-            let end = End::default();
-            let _inside = runtime.enter();
-            let own = end.clone();
-            let task = spawn::spawn("tunnel connect", async move {
-                dial(&pool, node, &address, &own).await.inspect_err(|_| streams::close(&own))
+    /// Opens a connection to `node`. Its tunnel works on `runtime`.
+    pub(super) async fn open(
+        &self,
+        (identity, live, relay): Origin<'_>,
+        (node, address): (NodeId, String),
+        runtime: &Handle,
+        carries: Carries,
+        caller: &Session,
+    ) -> Result<Pipe, String> {
+        let dialling = {
+            let mut outgoing = self.outgoing.lock();
+            outgoing.retain(|_, (end, _)| end.reason().is_none());
+            let (_, dialling) = outgoing.entry(node).or_insert_with(|| {
+                let identity = Arc::clone(identity);
+                let live = Arc::clone(live);
+                let relay = relay.cloned();
+                let end = End::default();
+                let _inside = runtime.enter();
+                let own = end.clone();
+                let task = spawn::spawn("tunnel connect", async move {
+                    let origin = (&identity, &live, relay.as_ref());
+                    dial(origin, node, &address, &own).await.inspect_err(|_| streams::close(&own))
+                });
+                let stopped = || Err("this node is stopping".to_owned());
+                (
+                    end,
+                    task.map(move |joined| joined.ok().flatten().unwrap_or_else(stopped))
+                        .boxed()
+                        .shared(),
+                )
             });
-            let stopped = || Err("this node is stopping".to_owned());
-            (
-                end,
-                task.map(move |joined| joined.ok().flatten().unwrap_or_else(stopped))
-                    .boxed()
-                    .shared(),
-            )
-        });
-        dialling.clone()
-    };
-    dialling
-        .await?
-        .open(encode(carries, caller))
-        .await
-        .ok_or_else(|| "its tunnel closed".to_owned())
+            dialling.clone()
+        };
+        dialling
+            .await?
+            .open(encode(carries, caller))
+            .await
+            .ok_or_else(|| "its tunnel closed".to_owned())
+    }
 }
 
-async fn dial(pool: &Pool, node: NodeId, address: &str, end: &End) -> Result<Arc<Tunnel>, String> {
-    let hello = Hello { versions: pool.live.versions(), ..hello_of(pool.own(), Some(node)) };
-    let trust = pool.live.trust.as_deref();
-    let detour = pool.relay.via(node).map(|_| (&*pool.relay, Order::new(node, Class::Bulk)));
+async fn dial(
+    (identity, live, relay): Origin<'_>,
+    node: NodeId,
+    address: &str,
+    end: &End,
+) -> Result<Arc<Tunnel>, String> {
+    let hello = Hello { versions: live.versions(), ..hello_of(identity, Some(node)) };
+    let trust = live.trust.as_deref();
+    let relay = relay.filter(|relay| relay.via(node).is_some());
+    let detour = relay.map(|relay| (&**relay, Order::new(node, Class::Bulk)));
     let dialled = dial_by(address, Class::Probe, &hello, trust, detour).await;
     let (socket, welcome) = dialled.map_err(|error| error.to_string())?;
     let incarnation = welcome.identity.incarnation;
-    let slot = claim(&pool.live, node, incarnation, address, Class::Bulk, end).await?;
+    let slot = claim(live, node, incarnation, address, Class::Bulk, end).await?;
     let (tunnel, outbox) = Tunnel::new(end.clone());
     let own = Arc::clone(&tunnel);
     spawn::spawn("tunnel", async move {
