@@ -33,7 +33,7 @@ const BATCH_BYTES_MIN: i64 = 68;
 /// The default and maximum of `max.decompressed.message.bytes`: the largest Java array.
 pub const RECORD_BYTES_UNLIMITED: i64 = 2_147_483_639;
 
-super::key::table! {
+super::table::table! {
     ADVERTISED_LISTENERS: PerBroker<Option<String>> = define("advertised.listeners", Text, None, Any,
         "Where clients are told to connect, as NAME://HOST:PORT for each listener. A change to a running node lasts until its restart.");
     ALLOW_EVERYONE_IF_NO_ACL_FOUND: ReadOnly<bool> = define("allow.everyone.if.no.acl.found", Boolean, Some("false"), Any,

@@ -80,3 +80,8 @@ pub enum Dynamic {
     /// Per broker, or for all at once, while they run.
     ClusterWide,
 }
+
+/// The entries of a list, as Kafka splits it.
+pub fn entries(value: &str) -> impl Iterator<Item = &str> {
+    value.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+}

@@ -2,7 +2,7 @@
 
 use super::ConfigKind::{self, Boolean, Int, List, Long, String as Text};
 use super::Valid::{self, Any, AtLeast, Between, OneOf};
-use super::broker;
+use super::broker::{self}; // The module alone, without the function of that name.
 use super::setting::{FROM_0, FROM_1, Listed, Setting, Str, define, inherit};
 
 /// A config of a feature that Purlin lacks. It is stored, so that tools which manage it work.
@@ -14,7 +14,7 @@ const fn internal(name: Str, kind: ConfigKind, default: Option<Str>, valid: Vali
     stored(name, kind, default, valid).listed(Listed::Internal)
 }
 
-super::key::table! {
+super::table::table! {
     CONSUMER_ASSIGNMENT_INTERVAL_MS: Group<i32> = stored("consumer.assignment.interval.ms", Int, Some("0"), Between(0, 15_000));
     CONSUMER_ASSIGNOR_OFFLOAD_ENABLE: Group<Option<bool>> = internal("consumer.assignor.offload.enable", Boolean, None, Any);
     CONSUMER_HEARTBEAT_INTERVAL_MS: Group<i32> = inherit("consumer.heartbeat.interval.ms", broker::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS.row,

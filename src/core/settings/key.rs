@@ -11,27 +11,6 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Declares a [`Key`] for each row, and `ROWS`. The rows are sorted by name.
-macro_rules! table {
-    ($($key:ident: $scope:ident<$value:ty> = $row:expr;)*) => {
-        $(pub const $key: super::Key<$value, super::$scope> =
-            super::Key::new(&$row.dynamic(<super::$scope as super::Scope>::DYNAMIC));)*
-
-        pub(super) const ROWS: &[super::Setting] = &[$(*$key.row),*];
-
-        /// The keys' names, for patterns and for code that does not read them.
-        pub mod names {
-            $(pub const $key: &str = super::$key.name;)*
-        }
-
-        #[test]
-        fn each_default_has_the_type_of_its_key() {
-            $($key.default();)*
-        }
-    };
-}
-pub(super) use table;
-
 /// Where a key can be set, and therefore which sources can read it.
 pub trait Scope {
     const DYNAMIC: Dynamic = Dynamic::ClusterWide;
@@ -95,7 +74,7 @@ pub struct Key<T, S> {
 }
 
 impl<T: Value, S> Key<T, S> {
-    pub(super) const fn new(row: &'static Setting) -> Self {
+    pub(crate) const fn new(row: &'static Setting) -> Self {
         let kind = match row.kind {
             ConfigKind::Short | ConfigKind::Int => ConfigKind::Long,
             other => other,

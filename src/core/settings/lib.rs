@@ -16,24 +16,25 @@ pub mod group;
 mod key;
 pub mod limits;
 mod setting;
+mod table;
 pub mod topic;
 mod value;
 
 pub use change_outcome::{ABSENT, ChangeOutcome, change_outcome};
-pub use definition::{ConfigKind, Dynamic, Synonym, Valid};
+pub use definition::{ConfigKind, Dynamic, Synonym, Valid, entries};
 pub use key::{ClusterWide, Group, Key, Only, PerBroker, ReadOnly, Scope, Source, Topic, Value};
 pub use setting::{Listed, Owner, Safer, Setting, Unset};
-pub use value::{canonical, entries, partition_rate};
+pub use value::{canonical, partition_rate};
 
 use std::collections::BTreeMap;
 
-/// Sorted by name.
+/// The group configs, sorted by name.
 pub static GROUP: &[Setting] = group::ROWS;
 
-/// Sorted by name.
+/// The broker settings, sorted by name.
 pub static BROKER: &[Setting] = broker::ROWS;
 
-/// Sorted by name.
+/// The topic configs, sorted by name.
 pub static TOPIC: &[Setting] = topic::ROWS;
 
 /// The rows that DescribeConfigs always shows.
@@ -56,6 +57,32 @@ pub fn topic(name: &str) -> Option<&'static Setting> {
 /// Who sets a broker setting, or the topic config of the same name.
 pub fn owner(name: &str) -> Owner {
     broker(name).map_or(Owner::Node, |setting| setting.owner)
+}
+
+/// The properties of a row that follow from rows of another table.
+impl Setting {
+    /// The topic config that a broker setting is the default of.
+    pub fn topic_config(&self) -> Option<&'static Self> {
+        let is_default =
+            |topic: &&Self| topic.synonyms.iter().any(|synonym| synonym.name == self.name());
+        TOPIC.iter().find(is_default)
+    }
+
+    /// Whether a reload applies a change of a broker setting.
+    pub fn is_reloadable(&self) -> bool {
+        self.is_reloadable || self.topic_config().is_some()
+    }
+
+    /// Whether another cluster's default for a topic config could delete records that this one keeps.
+    pub fn protects_records(&self) -> bool {
+        let mut defaults = self.synonyms.iter().filter_map(|synonym| broker(synonym.name));
+        !self.is_local && defaults.any(|setting| setting.safer.is_some())
+    }
+
+    /// Whether a mirror's copy gets a topic config even where the source has its default.
+    pub fn is_pinned(&self) -> bool {
+        self.is_pinned || self.protects_records()
+    }
 }
 
 /// Lets configs from several layers stand together on one topic. The cleaner obeys a minimum lag that

@@ -2,21 +2,21 @@
 //!
 //! Code that treats some settings specially reads a property of the row, not a list of names.
 
-use super::{ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid};
+use super::{ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid, entries};
 use purlin_base::types::version::Feature;
 use std::borrow::Cow;
 
-pub(super) type Str = &'static str;
+pub(crate) type Str = &'static str;
 
 /// Largest value of a 64-bit config: Kafka's "never".
-pub(super) const NEVER: &str = "9223372036854775807";
-pub(super) const FROM_0: Valid = Valid::AtLeast(0);
-pub(super) const FROM_1: Valid = Valid::AtLeast(1);
+pub(crate) const NEVER: &str = "9223372036854775807";
+pub(crate) const FROM_0: Valid = Valid::AtLeast(0);
+pub(crate) const FROM_1: Valid = Valid::AtLeast(1);
 
 /// A broker setting, or a config of a topic or group.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting {
-    pub(super) name: Str,
+    pub(crate) name: Str,
     pub kind: ConfigKind,
     /// Its value where nobody set one; `None` for Kafka's null.
     pub default: Option<Str>,
@@ -36,7 +36,7 @@ pub struct Setting {
     /// Whether it is accepted only for the sake of Kafka's tools and templates.
     pub is_unused: bool,
     /// What to do instead of changing a read-only broker setting, where a restart is not the answer.
-    pub(super) instead: Option<Str>,
+    pub(crate) instead: Option<Str>,
     /// Whether it is a topic config for replication, durability or tiering, which each cluster decides.
     pub is_local: bool,
     /// Whether `listener.name.<name>.<key>` overrides it.
@@ -52,8 +52,8 @@ pub struct Setting {
     aliases: &'static [(Str, Str)],
     /// Whether its values, which are in lower case, may be written in any.
     takes_any_case: bool,
-    is_reloadable: bool,
-    is_pinned: bool,
+    pub(crate) is_reloadable: bool,
+    pub(crate) is_pinned: bool,
     /// The synonyms of a config that inherits from it.
     as_synonyms: [Synonym; 1],
 }
@@ -111,7 +111,7 @@ pub enum Safer {
     Majority { tie: &'static str },
 }
 
-pub(super) const fn define(
+pub(crate) const fn define(
     name: Str,
     kind: ConfigKind,
     default: Option<Str>,
@@ -147,88 +147,88 @@ pub(super) const fn define(
 }
 
 /// A topic or group config that has the type and the valid values of a broker setting, and defaults to it.
-pub(super) const fn inherit(name: Str, broker: &'static Setting, doc: Str) -> Setting {
+pub(crate) const fn inherit(name: Str, broker: &'static Setting, doc: Str) -> Setting {
     let Setting { kind, default, valid, .. } = *broker;
     define(name, kind, default, valid, doc).synonyms(&broker.as_synonyms).unset(broker.unset)
 }
 
 impl Setting {
-    pub(super) const fn dynamic(self, dynamic: Dynamic) -> Self {
+    pub(crate) const fn dynamic(self, dynamic: Dynamic) -> Self {
         Self { dynamic, ..self }
     }
 
-    pub(super) const fn valid(self, valid: Valid) -> Self {
+    pub(crate) const fn valid(self, valid: Valid) -> Self {
         Self { valid, ..self }
     }
 
-    pub(super) const fn synonyms(self, synonyms: &'static [Synonym]) -> Self {
+    pub(crate) const fn synonyms(self, synonyms: &'static [Synonym]) -> Self {
         Self { synonyms, ..self }
     }
 
-    pub(super) const fn unset(self, unset: Unset) -> Self {
+    pub(crate) const fn unset(self, unset: Unset) -> Self {
         Self { unset, ..self }
     }
 
-    pub(super) const fn per_listener(self) -> Self {
+    pub(crate) const fn per_listener(self) -> Self {
         Self { is_per_listener: true, ..self }
     }
 
-    pub(super) const fn bounded(self, min: Key<i32, ReadOnly>, max: Key<i32, ReadOnly>) -> Self {
+    pub(crate) const fn bounded(self, min: Key<i32, ReadOnly>, max: Key<i32, ReadOnly>) -> Self {
         Self { bounds: Some([min, max]), ..self }
     }
 
-    pub(super) const fn warn_above(self, others: &'static [&'static Self], effect: Str) -> Self {
+    pub(crate) const fn warn_above(self, others: &'static [&'static Self], effect: Str) -> Self {
         Self { ceilings: (others, effect), ..self }
     }
 
-    pub(super) const fn warn_below(self, least: i64, effect: Str) -> Self {
+    pub(crate) const fn warn_below(self, least: i64, effect: Str) -> Self {
         Self { effective_min: Some((least, effect)), ..self }
     }
 
-    pub(super) const fn listed(self, listed: Listed) -> Self {
+    pub(crate) const fn listed(self, listed: Listed) -> Self {
         Self { listed, ..self }
     }
 
-    pub(super) const fn owner(self, owner: Owner) -> Self {
+    pub(crate) const fn owner(self, owner: Owner) -> Self {
         Self { owner, ..self }
     }
 
-    pub(super) const fn since(self, feature: Feature) -> Self {
+    pub(crate) const fn since(self, feature: Feature) -> Self {
         Self { since: Some(feature), ..self }
     }
 
     /// Marks a broker setting that decides what is deleted. Its topic config then does too.
-    pub(super) const fn deletes(self, safer: Safer) -> Self {
+    pub(crate) const fn deletes(self, safer: Safer) -> Self {
         Self { safer: Some(safer), ..self }
     }
 
-    pub(super) const fn unused(self) -> Self {
+    pub(crate) const fn unused(self) -> Self {
         Self { is_unused: true, ..self }
     }
 
-    pub(super) const fn instead(self, advice: Str) -> Self {
+    pub(crate) const fn instead(self, advice: Str) -> Self {
         Self { instead: Some(advice), ..self }
     }
 
-    pub(super) const fn aliases(self, aliases: &'static [(Str, Str)]) -> Self {
+    pub(crate) const fn aliases(self, aliases: &'static [(Str, Str)]) -> Self {
         Self { aliases, ..self }
     }
 
-    pub(super) const fn any_case(self) -> Self {
+    pub(crate) const fn any_case(self) -> Self {
         Self { takes_any_case: true, ..self }
     }
 
-    pub(super) const fn local(self) -> Self {
+    pub(crate) const fn local(self) -> Self {
         Self { is_local: true, ..self }
     }
 
     /// Marks a broker setting that is read at each use. The defaults of topic configs always are.
-    pub(super) const fn reloadable(self) -> Self {
+    pub(crate) const fn reloadable(self) -> Self {
         Self { is_reloadable: true, ..self }
     }
 
     /// Marks a topic config that decides which batches are accepted, or how they are stored.
-    pub(super) const fn pinned(self) -> Self {
+    pub(crate) const fn pinned(self) -> Self {
         Self { is_pinned: true, ..self }
     }
 
@@ -244,54 +244,11 @@ impl Setting {
         if self.aliases.is_empty() {
             return value.to_owned();
         }
-        let entries = super::value::entries(value).map(|entry| {
+        let spelled = entries(value).map(|entry| {
             let known = self.aliases.iter().find(|(alias, _)| *alias == entry);
             known.map_or(entry, |(_, usual)| *usual)
         });
-        entries.collect::<Vec<_>>().join(",")
-    }
-
-    /// Says what is wrong with a value, if anything is.
-    ///
-    /// # Errors
-    /// The reason, for people.
-    pub fn check(&self, value: &str) -> Result<(), String> {
-        super::value::check(self, value)
-    }
-
-    /// Says what is wrong with a broker config among the settings of one process, if anything is:
-    /// a wrong value, or a config that a process has no say in.
-    ///
-    /// # Errors
-    /// The reason, for people.
-    pub fn check_setting(&self, value: &str) -> Result<(), String> {
-        let name = self.name;
-        match self.owner {
-            Owner::Node | Owner::Derived => {}
-            Owner::Cluster => {
-                return Err(format!(
-                    "{name} belongs to the cluster: use `purlin cluster config set`"
-                ));
-            }
-            Owner::TopicOrCluster => {
-                return Err(format!(
-                    "{name} has to be the same on every node, so it is not a setting of one: give it \
-                     to topics (`purlin topic alter TOPIC --config {name}={value}`), or to all brokers \
-                     at once (`kafka-configs --entity-type brokers --entity-default`)"
-                ));
-            }
-            Owner::Command(command) => {
-                return Err(format!("{name} is not a setting: use `{command}`"));
-            }
-        }
-        if name == super::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name
-            && super::value::entries(value).all(|protocol| protocol != "classic")
-        {
-            return Err(format!(
-                "{name} cannot be '{value}': the classic protocol cannot be left out"
-            ));
-        }
-        self.check(value)
+        spelled.collect::<Vec<_>>().join(",")
     }
 
     /// The default, apart from the cluster's size.
@@ -300,28 +257,5 @@ impl Setting {
             Unset::Lower(value) => Some(value.to_string().into()),
             _ => self.default.map(Cow::from),
         }
-    }
-
-    /// The topic config that a broker setting is the default of.
-    pub fn topic_config(&self) -> Option<&'static Self> {
-        let is_default =
-            |topic: &&Self| topic.synonyms.iter().any(|synonym| synonym.name == self.name());
-        super::TOPIC.iter().find(is_default)
-    }
-
-    /// Whether a reload applies a change of a broker setting.
-    pub fn is_reloadable(&self) -> bool {
-        self.is_reloadable || self.topic_config().is_some()
-    }
-
-    /// Whether another cluster's default for a topic config could delete records that this one keeps.
-    pub fn protects_records(&self) -> bool {
-        let mut defaults = self.synonyms.iter().filter_map(|synonym| super::broker(synonym.name));
-        !self.is_local && defaults.any(|setting| setting.safer.is_some())
-    }
-
-    /// Whether a mirror's copy gets a topic config even where the source has its default.
-    pub fn is_pinned(&self) -> bool {
-        self.is_pinned || self.protects_records()
     }
 }

@@ -3,9 +3,10 @@
 //! As in Kafka, a config with a broker synonym takes its default from that broker setting.
 
 use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
+use super::Synonym;
 use super::Valid::{Any, AtLeast, OneOf, PartitionRates, ThrottledReplicas};
+use super::broker::{self}; // The module alone, without the function of that name.
 use super::setting::{FROM_0, FROM_1, Listed, NEVER, define, inherit};
-use super::{Synonym, broker};
 use purlin_base::types::former_ends::ENDS_CONFIG;
 use purlin_base::types::idempotency::GROWTH_CONFIG;
 use purlin_base::types::pauses::PAUSES_CONFIG;
@@ -37,7 +38,7 @@ pub const SUBJECT_STRATEGIES: &[&str] = &[
     "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
 ];
 
-super::key::table! {
+super::table::table! {
     CLEANUP_POLICY: Topic<Vec<String>> = inherit("cleanup.policy", broker::LOG_CLEANUP_POLICY.row,
         "What happens to old segments: 'delete' drops them by age and size, 'compact' keeps the \
          last record of every key; both may be given.");

@@ -2,11 +2,56 @@
 //!
 //! A few settings have checks of their own here, so this module depends on the tables.
 
-use super::{ConfigKind, Setting, Valid};
+use super::{ConfigKind, Owner, Setting, Valid, entries};
 use purlin_base::types::PartitionIndex;
 
+impl Setting {
+    /// Says what is wrong with a value, if anything is.
+    ///
+    /// # Errors
+    /// The reason, for people.
+    pub fn check(&self, value: &str) -> Result<(), String> {
+        check(self, value)
+    }
+
+    /// Says what is wrong with a broker config among the settings of one process, if anything is:
+    /// a wrong value, or a config that a process has no say in.
+    ///
+    /// # Errors
+    /// The reason, for people.
+    pub fn check_setting(&self, value: &str) -> Result<(), String> {
+        let name = self.name;
+        match self.owner {
+            Owner::Node | Owner::Derived => {}
+            Owner::Cluster => {
+                return Err(format!(
+                    "{name} belongs to the cluster: use `purlin cluster config set`"
+                ));
+            }
+            Owner::TopicOrCluster => {
+                return Err(format!(
+                    "{name} has to be the same on every node, so it is not a setting of one: give it \
+                     to topics (`purlin topic alter TOPIC --config {name}={value}`), or to all brokers \
+                     at once (`kafka-configs --entity-type brokers --entity-default`)"
+                ));
+            }
+            Owner::Command(command) => {
+                return Err(format!("{name} is not a setting: use `{command}`"));
+            }
+        }
+        if name == super::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name
+            && entries(value).all(|protocol| protocol != "classic")
+        {
+            return Err(format!(
+                "{name} cannot be '{value}': the classic protocol cannot be left out"
+            ));
+        }
+        self.check(value)
+    }
+}
+
 /// Validates a value. The error is a whole message, because tools show it unchanged.
-pub(super) fn check(definition: &Setting, value: &str) -> Result<(), String> {
+fn check(definition: &Setting, value: &str) -> Result<(), String> {
     let refuse = |why: String| Err(format!("{} cannot be '{value}': {why}", definition.name));
     if definition.name == super::broker::HTTP_ALLOWED_ORIGINS.name && !entries(value).all(is_origin)
     {
@@ -168,11 +213,6 @@ pub fn canonical(kind: ConfigKind, value: &str) -> String {
         ConfigKind::List => entries(value).collect::<Vec<_>>().join(","),
         ConfigKind::Double | ConfigKind::String | ConfigKind::Password => trimmed.to_owned(),
     }
-}
-
-/// The entries of a list, as Kafka splits it.
-pub fn entries(value: &str) -> impl Iterator<Item = &str> {
-    value.split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
 
 #[cfg(test)]
