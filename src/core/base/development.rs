@@ -4,7 +4,7 @@
 //! standard library's checks of unsafe code, which slow down both the compiler and the program. The
 //! other crates therefore ask this module, and not `cfg(debug_assertions)`.
 
-use crate::types::mutant;
+pub use crate::types::mutant::plant_from_environment;
 
 /// Whether this is a development build, as `cargo run` and `cargo test` make.
 pub const IS_ON: bool = cfg!(debug_assertions);
@@ -50,27 +50,4 @@ pub fn warn_of_speed() {
 #[must_use]
 pub fn bug_variables(name: &str) -> [(String, String); 2] {
     [(BUG_VARIABLE, name), CONFIRMATION].map(|(key, value)| (key.to_owned(), value.to_owned()))
-}
-
-/// Switches on the planted bug that [`bug_variables`] name, and otherwise keeps all of them off.
-///
-/// # Errors
-/// When the bug is unknown or not confirmed.
-pub fn plant_from_environment() -> Result<(), String> {
-    let Some(name) = std::env::var(BUG_VARIABLE).ok().filter(|_| HAS_BUGS) else {
-        mutant::active::for_this_process(None);
-        return Ok(());
-    };
-    let bug = mutant::Mutant::by_name(&name)
-        .ok_or_else(|| format!("{BUG_VARIABLE}: there is no mutant '{name}'"))?;
-    let (key, value) = CONFIRMATION;
-    // Building with the feature is confirmation enough.
-    if !cfg!(feature = "mutants") && std::env::var(key).as_deref() != Ok(value) {
-        return Err(format!(
-            "{BUG_VARIABLE} switches on a planted bug that can lose data; unset it, or confirm \
-             with {key}={value}"
-        ));
-    }
-    mutant::active::for_this_process(Some(bug));
-    Ok(())
 }

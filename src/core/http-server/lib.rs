@@ -13,10 +13,12 @@
 mod codings;
 mod delivery;
 mod half_close;
+mod handler;
 pub mod hosts;
 mod idle;
 mod login;
 mod open;
+mod options;
 mod responses;
 mod stall;
 mod stray;
@@ -27,7 +29,9 @@ mod unread;
 
 pub use codings::check_transfer_coding;
 pub use delivery::Delivery;
+pub use handler::{Handler, Peer};
 pub use login::{CurrentRules, Guard, Login, LoginError, Voucher};
+pub use options::{Limits, Tls};
 pub use responses::{ResponsePoolBusy, Responses, STALL, WAIT_MAX, owner};
 pub use stray::NoLength;
 
@@ -48,10 +52,8 @@ use purlin_base::env::{platform, spawn};
 use purlin_base::metrics;
 use purlin_security::access::audit;
 use purlin_security::tls::{self, Failure, Stream};
-use rustls::ServerConfig;
-use std::any::Any;
 use std::convert::Infallible;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::pin::pin;
 use std::sync::Arc;
@@ -70,95 +72,6 @@ const BUFFER_BYTES_MIN: usize = 8 * 1024;
 /// The limit on a socket's unsent bytes. The kernel would otherwise queue megabytes for each slow
 /// reader, which count against a container's memory.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
-
-/// What one port allows its clients. Its routes bound the bodies.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// Gives the connection limit. Each new connection calls it, because the limit of open files can change.
-    pub connections: fn() -> usize,
-    /// The most bytes of the request line and the headers.
-    pub head_bytes: usize,
-    /// The timeout of the TLS handshake, and of the client's read of the last response.
-    pub handshake: Duration,
-    /// A connection closes after this long without a byte of a response.
-    pub idle: Duration,
-}
-
-impl Limits {
-    pub const DEFAULT: Self = Self {
-        connections: || 64,
-        head_bytes: 400 * 1024,
-        handshake: Duration::from_secs(10),
-        idle: Duration::from_secs(120),
-    };
-}
-
-/// TLS on one port.
-pub struct Tls {
-    /// The port's name in metrics and logs.
-    pub name: &'static str,
-    /// Gives the TLS config. Each new connection calls it, because certificates are renewed.
-    pub config: Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>,
-    /// The whole response to a request without TLS. `None` serves it, as during a migration.
-    pub refusal: Option<&'static [u8]>,
-    /// Whether a failed handshake is a failed login.
-    pub is_audited: bool,
-}
-
-/// The client of a connection. Routes get it as an extension of each request.
-#[derive(Debug, Clone)]
-pub struct Peer {
-    pub address: SocketAddr,
-    /// The subject of its verified certificate.
-    pub subject: Option<Arc<str>>,
-    /// When that certificate expires, in seconds since 1970.
-    pub not_after: Option<i64>,
-    pub is_tls: bool,
-    /// Whether the port was full. The connection then closes after one response.
-    pub is_surplus: bool,
-}
-
-impl Peer {
-    /// Its address as ACLs and logs name it.
-    pub fn ip(&self) -> IpAddr {
-        self.address.ip().to_canonical()
-    }
-}
-
-/// Responds to the requests of one port.
-pub trait Handler: Send + Sync {
-    fn call(self: Arc<Self>, request: Request, peer: &Peer) -> BoxFuture<'static, Response>;
-
-    /// Whether a connection is safe from eviction while it has a request or a response in progress.
-    fn protects_requests(&self) -> bool {
-        false
-    }
-
-    /// Further caps on connections: in all, and from this address.
-    fn connection_caps(&self, _address: IpAddr) -> (usize, usize) {
-        (usize::MAX, usize::MAX)
-    }
-
-    /// What a new connection holds while it is open; `None` closes it.
-    fn admit(&self, _address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>> {
-        Box::pin(async { Some(Box::new(()) as _) })
-    }
-
-    /// Whether a request goes on if its client closes the sending side after it. That takes
-    /// [`Self::protects_requests`]. Otherwise the client counts as gone.
-    fn outlasts_half_close(&self, _request: &Request) -> bool {
-        false
-    }
-
-    /// Whether to disconnect a stalled client. The server calls this repeatedly once no byte of a
-    /// response has moved for 2 s.
-    fn evicts_stalled(&self, _stalled: Duration) -> bool {
-        false
-    }
-
-    /// A stalled client was disconnected because others wait for the memory of [`Responses`].
-    fn note_eviction(&self) {}
-}
 
 struct Routes(TowerToHyperService<Router>);
 

@@ -1,0 +1,64 @@
+//! The interface between the server and the code that responds to a port's requests.
+
+use axum::extract::Request;
+use axum::response::Response;
+use futures::future::BoxFuture;
+use std::any::Any;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The client of a connection. Routes get it as an extension of each request.
+#[derive(Debug, Clone)]
+pub struct Peer {
+    pub address: SocketAddr,
+    /// The subject of its verified certificate.
+    pub subject: Option<Arc<str>>,
+    /// When that certificate expires, in seconds since 1970.
+    pub not_after: Option<i64>,
+    pub is_tls: bool,
+    /// Whether the port was full. The connection then closes after one response.
+    pub is_surplus: bool,
+}
+
+impl Peer {
+    /// Its address as ACLs and logs name it.
+    pub fn ip(&self) -> IpAddr {
+        self.address.ip().to_canonical()
+    }
+}
+
+/// Responds to the requests of one port.
+pub trait Handler: Send + Sync {
+    fn call(self: Arc<Self>, request: Request, peer: &Peer) -> BoxFuture<'static, Response>;
+
+    /// Whether a connection is safe from eviction while it has a request or a response in progress.
+    fn protects_requests(&self) -> bool {
+        false
+    }
+
+    /// Further caps on connections: in all, and from this address.
+    fn connection_caps(&self, _address: IpAddr) -> (usize, usize) {
+        (usize::MAX, usize::MAX)
+    }
+
+    /// What a new connection holds while it is open; `None` closes it.
+    fn admit(&self, _address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>> {
+        Box::pin(async { Some(Box::new(()) as _) })
+    }
+
+    /// Whether a request goes on if its client closes the sending side after it. That takes
+    /// [`Self::protects_requests`]. Otherwise the client counts as gone.
+    fn outlasts_half_close(&self, _request: &Request) -> bool {
+        false
+    }
+
+    /// Whether to disconnect a stalled client. The server calls this repeatedly once no byte of a
+    /// response has moved for 2 s.
+    fn evicts_stalled(&self, _stalled: Duration) -> bool {
+        false
+    }
+
+    /// A stalled client was disconnected because others wait for the memory of [`Responses`](crate::Responses).
+    fn note_eviction(&self) {}
+}

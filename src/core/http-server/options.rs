@@ -1,0 +1,39 @@
+//! How the owner of a port configures it: its limits and its TLS.
+
+use rustls::ServerConfig;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What one port allows its clients. Its routes bound the bodies.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Gives the connection limit. Each new connection calls it, because the limit of open files can change.
+    pub connections: fn() -> usize,
+    /// The most bytes of the request line and the headers.
+    pub head_bytes: usize,
+    /// The timeout of the TLS handshake, and of the client's read of the last response.
+    pub handshake: Duration,
+    /// A connection closes after this long without a byte of a response.
+    pub idle: Duration,
+}
+
+impl Limits {
+    pub const DEFAULT: Self = Self {
+        connections: || 64,
+        head_bytes: 400 * 1024,
+        handshake: Duration::from_secs(10),
+        idle: Duration::from_secs(120),
+    };
+}
+
+/// TLS on one port.
+pub struct Tls {
+    /// The port's name in metrics and logs.
+    pub name: &'static str,
+    /// Gives the TLS config. Each new connection calls it, because certificates are renewed.
+    pub config: Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>,
+    /// The whole response to a request without TLS. `None` serves it, as during a migration.
+    pub refusal: Option<&'static [u8]>,
+    /// Whether a failed handshake is a failed login.
+    pub is_audited: bool,
+}
