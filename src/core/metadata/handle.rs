@@ -3,10 +3,9 @@
 //! Its methods work on any node: they forward to the controller where that is needed. A proposal
 //! returns only once its entry is applied here, so the caller finds its change in the next image.
 
-mod access;
-mod bounds;
-mod links;
+mod handover;
 mod migration;
+mod rebalance;
 mod serve;
 mod start;
 
@@ -23,11 +22,15 @@ use super::image::Image;
 use super::proposer::{self, Proposer};
 use super::publisher::Subscription;
 use super::raft::{self, Running, Voter};
-use super::state::{Command, Refusal, RegisterBroker, Response};
+use super::state::bounds::AdvanceBounds;
+use super::state::links::Links;
+use super::state::recovery::LogReports;
+use super::state::{Command, Refusal, RegisterBroker, Response, bucket, mirror};
 use super::suspicion::SuspectedNodes;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS, REGISTRATION_MS_MAX};
 use purlin_base::env::clock::Clock;
 use purlin_base::types::{BrokerEpoch, NodeId};
+use purlin_security::access::{Change, DecoyKey};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -494,6 +497,78 @@ impl Handle {
         written.map_err(|error| Error::Failed(error.to_string()))?;
         stopped.map_err(|error| Error::Failed(error.to_string()))?;
         joined.map_err(|error| Error::Failed(error.to_string()))
+    }
+
+    /// Commits validated changes as one entry, and waits until it is applied here. Without changes,
+    /// it only brings this node's image up to date.
+    pub async fn alter_access(&self, mut changes: Vec<Change>) -> Result<(), Error> {
+        let image = self.image();
+        let sets_password =
+            changes.iter().any(|change| matches!(change, Change::SetCredential { .. }));
+        if sets_password && image.state().access().decoy_key().is_none() {
+            changes.push(Change::SetDecoyKey(Some(DecoyKey::generate())));
+        }
+        proposer::check_size(&changes)?;
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        self.commit(ControlCall::AlterAccess(changes), within).await.map(drop)
+    }
+
+    /// Whether a restart may have undone a change of ACLs or users: the log holds one that this
+    /// process has not applied yet. Until it has, the image may allow what was revoked.
+    pub fn has_outdated_access(&self) -> bool {
+        !self.has_caught_up() && !self.0.proposer.publisher.has_applied_access()
+    }
+
+    /// Commits a change of a mirror, and waits until it is applied here.
+    pub async fn change_mirror(&self, change: mirror::Change) -> Result<(), Error> {
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        self.commit(ControlCall::Mirror(change), within).await.map(drop)
+    }
+
+    /// Commits a change of the bucket's state, and waits until it is applied here.
+    pub async fn change_bucket(&self, change: bucket::Change) -> Result<(), Error> {
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        self.commit(ControlCall::Bucket(change), within).await.map(drop)
+    }
+
+    /// Commits the commands, and waits until they are applied here. The image then shows which
+    /// decisions took effect.
+    pub async fn advance_bounds(
+        &self,
+        commands: Vec<AdvanceBounds>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        for command in commands {
+            let within = deadline.saturating_duration_since(Instant::now());
+            self.commit(ControlCall::AdvanceBounds(command), within).await?;
+        }
+        Ok(())
+    }
+
+    /// Records the state of the links, by which the controller moves leaders and fences nodes. A
+    /// controller resigns if most voters cannot connect to it: its own appends still reach them, so
+    /// they would never elect another.
+    pub fn set_links(&self, links: Links) {
+        let is_lost = |id: &u64| {
+            links.locked_out.contains(&raft::node_id(*id))
+                && self.0.contacts.is_missed(raft::node_id(*id))
+        };
+        let membership = self.0.proposer.raft.membership();
+        let lost = membership.voter_ids().filter(is_lost);
+        let all = membership.voter_ids();
+        self.0.voter.set_cut_off(2 * lost.count() > all.count());
+        self.0.contacts.set_links(links);
+    }
+
+    /// The links, as they were last set.
+    pub fn links(&self) -> Arc<Links> {
+        self.0.contacts.links()
+    }
+
+    /// Sends this node's reports on leaderless partitions to the controller.
+    pub async fn report_logs(&self, reports: LogReports) -> Result<(), Error> {
+        let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
+        self.send_request(ControlCall::ReportLogs(reports), within).await.map(drop)
     }
 }
 

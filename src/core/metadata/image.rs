@@ -13,6 +13,9 @@ use purlin_base::types::pauses::{PartitionPauses, Pauses};
 use purlin_base::types::restore::RESTORE_CONFIG;
 use purlin_base::types::tier::{TierConfig, TierSettings};
 use purlin_base::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
+use purlin_security::access::Enforced;
+use purlin_settings::broker::ACL_GROUPS_ENABLE;
+use purlin_settings::{Only, ReadOnly, Source, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -294,5 +297,24 @@ impl Image {
     /// The broker configs of tiering on a node, with the URL of the cluster.
     pub fn tier_settings(&self, node_id: NodeId, statics: &StaticConfigs) -> TierSettings {
         tier::settings(&self.state, &self.config_layers(None, node_id, statics))
+    }
+
+    /// Whether ACLs for groups apply on `node`, whose own settings are `settings`.
+    pub fn applies_groups(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> bool {
+        // This runs for client requests, so it avoids the copy of the settings that `config_layers`
+        // needs.
+        let stored = |resource| ACL_GROUPS_ENABLE.given(&Only(self.state.configs(&resource)));
+        let own = || <bool as Value>::read(settings.lookup(ACL_GROUPS_ENABLE.row)?.trim());
+        stored(ConfigResource::Broker(node))
+            .or_else(|| stored(ConfigResource::BrokerDefault))
+            .or_else(own)
+            .unwrap_or_else(|| ACL_GROUPS_ENABLE.default())
+    }
+
+    /// The rules by which `node` decides requests.
+    pub fn enforced(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> Enforced<'_> {
+        let rules = &**self.state.access();
+        let applies_groups = rules.acls().has_groups() && self.applies_groups(node, settings);
+        Enforced { rules, applies_groups }
     }
 }

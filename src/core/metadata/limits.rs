@@ -7,7 +7,6 @@ pub(crate) mod links;
 pub(crate) mod quorum;
 pub(crate) mod rebalance;
 pub mod recovery;
-pub(crate) mod storage;
 
 /// The bytes of log files, per data directory, that stay in the system's page cache. This exceeds
 /// the in-memory tail cache, so that a reader which falls out of that still avoids the disk.

@@ -5,7 +5,7 @@
 //! commit it.
 
 use super::Error;
-use super::controller::Handovers;
+use super::controller::handover::Handovers;
 use super::peers::Peers;
 use super::publisher::Publisher;
 use super::raft::{self, LogView};
@@ -25,32 +25,32 @@ use tokio::sync::{Mutex, Semaphore};
 
 /// The result of a proposal that was committed and applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Written {
-    pub(super) response: Response,
+pub(crate) struct Written {
+    pub(crate) response: Response,
     /// The number of applied entries up to and including this one.
-    pub(super) applied_count: u64,
+    pub(crate) applied_count: u64,
 }
 
 /// Whether a proposal waits for the leaders that it replaces.
 #[derive(Debug)]
-pub(super) enum Urgency {
+pub(crate) enum Urgency {
     Planned,
     /// The proposal does not wait, and replaces only the running leaders that are drained already.
     Immediate(ApprovedTransfers),
 }
 
 /// This node's Raft member, with the checks that every proposal passes.
-pub(super) struct Proposer {
-    pub(super) cluster_id: ClusterId,
-    pub(super) node_id: NodeId,
-    pub(super) raft: raft::Raft,
-    pub(super) log: LogView,
-    pub(super) publisher: Arc<Publisher>,
-    pub(super) handovers: Handovers,
+pub(crate) struct Proposer {
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) node_id: NodeId,
+    pub(crate) raft: raft::Raft,
+    pub(crate) log: LogView,
+    pub(crate) publisher: Arc<Publisher>,
+    pub(crate) handovers: Handovers,
     /// How long a leader may go without a quorum's responses before it stops acting as one.
     quorum_ms_max: u64,
     /// Held while a change of the quorum's members is decided and made.
-    pub(super) membership_turn: Mutex<()>,
+    pub(crate) membership_turn: Mutex<()>,
     permits: Semaphore,
     stopped: AtomicBool,
     /// While the node migrates, it does not count as leading, so no duty of the controller runs.
@@ -64,7 +64,7 @@ impl fmt::Debug for Proposer {
 }
 
 /// Refuses a command that no entry can hold.
-pub(super) fn check_size(command: &impl serde::Serialize) -> Result<(), Error> {
+pub(crate) fn check_size(command: &impl serde::Serialize) -> Result<(), Error> {
     let bytes = codec::encoded_bytes(command);
     if bytes > METADATA_ENTRY_BYTES_MAX {
         return Err(Error::TooLarge { bytes, bytes_max: METADATA_ENTRY_BYTES_MAX });
@@ -73,7 +73,7 @@ pub(super) fn check_size(command: &impl serde::Serialize) -> Result<(), Error> {
 }
 
 impl Proposer {
-    pub(super) fn new(
+    pub(crate) fn new(
         cluster_id: ClusterId,
         node_id: NodeId,
         raft: raft::Raft,
@@ -100,29 +100,29 @@ impl Proposer {
     }
 
     /// The same proposer, which does not lead until [`Self::resume`].
-    pub(super) fn paused(self) -> Self {
+    pub(crate) fn paused(self) -> Self {
         Self { paused: AtomicBool::new(true), ..self }
     }
 
-    pub(super) fn resume(&self) {
+    pub(crate) fn resume(&self) {
         self.paused.store(false, Ordering::Release);
     }
 
-    pub(super) fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.paused.load(Ordering::Acquire)
     }
 
     /// Makes every later proposal fail.
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
     }
 
-    pub(super) fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.stopped.load(Ordering::Acquire)
     }
 
     /// Who leads the group, as far as this node knows.
-    pub(super) fn controller(&self) -> Option<NodeId> {
+    pub(crate) fn controller(&self) -> Option<NodeId> {
         let leader = self.raft.roles().current_leader.map(raft::node_id);
         leader.filter(|leader| *leader != self.node_id || self.leads())
     }
@@ -130,7 +130,7 @@ impl Proposer {
     /// Whether this node leads the group, as far as it knows. openraft stays the leader when it
     /// hears no quorum or cannot write, although the others then elect another, so both are checked
     /// here.
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         let roles = self.raft.roles();
         let alone = || roles.membership_config.membership().voter_ids().count() < 2;
         roles.state == ServerState::Leader
@@ -149,7 +149,7 @@ impl Proposer {
     ///
     /// # Errors
     /// [`Error::NotController`] when it does not lead, or when no majority responds in time.
-    pub(super) async fn confirm_leadership(
+    pub(crate) async fn confirm_leadership(
         &self,
         age_max: Duration,
         within: Duration,
@@ -162,7 +162,7 @@ impl Proposer {
     }
 
     /// Where a node is reached, as far as this one knows.
-    pub(super) fn address(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         let membership = self.raft.membership();
         let member = membership.get_node(&raft::raft_id(node)).map(|peer| peer.rpc.clone());
         let image = self.publisher.image();
@@ -170,7 +170,7 @@ impl Proposer {
     }
 
     /// The error of a call that only the controller can response.
-    pub(super) fn not_controller(&self) -> Error {
+    pub(crate) fn not_controller(&self) -> Error {
         let me = Some(self.node_id);
         let controller = self.controller().filter(|controller| Some(*controller) != me);
         Error::NotController { here: self.node_id, controller }
@@ -178,7 +178,7 @@ impl Proposer {
 
     /// Commits and applies a command, if this node leads the group. Leaders that it replaces drain
     /// first, and `within` counts from then.
-    pub(super) fn write(
+    pub(crate) fn write(
         &self,
         command: impl Into<Proposal>,
         within: Duration,
@@ -187,7 +187,7 @@ impl Proposer {
     }
 
     /// As [`Self::write`], for a caller that decides by itself whether leaders drain.
-    pub(super) async fn commit(
+    pub(crate) async fn commit(
         &self,
         command: Proposal,
         urgency: Urgency,

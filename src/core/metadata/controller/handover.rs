@@ -18,12 +18,12 @@ use super::super::state::proposal::Proposal;
 use super::super::state::{
     Command, ElectLeaders, ElectionKind, ElectionResult, RefusalKind, Response, State,
 };
-use super::super::{Error, Handle, wire};
+use super::super::{Error, wire};
 use super::LocalNode;
 use super::messages::{ControlCall, ControlResponse};
 use super::validator::while_leading;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
-use futures::future::{BoxFuture, join, join_all};
+use futures::future::{join, join_all};
 use purlin_base::env::{pulse, spawn};
 use purlin_base::types::{BrokerEpoch, NodeId, PartitionIndex};
 use purlin_rpc::Alive;
@@ -43,7 +43,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 const ATTEMPTS_PER_WARNING: usize = 60;
 const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 /// How long a leader waits within one call, first for its metadata and then for its successors.
-const CALL_WAIT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX / 4);
+pub(crate) const CALL_WAIT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX / 4);
 /// How often a drain is checked. Writes are paused meanwhile, so the interval adds to their pause.
 const POLL: Duration = Duration::from_millis(1);
 
@@ -66,7 +66,7 @@ impl Handovers {
         Self { node_id, publisher, peers, local, turn, taken_up }
     }
 
-    pub(super) fn attach(&self, local: Arc<dyn LocalNode>) {
+    pub(crate) fn attach(&self, local: Arc<dyn LocalNode>) {
         let _ = self.local.set(local);
     }
 
@@ -211,9 +211,31 @@ impl Handovers {
         spawn::blocking("stop of a peer", note).await;
     }
 
-    fn taken_up_by(&self, node: NodeId) -> Arc<Mutex<u64>> {
+    pub(crate) fn taken_up_by(&self, node: NodeId) -> Arc<Mutex<u64>> {
         let mut all = self.taken_up.lock();
         Arc::clone(all.entry(node).or_default())
+    }
+
+    /// Drains the leaders that this stopping node is to succeed, for at most the collection's time.
+    pub(crate) async fn collect_last_records(&self, collection: Collection) {
+        let Collection { transfers, within_ms, must_announce } = collection;
+        let announce = async {
+            if must_announce {
+                self.announce_stop().await;
+            }
+        };
+        let drain = async {
+            let began = Instant::now();
+            let due = Due { optional: Vec::new(), forced: transfers };
+            let mut preparation = Preparation::collecting(within_ms);
+            loop {
+                let next =
+                    preparation.next(elapsed_ms(began), self.publisher.image().state(), &due);
+                let Next::Query(inquiries) = next else { break };
+                self.inquire_all(&mut preparation, began, &inquiries).await;
+            }
+        };
+        let _ = timeout(Duration::from_millis(within_ms), join(announce, drain)).await;
     }
 }
 
@@ -329,52 +351,4 @@ pub(super) async fn pass_on(proposer: &Proposer, transfers: &[Transfer]) -> Resu
     let (change, approved_transfers) =
         PlannedChange::passing_on(proposer.publisher.image().state(), transfers);
     proposer.commit(change.0, Urgency::Immediate(approved_transfers), CALL_TIMEOUT).await
-}
-
-impl Handle {
-    /// Has the controller move partitions that this stopping node leads. The metadata shows the result.
-    pub fn pass_on(&self, transfers: Vec<Transfer>) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            if let Err(error) = self.commit(ControlCall::PassOn(transfers), CALL_TIMEOUT).await {
-                purlin_base::debug!(%error, "leaderships were not passed on");
-                sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
-            }
-        })
-    }
-
-    /// Ends the handover of a stopping node: it fetches the last records from the leaders that it
-    /// is to succeed.
-    pub fn collect_last_records(&self, collection: Collection) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let handovers = self.control_service().handovers();
-            let Collection { transfers, within_ms, must_announce } = collection;
-            let announce = async {
-                if must_announce {
-                    handovers.announce_stop().await;
-                }
-            };
-            let drain = async {
-                let began = Instant::now();
-                let due = Due { optional: Vec::new(), forced: transfers };
-                let mut preparation = Preparation::collecting(within_ms);
-                loop {
-                    let next = preparation.next(elapsed_ms(began), self.image().state(), &due);
-                    let Next::Query(inquiries) = next else { break };
-                    handovers.inquire_all(&mut preparation, began, &inquiries).await;
-                }
-            };
-            let _ = timeout(Duration::from_millis(within_ms), join(announce, drain)).await;
-        })
-    }
-
-    /// As [`Self::wait_taken_up`], for the many writes that wait for one successor: they share a call.
-    pub fn wait_for_successor(&self, node: NodeId, applied_count: u64) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let known = self.control_service().handovers().taken_up_by(node);
-            let mut known = known.lock().await;
-            if *known < applied_count && self.wait_taken_up(node, applied_count, CALL_WAIT).await {
-                *known = applied_count;
-            }
-        })
-    }
 }

@@ -15,10 +15,10 @@
 //! nothing. Whatever it keeps in memory, such as sessions, may be lost in a failover.
 
 mod client;
-mod handover;
+pub(crate) mod handover;
 mod links;
 pub(super) mod membership;
-mod messages;
+pub(crate) mod messages;
 mod quorum;
 mod rebalancer;
 mod recovery;
@@ -34,8 +34,8 @@ pub use messages::{
 pub use rebalancer::LocalNode;
 
 pub(super) use client::ControllerClient;
-pub(super) use handover::Handovers;
 pub(super) use messages::{ControlCall, ControlResponse, Failure};
+pub(super) use rebalancer::Rebalancer;
 pub(super) use service::Service;
 
 use super::state::Refusal;

@@ -5,25 +5,24 @@
 mod healer;
 
 use super::super::peers::Peers;
-use super::super::proposer::{self, Proposer, Written};
+use super::super::proposer::{Proposer, Written};
 use super::super::raft::Contacts;
+use super::super::state::State;
 use super::super::state::handover::Transfer;
 use super::super::state::handover::preparation::{Question, Readiness};
 use super::super::state::proposal::Extension;
 use super::super::state::rebalance::{
     Action, Change, Driver, LinkPause, Plan, Sizes, is_rebuilding,
 };
-use super::super::state::{AlterReassignments, Response, State};
-use super::super::{Error, Handle, Image, wire};
+use super::super::{Error, Image, wire};
 use super::messages::{ControlCall, ControlResponse, ReplicaSizes};
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::state::configs::{StaticConfigs, defaults};
-use purlin_admin_api::rebalance::{HealingStatus, Order, Query, Reply};
+use purlin_admin_api::rebalance::{HealingStatus, Query, Reply};
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::sync::Mutex;
 use purlin_base::env::{pulse, spawn};
-use purlin_base::types::version::Feature;
 use purlin_base::types::{BrokerEpoch, NodeId, Offset, TopicPartition};
 use purlin_settings::broker::REBALANCE_AUTO_ENABLE;
 use std::fmt;
@@ -193,54 +192,38 @@ impl Rebalancer {
         })
         .await
     }
-}
 
-impl Handle {
-    fn rebalancer(&self) -> &Rebalancer {
-        &self.control_service().rebalancer
-    }
-
-    /// Lets this node report its replicas' sizes and hand its partitions over, and run rebalances
-    /// while it is the controller.
-    pub fn enable_rebalancing(&self, node: Arc<dyn LocalNode>) {
-        self.control_service().handovers().attach(Arc::clone(&node));
-        let _ = self.rebalancer().node.set(node);
+    /// Gives the task access to this node's replicas and settings. It takes no step before that.
+    pub(crate) fn attach(&self, node: Arc<dyn LocalNode>) {
+        let _ = self.node.set(node);
     }
 
     /// The high watermarks of partitions on another node, in order; none if it does not respond.
-    pub async fn high_watermarks_on(
+    pub(crate) async fn high_watermarks_on(
         &self,
         node: NodeId,
         partitions: Vec<TopicPartition>,
     ) -> Vec<Option<Offset>> {
-        let Some(address) = self.image().broker(node).map(|broker| broker.rpc.clone()) else {
+        let Some(address) =
+            self.proposer.publisher.image().broker(node).map(|broker| broker.rpc.clone())
+        else {
             return Vec::new();
         };
         let call = wire::pack(&ControlCall::HighWatermarks(partitions));
-        let response = self.rebalancer().peers.control(node, &address, call, CALL_TIMEOUT).await;
+        let response = self.peers.control(node, &address, call, CALL_TIMEOUT).await;
         match response.as_ref().map(wire::unpack) {
             Ok(Ok(ControlResponse::HighWatermarks(ends))) => ends,
             _ => Vec::new(),
         }
     }
 
-    /// Proposes reassignments that an operator chose, and pins them.
-    pub async fn assign(&self, command: AlterReassignments) -> Result<Response, Error> {
-        self.propose_rebalance(Change::Assign(command)).await
-    }
-
-    async fn propose_rebalance(&self, change: Change) -> Result<Response, Error> {
-        proposer::check_size(&change)?;
-        self.commit(ControlCall::Rebalance(change), PROPOSAL_TIMEOUT).await
-    }
-
-    /// Responds from this node's metadata.
-    pub async fn rebalance_query(&self, query: Query) -> Reply {
-        let image = self.image();
+    /// Responds to a tool's query from this node's metadata.
+    pub(crate) async fn query(&self, query: Query) -> Reply {
+        let image = self.proposer.publisher.image();
         let state = image.state();
         match query {
             Query::Status => {
-                let mut status = state.rebalance_status(self.rebalancer().auto_setting(state));
+                let mut status = state.rebalance_status(self.auto_setting(state));
                 status.healing = self.healing_status();
                 Reply::Status(status)
             }
@@ -258,34 +241,9 @@ impl Handle {
                 let preview = |state: &State, sizes: &Sizes| {
                     Reply::Plan(Plan::new(state, sizes).preview(state, sizes))
                 };
-                let reply = self.rebalancer().with_sizes(preview).await;
+                let reply = self.with_sizes(preview).await;
                 reply.unwrap_or_else(|| Reply::Refused("planning failed; see the log".to_owned()))
             }
         }
-    }
-
-    /// Carries out an order of `purlin cluster rebalance` or `purlin topic alter`.
-    pub async fn rebalance_order(&self, order: Order) -> Result<Reply, Error> {
-        let change = match order {
-            Order::Start { throttle: Some(0) } => {
-                return Ok(Reply::Refused("the throttle must be above zero".to_owned()));
-            }
-            Order::Start { throttle } => Change::Start { automatic: false, throttle },
-            Order::Cancel => Change::Cancel,
-            Order::Pin { topic, pinned } => Change::Pin { topic, pinned },
-            Order::KeepFactor { topic } => {
-                // Older nodes could not read the command.
-                if !self.image().state().metadata_version().supports(Feature::GrowingReplication) {
-                    return Ok(self.rebalance_query(Query::Status).await);
-                }
-                Change::KeepFactor { topic }
-            }
-        };
-        if let Response::AlterReassignments(results) = self.propose_rebalance(change).await?
-            && let Some(refusal) = results.into_iter().find_map(Result::err)
-        {
-            return Ok(Reply::Refused(refusal.message));
-        }
-        Ok(self.rebalance_query(Query::Status).await)
     }
 }

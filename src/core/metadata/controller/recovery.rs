@@ -4,15 +4,14 @@
 //! It runs beside the heartbeat loop, so thousands of elections delay no session. An outdated image
 //! is harmless: applying an election checks the epochs that it was based on.
 
+use super::super::Error;
 use super::super::peers::Peers;
 use super::super::proposer::{Proposer, Written};
 use super::super::state::proposal::Extension;
 use super::super::state::recovery::{ElectRecovered, LogReports, Recovery};
 use super::super::state::{Command, ElectLeaders, ElectionResult, Response};
-use super::super::{Error, Handle};
-use super::messages::ControlCall;
 use crate::limits::recovery::REPEAT_MS;
-use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
+use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::running::RunningInstant;
 use purlin_base::env::sync::Mutex;
@@ -27,14 +26,6 @@ use tokio::time::sleep;
 
 const REPEAT: Duration = Duration::from_millis(REPEAT_MS);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-
-impl Handle {
-    /// Sends this node's reports on leaderless partitions to the controller.
-    pub async fn report_logs(&self, reports: LogReports) -> Result<(), Error> {
-        let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        self.send_request(ControlCall::ReportLogs(reports), within).await.map(drop)
-    }
-}
 
 /// Feeds [`Recovery`] and proposes what it decides.
 #[derive(Debug)]

@@ -6,7 +6,8 @@
 use super::super::contact::confirmation_age_ms_max;
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
-use super::super::raft::{Contacts, History, Voter};
+use super::super::raft::calls::History;
+use super::super::raft::{Contacts, Voter};
 use super::super::state::handover::preparation::{Question, Readiness};
 use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
@@ -44,7 +45,7 @@ pub(crate) struct Service {
     confirmation_age_max: Duration,
     validator: Arc<Validator>,
     elector: Arc<Elector>,
-    pub(super) rebalancer: Arc<Rebalancer>,
+    pub(crate) rebalancer: Arc<Rebalancer>,
 }
 
 impl Service {
@@ -90,11 +91,11 @@ impl Service {
         }
     }
 
-    pub(super) fn handovers(&self) -> &Handovers {
+    fn handovers(&self) -> &Handovers {
         &self.proposer.handovers
     }
 
-    pub(super) fn succession(&self) -> &Succession {
+    pub(crate) fn succession(&self) -> &Succession {
         &self.validator.succession
     }
 

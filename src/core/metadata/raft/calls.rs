@@ -4,19 +4,21 @@
 //! fields and variants is the format.
 
 use super::types::{Entry, LogId, SnapshotMeta, Vote};
+use purlin_base::types::{BrokerEpoch, NodeId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Entries from the leader, or its heartbeat.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct AppendRequest {
-    pub(super) vote: Vote,
-    pub(super) prev_log_id: Option<LogId>,
-    pub(super) entries: Vec<Entry>,
-    pub(super) leader_commit: Option<LogId>,
+pub(crate) struct AppendRequest {
+    pub(crate) vote: Vote,
+    pub(crate) prev_log_id: Option<LogId>,
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) leader_commit: Option<LogId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum AppendResponse {
+pub(crate) enum AppendResponse {
     /// The member has all of the entries, durably.
     Success,
     /// It has those up to this one.
@@ -27,44 +29,44 @@ pub(super) enum AppendResponse {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct VoteRequest {
-    pub(super) vote: Vote,
-    pub(super) last_log_id: Option<LogId>,
+pub(crate) struct VoteRequest {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
 }
 
 impl VoteRequest {
-    pub(super) fn new(vote: Vote, last_log_id: Option<LogId>) -> Self {
+    pub(crate) fn new(vote: Vote, last_log_id: Option<LogId>) -> Self {
         Self { vote, last_log_id }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct VoteResponse {
-    pub(super) vote: Vote,
-    pub(super) vote_granted: bool,
-    pub(super) last_log_id: Option<LogId>,
+pub(crate) struct VoteResponse {
+    pub(crate) vote: Vote,
+    pub(crate) vote_granted: bool,
+    pub(crate) last_log_id: Option<LogId>,
 }
 
 impl VoteResponse {
-    pub(super) fn new(vote: Vote, last_log_id: Option<LogId>, vote_granted: bool) -> Self {
+    pub(crate) fn new(vote: Vote, last_log_id: Option<LogId>, vote_granted: bool) -> Self {
         Self { vote, vote_granted, last_log_id }
     }
 }
 
 /// A piece of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Piece {
-    pub(super) vote: Vote,
-    pub(super) meta: SnapshotMeta,
-    pub(super) offset: u64,
-    pub(super) data: Vec<u8>,
+pub(crate) struct Piece {
+    pub(crate) vote: Vote,
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) offset: u64,
+    pub(crate) data: Vec<u8>,
     /// Whether it is the last one.
-    pub(super) done: bool,
+    pub(crate) done: bool,
 }
 
 /// The response to a [`Piece`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum SnapshotPieceResponse {
+pub(crate) enum SnapshotPieceResponse {
     /// The member's vote. It took the piece, unless that is higher than the sender's.
     Taken(Vote),
     /// The piece does not follow the previous one, so the sender must begin again.
@@ -72,16 +74,34 @@ pub(super) enum SnapshotPieceResponse {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Mismatch {
-    pub(super) expect: Position,
-    pub(super) got: Position,
+pub(crate) struct Mismatch {
+    pub(crate) expect: Position,
+    pub(crate) got: Position,
 }
 
 /// A byte offset in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Position {
-    pub(super) snapshot_id: String,
-    pub(super) offset: u64,
+pub(crate) struct Position {
+    pub(crate) snapshot_id: String,
+    pub(crate) offset: u64,
+}
+
+/// Enough of a member's log to tell two histories apart. The order of fields is a format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct History {
+    pub(crate) last: Option<LogId>,
+    pub(crate) applied: Option<LogId>,
+    /// The entry at the index that the other member has applied, unless it is purged.
+    pub(crate) counterpart: Option<LogId>,
+    /// A broker epoch is the index of a registration, so it is evidence even if that entry is purged.
+    pub(crate) epochs: BTreeMap<NodeId, BrokerEpoch>,
+}
+
+/// A leader's announcement that it has given up its role. The order of fields is a format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Release {
+    pub(crate) leader: Vote,
+    pub(crate) successor: u64,
 }
 
 /// The bytes are those that openraft 0.9.26 gives its own types, as release 0.1.4 sends and stores
@@ -93,9 +113,7 @@ mod tests {
     use super::super::types::{Members, Membership, Peer, log_id};
     use super::*;
     use openraft::EntryPayload;
-    use purlin_base::types::{BrokerEpoch, NodeId};
     use serde::de::DeserializeOwned;
-    use std::collections::BTreeMap;
     use std::fmt::Debug;
 
     #[track_caller]

@@ -5,23 +5,12 @@
 //! histories without a sign.
 
 use super::super::state::State;
+use super::calls::History;
 use super::rules::{self, Report};
 use super::types::{LogId, Vote};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// Enough of a member's log to tell two histories apart. The order of fields is a format.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct History {
-    pub(super) last: Option<LogId>,
-    pub(super) applied: Option<LogId>,
-    /// The entry at the index that the other member has applied, unless it is purged.
-    pub(super) counterpart: Option<LogId>,
-    /// A broker epoch is the index of a registration, so it is evidence even if that entry is purged.
-    pub(super) epochs: BTreeMap<NodeId, BrokerEpoch>,
-}
 
 impl History {
     /// Whether two voters must not support each other.

@@ -3,9 +3,9 @@
 //! Raft elects the log with the greatest last entry, and assumes that it holds all that was committed.
 //! A lost history can have the greater entry. Its holder would lead, and the majority would stop.
 
-use super::super::controller::{ControlCall, ControlResponse};
+use super::super::controller::messages::{ControlCall, ControlResponse};
 use super::super::wire;
-use super::divergence::History;
+use super::calls::History;
 use super::rules::PollResponses;
 use super::types::{LogId, node_id};
 use super::voter::Voter;

@@ -42,7 +42,7 @@ impl Inspection {
         this.vote = stored;
         this.purged = this.or_fault("purge mark", vote::read_purged(disk, dir))?;
         this.flushed = vote::flushed_hint(disk, dir)?.unwrap_or(0);
-        this.read_snapshots(disk, &dir.join(super::SNAPSHOT_DIR), owner)?;
+        this.read_snapshots(disk, &dir.join(snapshots::SNAPSHOT_DIR), owner)?;
         this.read_log(disk, dir, raft_id(owner.node_id))?;
         if let Some(proven) = this.vote.filter(|_| this.vote != stored && !vote_is_corrupt) {
             this.faults.push(format!(

@@ -28,7 +28,7 @@ use std::fmt::Debug;
 use std::io;
 use std::iter::Peekable;
 use std::ops::{Bound, RangeBounds};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -161,6 +161,22 @@ pub(super) struct Opened {
     pub(super) last: Option<LogId>,
 }
 
+/// Makes a directory whose name survives a power cut, and those above it.
+pub(super) fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+    disk.create_dir_all(dir).map_err(Error::io(dir))?;
+    // An earlier start may have been killed between making a directory and syncing its name, so
+    // existing directories are synced too.
+    for above in dir.ancestors().skip(1) {
+        let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
+        match disk.sync_dir(above) {
+            // Directories that others own were there before this program.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
+            result => result.map_err(Error::io(above))?,
+        }
+    }
+    Ok(())
+}
+
 fn log_config() -> LogConfig {
     let bytes = u32::try_from(METADATA_ENTRY_BYTES_MAX).expect("invariant: far below 4 GiB");
     LogConfig {
@@ -209,7 +225,7 @@ impl LogStore {
             ..OpenHints::default()
         };
         let path = dir.join(LOG_DIR);
-        super::make_dir(&*disk, &path)?;
+        make_dir(&*disk, &path)?;
         let opened = Log::open(Arc::clone(&disk), &path, log_config(), Arc::clone(&clock), hints);
         let (mut log, _) = opened.map_err(|error| Error::Corrupt(error.to_string()))?;
         if log.log_end_offset() < entry::offset(first) {

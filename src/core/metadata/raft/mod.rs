@@ -21,7 +21,7 @@
 //! until it has caught up, and does not start if it has no peers.
 
 mod activity;
-mod calls;
+pub(crate) mod calls;
 mod campaign;
 mod checked_file;
 mod clean_stop;
@@ -31,6 +31,7 @@ mod divergence;
 pub(super) mod dump;
 mod engine;
 mod entry;
+mod error;
 mod history;
 mod inspect;
 mod log_store;
@@ -47,7 +48,7 @@ mod snapshots;
 mod store;
 pub(super) mod survivor;
 mod transfer;
-mod types;
+pub(crate) mod types;
 mod upkeep;
 mod vote;
 mod vote_check;
@@ -55,97 +56,32 @@ mod vote_slots;
 mod voter;
 mod writer;
 
-pub(super) use divergence::History;
 pub(super) use engine::Raft;
 pub(super) use log_store::LogView;
 pub(super) use network::Contacts;
 pub(super) use serve::Service;
-pub(super) use transfer::Release;
 pub(super) use types::{LogId, Peer, node_id, raft_id};
 pub(super) use voter::Voter;
 
 use super::publisher::Publisher;
 use super::{MetadataOptions, StartAs};
-use checked_file::FileError;
 use clean_stop::{CleanStop, StopFile};
 use disk_full::DiskFullRetry;
+use error::Error;
 use inspect::Inspection;
-use log_store::{LogStore, Opened};
+use log_store::{LogStore, Opened, make_dir};
 use machine::Machine;
 use network::Network;
 use openraft::{EntryPayload, LogIdOptionExt as _};
-use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::version::MetadataVersion;
 use rules::Trust;
 use salvage::Salvage;
-use snapshots::{Loaded, Snapshots};
+use snapshots::{Loaded, SNAPSHOT_DIR, Snapshots};
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use store::{Applied, OpenStore, Owner, StoreWriter};
-
-/// Directory of the snapshots, inside the group's.
-const SNAPSHOT_DIR: &str = "snapshots";
-
-/// Why a member's files cannot be opened. The node must not start after any of these.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
-    /// An I/O operation failed.
-    #[error("{path}: {source}")]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// The operating system's error.
-        source: io::Error,
-    },
-    /// A newer release wrote the files.
-    #[error("{0}. Start it with the version that wrote it")]
-    Version(String),
-    /// Something that was durable is gone or changed.
-    #[error(
-        "{0}. The metadata of this node can't be trusted any more: restore its directory, or take \
-         the node out of the cluster and join again under a new id"
-    )]
-    Corrupt(String),
-    /// Durable state is gone, and no other voter has a copy.
-    #[error(
-        "{faults}. No other voter has a copy, and no file was changed. To see what can be \
-         recovered, run: purlin log repair --data-dir {data_dir}"
-    )]
-    NeedsRepair {
-        /// What is wrong.
-        faults: String,
-        /// The node's data directory.
-        data_dir: PathBuf,
-    },
-}
-
-impl Error {
-    fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
-        let path = path.to_owned();
-        move |source| Self::Io { path, source }
-    }
-
-    fn foreign(state_dir: &Path, owner: Owner) -> impl FnOnce(Owner) -> Self {
-        move |found| {
-            Self::Corrupt(format!(
-                "{} belongs to {found}, but meta.properties says {owner}; restore that file, or \
-                 start with the directory that is meant",
-                state_dir.display()
-            ))
-        }
-    }
-
-    fn file(name: &str, error: FileError) -> Self {
-        match error {
-            FileError::Io(source) => Self::Io { path: name.into(), source },
-            FileError::Corrupt(what) => Self::Corrupt(format!("the {name} is corrupt: {what}")),
-            FileError::Version(what) => Self::Version(format!("the {name}: {what}")),
-        }
-    }
-}
 
 /// The opened parts of one member, ready to be given to the engine.
 #[derive(Debug)]
@@ -282,22 +218,6 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
     let has_other_voters = found.has_peers(own) || found.membership.voter_ids().count() > 1;
     let trust = Trust::at_start(found.recovering || !faults.is_empty(), has_other_voters);
     Ok((trust, if may_refuse { open_store()? } else { store }))
-}
-
-/// Makes a directory whose name survives a power cut, and those above it.
-fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
-    disk.create_dir_all(dir).map_err(Error::io(dir))?;
-    // An earlier start may have been killed between making a directory and syncing its name, so
-    // existing directories are synced too.
-    for above in dir.ancestors().skip(1) {
-        let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
-        match disk.sync_dir(above) {
-            // Directories that others own were there before this program.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
-            result => result.map_err(Error::io(above))?,
-        }
-    }
-    Ok(())
 }
 
 /// The state to begin with: the store's if it is on the log's history, else the newest snapshot's,

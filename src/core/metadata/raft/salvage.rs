@@ -4,10 +4,10 @@
 
 use super::inspect::{Inspection, RECOVERING};
 use super::segments::{self, Found, LOG_DIR};
-use super::snapshots::{self, Snapshots};
+use super::snapshots::{self, SNAPSHOT_DIR, Snapshots};
 use super::store::{Applied, Owner};
 use super::types::{Entry, NO_VOTE, Vote};
-use super::{SNAPSHOT_DIR, checked_file, entry, vote};
+use super::{checked_file, entry, vote};
 use openraft::LogIdOptionExt as _;
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::types::TimestampMs;

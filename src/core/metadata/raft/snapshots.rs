@@ -28,6 +28,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Directory of the snapshots, inside the group's.
+pub(super) const SNAPSHOT_DIR: &str = "snapshots";
+
 pub(super) const MAGIC: Magic = *b"PURLSNAP";
 pub(super) const SUFFIX: &str = ".snapshot";
 const VERSION: u8 = 1;

@@ -6,26 +6,19 @@
 //!
 //! Invariant: a leadership that was released ends within a few leases, whatever its successor does.
 
+use super::calls::Release;
 use super::rules::{self, PollResponses, Report};
 use super::types::{Vote, node_id};
 use super::voter::Voter;
 use crate::limits::quorum::POLL_PAUSE_MS;
 use futures::future::join_all;
 use purlin_base::types::mutant::Mutant;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// Leases after which a leader steps down if the successor that it named has not taken over.
 const TRANSFER_LEASES: u32 = 2;
-
-/// A leader's announcement that it has given up its role. The order of fields is a format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Release {
-    leader: Vote,
-    successor: u64,
-}
 
 impl Release {
     pub(super) fn new(leader: Vote, successor: u64) -> Self {

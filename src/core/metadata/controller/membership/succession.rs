@@ -5,14 +5,10 @@
 
 use super::vote_move::Objection;
 use super::{View, cluster_view};
-use crate::controller::{ControlCall, ControlResponse};
-use crate::limits::{
-    CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS,
-};
+use crate::Error;
+use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, MEMBERSHIP_CHANGE_MS_MAX};
 use crate::proposer::Proposer;
 use crate::raft::{Voter, node_id, raft_id};
-use crate::{Error, Handle};
-use futures::future::BoxFuture;
 use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::NodeId;
@@ -190,44 +186,6 @@ impl Succession {
         Ok(match next.map(node_id).filter(is_done) {
             Some(to) => ControllerOutcome::Moved { from, to },
             None => ControllerOutcome::Failed(Objection::NoTakeover(successor).to_string()),
-        })
-    }
-}
-
-impl Handle {
-    /// Has the controller hand its role to another voter, and waits until that one is elected.
-    ///
-    /// # Errors
-    /// See [`Error`]. An order that names its successor may be repeated after any of them.
-    pub async fn move_controller(
-        &self,
-        order: ControllerMove,
-        is_dry_run: bool,
-    ) -> Result<ControllerOutcome, Error> {
-        if order.to.is_some_and(|to| to.0 < 0) {
-            return Ok(ControllerOutcome::Failed("a node id is never negative".to_owned()));
-        }
-        // A controller of the previous release could not decode the call.
-        let version = self.image().state().metadata_version();
-        if let Err(message) = version.require(Feature::LeaderTransfer, "moving the controller") {
-            return Ok(ControllerOutcome::Failed(message));
-        }
-        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        match self.send_request(ControlCall::MoveController { order, is_dry_run }, within).await? {
-            ControlResponse::ControllerMoved(outcome) => Ok(outcome),
-            other => Err(Error::Unknown(format!("an unexpected response: {other:?}"))),
-        }
-    }
-
-    /// Hands over the controller's role before a stop, if this node has it. The other voters would
-    /// otherwise wait for its lease to end.
-    pub fn resign(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let succession = self.control_service().succession();
-            if succession.proposer.leads() {
-                // Without a successor, the stop ends the role.
-                let _ = timeout(CALL_MAX, succession.give_way(Wanted::Survivor)).await;
-            }
         })
     }
 }

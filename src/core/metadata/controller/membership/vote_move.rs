@@ -5,16 +5,13 @@
 
 use super::succession::{Succession, Wanted};
 use super::{Change, View, carry_out, swapped};
-use crate::controller::{ControlCall, ControlResponse};
-use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
+use crate::Error;
+use crate::limits::MEMBERSHIP_CHANGE_MS_MAX;
 use crate::proposer::Proposer;
 use crate::raft::{node_id, raft_id};
-use crate::{Error, Handle};
 use purlin_admin_api::quorum::{MoveOutcome, VoteMove};
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::version::Feature;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// Why a vote, or the controller's role, is not moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -138,28 +135,6 @@ pub(crate) async fn serve(
         succession.pass_to(successor).await;
     }
     Ok(MoveOutcome::Moved(ids))
-}
-
-impl Handle {
-    /// Has the controller move a vote, and waits until that is committed.
-    ///
-    /// # Errors
-    /// See [`Error`]. The call may be repeated after any of them.
-    pub async fn move_vote(&self, order: VoteMove, is_dry_run: bool) -> Result<MoveOutcome, Error> {
-        if order.from.0 < 0 || order.to.0 < 0 {
-            return Ok(MoveOutcome::Refused("a node id is never negative".to_owned()));
-        }
-        // An older controller could not decode the call.
-        let version = self.image().state().metadata_version();
-        if let Err(message) = version.require(Feature::StoredVoters, "moving a vote") {
-            return Ok(MoveOutcome::Refused(message));
-        }
-        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        match self.send_request(ControlCall::MoveVote { order, is_dry_run }, within).await? {
-            ControlResponse::VoteMoved(outcome) => Ok(outcome),
-            other => Err(Error::Unknown(format!("an unexpected response: {other:?}"))),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! The task that replaces dead nodes, relieves crowded disks and spreads replicas over racks.
 
-use super::super::super::state::rebalance::{Change, Disk, Heal, Healer, Sizes};
+use super::super::super::state::rebalance::{Change, Heal, Healer, Sizes};
 use super::super::super::state::{Response, State};
-use super::super::super::{Error, Handle};
 use super::Rebalancer;
 use purlin_admin_api::rebalance::{DownNode, DownState, HealingStatus};
 use purlin_base::env::running::RunningInstant;
@@ -149,23 +148,15 @@ impl Rebalancer {
     fn timeout_setting(&self) -> Option<i64> {
         REBALANCE_NODE_TIMEOUT_MS.given(&Only(Some(&self.statics().0)))
     }
-}
 
-impl Handle {
     /// The state of self-healing. Only the controller knows the nodes that are down, the crowded
     /// disks and the shared racks.
-    pub fn healing_status(&self) -> HealingStatus {
-        let rebalancer = self.rebalancer();
-        let known = self.image().state().healing_status(rebalancer.timeout_setting());
-        if !rebalancer.proposer.leads() {
+    pub(crate) fn healing_status(&self) -> HealingStatus {
+        let known = self.proposer.publisher.image().state().healing_status(self.timeout_setting());
+        if !self.proposer.leads() {
             return known;
         }
-        let HealingStatus { down, disks, racks, .. } = rebalancer.healing.lock().clone();
+        let HealingStatus { down, disks, racks, .. } = self.healing.lock().clone();
         HealingStatus { down, disks, racks, ..known }
-    }
-
-    /// Stores how full a node's disk is.
-    pub async fn report_disk(&self, node: NodeId, disk: Disk) -> Result<(), Error> {
-        self.propose_rebalance(Change::Heal(Heal::Disk(node, disk))).await.map(drop)
     }
 }

@@ -1,7 +1,8 @@
 //! What a node of the model stores: a vote, a log, and the marks beside them.
 
+use crate::raft::calls::History;
 use crate::raft::clean_stop::CleanStop;
-use crate::raft::divergence::{History, Starts};
+use crate::raft::divergence::Starts;
 use crate::raft::rules::{self, Seat, Voters};
 use crate::raft::types::{LogId, Vote, node_id};
 use purlin_base::types::{BrokerEpoch, IncarnationId, NodeId};

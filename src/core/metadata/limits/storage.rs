@@ -1,1 +1,0 @@
-//! Bounds of a node's logs: their number, open files, recovery, quarantine, scrubbing and repair.
