@@ -4,19 +4,19 @@
 //! again, so a batch is on the log as a whole or not at all. Async workers append, so every system
 //! call on the way is made with [`spawn::in_place`].
 
-use super::config::{Appended, Origin};
+use super::config::{Appended, LogConfig, Origin};
 use super::core::Log;
+use super::dir::LogDir;
 use super::durable::Key;
-use super::error::{AppendError, Error, is_descriptor_shortage};
+use super::error::{AppendError, Error, is_descriptor_shortage, is_full};
 use super::files::FileKind;
 use super::page_window::{Access, whole_steps};
 use super::producers::{self, KeyError, Keys};
 use super::segment::Segment;
 use super::segments::Segments;
-use super::staged::Route;
+use super::unsynced::Unsynced;
 use super::validate::{self, Checked, Incoming};
 use super::{gap_index, records, txn_index};
-use crate::limits;
 use bytes::Bytes;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::spawn;
@@ -31,6 +31,13 @@ use std::sync::Arc;
 /// Bytes that count as a small batch, where the question is whether anything can be appended at all.
 const SMALL_BATCH_BYTES: usize = 4 * 1024;
 
+/// How an append reaches its segment.
+#[derive(Debug, Clone, Copy)]
+struct Route {
+    may_queue: bool,
+    is_follower: bool,
+}
+
 /// A batch that is about to be written.
 struct Planned {
     header: BatchHeader,
@@ -41,10 +48,6 @@ struct Planned {
 
 /// A segment's positions and relative offsets must fit Kafka's signed 32 bits.
 const SEGMENT_SPAN_MAX: i64 = i32::MAX as i64;
-
-pub(super) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
 
 impl Log {
     /// Appends exactly one batch as leader: checks it, gives it the next offset, stamps it. A batch
@@ -73,14 +76,14 @@ impl Log {
         epoch: LeaderEpoch,
         origin: Origin,
     ) -> Result<Appended, AppendError> {
-        self.check_open()?;
+        self.dir.check_open()?;
         assert!(
             self.epochs.latest().is_none_or(|latest| latest <= epoch),
             "appending in epoch {epoch} after {:?}",
             self.epochs.latest()
         );
         if let Some(header) = incoming.header().ok().filter(|header| Keys::is_probe(header)) {
-            return self.probe(header);
+            return probe(header, &self.producers.keys, &self.config, self.segments.start());
         }
         let now = self.dir.clock.now();
         let checked = incoming.checked.take();
@@ -97,9 +100,11 @@ impl Log {
             && !Mutant::DuplicateAppended.is_active()
         {
             if !may_queue {
-                self.segments.write_staged().map_err(|error| self.refused("appending", error))?;
+                self.segments
+                    .write_staged()
+                    .map_err(|error| self.dir.refused("appending", error))?;
             }
-            return Ok(self.duplicate(seen));
+            return Ok(duplicate(seen, &self.config, self.segments.start()));
         }
         let is_key = header.has_idempotency_key();
         if !is_key
@@ -161,8 +166,8 @@ impl Log {
         batches: Bytes,
         origin: Origin,
     ) -> Result<Appended, AppendError> {
-        self.check_open()?;
-        let mut planned = self.plan_replicated(&batches)?;
+        self.dir.check_open()?;
+        let mut planned = plan_replicated(&batches, self.segments.end())?;
         let (Some(first), Some(last)) = (planned.first(), planned.last()) else {
             return Err(AppendError::Corrupt("there is no record batch".to_owned()));
         };
@@ -171,7 +176,8 @@ impl Log {
         self.dir.shared.space.admit(batches.len(), origin).map_err(AppendError::DiskFull)?;
         let mut from = 0;
         while from < planned.len() {
-            let run = self.run_length(&planned[from..]);
+            let policy = RollPolicy { dir: &self.dir, config: &self.config };
+            let run = policy.run_length(&self.segments, &planned[from..]);
             let until = from + run;
             let bytes = batches.slice(planned[from].at.start..planned[until - 1].at.end);
             let shift = planned[from].at.start;
@@ -190,19 +196,6 @@ impl Log {
             duplicate: false,
             bytes: batches,
         })
-    }
-
-    /// Whether the disk has room for a small batch.
-    ///
-    /// # Errors
-    /// [`AppendError::DiskFull`].
-    pub fn check_disk_space(&self, origin: Origin) -> Result<(), AppendError> {
-        let admitted = self.dir.shared.space.admit(SMALL_BATCH_BYTES, origin);
-        admitted.map_err(AppendError::DiskFull)
-    }
-
-    fn check_open(&self) -> Result<(), AppendError> {
-        self.failure().map_or(Ok(()), |why| Err(AppendError::Failed(why.to_owned())))
     }
 
     /// A leader checks this before it appends a batch with an idempotency key. `admit_new` is the
@@ -225,107 +218,6 @@ impl Log {
         Ok(())
     }
 
-    /// Responds as to a batch with this idempotency key, but appends nothing. A new key has no offset.
-    fn probe(&self, header: &BatchHeader) -> Result<Appended, AppendError> {
-        if let Some(seen) = self.producers.keys.check(header)? {
-            return Ok(self.duplicate(seen));
-        }
-        Ok(Appended {
-            base_offset: Offset::NONE,
-            last_offset: Offset::NONE,
-            append_time: None,
-            log_start_offset: self.segments.start(),
-            duplicate: true,
-            bytes: Bytes::new(),
-        })
-    }
-
-    fn duplicate(&self, seen: producers::Seen) -> Appended {
-        let stamped = self.config.timestamp_kind == TimestampKind::LogAppendTime;
-        Appended {
-            base_offset: seen.first_offset,
-            last_offset: seen.last_offset,
-            append_time: stamped.then_some(seen.timestamp),
-            log_start_offset: self.segments.start(),
-            duplicate: true,
-            bytes: Bytes::new(),
-        }
-    }
-
-    fn plan_replicated(&self, batches: &Bytes) -> Result<SmallVec<Planned, 2>, AppendError> {
-        let mut planned = SmallVec::new();
-        let mut next = self.segments.end();
-        let mut at = 0;
-        for batch in BatchIter::new(batches) {
-            let corrupt = |error: &dyn std::fmt::Display| AppendError::Corrupt(error.to_string());
-            let (_, bytes) = batch.map_err(|error| corrupt(&error))?;
-            let header = BatchHeader::parse_checked(bytes).map_err(|error| corrupt(&error))?;
-            if header.last_offset_delta < 0 {
-                return Err(corrupt(&"the batch has a negative offset range"));
-            }
-            if header.base_offset < next {
-                return Err(AppendError::UnexpectedOffset { end: next, got: header.base_offset });
-            }
-            next = header.next_offset();
-            let marker = marker_of(&header, bytes).unwrap_or_else(|error| {
-                // Its leader took it, so the replica has to.
-                purlin_base::warn!(%error, "a control batch without a readable marker");
-                None
-            });
-            let end = at + bytes.len();
-            planned.push(Planned { header, marker, at: at..end });
-            at = end;
-        }
-        Ok(planned)
-    }
-
-    /// How many of the batches go into one segment with one write.
-    fn run_length(&self, planned: &[Planned]) -> usize {
-        let [first, _, ..] = planned else {
-            return planned.len();
-        };
-        let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());
-        // The rest of this segment, if the first fits there; else a new one.
-        let active = self.segments.back();
-        let (size, base) = match active {
-            Some(active) if !self.must_roll(active, first, first.at.len()) => {
-                (active.size, active.base())
-            }
-            _ => (0, self.segments.end()),
-        };
-        let mut bytes = size;
-        let mut count = 0;
-        for batch in planned {
-            bytes += batch.at.len() as u64;
-            let fits = bytes <= limit && batch.header.last_offset().since(base) <= SEGMENT_SPAN_MAX;
-            if count > 0 && !fits {
-                break;
-            }
-            count += 1;
-        }
-        count
-    }
-
-    fn must_roll(&self, active: &Segment, first: &Planned, bytes: usize) -> bool {
-        if active.size == 0 {
-            // Only a jump of two thousand million offsets asks for another empty segment.
-            return first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX;
-        }
-        let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());
-        let index_max = u64::from(self.config.index_bytes_max).saturating_sub(24);
-        let waited = match active.first_timestamp() {
-            Ok(Some(start)) if start > TimestampMs::NONE => {
-                first.header.max_timestamp.since(start).0
-            }
-            _ => self.dir.clock.now().since(active.created).0,
-        };
-        active.size + bytes as u64 > limit
-            || first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX
-            || active.positions.bytes() > index_max
-            || active.times.bytes() > index_max
-            || waited > self.config.roll_ms()
-    }
-
     /// Stores a run of batches in one segment, and keeps the books.
     fn write(
         &mut self,
@@ -337,8 +229,9 @@ impl Log {
         let Some(first) = run.first() else {
             return Ok(());
         };
+        let policy = RollPolicy { dir: &self.dir, config: &self.config };
         let roll =
-            self.segments.back().is_none_or(|active| self.must_roll(active, first, bytes.len()));
+            self.segments.back().is_none_or(|active| policy.must_roll(active, first, bytes.len()));
         if roll {
             let span = first.header.last_offset().since(self.segments.end());
             let base = if span > SEGMENT_SPAN_MAX {
@@ -351,15 +244,15 @@ impl Log {
                 Err(error)
                     if is_descriptor_shortage(&error) && self.segments.can_overfill(bytes, run) => {
                 }
-                rolled => rolled.map_err(|error| self.refused("rolling a segment", error))?,
+                rolled => rolled.map_err(|error| self.dir.refused("rolling a segment", error))?,
             }
         }
-        let gap_file = self.open_gap_index(run)?;
+        let gap_file = self.side_files().open_gap_index(run)?;
         let offsets =
             run.iter().map(|batch| (batch.header.base_offset, batch.header.last_offset()));
         let admitted = self.segments.admit(offsets, bytes.len() as u64);
         self.dir.require_order(admitted).map_err(|error| AppendError::Failed(error.to_string()))?;
-        self.store(bytes, route).map_err(|error| self.refused("appending", error))?;
+        self.store(bytes, route).map_err(|error| self.dir.refused("appending", error))?;
         self.unsynced.note_append(bytes.len());
         let interval = u64::from(self.config.index_interval_bytes);
         let mut gap_rows = Vec::new();
@@ -380,7 +273,7 @@ impl Log {
             }
             let completed = self.producers.apply(header, batch.marker, now);
             if let Some(completed) = completed.filter(|completed| completed.aborted) {
-                spawn::in_place(|| self.note_aborted(&completed))?;
+                spawn::in_place(|| self.side_files().note_aborted(&completed))?;
             }
             let stored = bytes.slice(batch.at.clone());
             let base = header.base_offset;
@@ -394,87 +287,10 @@ impl Log {
         let Some(key) = self.dir.key.filter(|_| has_news && self.dir.has_full_layout()) else {
             return Ok(());
         };
-        let backed_up = spawn::in_place(|| self.back_up_headers(key, &begun, gap_file, &gap_rows));
+        let backed_up =
+            spawn::in_place(|| self.side_files().back_up_headers(key, &begun, gap_file, &gap_rows));
         // The batches are on the log already, so they cannot be refused any more.
         self.dir.or_fail(backed_up).map_err(|error| AppendError::Failed(error.to_string()))
-    }
-
-    /// Opens the gap index if the run needs rows there. That happens first, because a lack of file
-    /// descriptors can refuse the run only before it is stored.
-    fn open_gap_index(
-        &mut self,
-        run: &[Planned],
-    ) -> Result<Option<Arc<dyn DiskFile>>, AppendError> {
-        let mut end = self.segments.end();
-        let has_gap = run.iter().any(|batch| {
-            std::mem::replace(&mut end, batch.header.next_offset()) != batch.header.base_offset
-        });
-        if !has_gap || self.dir.key.is_none() || !self.dir.has_full_layout() {
-            return Ok(None);
-        }
-        let files = &self.segments.active().files;
-        if !files.has_gap_index() {
-            self.unsynced.note_names();
-        }
-        let opened = spawn::in_place(|| gap_index::open(files));
-        opened.map(Some).map_err(|error| self.refused("opening a gap index", error))
-    }
-
-    /// Records the epochs and base offsets that no neighbouring batch confirms.
-    fn back_up_headers(
-        &mut self,
-        key: Key,
-        begun: &[(LeaderEpoch, Offset)],
-        gap_file: Option<Arc<dyn DiskFile>>,
-        gap_rows: &[gap_index::Row],
-    ) -> Result<(), Error> {
-        let saved_upto = self
-            .dir
-            .shared
-            .durable
-            .get(self.dir.key)?
-            .map_or(Offset::ZERO, |durable| durable.recovery_point);
-        for epoch in begun.iter().filter(|(epoch, _)| epoch.is_known()) {
-            if self.dir.shared.epoch_starts.record(key, *epoch, saved_upto)? {
-                self.unsynced.note_epoch();
-            }
-        }
-        if let Some(file) = gap_file {
-            // Recovery may truncate a batch that lacks its row, so no flush may count without it.
-            let path = self.segments.active().files.path(FileKind::GapIndex);
-            gap_index::append(&*file, gap_rows).map_err(Error::io(&path))?;
-            self.unsynced.note_files([file]);
-        }
-        Ok(())
-    }
-
-    fn refused(&mut self, doing: &str, error: io::Error) -> AppendError {
-        if is_full(&error) || is_descriptor_shortage(&error) {
-            return AppendError::DiskFull(format!("{doing}: {error}"));
-        }
-        let why = format!("{doing}: {error}");
-        self.dir.fail_by(&why, Some(&error));
-        AppendError::Failed(why)
-    }
-
-    fn note_aborted(&mut self, completed: &producers::Completed) -> Result<(), AppendError> {
-        let active = self.segments.active();
-        if !active.has_txn_index {
-            active.has_txn_index = true;
-            self.unsynced.note_names();
-        }
-        match txn_index::append(self.segments.active(), &aborted(completed)) {
-            Ok(file) => {
-                self.unsynced.note_files([file]);
-                Ok(())
-            }
-            // The marker is on the log already, so this cannot be refused any more.
-            Err(error) => {
-                let why = format!("writing the transaction index: {error}");
-                self.dir.fail_by(&why, Some(&error));
-                Err(AppendError::Failed(why))
-            }
-        }
     }
 
     /// Seals the segment that is written to, and begins the next at `base`.
@@ -502,6 +318,43 @@ impl Log {
             purlin_base::warn!(%error, dir = %self.dir.display(), "no producer snapshot was written");
         }
         Ok(())
+    }
+
+    /// Puts `bytes` behind the last batch: into the stage if possible, or else into the file.
+    fn store(&mut self, bytes: &Bytes, route: Route) -> io::Result<()> {
+        let has_wal = self.wal().is_some();
+        // With write caching, a record is acknowledged without a flush.
+        let may_queue = route.may_queue && has_wal && !self.config.write_caching;
+        let has_readers = self.readers.note_write(bytes.len() as u64);
+        let is_cached = has_readers
+            || !self.wal().is_some_and(|wal| wal.stage.allows_direct(route.is_follower));
+        let segment_bytes = u64::from(self.config.segment_bytes);
+        let active = self.segments.active();
+        if may_queue && active.queue(bytes, segment_bytes, is_cached) {
+            return Ok(());
+        }
+        let written = spawn::in_place(|| {
+            active.files.write_staged()?;
+            active.write(bytes, !has_wal)
+        });
+        // A power loss must not bring back what a failed write left.
+        if written.is_err() {
+            self.unsynced.note_rewrite();
+        }
+        written
+    }
+
+    /// Leaves nothing queued that could overwrite the records of the directory's next log. What the
+    /// write-ahead log holds may stay: it is synced before that log opens.
+    pub(super) fn leave_stage(&self) {
+        let file = self.segments.back().and_then(|active| active.files.pinned());
+        if let Some(file) = file.filter(|file| file.write_queued().is_err()) {
+            file.discard_from(self.member.as_ref().map_or(0, |member| member.logged_end()));
+        }
+    }
+
+    fn side_files(&mut self) -> SideFiles<'_> {
+        SideFiles { dir: &mut self.dir, segments: &mut self.segments, unsynced: &mut self.unsynced }
     }
 }
 
@@ -535,4 +388,220 @@ fn marker_of(
         message: error.to_string(),
         records: Vec::new(),
     })
+}
+
+/// Responds as to a batch with this idempotency key, but appends nothing. A new key has no offset.
+fn probe(
+    header: &BatchHeader,
+    keys: &Keys,
+    config: &LogConfig,
+    log_start_offset: Offset,
+) -> Result<Appended, AppendError> {
+    if let Some(seen) = keys.check(header)? {
+        return Ok(duplicate(seen, config, log_start_offset));
+    }
+    Ok(Appended {
+        base_offset: Offset::NONE,
+        last_offset: Offset::NONE,
+        append_time: None,
+        log_start_offset,
+        duplicate: true,
+        bytes: Bytes::new(),
+    })
+}
+
+fn duplicate(seen: producers::Seen, config: &LogConfig, log_start_offset: Offset) -> Appended {
+    let stamped = config.timestamp_kind == TimestampKind::LogAppendTime;
+    Appended {
+        base_offset: seen.first_offset,
+        last_offset: seen.last_offset,
+        append_time: stamped.then_some(seen.timestamp),
+        log_start_offset,
+        duplicate: true,
+        bytes: Bytes::new(),
+    }
+}
+
+/// Parses a leader's batches, which must begin at `next` or later.
+fn plan_replicated(batches: &Bytes, mut next: Offset) -> Result<SmallVec<Planned, 2>, AppendError> {
+    let mut planned = SmallVec::new();
+    let mut at = 0;
+    for batch in BatchIter::new(batches) {
+        let corrupt = |error: &dyn std::fmt::Display| AppendError::Corrupt(error.to_string());
+        let (_, bytes) = batch.map_err(|error| corrupt(&error))?;
+        let header = BatchHeader::parse_checked(bytes).map_err(|error| corrupt(&error))?;
+        if header.last_offset_delta < 0 {
+            return Err(corrupt(&"the batch has a negative offset range"));
+        }
+        if header.base_offset < next {
+            return Err(AppendError::UnexpectedOffset { end: next, got: header.base_offset });
+        }
+        next = header.next_offset();
+        let marker = marker_of(&header, bytes).unwrap_or_else(|error| {
+            // Its leader took it, so the replica has to.
+            purlin_base::warn!(%error, "a control batch without a readable marker");
+            None
+        });
+        let end = at + bytes.len();
+        planned.push(Planned { header, marker, at: at..end });
+        at = end;
+    }
+    Ok(planned)
+}
+
+impl LogDir {
+    /// Whether the disk has room for a small batch.
+    ///
+    /// # Errors
+    /// [`AppendError::DiskFull`].
+    pub fn check_disk_space(&self, origin: Origin) -> Result<(), AppendError> {
+        let admitted = self.shared.space.admit(SMALL_BATCH_BYTES, origin);
+        admitted.map_err(AppendError::DiskFull)
+    }
+
+    fn check_open(&self) -> Result<(), AppendError> {
+        self.failure().map_or(Ok(()), |why| Err(AppendError::Failed(why.to_owned())))
+    }
+
+    fn refused(&mut self, doing: &str, error: io::Error) -> AppendError {
+        if is_full(&error) || is_descriptor_shortage(&error) {
+            return AppendError::DiskFull(format!("{doing}: {error}"));
+        }
+        let why = format!("{doing}: {error}");
+        self.fail_by(&why, Some(&error));
+        AppendError::Failed(why)
+    }
+}
+
+/// Decides when an append needs a new segment.
+struct RollPolicy<'a> {
+    dir: &'a LogDir,
+    config: &'a LogConfig,
+}
+
+impl RollPolicy<'_> {
+    /// How many of the batches go into one segment with one write.
+    fn run_length(&self, segments: &Segments, planned: &[Planned]) -> usize {
+        let [first, _, ..] = planned else {
+            return planned.len();
+        };
+        let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());
+        // The rest of this segment, if the first fits there; else a new one.
+        let active = segments.back();
+        let (size, base) = match active {
+            Some(active) if !self.must_roll(active, first, first.at.len()) => {
+                (active.size, active.base())
+            }
+            _ => (0, segments.end()),
+        };
+        let mut bytes = size;
+        let mut count = 0;
+        for batch in planned {
+            bytes += batch.at.len() as u64;
+            let fits = bytes <= limit && batch.header.last_offset().since(base) <= SEGMENT_SPAN_MAX;
+            if count > 0 && !fits {
+                break;
+            }
+            count += 1;
+        }
+        count
+    }
+
+    fn must_roll(&self, active: &Segment, first: &Planned, bytes: usize) -> bool {
+        if active.size == 0 {
+            // Only a jump of two thousand million offsets asks for another empty segment.
+            return first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX;
+        }
+        let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());
+        let index_max = u64::from(self.config.index_bytes_max).saturating_sub(24);
+        let waited = match active.first_timestamp() {
+            Ok(Some(start)) if start > TimestampMs::NONE => {
+                first.header.max_timestamp.since(start).0
+            }
+            _ => self.dir.clock.now().since(active.created).0,
+        };
+        active.size + bytes as u64 > limit
+            || first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX
+            || active.positions.bytes() > index_max
+            || active.times.bytes() > index_max
+            || waited > self.config.roll_ms()
+    }
+}
+
+/// Writes what an append adds beside its batches: gap rows, epoch starts and aborted transactions.
+struct SideFiles<'a> {
+    dir: &'a mut LogDir,
+    segments: &'a mut Segments,
+    unsynced: &'a mut Unsynced,
+}
+
+impl SideFiles<'_> {
+    /// Opens the gap index if the run needs rows there. That happens first, because a lack of file
+    /// descriptors can refuse the run only before it is stored.
+    fn open_gap_index(
+        &mut self,
+        run: &[Planned],
+    ) -> Result<Option<Arc<dyn DiskFile>>, AppendError> {
+        let mut end = self.segments.end();
+        let has_gap = run.iter().any(|batch| {
+            std::mem::replace(&mut end, batch.header.next_offset()) != batch.header.base_offset
+        });
+        if !has_gap || self.dir.key.is_none() || !self.dir.has_full_layout() {
+            return Ok(None);
+        }
+        let files = &self.segments.active().files;
+        if !files.has_gap_index() {
+            self.unsynced.note_names();
+        }
+        let opened = spawn::in_place(|| gap_index::open(files));
+        opened.map(Some).map_err(|error| self.dir.refused("opening a gap index", error))
+    }
+
+    /// Records the epochs and base offsets that no neighbouring batch confirms.
+    fn back_up_headers(
+        &mut self,
+        key: Key,
+        begun: &[(LeaderEpoch, Offset)],
+        gap_file: Option<Arc<dyn DiskFile>>,
+        gap_rows: &[gap_index::Row],
+    ) -> Result<(), Error> {
+        let saved_upto = self
+            .dir
+            .shared
+            .durable
+            .get(self.dir.key)?
+            .map_or(Offset::ZERO, |durable| durable.recovery_point);
+        for epoch in begun.iter().filter(|(epoch, _)| epoch.is_known()) {
+            if self.dir.shared.epoch_starts.record(key, *epoch, saved_upto)? {
+                self.unsynced.note_epoch();
+            }
+        }
+        if let Some(file) = gap_file {
+            // Recovery may truncate a batch that lacks its row, so no flush may count without it.
+            let path = self.segments.active().files.path(FileKind::GapIndex);
+            gap_index::append(&*file, gap_rows).map_err(Error::io(&path))?;
+            self.unsynced.note_files([file]);
+        }
+        Ok(())
+    }
+
+    fn note_aborted(&mut self, completed: &producers::Completed) -> Result<(), AppendError> {
+        let active = self.segments.active();
+        if !active.has_txn_index {
+            active.has_txn_index = true;
+            self.unsynced.note_names();
+        }
+        match txn_index::append(self.segments.active(), &aborted(completed)) {
+            Ok(file) => {
+                self.unsynced.note_files([file]);
+                Ok(())
+            }
+            // The marker is on the log already, so this cannot be refused any more.
+            Err(error) => {
+                let why = format!("writing the transaction index: {error}");
+                self.dir.fail_by(&why, Some(&error));
+                Err(AppendError::Failed(why))
+            }
+        }
+    }
 }

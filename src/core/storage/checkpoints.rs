@@ -4,6 +4,9 @@
 //! - At most one job writes them at a time.
 //! - The checksum is that of the epochs' file as it was last read or completely written.
 
+use super::config::AbortedTransaction;
+use super::index::TimeEntry;
+use super::producers::Producers;
 use purlin_base::types::Offset;
 
 #[derive(Debug, Default)]
@@ -49,4 +52,15 @@ impl Checkpoints {
     pub(super) fn forget_resume(&mut self) {
         self.resume = None;
     }
+}
+
+/// A verified checkpoint.
+#[derive(Debug)]
+pub(super) struct Resume {
+    /// Position and offset of the first batch to read.
+    pub(super) cursor: (u64, Offset),
+    pub(super) max: TimeEntry,
+    pub(super) index_entries: [u64; 2],
+    pub(super) aborted: Vec<AbortedTransaction>,
+    pub(super) producers: Producers,
 }

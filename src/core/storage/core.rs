@@ -2,9 +2,10 @@
 
 use super::ages::Ages;
 use super::checkpoints::Checkpoints;
-use super::compact::{Progress, Replaced};
+use super::compact::progress::Progress;
 use super::config::{ActiveProducer, LogConfig};
 use super::dir::LogDir;
+use super::editor::{Editor, Replaced};
 use super::epochs::Epochs;
 use super::error::Error;
 use super::ledger::Ledger;
@@ -12,65 +13,13 @@ use super::moves::Moves;
 use super::page_window::Readers;
 use super::producers::Producers;
 use super::segments::Segments;
-use super::shared::Shared;
 use super::tail::Tail;
 use super::txn_index::TxnBasis;
 use super::unsynced::Unsynced;
 use super::wal::Member;
-use purlin_base::types::{LeaderEpoch, Offset, TopicId};
-use std::path::{Path, PathBuf};
+use purlin_base::types::{LeaderEpoch, Offset};
+use std::path::Path;
 use std::sync::Arc;
-
-/// What is known about a log before it is opened.
-#[derive(Debug, Clone, Default)]
-pub struct OpenHints {
-    /// The topic's id; written into `partition.metadata`, and compared with what is there.
-    pub topic_id: Option<TopicId>,
-    /// From the recovery point checkpoint of the data directory. Without it everything is scanned.
-    pub flushed_checkpoint: Option<Offset>,
-    /// From the log start offset checkpoint of the data directory.
-    pub log_start_checkpoint: Option<Offset>,
-    /// Whether the node said that it stopped in good order, with every log closed.
-    pub clean_shutdown: bool,
-    /// What the logs of a data directory share; a private one with the basic layout when missing.
-    pub shared: Option<Arc<Shared>>,
-    /// Whether other replicas hold what recovery truncates.
-    pub redundancy: super::Redundancy,
-}
-
-/// What opening a log found and did.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct RecoveryReport {
-    /// Bytes of batches that were read and checked.
-    pub scanned_bytes: u64,
-    /// Bytes that were cut off, because they were no whole, undamaged batch.
-    pub truncated_bytes: u64,
-    /// Segments that were removed, because they lay behind a cut.
-    pub removed_segments: usize,
-    /// Index, epoch and producer files that were rebuilt from batches.
-    pub rebuilt_files: usize,
-    /// Batches below the flushed checkpoint that are damaged, with undamaged ones behind them.
-    /// They are kept, and reading them gives an error.
-    pub corrupt_batches: usize,
-    /// Whether the log now ends below the flushed checkpoint: something that was durable is gone.
-    /// Also set when that checkpoint is missing and whole segments had to go. A replica of which
-    /// this is true must not be elected before it has copied what it lost.
-    pub lost_flushed: bool,
-    /// The first damaged batch that was kept, or that an earlier run has found. A replica with one
-    /// must not be elected while another has the records.
-    pub corrupt_from: Option<Offset>,
-}
-
-/// A segment that retention, truncation or DeleteRecords removed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Removed {
-    /// Its first offset.
-    pub base_offset: Offset,
-    /// Its bytes.
-    pub bytes: u64,
-    /// Its log file.
-    pub path: PathBuf,
-}
 
 /// One partition's log.
 #[derive(Debug)]
@@ -166,12 +115,6 @@ impl Log {
         self.producers.last_stable_offset(high_watermark).max(self.segments.start())
     }
 
-    /// The newest leader epoch that was assigned or appended.
-    #[must_use]
-    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
-        self.epochs.latest()
-    }
-
     /// Bytes of all batches.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
@@ -184,12 +127,6 @@ impl Log {
         self.segments.len()
     }
 
-    /// Records that a leader epoch begins at `start`: at an election, even before a write
-    /// (KAFKA-7415). Written with the next flush or checkpoint.
-    pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
-        self.epochs.assign(epoch, start);
-    }
-
     /// Where a leader epoch ended: the largest epoch up to the one asked for, and the offset at
     /// which the next began, or the log end for the newest (KIP-101, KIP-279). Both
     /// [`LeaderEpoch::NONE`] and [`Offset::NONE`] when the epoch is unknown or newer than all.
@@ -197,24 +134,6 @@ impl Log {
     #[inline]
     pub fn epoch_end_offset(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         self.epochs.end_offset(epoch, self.segments.end())
-    }
-
-    /// Where the first leader epoch that is newer than `newest` begins.
-    #[must_use]
-    pub fn first_epoch_after(&self, newest: LeaderEpoch) -> Option<Offset> {
-        self.epochs.first_after(newest)
-    }
-
-    /// Has the records of epochs that are newer than `newest`, which there cannot be, count as of the
-    /// epoch before: for a leader without followers that could know better.
-    pub fn forget_epochs_after(&mut self, newest: LeaderEpoch) {
-        self.epochs.forget_after(newest);
-    }
-
-    /// The leader epoch in which the record at an offset was appended.
-    #[must_use]
-    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epochs.epoch_for(offset)
     }
 
     /// The producers that the log remembers, by id.
@@ -281,5 +200,30 @@ impl Log {
 
     pub fn producer_state_mut(&mut self) -> &mut Producers {
         &mut self.producers
+    }
+
+    /// Why the log takes no more writes, if so. Reading goes on.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        self.dir.failure()
+    }
+
+    pub(super) fn editor(&mut self) -> Editor<'_> {
+        let Self { dir, segments, corruption, replaced, unsynced, tail, moves, member, .. } = self;
+        let checkpoints = &mut self.checkpoints;
+        Editor { dir, segments, corruption, replaced, unsynced, tail, moves, member, checkpoints }
+    }
+
+    /// Which leader epoch began where.
+    pub fn epochs(&self) -> &Epochs {
+        &self.epochs
+    }
+
+    pub fn epochs_mut(&mut self) -> &mut Epochs {
+        &mut self.epochs
+    }
+
+    pub fn compaction_progress(&self) -> &Progress {
+        &self.compacted
     }
 }

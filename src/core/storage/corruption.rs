@@ -1,10 +1,15 @@
-//! The ranges that this replica cannot serve, until they are repaired.
+//! The ranges that this replica cannot serve, until they are repaired, and the marks that keep
+//! one history on all replicas (decision 050).
 
 use super::config::Origin;
 use super::core::Log;
+use super::dir::LogDir;
 use super::error::{AppendError, Error};
+use super::files;
+use super::ledger::{CorruptRange, CorruptionKind, Ledger};
 use super::placeholder::filler;
 use super::quarantine::Reason;
+use super::segments::Segments;
 use super::walk::Item;
 use bytes::Bytes;
 use purlin_base::env::spawn;
@@ -13,52 +18,34 @@ use purlin_base::types::{LeaderEpoch, Offset};
 use std::io;
 use std::ops::Range;
 
-/// How certain it is that a range held durable records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CorruptionKind {
-    /// A power loss during unacknowledged writes looks the same.
-    Suspect,
-    /// The records were flushed, or no interrupted write explains their state.
-    Corrupt,
+/// An empty file: the log's contents are wrong, although their checksums may be right.
+const COPY_AFRESH: &str = "copy-afresh";
+
+/// The ledger's ranges, limited to the offsets that the log has now.
+#[derive(Debug, Clone, Copy)]
+pub struct CorruptRanges<'a> {
+    segments: &'a Segments,
+    ledger: &'a Ledger,
 }
 
-/// Offsets that a log once had and cannot serve.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CorruptRange {
-    /// The first offset.
-    pub from: Offset,
-    /// The offset after the last.
-    pub upto: Offset,
-    /// How certain the loss is.
-    pub kind: CorruptionKind,
-}
-
-impl Log {
-    /// The first offset of the first batch that is known to be damaged.
-    #[must_use]
-    #[inline]
-    pub fn corrupt_from(&self) -> Option<Offset> {
-        let first_hole = self.holes().next().map(|hole| hole.from);
-        first_hole.into_iter().chain(self.corruption.reported()).min()
-    }
-
+impl CorruptRanges<'_> {
     /// The ranges that the log cannot serve, in order. One that begins at the log end offset is a
     /// tail that recovery truncated or found missing.
     #[must_use]
-    pub fn corruption(&self) -> Vec<CorruptRange> {
+    pub fn all(self) -> Vec<CorruptRange> {
         let kind = CorruptionKind::Corrupt;
         let reported =
-            self.corruption.reported().map(|from| CorruptRange { from, upto: from.next(), kind });
+            self.ledger.reported().map(|from| CorruptRange { from, upto: from.next(), kind });
         let mut all: Vec<_> = self.holes().chain(reported).chain(self.missing_tail()).collect();
         all.sort_dyn_by_key(|corruption| corruption.from);
         all
     }
 
     /// The ranges that have a placeholder and wait for repair.
-    pub fn holes(&self) -> impl Iterator<Item = CorruptRange> {
+    pub fn holes(self) -> impl Iterator<Item = CorruptRange> {
         let live =
-            self.corruption.holes().iter().filter(|(_, upto)| **upto > self.segments.start());
-        live.map(|(from, upto)| CorruptRange {
+            self.ledger.holes().iter().filter(move |(_, upto)| **upto > self.segments.start());
+        live.map(move |(from, upto)| CorruptRange {
             from: self.segments.start().max(*from),
             upto: *upto,
             kind: CorruptionKind::Corrupt,
@@ -67,7 +54,7 @@ impl Log {
 
     /// Where the adjacent holes from `from` on end; `from` itself if it lies in none.
     #[must_use]
-    pub fn end_of_holes(&self, from: Offset) -> Offset {
+    pub fn end_of_holes(self, from: Offset) -> Offset {
         let extend = |upto: Offset, hole: CorruptRange| {
             if hole.from <= upto { upto.max(hole.upto) } else { upto }
         };
@@ -77,12 +64,12 @@ impl Log {
     /// Whether all of `offsets` is corrupt or missing. It reads what no known hole covers, because
     /// a scrub may have yet to locate the corruption. A failed read proves none. May wait for the disk.
     #[must_use]
-    pub fn is_corrupt_throughout(&self, offsets: Range<Offset>) -> bool {
+    pub fn is_corrupt_throughout(self, offsets: Range<Offset>) -> bool {
         let held = self.segments.start()..self.segments.end();
         let mut from = self.end_of_holes(offsets.start);
         while from < offsets.end && held.contains(&from) {
             let segment_index = self.segments.index_of(from);
-            let upto = match self.segments.item_at(segment_index, from, &self.corruption) {
+            let upto = match self.segments.item_at(segment_index, from, self.ledger) {
                 Ok(Some(Item::Hole(hole))) => hole.offsets.end,
                 // The log ends in a gap from compaction, which holds no record.
                 Ok(None) => self.segments.end_of(segment_index),
@@ -93,10 +80,26 @@ impl Log {
         from >= offsets.end
     }
 
-    pub(crate) fn missing_tail(&self) -> Option<CorruptRange> {
-        let missing =
-            self.corruption.missing().filter(|missing| missing.upto > self.segments.end())?;
+    pub(crate) fn missing_tail(self) -> Option<CorruptRange> {
+        let missing = self.ledger.missing().filter(|missing| missing.upto > self.segments.end())?;
         Some(CorruptRange { from: self.segments.end(), ..missing })
+    }
+}
+
+impl Log {
+    /// What the log cannot serve.
+    #[must_use]
+    #[inline]
+    pub fn corrupt_ranges(&self) -> CorruptRanges<'_> {
+        CorruptRanges { segments: &self.segments, ledger: &self.corruption }
+    }
+
+    /// The first offset of the first batch that is known to be damaged.
+    #[must_use]
+    #[inline]
+    pub fn corrupt_from(&self) -> Option<Offset> {
+        let first_hole = self.corrupt_ranges().holes().next().map(|hole| hole.from);
+        first_hole.into_iter().chain(self.corruption.reported()).min()
     }
 
     /// Remembers, durably, that the batch at `offset` is damaged.
@@ -122,7 +125,9 @@ impl Log {
     /// Gives up the missing tail, as the leader of `epoch`. If it was durable, the loss is recorded
     /// and the log continues after it, so that its offsets are not assigned twice.
     pub fn skip_missing_tail(&mut self, epoch: LeaderEpoch) -> Result<(), Error> {
-        let Some(CorruptRange { from, upto, kind }) = self.missing_tail() else { return Ok(()) };
+        let Some(CorruptRange { from, upto, kind }) = self.corrupt_ranges().missing_tail() else {
+            return Ok(());
+        };
         if kind == CorruptionKind::Suspect {
             return self.forget_missing_tail();
         }
@@ -142,7 +147,50 @@ impl Log {
     /// Whether it has neither damage nor a missing tail.
     #[inline]
     pub fn is_whole(&self) -> bool {
-        self.corrupt_from().is_none() && self.missing_tail().is_none()
+        self.corrupt_from().is_none() && self.corrupt_ranges().missing_tail().is_none()
+    }
+
+    /// Whether nothing is left of any earlier contents, other than producers' sequences.
+    pub fn is_pristine(&self) -> bool {
+        self.segments.start() == self.segments.end()
+            && self.size_bytes() == 0
+            && self.producers.last_stable_offset(self.segments.end()) == self.segments.end()
+            && !self.producers.shows_markers()
+    }
+
+    /// Records that the offsets up to `upto` were committed, and that this log lacks them.
+    pub fn note_missing(&mut self, upto: Offset) {
+        if self.segments.end() < upto {
+            self.corruption.add_missing(CorruptRange {
+                from: self.segments.end(),
+                upto,
+                kind: CorruptionKind::Corrupt,
+            });
+        }
+    }
+
+    /// Marks the whole log as damaged, so that no scrub or restart takes it for intact again.
+    pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
+        let marked = self.mark_corrupt(self.segments.start());
+        let path = self.dir.join(COPY_AFRESH);
+        files::replace_small(&*self.dir.disk, &path, &[]).map_err(Error::io(&path))?;
+        marked
+    }
+
+    /// Whether [`Self::owe_fresh_copy`] was called on the present contents.
+    pub fn owes_fresh_copy(&self) -> bool {
+        self.corruption.reported().is_some()
+            && self.dir.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)
+    }
+}
+
+impl LogDir {
+    /// Removes the mark once the contents are gone. One that stays only makes a later repair copy
+    /// more than it needs to.
+    pub fn forget_fresh_copy(&self) {
+        if let Err(error) = files::unless_missing(self.disk.remove_file(&self.join(COPY_AFRESH))) {
+            purlin_base::warn!(dir = %self.display(), %error, "cannot remove {COPY_AFRESH}");
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! A log's directory, and what all of the log's parts need to work in it.
 
-use super::durable::Key;
+use super::durable::{Durable, Key};
 use super::error::Error;
 use super::failure::Failure;
 use super::files::{FileKind, parse_name, path_of, remove};
@@ -9,8 +9,8 @@ use super::producers::Producers;
 use super::shared::Shared;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
-use purlin_base::types::Offset;
 use purlin_base::types::version::Feature;
+use purlin_base::types::{LeaderEpoch, Offset};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -95,5 +95,28 @@ impl LogDir {
             }
         }
         Ok(())
+    }
+
+    /// Withdraws the promise for offsets from `end` on, before they are truncated.
+    pub(super) fn lower_durable(&self, end: Offset) -> Result<(), Error> {
+        self.change_durable(|old| {
+            let last_epoch = if end < old.flushed { LeaderEpoch::NONE } else { old.last_epoch };
+            let flushed = old.flushed.min(end);
+            let recovery_point = old.recovery_point.min(end);
+            Some(Durable { flushed, last_epoch, recovery_point, ..old })
+        })?;
+        self.shared.epoch_starts.withdraw(self.key, end)
+    }
+
+    /// Changes or removes the log's entry durably, if it has one.
+    pub(super) fn change_durable(
+        &self,
+        change: impl FnOnce(Durable) -> Option<Durable>,
+    ) -> Result<(), Error> {
+        let table = &self.shared.durable;
+        match self.key {
+            Some(key) if table.update(key, |old| old.and_then(change))? => table.sync(),
+            _ => Ok(()),
+        }
     }
 }

@@ -4,9 +4,8 @@
 //! One empty file stands for all of them, so that a start needs one sync. If the next start still
 //! finds it, every log counts.
 
-use super::error::Error;
+use super::error::{Error, unless_full};
 use super::files::replace_small;
-use super::recover::unless_full;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use std::collections::BTreeSet;

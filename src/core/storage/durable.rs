@@ -5,15 +5,10 @@
 //! before a truncation or deletion, so it never promises records that were removed on purpose.
 //! A missing or corrupt entry only costs evidence.
 
-use super::core::Log;
-use super::dir::LogDir;
-use super::error::Error;
-use super::moves::MoveWatch;
 use super::slots::Row;
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::path::Path;
-use std::sync::Arc;
 
 pub(super) type Key = (TopicId, PartitionIndex);
 
@@ -65,115 +60,5 @@ impl Row for Durable {
         let last_epoch = LeaderEpoch(rest.get_i32_le());
         let epochs_crc = rest.get_u32_le();
         (key, Self { start, first_base, flushed, last_epoch, recovery_point, epochs_crc })
-    }
-}
-
-/// An entry that was prepared under the log's lock, to be written without it.
-#[derive(Debug)]
-pub struct DurableUpdate {
-    shared: Arc<super::Shared>,
-    key: Key,
-    entry: Durable,
-    moves: MoveWatch,
-}
-
-impl DurableUpdate {
-    /// Writes the entry, unless the log was truncated or flushed further in the meantime.
-    pub fn write(self) {
-        log_failure(self.shared.durable.update(self.key, |old| self.apply(old)).map(drop));
-    }
-
-    /// As [`Self::write`], for logs of one data directory. Returns whether all were written.
-    pub(super) fn write_all(updates: &[&Self]) -> bool {
-        let Some(first) = updates.first() else { return false };
-        let changes =
-            updates.iter().map(|one| (one.key, |old| one.apply(Some(old)).unwrap_or(old)));
-        let written = first.shared.durable.update_all(changes);
-        let is_complete = matches!(written, Ok(count) if count == updates.len());
-        log_failure(written.map(drop));
-        is_complete
-    }
-
-    fn apply(&self, old: Option<Durable>) -> Option<Durable> {
-        match old {
-            _ if self.moves.has_moved() => old,
-            Some(newer) if newer.flushed > self.entry.flushed => old,
-            Some(Durable { start, first_base, .. }) => {
-                Some(Durable { start, first_base, ..self.entry })
-            }
-            None => Some(self.entry),
-        }
-    }
-}
-
-fn log_failure(written: Result<(), Error>) {
-    if let Err(error) = written {
-        purlin_base::debug!(%error, "the flushed offset was not recorded");
-    }
-}
-
-impl Log {
-    /// Prepares to record that the log is flushed, counting a flush in progress if `is_synced`.
-    pub fn durable_update(&self, is_synced: bool) -> Option<DurableUpdate> {
-        if self.failure().is_some() || !self.dir.has_full_layout() {
-            return None;
-        }
-        let synced = self.unsynced.in_flight().filter(|_| is_synced);
-        let flushed =
-            synced.map_or(self.segments.flushed(), |synced| synced.max(self.segments.flushed()));
-        Some(DurableUpdate {
-            shared: Arc::clone(&self.dir.shared),
-            key: self.dir.key?,
-            entry: Durable {
-                start: self.segments.start(),
-                first_base: self
-                    .segments
-                    .get(self.segments.index_of(self.segments.start()))?
-                    .base(),
-                flushed,
-                last_epoch: self.epochs.epoch_for(flushed.plus(-1)).unwrap_or(LeaderEpoch::NONE),
-                recovery_point: self.recovery_point(),
-                epochs_crc: self.checkpoints.epochs_crc(),
-            },
-            moves: self.moves.watch(),
-        })
-    }
-
-    /// Records the flushed offset.
-    pub(super) fn record_flushed(&self) {
-        if let Some(update) = self.durable_update(false) {
-            update.write();
-        }
-    }
-
-    /// Withdraws the promise for offsets below `start`, before they are deleted.
-    pub(super) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
-        let first_base = self.segments[self.segments.index_of(start)].base();
-        self.dir.change_durable(|old| Some(Durable { start, first_base, ..old }))
-    }
-}
-
-impl LogDir {
-    /// Withdraws the promise for offsets from `end` on, before they are truncated.
-    pub(super) fn lower_durable(&self, end: Offset) -> Result<(), Error> {
-        self.change_durable(|old| {
-            let last_epoch = if end < old.flushed { LeaderEpoch::NONE } else { old.last_epoch };
-            let flushed = old.flushed.min(end);
-            let recovery_point = old.recovery_point.min(end);
-            Some(Durable { flushed, last_epoch, recovery_point, ..old })
-        })?;
-        self.shared.epoch_starts.withdraw(self.key, end)
-    }
-
-    /// Changes or removes the log's entry durably, if it has one.
-    pub(super) fn change_durable(
-        &self,
-        change: impl FnOnce(Durable) -> Option<Durable>,
-    ) -> Result<(), Error> {
-        let table = &self.shared.durable;
-        match self.key {
-            Some(key) if table.update(key, |old| old.and_then(change))? => table.sync(),
-            _ => Ok(()),
-        }
     }
 }

@@ -1,10 +1,8 @@
 //! What repair, compaction, retention and truncation borrow of a log to change its segment files.
 //!
-//! It has no access to epochs, producers or settings. [`Log`] brings those in line afterwards.
+//! It has no access to epochs, producers or settings. [`crate::Log`] brings those in line afterwards.
 
 use super::checkpoints::Checkpoints;
-use super::compact::Replaced;
-use super::core::Log;
 use super::dir::LogDir;
 use super::error::Error;
 use super::ledger::Ledger;
@@ -26,16 +24,8 @@ pub(super) struct Editor<'a> {
     pub(super) unsynced: &'a mut Unsynced,
     pub(super) tail: &'a Tail,
     pub(super) moves: &'a Moves,
-    member: &'a Option<Arc<Member>>,
-    checkpoints: &'a mut Checkpoints,
-}
-
-impl Log {
-    pub(super) fn editor(&mut self) -> Editor<'_> {
-        let Self { dir, segments, corruption, replaced, unsynced, tail, moves, member, .. } = self;
-        let checkpoints = &mut self.checkpoints;
-        Editor { dir, segments, corruption, replaced, unsynced, tail, moves, member, checkpoints }
-    }
+    pub(super) member: &'a Option<Arc<Member>>,
+    pub(super) checkpoints: &'a mut Checkpoints,
 }
 
 impl Editor<'_> {
@@ -83,4 +73,12 @@ impl Editor<'_> {
         self.corruption.settle(self.segments.start()..self.segments.end(), self.segments.flushed());
         self.corruption.save(self.dir)
     }
+}
+
+/// Old segments whose files may still be there.
+#[derive(Debug)]
+pub(crate) struct Replaced {
+    /// The segment in whose place they were.
+    pub(super) by: Offset,
+    pub(super) covered: Vec<Offset>,
 }

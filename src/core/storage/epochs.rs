@@ -43,7 +43,7 @@ pub(super) fn vouches(entries: &[(LeaderEpoch, Offset)], successor: Option<Batch
 
 /// The epochs of one log.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Epochs {
+pub struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
     /// Whether the file is older than the entries.
     pub(super) dirty: bool,
@@ -121,13 +121,17 @@ impl Epochs {
         (self.dirty, self.unsaved_from) = (dirty, unsaved_from);
     }
 
-    pub(super) fn latest(&self) -> Option<LeaderEpoch> {
+    /// The newest leader epoch that was assigned or appended.
+    pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|(epoch, _)| *epoch)
     }
 
     /// Records that `epoch` begins at `start`. Later or larger entries contradict it and go. An
     /// epoch that is known already, or unknown as such, changes nothing.
-    pub(super) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
+    ///
+    /// A leader calls this at its election, even before a write (KAFKA-7415). The entry is written
+    /// with the next flush or checkpoint.
+    pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if !epoch.is_known() || self.entries.last().is_some_and(|last| last.0 >= epoch) {
             return;
         }
@@ -158,7 +162,7 @@ impl Epochs {
     }
 
     /// Where the first epoch that is newer than `newest` begins.
-    pub(super) fn first_after(&self, newest: LeaderEpoch) -> Option<Offset> {
+    pub fn first_after(&self, newest: LeaderEpoch) -> Option<Offset> {
         let later = self.entries.partition_point(|entry| entry.0 <= newest);
         self.entries.get(later).map(|entry| entry.1)
     }
@@ -186,7 +190,7 @@ impl Epochs {
     }
 
     /// The epoch in which the record at `offset` was appended.
-    pub(super) fn epoch_for(&self, offset: Offset) -> Option<LeaderEpoch> {
+    pub fn epoch_for(&self, offset: Offset) -> Option<LeaderEpoch> {
         epoch_at(&self.entries, offset)
     }
 
@@ -227,8 +231,9 @@ impl Epochs {
         }
     }
 
-    /// Forgets the epochs that are newer than `newest`: their records count as of the one before.
-    pub(super) fn forget_after(&mut self, newest: LeaderEpoch) {
+    /// Has the records of epochs that are newer than `newest`, which there cannot be, count as of the
+    /// epoch before: for a leader without followers that could know better.
+    pub fn forget_after(&mut self, newest: LeaderEpoch) {
         if let Some(from) = self.first_after(newest) {
             self.entries.retain(|entry| entry.0 <= newest);
             self.changed_from(from);

@@ -101,7 +101,7 @@ impl Error {
 
     /// Whether the disk failed an operation for another reason than a lack of space or descriptors.
     pub fn is_disk_fault(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if !is_shortage(source) && !super::append::is_full(source))
+        matches!(self, Self::Io { source, .. } if !is_shortage(source) && !is_full(source))
     }
 
     /// Names the path that an I/O error happened at.
@@ -193,3 +193,22 @@ pub enum AppendError {
     #[error("the log failed and accepts no more writes: {0}")]
     Failed(String),
 }
+
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// A log has to open on a full disk. Reads detect a hole even without its placeholder.
+pub(super) fn unless_full(result: Result<(), Error>) -> Result<(), Error> {
+    match result {
+        Err(Error::Io { path, source }) if is_full(&source) => {
+            purlin_base::warn!(path = %path.display(), "the disk is full; a recovery step was skipped");
+            Ok(())
+        }
+        other => other,
+    }
+}
+
+/// A violated invariant, for `LogDir::require_order`.
+#[derive(Debug)]
+pub(super) struct Disorder(pub(super) String);

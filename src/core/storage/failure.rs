@@ -2,25 +2,14 @@
 //!
 //! Invariant: a failure is final, and the first one decides the reason and the remedy.
 
-use super::append::is_full;
-use super::core::Log;
 use super::dir::LogDir;
-use super::error::{Error, is_descriptor_shortage};
-use super::segments::Disorder;
+use super::error::{Disorder, Error, is_descriptor_shortage, is_full};
 use std::{fmt, io};
 
 #[derive(Debug, Default)]
 pub(super) struct Failure {
     reason: Option<String>,
     is_reopenable: bool,
-}
-
-impl Log {
-    /// Why the log takes no more writes, if so. Reading goes on.
-    #[must_use]
-    pub fn failure(&self) -> Option<&str> {
-        self.dir.failure.reason.as_deref()
-    }
 }
 
 impl LogDir {
@@ -92,5 +81,9 @@ impl LogDir {
             || (error.kind() == io::ErrorKind::NotFound
                 && self.has_peers
                 && matches!(self.disk.exists(self), Ok(true)))
+    }
+
+    pub(super) fn failure(&self) -> Option<&str> {
+        self.failure.reason.as_deref()
     }
 }

@@ -12,30 +12,27 @@
 
 pub use super::flusher::{FlushTarget, Flusher};
 
-use super::core::Log;
-use super::durable::DurableUpdate;
+use super::durable::{Durable, Key};
 use super::epoch_starts::EpochStarts;
-use super::error::{Error, is_postponed};
-use super::streams::Seat;
+use super::error::Error;
+use super::moves::MoveWatch;
+use super::shared::Shared;
+use super::streams::barrier::Seat;
 use super::wal::{Entry, Member};
 use purlin_base::env::disk::{Disk, DiskFile};
 use purlin_base::types::Offset;
-use purlin_base::types::mutant::Mutant;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-
-/// Something small for each log of a group commit.
-pub(super) type Group<T> = smallvec::SmallVec<T, 8>;
 
 /// What has to be synced; made under the log's lock, run without it, given back to the log.
 #[derive(Debug)]
 #[must_use = "a log whose flush job is lost is never flushed again"]
 pub struct FlushJob {
-    files: Vec<Arc<dyn DiskFile>>,
+    pub(super) files: Vec<Arc<dyn DiskFile>>,
     /// The log's directory, if names have changed.
-    dir: Option<Box<(Arc<dyn Disk>, PathBuf)>>,
-    upto: Offset,
+    pub(super) dir: Option<Box<(Arc<dyn Disk>, PathBuf)>>,
+    pub(super) upto: Offset,
     pub(super) bytes: u64,
     /// `None` unless the log may use the write-ahead log.
     pub(super) member: Option<Arc<Member>>,
@@ -54,11 +51,11 @@ pub(super) struct SmallFlush {
     pub(super) durable: Option<DurableUpdate>,
 }
 
-/// A small flush that is durable and in `durable-offsets`, for [`Log::finish_logged_flush`].
+/// A small flush that is durable and in `durable-offsets`, for [`super::Log::finish_logged_flush`].
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedFlush {
-    upto: Offset,
-    bytes: u64,
+    pub(super) upto: Offset,
+    pub(super) bytes: u64,
 }
 
 impl LoggedFlush {
@@ -108,162 +105,46 @@ impl FlushJob {
     }
 }
 
-impl Log {
-    /// Collects what has to be synced so that all that was appended so far is durable. `None`
-    /// when nothing has to, while another flush of this log is under way, or when the log failed.
-    pub fn start_flush(&mut self) -> Option<FlushJob> {
-        if !self.can_flush() || !self.needs_flush() {
-            return None;
-        }
-        self.start_small_flush().or_else(|| self.start_sync())
+/// An entry that was prepared under the log's lock, to be written without it.
+#[derive(Debug)]
+pub struct DurableUpdate {
+    pub(super) shared: Arc<Shared>,
+    pub(super) key: Key,
+    pub(super) entry: Durable,
+    pub(super) moves: MoveWatch,
+}
+
+impl DurableUpdate {
+    /// Writes the entry, unless the log was truncated or flushed further in the meantime.
+    pub fn write(self) {
+        log_failure(self.shared.durable.update(self.key, |old| self.apply(old)).map(drop));
     }
 
-    /// As [`Self::start_flush`], without the write-ahead log.
-    pub fn start_segment_flush(&mut self) -> Option<FlushJob> {
-        (self.can_flush() && self.needs_flush()).then(|| self.start_sync())?
+    /// As [`Self::write`], for logs of one data directory. Returns whether all were written.
+    pub(super) fn write_all(updates: &[&Self]) -> bool {
+        let Some(first) = updates.first() else { return false };
+        let changes =
+            updates.iter().map(|one| (one.key, |old| one.apply(Some(old)).unwrap_or(old)));
+        let written = first.shared.durable.update_all(changes);
+        let is_complete = matches!(written, Ok(count) if count == updates.len());
+        log_failure(written.map(drop));
+        is_complete
     }
 
-    /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the disk.
-    pub fn start_small_flush(&mut self) -> Option<FlushJob> {
-        let entry = self.can_flush().then(|| self.wal_entry())??;
-        self.segments.active().dirty = false;
-        let mut job = self.job(Vec::new());
-        job.small = Some(Box::new(SmallFlush { entry, durable: self.durable_update(true) }));
-        Some(job)
-    }
-
-    /// Takes back a job of [`Self::start_small_flush`] that has not run. The log must be unchanged since.
-    pub fn abandon_small_flush(&mut self, job: FlushJob) {
-        self.unsynced.abandon_flush(job.bytes, job.epochs.is_some());
-        self.segments.active().dirty = true;
-    }
-
-    /// How far the flush in flight will count. A truncation lowers that.
-    pub fn flush_in_flight(&self) -> Option<Offset> {
-        self.unsynced.in_flight()
-    }
-
-    /// Whether [`Self::start_flush`] has nothing to sync and no failure to report.
-    pub fn is_flushed(&self) -> bool {
-        !self.needs_flush() && self.failure().is_none() && !self.has_failed_in_background()
-    }
-
-    /// The bytes that were appended since the last flush began.
-    pub fn unflushed_bytes(&self) -> u64 {
-        self.unsynced.bytes()
-    }
-
-    fn can_flush(&mut self) -> bool {
-        if self.has_failed_in_background() {
-            let why = self.member.as_ref().and_then(|member| member.failure());
-            self.dir.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
-        }
-        self.failure().is_none() && self.unsynced.in_flight().is_none()
-    }
-
-    /// Starts a flush that syncs the segments.
-    fn start_sync(&mut self) -> Option<FlushJob> {
-        let mut files = self.unsynced.take_files();
-        let last = self.segments.len().saturating_sub(1);
-        let mut unopened = None;
-        for (segment_index, segment) in self.segments.iter_mut().enumerate() {
-            if segment.dirty {
-                match segment.files.log_for_writing() {
-                    Ok(file) => files.push(file),
-                    Err(error) => unopened = Some(error),
-                }
-                segment.dirty = false;
+    fn apply(&self, old: Option<Durable>) -> Option<Durable> {
+        match old {
+            _ if self.moves.has_moved() => old,
+            Some(newer) if newer.flushed > self.entry.flushed => old,
+            Some(Durable { start, first_base, .. }) => {
+                Some(Durable { start, first_base, ..self.entry })
             }
-            if segment_index < last {
-                segment.files.unpin();
-            }
-        }
-        if let Some(error) = unopened {
-            let cause = (!self.needs_replay(&error)).then_some(&error);
-            self.dir.fail_by(&format!("opening a segment to sync it: {error}"), cause);
-            return None;
-        }
-        Some(self.job(files))
-    }
-
-    fn job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
-        let taken = self.unsynced.begin_flush(self.segments.end());
-        FlushJob {
-            files,
-            dir: taken
-                .names
-                .then(|| Box::new((Arc::clone(&self.dir.disk), self.dir.to_path_buf()))),
-            upto: self.segments.end(),
-            bytes: taken.bytes,
-            member: self.wal().and(self.member.clone()),
-            small: None,
-            is_recorded: false,
-            epochs: taken.epochs.then(|| Arc::clone(&self.dir.shared.epoch_starts)),
+            None => Some(self.entry),
         }
     }
+}
 
-    fn needs_flush(&self) -> bool {
-        self.segments.flushed() < self.segments.end()
-            || self.unsynced.has_files_or_names()
-            || self.segments.iter().any(|segment| segment.dirty)
-    }
-
-    /// Whether some records are durable only in the write-ahead log.
-    fn is_logged(&self) -> bool {
-        self.member.as_ref().is_some_and(|member| member.unsynced_from().is_some())
-    }
-
-    /// Whether the error is a missing file whose records only the write-ahead log can restore.
-    /// Only a restart replays that, so reopening the log would not help.
-    fn needs_replay(&self, error: &io::Error) -> bool {
-        error.kind() == io::ErrorKind::NotFound && self.is_logged()
-    }
-
-    /// Takes note of a flush that ended. Gives the flushed offset.
-    ///
-    /// # Errors
-    /// [`Error::Failed`] when the sync failed: the log then takes no more writes, for good.
-    /// [`Error::Io`] when there was no file descriptor or space for a sync: flush again.
-    pub fn finish_flush(&mut self, job: FlushJob, result: io::Result<()>) -> Result<Offset, Error> {
-        if result.as_ref().is_err_and(is_postponed) {
-            self.unsynced.end_flush();
-            self.unsynced.note_files(job.files);
-            self.unsynced.note_names();
-            return result.map(|()| self.segments.flushed()).map_err(Error::io(&self.dir));
-        }
-        if let Err(error) = result
-            && !Mutant::SyncErrorIgnored.is_active()
-        {
-            // A missing file fails before the fsync, whose own errors are final even on a full disk.
-            let may_reopen = error.kind() == io::ErrorKind::NotFound && !self.needs_replay(&error);
-            self.dir.fail_by(&format!("a sync failed: {error}"), may_reopen.then_some(&error));
-        }
-        self.end_flush(job.upto, job.bytes)
-    }
-
-    /// As [`Self::finish_flush`].
-    pub fn finish_logged_flush(&mut self, flush: LoggedFlush) -> Result<Offset, Error> {
-        self.end_flush(flush.upto, flush.bytes)
-    }
-
-    fn end_flush(&mut self, upto: Offset, bytes: u64) -> Result<Offset, Error> {
-        let limit = self.unsynced.end_flush().unwrap_or(Offset::ZERO);
-        self.dir.check_failure()?;
-        self.dir.require_order(self.segments.raise_flushed(upto.min(limit)))?;
-        self.dir.shared.note_flushed(bytes);
-        Ok(self.segments.flushed())
-    }
-
-    /// Makes everything durable in the log's own files, here and now.
-    pub(super) fn flush_now(&mut self) -> Result<(), Error> {
-        self.dir.check_failure()?;
-        if self.can_flush()
-            && (self.is_logged() || self.needs_flush())
-            && let Some(job) = self.start_sync()
-        {
-            let result = job.run();
-            self.finish_flush(job, result)?;
-        }
-        self.dir.check_failure()
+fn log_failure(written: Result<(), Error>) {
+    if let Err(error) = written {
+        purlin_base::debug!(%error, "the flushed offset was not recorded");
     }
 }

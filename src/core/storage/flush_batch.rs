@@ -3,8 +3,8 @@
 //! Otherwise the first append would start a sync of the write-ahead log for itself, and the rest of
 //! the request would need a second one.
 
-use super::flush::Group;
 use super::flusher::{FlushTarget, Flusher};
+use super::group::Group;
 use purlin_base::env::wakeups;
 use std::cell::RefCell;
 use std::sync::Arc;

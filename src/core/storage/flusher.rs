@@ -4,10 +4,10 @@
 //! with one sync, and leaves the rest to other threads. It never waits for a log's lock, whose
 //! holder may be stuck in a write. [Streams](super::streams) have threads of their own.
 
-use super::durable::DurableUpdate;
-use super::flush::{FlushJob, Group};
+use super::flush::{DurableUpdate, FlushJob};
 use super::flush_batch;
 use super::flush_delay::FlushDelay;
+use super::group::Group;
 use super::pipelining::Pipelining;
 use super::streams::{Logged, Next, StreamQueue, Turn};
 use purlin_base::env::batch_waker::BatchWaker;
@@ -16,13 +16,12 @@ use purlin_base::env::sync::{Condvar, Mutex, MutexGuard};
 use purlin_base::env::{spawn, wakeups};
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
-use std::fmt;
-use std::io;
 use std::mem::{replace, take};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
+use std::{fmt, io};
 
 /// A log that can be flushed, with its lock inside.
 pub trait FlushTarget: Send + Sync {

@@ -3,9 +3,6 @@
 //! Invariant: a large batch is paid for from before it is read until it is dropped. So a node's
 //! memory does not grow with the number of jobs that meet one.
 
-use super::error::Error;
-use super::read::ReadPlan;
-use bytes::Bytes;
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::spawn;
 use purlin_base::types::memory::{MemoryBudget, Pool};
@@ -14,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 /// Batches up to this size are read without paying.
-const FREE_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(super) const FREE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Shorter than the deadlines of the calls that audits and repairs make.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -55,23 +52,6 @@ impl JobMemory {
             spawn::in_place(|| runtime.block_on(turn))
         };
         self.0.try_take(bytes).or_else(wait).map(Some).ok_or(MemoryTaken)
-    }
-
-    /// As [`ReadPlan::execute`]. The last slice of a large batch gives its memory back.
-    pub fn read(
-        &self,
-        mut plan: ReadPlan,
-        queueing: Queueing,
-    ) -> Result<Result<Bytes, Error>, MemoryTaken> {
-        let bytes = match plan.execute_within(FREE_BYTES_MAX, ReadPlan::execute) {
-            Ok(small) => return Ok(small),
-            Err(bytes) => bytes,
-        };
-        let lease = self.reserve(bytes, queueing)?;
-        Ok(plan.execute().map(|batch| match lease {
-            Some(lease) => lease.attach(batch),
-            None => batch,
-        }))
     }
 }
 

@@ -6,11 +6,9 @@
 //! Invariant: after a successful [`Ledger::save`], the file says what the ledger does, unless the
 //! disk is full.
 
-use super::append::is_full;
 use super::checkpoint::{encode_rows, parse_rows};
-use super::corruption::{CorruptRange, CorruptionKind};
 use super::dir::LogDir;
-use super::error::Error;
+use super::error::{Error, is_full};
 use super::files;
 use super::shared::Shared;
 use purlin_base::env::disk::Disk;
@@ -245,4 +243,24 @@ impl Content {
         });
         Some(encode_rows(std::iter::once(lowest.to_string()).chain(rows)))
     }
+}
+
+/// How certain it is that a range held durable records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CorruptionKind {
+    /// A power loss during unacknowledged writes looks the same.
+    Suspect,
+    /// The records were flushed, or no interrupted write explains their state.
+    Corrupt,
+}
+
+/// Offsets that a log once had and cannot serve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CorruptRange {
+    /// The first offset.
+    pub from: Offset,
+    /// The offset after the last.
+    pub upto: Offset,
+    /// How certain the loss is.
+    pub kind: CorruptionKind,
 }

@@ -71,7 +71,7 @@ impl Log {
             active.write_waiting();
         }
         self.editor().settle_corruption()?;
-        self.repair_indexes()?;
+        self.segments.repair_indexes(&self.config)?;
         self.derived().update_txn_checksums();
         if self.checkpoints.is_writing() {
             return Ok(None);
@@ -159,5 +159,21 @@ impl Log {
             segment.files.close();
         }
         Ok(self.segments.end())
+    }
+
+    /// Disk space that is set aside for later appends.
+    pub fn unused_bytes(&self) -> u64 {
+        self.segments.back().map_or(0, |active| active.blocks_end.saturating_sub(active.size))
+    }
+
+    /// Gives that space back. After an error it stays set aside.
+    pub fn release_unused(&mut self) -> io::Result<()> {
+        if self.failure().is_some() || self.unused_bytes() == 0 {
+            return Ok(());
+        }
+        let active = self.segments.active();
+        // No batch changes, so nothing new needs a sync.
+        let was_dirty = active.dirty;
+        active.trim().map(|()| active.dirty = was_dirty)
     }
 }

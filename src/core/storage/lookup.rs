@@ -4,8 +4,10 @@ use super::config::TimestampedOffset;
 use super::core::Log;
 use super::error::Error;
 use super::gap_index::GapIndex;
+use super::ledger::Ledger;
 use super::records;
 use super::segment::Segment;
+use super::segments::Segments;
 use super::walk::{Item, Walker};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, TimestampMs};
@@ -13,7 +15,22 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::atomic::Ordering;
 
+/// Searches a log's records by their timestamps.
+#[derive(Debug)]
+pub struct TimeLookup<'a> {
+    segments: &'a Segments,
+    corruption: &'a Ledger,
+}
+
 impl Log {
+    /// For look-ups by timestamp.
+    #[must_use]
+    pub fn by_time(&self) -> TimeLookup<'_> {
+        TimeLookup { segments: &self.segments, corruption: &self.corruption }
+    }
+}
+
+impl TimeLookup<'_> {
     /// The first record before `upto` whose timestamp is `target` or later.
     ///
     /// # Errors

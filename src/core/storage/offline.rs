@@ -2,16 +2,16 @@
 
 use super::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
 use super::config::LogConfig;
-use super::core::{Log, OpenHints};
-use super::corruption::{CorruptRange, CorruptionKind};
+use super::core::Log;
 use super::durable::{Durable, Key, key_of};
 use super::error::Error;
 use super::files::{FileKind, copy_range, parse_name, path_of};
 use super::gap_index::GapIndex;
-use super::ledger::Ledger;
-use super::open::{Listing, is_set_aside};
+use super::hints::{OpenHints, Redundancy};
+use super::ledger::{CorruptRange, CorruptionKind, Ledger};
+use super::listing::{Listing, is_set_aside};
 use super::read_only::ReadOnly;
-use super::recovery_scan::{Action, Evidence, RecoveryScan, Redundancy};
+use super::recovery_scan::{Action, Evidence, RecoveryScan};
 use super::shared::Shared;
 use super::unreadable::BadBlocks;
 use super::wal::{self, Contents, Overlay, WalBounds};
@@ -314,10 +314,10 @@ impl Log {
     /// Verifies every segment, and gives up all damaged ranges: readers skip them from now on.
     pub(super) fn accept_losses(&mut self) -> Result<(), Error> {
         self.scrub_all()?;
-        for hole in self.holes().collect::<Vec<_>>() {
+        for hole in self.corrupt_ranges().holes().collect::<Vec<_>>() {
             self.skip_hole(hole.from, true)?;
         }
-        self.skip_missing_tail(self.latest_epoch().unwrap_or(LeaderEpoch::NONE))?;
+        self.skip_missing_tail(self.epochs.latest().unwrap_or(LeaderEpoch::NONE))?;
         self.flush_now()?;
         self.editor().settle_corruption()
     }

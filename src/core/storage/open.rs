@@ -4,19 +4,19 @@
 
 use super::compact::end_replacements;
 use super::config::LogConfig;
-use super::core::{Log, OpenHints, RecoveryReport};
-use super::corruption::CorruptionKind;
+use super::core::Log;
 use super::dir::LogDir;
-use super::durable::{Durable, Key, key_of};
+use super::durable::{Durable, key_of};
 use super::epoch_reader::Disputed;
 use super::epochs::Epochs;
-use super::error::Error;
-use super::files::{FileKind, parse_name, unless_missing};
-use super::ledger::Ledger;
+use super::error::{Error, unless_full};
+use super::files::{FileKind, parse_name};
+use super::hints::{OpenHints, RecoveryReport, Redundancy};
+use super::ledger::{CorruptionKind, Ledger};
+use super::listing::Listing;
 use super::producers::Producers;
 use super::quarantine::Reason;
-use super::recover::unless_full;
-use super::recovery_scan::{Evidence, Redundancy};
+use super::recovery_scan::Evidence;
 use super::segment::Segment;
 use super::segments::Segments;
 use super::shared::Shared;
@@ -27,7 +27,7 @@ use super::{checkpoint, old_logs};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
 use purlin_base::ordered::CollectTree as _;
-use purlin_base::types::{Offset, TopicId, TopicPartition};
+use purlin_base::types::{Offset, TopicId};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -35,32 +35,7 @@ use std::sync::Arc;
 /// Endings of files that an earlier process did not finish with.
 const LEFTOVERS: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
 
-/// The files of a log's directory.
-pub(super) struct Listing {
-    names: BTreeSet<String>,
-    /// Base offsets of the segments, in order.
-    pub(super) bases: Vec<Offset>,
-}
-
 impl Listing {
-    /// A missing directory is empty.
-    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
-        let entries = unless_missing(disk.list(dir)).map_err(Error::io(dir))?;
-        let names = entries
-            .into_iter()
-            .filter(|entry| !entry.is_dir)
-            .map(|entry| entry.name)
-            .collect_tree();
-        let mut listing = Self { names, bases: Vec::new() };
-        listing.bases = listing.offsets_of(FileKind::Log).collect();
-        Ok(listing)
-    }
-
-    fn offsets_of(&self, kind: FileKind) -> impl Iterator<Item = Offset> {
-        let parsed = self.names.iter().filter_map(|name| parse_name(name));
-        parsed.filter(move |file| file.1 == kind).map(|file| file.0)
-    }
-
     /// The base offset of the first segment, if it is gone and retention cannot have removed it.
     /// With `has_peers` a doubt counts as a loss: a leader imposes its log start on intact replicas.
     pub(super) fn missing_first(
@@ -82,16 +57,6 @@ impl Listing {
         };
         base.filter(|base| *base < first).map(|base| base.max(first.plus(-i64::from(i32::MAX))))
     }
-}
-
-/// Whether the node has renamed a directory of this replica, to delete it or as a stray.
-pub(super) fn is_set_aside(disk: &dyn Disk, logs_dir: &Path, key: Key) -> Result<bool, Error> {
-    let (topic_id, index) = key;
-    let mark = format!(".{topic_id}");
-    // A long name is shortened, and loses its partition number.
-    let is_its = |name: &str| TopicPartition::parse(name).is_none_or(|one| one.partition == index);
-    let names = unless_missing(disk.list(logs_dir)).map_err(Error::io(logs_dir))?;
-    Ok(names.iter().any(|entry| entry.name.split_once(&mark).is_some_and(|(name, _)| is_its(name))))
 }
 
 /// The log start offset that was recorded last, preferring the record with a checksum.
@@ -226,8 +191,10 @@ impl Recovery {
             unless_full(old_logs::remove_mark(&log.dir))?;
         }
         report.corrupt_from = log.corrupt_from();
-        report.lost_flushed |=
-            log.missing_tail().is_some_and(|tail| tail.kind == CorruptionKind::Corrupt);
+        report.lost_flushed |= log
+            .corrupt_ranges()
+            .missing_tail()
+            .is_some_and(|tail| tail.kind == CorruptionKind::Corrupt);
         if report.truncated_bytes > 0 || report.removed_segments > 0 || report.corrupt_batches > 0 {
             purlin_base::warn!(
                 dir = %log.dir.display(),

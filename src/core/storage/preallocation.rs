@@ -11,11 +11,10 @@
 //!   closed has none.
 //! - Nobody reads beyond [`Segment::size`], so what lies in the room is never taken for a batch.
 
-use super::append::is_full;
-use super::error::{Error, is_descriptor_shortage};
-use super::scan::{Scanner, Step};
+use super::error::{Error, is_descriptor_shortage, is_full};
+use super::scan::{Scanner, Step, is_zero_filled};
 use super::segment::Segment;
-use crate::limits::{SCAN_BUFFER_BYTES, SEGMENT_AHEAD_BYTES_MAX};
+use crate::limits::SEGMENT_AHEAD_BYTES_MAX;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::limits::SEGMENT_PREALLOCATION_BYTES_MAX;
 use purlin_base::types::Offset;
@@ -130,40 +129,4 @@ impl Segment {
         }
         Ok(())
     }
-}
-
-impl super::Log {
-    /// Disk space that is set aside for later appends.
-    pub fn unused_bytes(&self) -> u64 {
-        self.segments.back().map_or(0, |active| active.blocks_end.saturating_sub(active.size))
-    }
-
-    /// Gives that space back. After an error it stays set aside.
-    pub fn release_unused(&mut self) -> io::Result<()> {
-        if self.failure().is_some() || self.unused_bytes() == 0 {
-            return Ok(());
-        }
-        let active = self.segments.active();
-        // No batch changes, so nothing new needs a sync.
-        let was_dirty = active.dirty;
-        active.trim().map(|()| active.dirty = was_dirty)
-    }
-}
-
-/// Whether a file has nothing but zeros between two positions.
-pub(crate) fn is_zero_filled(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<bool> {
-    let mut buffer = vec![0; SCAN_BUFFER_BYTES];
-    let mut at = from;
-    while at < end {
-        let want = buffer.len().min(usize::try_from(end - at).unwrap_or(usize::MAX));
-        let read = file.read_at(&mut buffer[..want], at)?;
-        if buffer[..read].iter().any(|byte| *byte != 0) {
-            return Ok(false);
-        }
-        if read < want {
-            break;
-        }
-        at += read as u64;
-    }
-    Ok(true)
 }

@@ -4,14 +4,11 @@
 //! durable record of a loss, which health reports until an operator acknowledges it. At the size
 //! limit, files of milder reasons go first, then older ones; the record of a loss is only emptied.
 
-use super::append::is_full;
-use super::core::Log;
 use super::dir::LogDir;
-use super::error::Error;
+use super::error::{Error, is_full};
 use super::files::{FileKind, copy_range, parse_name, unless_missing};
-use super::preallocation::is_zero_filled;
+use super::scan::is_zero_filled;
 use super::segment_files::SegmentFiles;
-use super::segments::Segments;
 use super::walk::{End, Extent, Item, Walker};
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
@@ -373,33 +370,6 @@ impl Quarantine {
             self.disk.sync_dir(dir)?;
         }
         Ok(size)
-    }
-}
-
-impl Log {
-    /// Quarantines the batches that truncating to `offset` would remove.
-    pub fn quarantine_from(&self, offset: Offset, reason: Reason) -> Result<(), Error> {
-        let offset = offset.max(self.segments.start());
-        if offset >= self.segments.end() {
-            return Ok(());
-        }
-        let segment_index = self.segments.index_of(offset);
-        let (position, _) = self.truncation_point(segment_index, offset)?;
-        self.dir.quarantine(
-            offset..self.segments.end(),
-            reason,
-            &self.segments.pieces_from(segment_index, position),
-        )
-    }
-}
-
-impl Segments {
-    /// The log's bytes from a position of the segment at `segment_index` on.
-    pub(super) fn pieces_from(&self, segment_index: usize, mut position: u64) -> Vec<Piece<'_>> {
-        let segments = self.range(segment_index..);
-        segments
-            .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))
-            .collect()
     }
 }
 

@@ -17,6 +17,7 @@ use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::GapIndex;
 use super::index::PositionEntry;
+use super::job_memory::{FREE_BYTES_MAX, JobMemory, MemoryTaken, Queueing};
 use super::moves::MoveWatch;
 use super::page_window::{Access, Readers};
 use super::placeholder::is_placeholder;
@@ -183,6 +184,19 @@ impl Log {
         }
         found.sort_unstable();
         Ok(found)
+    }
+
+    /// The batches of [`Self::read`] up to the log end, if there are any and the tail cache holds them.
+    pub fn read_cached(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Option<Batches> {
+        let offsets = self.segments.start()..self.segments.end();
+        offsets
+            .contains(&from)
+            .then(|| self.tail.read(from, offsets.end, bytes_max, at_least_one))?
     }
 }
 
@@ -551,6 +565,25 @@ impl Segments {
     pub fn has_txn_index_from(&self, from: Offset) -> bool {
         let mut later = self.range(self.index_of(from)..);
         later.any(|segment| segment.has_txn_index || segment.files.is_txn_index_suspect())
+    }
+}
+
+impl JobMemory {
+    /// As [`ReadPlan::execute`]. The last slice of a large batch gives its memory back.
+    pub fn read(
+        &self,
+        mut plan: ReadPlan,
+        queueing: Queueing,
+    ) -> Result<Result<Bytes, Error>, MemoryTaken> {
+        let bytes = match plan.execute_within(FREE_BYTES_MAX, ReadPlan::execute) {
+            Ok(small) => return Ok(small),
+            Err(bytes) => bytes,
+        };
+        let lease = self.reserve(bytes, queueing)?;
+        Ok(plan.execute().map(|batch| match lease {
+            Some(lease) => lease.attach(batch),
+            None => batch,
+        }))
     }
 }
 

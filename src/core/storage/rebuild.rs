@@ -1,6 +1,7 @@
 //! Producers and aborted transactions, from the newest producer snapshot and the batches behind it.
 
 use super::append::aborted;
+use super::checkpoints::Resume;
 use super::config::AbortedTransaction;
 use super::core::Log;
 use super::dir::LogDir;
@@ -9,14 +10,12 @@ use super::files::{FileKind, path_of};
 use super::placeholder::is_filler;
 use super::producers::{self, Producers};
 use super::records;
-use super::resume::Resume;
 use super::segment::Segment;
 use super::segments::Segments;
 use super::tail::Tail;
 use super::txn_index::TxnBasis;
 use super::unsynced::Unsynced;
 use super::walk::{Item, Walker};
-use crate::limits;
 use purlin_base::env::disk::OpenMode;
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{Offset, ProducerId, TimestampMs};

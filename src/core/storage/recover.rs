@@ -5,19 +5,20 @@
 //! rebuilt from the intact batches. After a clean stop only the end of the log is read, and after a
 //! crash only what follows the recovery checkpoint.
 
-use super::append::is_full;
 use super::checkpoint::read_topic_id;
-use super::corruption::CorruptionKind;
+use super::checkpoints::Resume;
 use super::epoch_reader::EpochReader;
-use super::error::Error;
+use super::error::{Error, unless_full};
 use super::files::copy_range;
 use super::gap_index::GapIndex;
+use super::hints::Redundancy;
+use super::ledger::CorruptionKind;
 use super::open::Recovery;
 use super::page_window::{Access, whole_steps};
-use super::preallocation::is_zero_filled;
 use super::quarantine::Reason;
-use super::recovery_scan::{Action, Evidence, Finding, Plan, RecoveryScan, Redundancy};
-use super::resume::Resume;
+use super::recovery_scan::{Action, Evidence, Finding, Plan, RecoveryScan};
+use super::resume;
+use super::scan::is_zero_filled;
 use super::segment::{Indexed, Segment};
 use super::segments::Segments;
 use super::walk::{Item, Walker};
@@ -242,23 +243,20 @@ impl Recovery {
         }
         Ok(())
     }
+
+    /// The checkpoint in the segment at `segment_index`, if it can be trusted.
+    pub(super) fn read_resume(&self, segment_index: usize) -> Result<Option<Resume>, Error> {
+        let Some(durable) = self.durable.filter(|_| self.log.corruption.is_empty()) else {
+            return Ok(None);
+        };
+        resume::read(&self.log.dir, &self.log.segments[segment_index], durable.recovery_point)
+    }
 }
 
 fn reason_of(kind: CorruptionKind) -> Reason {
     match kind {
         CorruptionKind::Suspect => Reason::Suspect,
         CorruptionKind::Corrupt => Reason::Corrupt,
-    }
-}
-
-/// A log has to open on a full disk. Reads detect a hole even without its placeholder.
-pub(super) fn unless_full(result: Result<(), Error>) -> Result<(), Error> {
-    match result {
-        Err(Error::Io { path, source }) if is_full(&source) => {
-            purlin_base::warn!(path = %path.display(), "the disk is full; a recovery step was skipped");
-            Ok(())
-        }
-        other => other,
     }
 }
 

@@ -3,11 +3,11 @@
 //! A power loss leaves unsynced sectors as zeros or beyond the end of the file, in any order. It
 //! never touches bytes below the flushed offset, and it does not flip bits.
 
-use super::core::OpenHints;
-use super::corruption::{CorruptRange, CorruptionKind};
 use super::durable::Durable;
 use super::epoch_reader::UnverifiedBatch;
 use super::gap_index::GapIndex;
+use super::hints::{OpenHints, Redundancy};
+use super::ledger::{CorruptRange, CorruptionKind};
 use super::walk::{End, Extent, Hole, Item, Jumps, MAGIC_AT, Walker};
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use purlin_base::env::disk::DiskFile;
@@ -18,18 +18,6 @@ use purlin_base::types::mutant::Mutant;
 use std::io;
 
 const SECTOR_BYTES: u64 = 512;
-
-/// Whether other copies of a log exist.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Redundancy {
-    /// Nothing is known about the log's owner. Recovery leaves no hole above the flushed offset.
-    #[default]
-    Unknown,
-    /// A partition's only replica. Recovery keeps every intact batch that may have been acknowledged.
-    Sole,
-    /// A replica with peers, which hold every acknowledged record that it truncates.
-    Replicated,
-}
 
 /// What is known from outside the segments.
 #[derive(Debug, Clone, Copy)]

@@ -4,13 +4,15 @@
 //! The file is a hint, overwritten in place and never synced. It counts only if its offset is known
 //! to be durable, and the batch before it, the indexes and the aborted transactions still match.
 
+use super::checkpoints::Resume;
 use super::config::AbortedTransaction;
 use super::core::Log;
+use super::dir::LogDir;
 use super::error::Error;
 use super::index::TimeEntry;
-use super::open::Recovery;
 use super::producers::{Producers, Stored};
 use super::scan::{Scanner, Step};
+use super::segment::Segment;
 use super::txn_index;
 use crate::limits::SMALL_FILE_BYTES_MAX;
 use purlin_base::binary::{self, FIXINT};
@@ -43,17 +45,6 @@ struct Content {
     indexes: [(u64, Option<Offset>); 2],
     aborted_crc: u32,
     producers: Stored,
-}
-
-/// A verified checkpoint.
-#[derive(Debug)]
-pub(super) struct Resume {
-    /// Position and offset of the first batch to read.
-    pub(super) cursor: (u64, Offset),
-    pub(super) max: TimeEntry,
-    pub(super) index_entries: [u64; 2],
-    pub(super) aborted: Vec<AbortedTransaction>,
-    pub(super) producers: Producers,
 }
 
 /// `None` if the file would be too large to be read again.
@@ -124,44 +115,39 @@ impl Log {
     }
 }
 
-impl Recovery {
-    /// The checkpoint in the segment at `segment_index`, if it can be trusted.
-    pub(super) fn read_resume(&self, segment_index: usize) -> Result<Option<Resume>, Error> {
-        let Some(durable) = self.durable.filter(|_| self.log.corruption.is_empty()) else {
-            return Ok(None);
-        };
-        let bytes = self.log.dir.read_derived(&self.log.dir.join(FILE))?;
-        let segment = &self.log.segments[segment_index];
-        let Some(content) = bytes.and_then(|bytes| decode(&bytes)).filter(|content| {
-            content.segment == segment.base()
-                && content.position <= segment.size
-                && (content.offset <= durable.recovery_point
-                    || Mutant::UnsyncedCheckpointTrusted.is_active())
-        }) else {
-            return Ok(None);
-        };
-        let Content { position, offset, last_batch: (at, crc, epoch), indexes, .. } = content;
-        let file = segment.files.log().map_err(segment.io())?;
-        let last = Scanner::new(&*file, at, position).step().map_err(segment.io())?;
-        let Step::Batch { header } = last else { return Ok(None) };
-        let [(positions, last_position), (times, last_time)] = indexes;
-        let files = &segment.files;
-        let matches = (header.crc, header.leader_epoch, header.next_offset())
-            == (crc, epoch, offset)
-            && at + header.total_bytes() as u64 == position
-            && segment.positions.last_of(files, positions).map(|entry| entry.offset)
-                == last_position
-            && segment.times.last_of(files, times).map(|entry| entry.offset) == last_time;
-        let aborted = aborted_before(txn_index::stored(segment), offset);
-        let aborted = aborted.filter(|(_, crc)| matches && *crc == content.aborted_crc);
-        Ok(aborted.map(|(aborted, _)| Resume {
-            cursor: (position, offset),
-            max: TimeEntry { timestamp: content.max.0, offset: content.max.1 },
-            index_entries: [positions, times],
-            aborted,
-            producers: Producers::from_stored(content.producers, self.log.dir.clock.now()),
-        }))
-    }
+/// The checkpoint in `segment`, if it matches the segment and is not beyond `recovery_point`.
+pub(super) fn read(
+    dir: &LogDir,
+    segment: &Segment,
+    recovery_point: Offset,
+) -> Result<Option<Resume>, Error> {
+    let bytes = dir.read_derived(&dir.join(FILE))?;
+    let Some(content) = bytes.and_then(|bytes| decode(&bytes)).filter(|content| {
+        content.segment == segment.base()
+            && content.position <= segment.size
+            && (content.offset <= recovery_point || Mutant::UnsyncedCheckpointTrusted.is_active())
+    }) else {
+        return Ok(None);
+    };
+    let Content { position, offset, last_batch: (at, crc, epoch), indexes, .. } = content;
+    let file = segment.files.log().map_err(segment.io())?;
+    let last = Scanner::new(&*file, at, position).step().map_err(segment.io())?;
+    let Step::Batch { header } = last else { return Ok(None) };
+    let [(positions, last_position), (times, last_time)] = indexes;
+    let files = &segment.files;
+    let matches = (header.crc, header.leader_epoch, header.next_offset()) == (crc, epoch, offset)
+        && at + header.total_bytes() as u64 == position
+        && segment.positions.last_of(files, positions).map(|entry| entry.offset) == last_position
+        && segment.times.last_of(files, times).map(|entry| entry.offset) == last_time;
+    let aborted = aborted_before(txn_index::stored(segment), offset);
+    let aborted = aborted.filter(|(_, crc)| matches && *crc == content.aborted_crc);
+    Ok(aborted.map(|(aborted, _)| Resume {
+        cursor: (position, offset),
+        max: TimeEntry { timestamp: content.max.0, offset: content.max.1 },
+        index_entries: [positions, times],
+        aborted,
+        producers: Producers::from_stored(content.producers, dir.clock.now()),
+    }))
 }
 
 #[cfg(test)]

@@ -4,13 +4,12 @@
 
 use super::ages::Ages;
 use super::config::LogConfig;
-use super::core::{Log, Removed};
+use super::core::Log;
 use super::editor::Editor;
 use super::error::Error;
-use super::files::FileKind;
 use super::ledger::Ledger;
 use super::segment::Segment;
-use super::segments::Segments;
+use super::segments::{Removed, Segments, remove_segment};
 use purlin_base::env::clock::Clock;
 use purlin_base::protocol::records::TimestampKind;
 use purlin_base::types::pauses::PartitionPauses;
@@ -59,7 +58,7 @@ impl Log {
                 .filter(|ms| now.since(self.ages.process_start(&*self.dir.clock)).0 >= *ms);
             self.producers.expire(now, expiration_ms.unwrap_or(i64::MAX), high_watermark);
         }
-        self.repair_indexes()?;
+        self.segments.repair_indexes(&self.config)?;
         if start == self.segments.end() && self.segments.active().size > 0 {
             // All of it goes: what is appended next needs a segment.
             let rolled = self.roll(self.segments.end()).map_err(Error::io(&self.dir));
@@ -80,17 +79,6 @@ impl Log {
         self.producers.note_start(start);
         self.epochs.truncate_from_start(start);
         self.tail.drop_before(start);
-        Ok(())
-    }
-
-    /// Builds anew the indexes that were found damaged.
-    pub(super) fn repair_indexes(&mut self) -> Result<(), Error> {
-        let interval = u64::from(self.config.index_interval_bytes);
-        for segment in self.segments.iter_mut() {
-            if segment.files.suspect.load(Ordering::Relaxed) {
-                segment.rebuild_indexes(interval)?;
-            }
-        }
         Ok(())
     }
 }
@@ -234,17 +222,21 @@ impl Editor<'_> {
     }
 }
 
-/// Removes a segment's files, durably.
-pub(super) fn remove_segment(segment: &Segment) -> Result<Removed, Error> {
-    let path = segment.files.path(FileKind::Log);
-    segment.files.remove().map_err(Error::io(&path))?;
-    Ok(Removed { base_offset: segment.base(), bytes: segment.size, path })
-}
-
 impl Segments {
     /// Segments at the front that end at or before `start`; the last is kept.
     fn segments_below(&self, start: Offset) -> usize {
         let last = self.len().saturating_sub(1);
         (0..last).take_while(|segment_index| self.end_of(*segment_index) <= start).count()
+    }
+
+    /// Builds anew the indexes that were found damaged.
+    pub(super) fn repair_indexes(&mut self, config: &LogConfig) -> Result<(), Error> {
+        let interval = u64::from(config.index_interval_bytes);
+        for segment in self.iter_mut() {
+            if segment.files.suspect.load(Ordering::Relaxed) {
+                segment.rebuild_indexes(interval)?;
+            }
+        }
+        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Walking over the batches of a segment file, front to back.
 
-use crate::limits;
+use crate::limits::{self, SCAN_BUFFER_BYTES};
 use purlin_base::env::disk::DiskFile;
 use purlin_base::protocol::records::BatchHeader;
 use std::io;
@@ -79,4 +79,22 @@ impl<'a> Scanner<'a> {
         let have = self.buffer.get(from..).unwrap_or_default();
         Ok(&have[..count.min(have.len())])
     }
+}
+
+/// Whether a file has nothing but zeros between two positions.
+pub(crate) fn is_zero_filled(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<bool> {
+    let mut buffer = vec![0; SCAN_BUFFER_BYTES];
+    let mut at = from;
+    while at < end {
+        let want = buffer.len().min(usize::try_from(end - at).unwrap_or(usize::MAX));
+        let read = file.read_at(&mut buffer[..want], at)?;
+        if buffer[..read].iter().any(|byte| *byte != 0) {
+            return Ok(false);
+        }
+        if read < want {
+            break;
+        }
+        at += read as u64;
+    }
+    Ok(true)
 }

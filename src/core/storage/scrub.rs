@@ -9,8 +9,8 @@ use super::index_check::IndexCheck;
 use super::ledger::Ledger;
 use super::moves::MoveWatch;
 use super::placeholder::placeholder;
-use super::preallocation::is_zero_filled;
 use super::quarantine::Reason;
+use super::scan::is_zero_filled;
 use super::segment::Segment;
 use super::segment_files::SegmentFiles;
 use super::segments::Segments;
@@ -251,7 +251,7 @@ impl Log {
         }
         if has_healed || job.has_wrong_index {
             segment.files.distrust("it does not match the batches");
-            self.repair_indexes()?;
+            self.segments.repair_indexes(&self.config)?;
         }
         let segment = &self.segments[segment_index];
         let path = segment.files.path(FileKind::TxnIndex);

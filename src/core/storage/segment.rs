@@ -1,17 +1,20 @@
 //! One segment: a run of batches in one file, and the indexes over it.
 
+use super::checkpoints::Resume;
 use super::column::{Column, find_written};
-use super::compact::Finished;
 use super::dir::LogDir;
 use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::{self, Gaps};
 use super::index::{PositionEntry, TimeEntry};
 use super::preallocation::blocks_ahead;
-use super::resume::Resume;
 use super::scan::{Scanner, Step};
 use super::segment_files::SegmentFiles;
+use super::stage::Push;
 use super::walk::{End, Extent, Walker};
+use crate::limits::SEGMENT_AHEAD_BYTES_MAX;
+use crate::limits::wal::RESERVED_BYTES_MIN;
+use bytes::Bytes;
 use purlin_base::env::disk::{DiskFile, OpenMode};
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::BatchHeader;
@@ -142,18 +145,7 @@ impl Segment {
         Ok(segment)
     }
 
-    /// A segment that compaction has written, and whose files have their names now.
-    pub(super) fn replacing(dir: &LogDir, written: Finished, created: TimestampMs) -> Self {
-        let files = SegmentFiles::new(dir, written.base);
-        let mut segment = Self::with_files(files, written.size, created);
-        segment.has_txn_index = written.has_txn_index;
-        segment.txn_crc = written.txn_crc;
-        segment.files.set_has_gap_index(written.has_gap_index);
-        segment.set_timestamps(&written.indexed);
-        segment
-    }
-
-    fn set_timestamps(&mut self, found: &Indexed) {
+    pub(super) fn set_timestamps(&mut self, found: &Indexed) {
         self.max = found.max.map(OnceLock::from).unwrap_or_default();
         self.first_timestamp = found.first_timestamp.map(OnceLock::from).unwrap_or_default();
     }
@@ -415,5 +407,28 @@ impl Segment {
         self.first_timestamp = OnceLock::new();
         self.max()?;
         Ok(())
+    }
+
+    /// Queues `bytes`, and first reserves disk space if it has run out: as much again as the segment
+    /// has. Returns whether they were queued.
+    pub(super) fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, is_cached: bool) -> bool {
+        let Some(file) = self.files.pinned() else { return false };
+        let end = self.size + bytes.len() as u64;
+        let is_deferred = file.can_defer(bytes.len() as u64) && self.files.has_ample_space();
+        if !is_deferred && file.lacks_space_for(end) {
+            let ahead = end.clamp(RESERVED_BYTES_MIN, SEGMENT_AHEAD_BYTES_MAX);
+            let reserved = self.size - file.queued_bytes()..end.max(segment_bytes.min(end + ahead));
+            if self.files.can_set_aside(reserved.end - reserved.start) {
+                // Also after a failure, which may leave some blocks behind.
+                self.blocks_end = self.blocks_end.max(reserved.end);
+                // Without a reservation the caller writes, and reports a full disk.
+                let _ = spawn::in_place(|| file.reserve(reserved));
+            }
+        }
+        let is_queued = file.push(bytes, self.size, Push { is_cached, is_deferred });
+        if is_queued {
+            self.length = self.length.max(end);
+        }
+        is_queued
     }
 }

@@ -7,14 +7,17 @@
 //! The second does not hold during recovery, or between a truncation below `start` and the restart
 //! that follows it. The last base offset may be above `end`: a roll precedes a jump in offsets.
 
-use super::error::Error;
-use super::retain::remove_segment;
+use super::error::{Disorder, Error};
+use super::files::FileKind;
+use super::quarantine::Piece;
 use super::segment::Segment;
 use super::unsynced::Unsynced;
 use super::walk::{End, Extent};
 use purlin_base::types::Offset;
 use std::collections::{VecDeque, vec_deque};
+use std::io;
 use std::ops::{Deref, Index, IndexMut, Range};
+use std::path::PathBuf;
 
 /// The segments by base offset. Empty only while a recovery or a restart is in progress.
 #[derive(Debug)]
@@ -24,10 +27,6 @@ pub struct Segments {
     end: Offset,
     flushed: Offset,
 }
-
-/// A violated invariant, for `LogDir::require_order`.
-#[derive(Debug)]
-pub(super) struct Disorder(pub(super) String);
 
 macro_rules! require {
     ($holds:expr, $($what:tt)+) => {
@@ -227,6 +226,19 @@ impl Segments {
         let end = self.end;
         require!(first <= start && start <= end, "a log from {start} to {end} in segment {first}")
     }
+
+    /// The log's bytes from a position of the segment at `segment_index` on.
+    pub(super) fn pieces_from(&self, segment_index: usize, mut position: u64) -> Vec<Piece<'_>> {
+        let segments = self.range(segment_index..);
+        segments
+            .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))
+            .collect()
+    }
+
+    /// Hands all appended batches to the kernel, so that they survive a crash of the process.
+    pub(super) fn write_staged(&self) -> io::Result<()> {
+        self.back().map_or(Ok(()), |active| active.files.write_staged())
+    }
 }
 
 /// There is no `DerefMut`, so that only the methods above add and remove segments.
@@ -250,4 +262,22 @@ impl IndexMut<usize> for Segments {
     fn index_mut(&mut self, segment_index: usize) -> &mut Segment {
         &mut self.list[segment_index]
     }
+}
+
+/// A segment that retention, truncation or DeleteRecords removed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Removed {
+    /// Its first offset.
+    pub base_offset: Offset,
+    /// Its bytes.
+    pub bytes: u64,
+    /// Its log file.
+    pub path: PathBuf,
+}
+
+/// Removes a segment's files, durably.
+pub(super) fn remove_segment(segment: &Segment) -> Result<Removed, Error> {
+    let path = segment.files.path(FileKind::Log);
+    segment.files.remove().map_err(Error::io(&path))?;
+    Ok(Removed { base_offset: segment.base(), bytes: segment.size, path })
 }

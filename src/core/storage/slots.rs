@@ -4,7 +4,7 @@
 
 use super::error::Error;
 use super::files;
-use super::flush::Group;
+use super::group::Group;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use std::collections::BTreeMap;

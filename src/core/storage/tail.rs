@@ -7,7 +7,6 @@
 //!
 //! Invariant: a queue holds a gapless run of batches up to the end of its log, or nothing.
 
-use super::core::Log;
 use bytes::Bytes;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::Offset;
@@ -96,21 +95,6 @@ impl Tail {
             chunks.pop_front();
         }
         shrink(&mut chunks);
-    }
-}
-
-impl Log {
-    /// The batches of [`Self::read`] up to the log end, if there are any and the tail cache holds them.
-    pub fn read_cached(
-        &self,
-        from: Offset,
-        bytes_max: usize,
-        at_least_one: bool,
-    ) -> Option<Batches> {
-        let offsets = self.segments.start()..self.segments.end();
-        offsets
-            .contains(&from)
-            .then(|| self.tail.read(from, offsets.end, bytes_max, at_least_one))?
     }
 }
 

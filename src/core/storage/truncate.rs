@@ -7,8 +7,11 @@
 use super::core::Log;
 use super::error::Error;
 use super::files::{FileKind, path_of, replace_small};
+use super::ledger::Ledger;
 use super::producers::{self, Producers};
+use super::quarantine::Reason;
 use super::segment::Segment;
+use super::segments::Segments;
 use super::txn_index;
 use super::walk::Item;
 use purlin_base::types::Offset;
@@ -47,44 +50,14 @@ impl Log {
         self.dir.or_fail(settled)
     }
 
-    /// The size of the segment at `segment_index`, and the log end offset, after truncating to `offset`.
-    pub(super) fn truncation_point(
-        &self,
-        segment_index: usize,
-        offset: Offset,
-    ) -> Result<(u64, Offset), Error> {
-        let segment = &self.segments[segment_index];
-        Ok(match self.segments.item_at(segment_index, offset, &self.corruption)? {
-            // Compaction leaves gaps. Above what was compacted the log ends with what is there, or
-            // records would be passed over.
-            Some(Item::Batch { position, header }) if header.base_offset > offset => {
-                (position, end_before(segment, position)?.max(self.compacted.upto()).min(offset))
-            }
-            Some(Item::Batch { position, header }) => (position, header.base_offset),
-            Some(Item::Hole(hole)) => (hole.bytes.start, hole.offsets.start),
-            // The end lies in a gap that compaction left, or at a segment's end.
-            None => (segment.size, self.segments.end_of(segment_index).min(offset)),
-        })
-    }
-
-    /// The place of the segment that is the active one after truncating to `offset`.
-    fn last_place(&self, offset: Offset) -> Result<usize, Error> {
-        let before = self.segments.index_of(offset.plus(-1));
-        let segment_index = self.segments.index_of(offset);
-        if before == segment_index {
-            return Ok(segment_index);
-        }
-        // Only the next segment shows that this one has lost its end, so that one stays, empty.
-        // An append behind the loss would make it look like a gap from compaction.
-        Ok(match self.segments.item_at(before, offset.plus(-1), &self.corruption)? {
-            Some(Item::Hole(hole)) if !hole.has_placeholder => segment_index,
-            _ => before,
-        })
-    }
-
     fn truncate_from(&mut self, offset: Offset) -> Result<(), Error> {
-        let segment_index = self.last_place(offset)?;
-        let (position, end) = self.truncation_point(segment_index, offset)?;
+        let segment_index = self.segments.last_index(offset, &self.corruption)?;
+        let (position, end) = self.segments.truncation_point(
+            segment_index,
+            offset,
+            &self.corruption,
+            self.compacted.upto(),
+        )?;
         let base = self.segments[segment_index].base();
         let size = self.segments[segment_index].size;
         self.dir.require(
@@ -103,28 +76,11 @@ impl Log {
         self.compacted.truncate(end);
         self.unsynced.truncate(end);
         self.epochs.truncate_from_end(end);
-        self.truncate_txn_index(end)?;
+        self.segments.truncate_txn_index(end)?;
         if !Mutant::ProducersNotRolledBack.is_active() {
             self.derived().rebuild_producers()?;
         }
         Ok(())
-    }
-
-    fn truncate_txn_index(&mut self, end: Offset) -> Result<(), Error> {
-        let active = self.segments.active();
-        if !active.has_txn_index {
-            return Ok(());
-        }
-        let path = active.files.path(FileKind::TxnIndex);
-        let mut truncate = || -> io::Result<()> {
-            let entries =
-                if active.size == 0 { Some(Vec::new()) } else { txn_index::verified(active)? };
-            // A corrupt index is not used until it is rebuilt from the batches that remain.
-            let Some(mut entries) = entries else { return Ok(()) };
-            entries.retain(|entry| entry.last_offset < end);
-            txn_index::replace(active, &entries)?.sync_data()
-        };
-        truncate().map_err(Error::io(&path))
     }
 
     /// Drops everything; the log then starts and ends at `offset`. Durable on return.
@@ -173,7 +129,7 @@ impl Log {
             save_snapshot(self)?;
             self.segments.delete_back_to(1, &mut self.unsynced)?;
             self.segments.active().truncate(0, offset)?;
-            self.truncate_txn_index(offset)?;
+            self.segments.truncate_txn_index(offset)?;
         } else {
             // An empty last segment may have the name of the fresh one.
             let below = self.segments.iter().take_while(|segment| segment.base() < offset).count();
@@ -204,6 +160,26 @@ impl Log {
         self.tail.truncate(Offset(i64::MIN));
         Ok(())
     }
+
+    /// Quarantines the batches that truncating to `offset` would remove.
+    pub fn quarantine_from(&self, offset: Offset, reason: Reason) -> Result<(), Error> {
+        let offset = offset.max(self.segments.start());
+        if offset >= self.segments.end() {
+            return Ok(());
+        }
+        let segment_index = self.segments.index_of(offset);
+        let (position, _) = self.segments.truncation_point(
+            segment_index,
+            offset,
+            &self.corruption,
+            self.compacted.upto(),
+        )?;
+        self.dir.quarantine(
+            offset..self.segments.end(),
+            reason,
+            &self.segments.pieces_from(segment_index, position),
+        )
+    }
 }
 
 /// Where the last batch or hole before a position ends.
@@ -212,4 +188,60 @@ fn end_before(segment: &Segment, position: u64) -> Result<Offset, Error> {
     let mut walker = segment.walk(&*file, 0)?;
     while walker.cursor().0 < position && walker.step().map_err(segment.io())?.is_some() {}
     Ok(walker.cursor().1)
+}
+
+impl Segments {
+    /// The size of the segment at `segment_index`, and the log end offset, after truncating to `offset`.
+    fn truncation_point(
+        &self,
+        segment_index: usize,
+        offset: Offset,
+        ledger: &Ledger,
+        compacted: Offset,
+    ) -> Result<(u64, Offset), Error> {
+        let segment = &self[segment_index];
+        Ok(match self.item_at(segment_index, offset, ledger)? {
+            // Compaction leaves gaps. Above what was compacted the log ends with what is there, or
+            // records would be passed over.
+            Some(Item::Batch { position, header }) if header.base_offset > offset => {
+                (position, end_before(segment, position)?.max(compacted).min(offset))
+            }
+            Some(Item::Batch { position, header }) => (position, header.base_offset),
+            Some(Item::Hole(hole)) => (hole.bytes.start, hole.offsets.start),
+            // The end lies in a gap that compaction left, or at a segment's end.
+            None => (segment.size, self.end_of(segment_index).min(offset)),
+        })
+    }
+
+    /// The index of the segment that is the active one after truncating to `offset`.
+    fn last_index(&self, offset: Offset, ledger: &Ledger) -> Result<usize, Error> {
+        let before = self.index_of(offset.plus(-1));
+        let segment_index = self.index_of(offset);
+        if before == segment_index {
+            return Ok(segment_index);
+        }
+        // Only the next segment shows that this one has lost its end, so that one stays, empty.
+        // An append behind the loss would make it look like a gap from compaction.
+        Ok(match self.item_at(before, offset.plus(-1), ledger)? {
+            Some(Item::Hole(hole)) if !hole.has_placeholder => segment_index,
+            _ => before,
+        })
+    }
+
+    fn truncate_txn_index(&mut self, end: Offset) -> Result<(), Error> {
+        let active = self.active();
+        if !active.has_txn_index {
+            return Ok(());
+        }
+        let path = active.files.path(FileKind::TxnIndex);
+        let mut truncate = || -> io::Result<()> {
+            let entries =
+                if active.size == 0 { Some(Vec::new()) } else { txn_index::verified(active)? };
+            // A corrupt index is not used until it is rebuilt from the batches that remain.
+            let Some(mut entries) = entries else { return Ok(()) };
+            entries.retain(|entry| entry.last_offset < end);
+            txn_index::replace(active, &entries)?.sync_data()
+        };
+        truncate().map_err(Error::io(&path))
+    }
 }

@@ -13,9 +13,7 @@ use super::checkpoint::{encode_rows, parse_rows};
 use super::config::AbortedTransaction;
 use super::error::{Error, is_shortage};
 use super::files::{FileKind, read_start, replace_small};
-use super::open::Recovery;
 use super::rebuild::Derived;
-use super::recover::unless_full;
 use super::segment::Segment;
 use super::segment_files::SegmentFiles;
 use super::segments::Segments;
@@ -27,9 +25,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-const CHECKSUMS_FILE: &str = "txnindex-checksums";
+pub(super) const CHECKSUMS_FILE: &str = "txnindex-checksums";
 /// No segment has this size.
-const OWED: u64 = u64::MAX;
+pub(super) const OWED: u64 = u64::MAX;
 
 /// Bytes of an entry.
 pub(super) const ENTRY_BYTES: usize = 34;
@@ -140,7 +138,7 @@ pub(super) fn checksum_of(entries: &[AbortedTransaction]) -> u32 {
 }
 
 /// Size and checksum by base offset; `None` when the file is malformed.
-fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32)>> {
+pub(super) fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32)>> {
     let parse = |row: &str| {
         let mut fields = row.split(' ');
         let base = Offset(fields.next()?.parse().ok()?);
@@ -170,6 +168,11 @@ impl TxnBasis {
     /// Whether the producer state depends on batches that were read below `end`.
     pub(super) fn was_replayed_below(&self, end: Offset) -> bool {
         self.replayed_from.is_some_and(|from| from < end)
+    }
+
+    /// Notes what a start found in the checksums' file, if there is one.
+    pub(super) fn note_checksums(&mut self, file: Option<&[u8]>) {
+        self.checksums_crc = file.map(crc32c::crc32c);
     }
 }
 
@@ -265,55 +268,6 @@ impl Segments {
                 .then(|| format!("{} {size} {}", segment.base(), segment.txn_crc))
         };
         encode_rows(self.iter().filter_map(row))
-    }
-}
-
-impl Recovery {
-    /// Checks the transaction indexes at a start. Returns the place of the first that is malformed,
-    /// altered, missing or not vouched for.
-    pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
-        let bytes = self.log.dir.read_derived(&self.log.dir.join(CHECKSUMS_FILE))?;
-        self.log.txn_basis.checksums_crc = bytes.as_deref().map(crc32c::crc32c);
-        let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
-            // A bad block may not be writable either.
-            let path = self.log.dir.join(CHECKSUMS_FILE);
-            let owed =
-                encode_rows([format!("{} {OWED} 0", self.log.segments[0].base())].into_iter());
-            let written = replace_small(&*self.log.dir.disk, &path, owed.as_bytes());
-            unless_full(written.map_err(Error::io(&path)))?;
-            return Ok(Some(0));
-        };
-        let needs_rows = self.log.dir.has_full_layout();
-        for (segment_index, segment) in self.log.segments.iter_mut().enumerate() {
-            let Some(entries) = stored(segment).map_err(segment.io())? else {
-                return Ok(Some(segment_index));
-            };
-            segment.txn_crc = checksum_of(&entries);
-            let is_vouched = match rows.get(&segment.base()) {
-                Some(row) => *row == (segment.size, segment.txn_crc),
-                None => !(segment.has_txn_index && needs_rows),
-            };
-            if !is_vouched {
-                return Ok(Some(segment_index));
-            }
-        }
-        Ok(None)
-    }
-
-    pub(super) fn has_txn_checksums(&self) -> Result<bool, Error> {
-        let dir = &self.log.dir;
-        dir.disk.exists(&dir.join(CHECKSUMS_FILE)).map_err(Error::io(dir))
-    }
-
-    /// For a log that was opened without checksums. If it has markers, its indexes may have been
-    /// deleted too. Earlier releases wrote no checksums for a log without aborts.
-    pub(super) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
-        if !self.log.producers.has_markers() || !self.log.dir.has_full_layout() {
-            return Ok(());
-        }
-        unless_full(self.log.derived().owe_rebuild(0))?;
-        let first = self.log.segments[0].base();
-        self.log.derived().rebuild_producers_and_aborted(first, 0)
     }
 }
 

@@ -95,7 +95,7 @@ impl Log {
         }
         let from = self.segments[first].base();
         let upto = self.segments.end_of(segment_index);
-        if self.holes().any(|hole| hole.from < upto && from < hole.upto) {
+        if self.corrupt_ranges().holes().any(|hole| hole.from < upto && from < hole.upto) {
             return Ok(None);
         }
         let view = |segment_index: usize| {

@@ -157,7 +157,7 @@ impl World {
             .map(|(offset, entry)| (*offset, entry.epoch))
             .collect();
         for (offset, epoch) in epochs {
-            assert_eq!(self.log().epoch_for_offset(offset), Some(epoch), "at {offset}");
+            assert_eq!(self.log().epochs().epoch_for(offset), Some(epoch), "at {offset}");
         }
     }
 
@@ -165,11 +165,11 @@ impl World {
         let records = || contents.iter().filter(|(_, entry)| entry.marker.is_none());
         let target = TimestampMs(self.clock.now().0 - self.rng.below(20_000) as i64);
         let expected = records().find(|(_, entry)| entry.time >= target);
-        let found = self.log().offset_for_timestamp(target, ALL).expect("undamaged");
+        let found = self.log().by_time().offset_for_timestamp(target, ALL).expect("undamaged");
         let found = found.map(|found| (found.offset, found.timestamp));
         assert_eq!(found, expected.map(|(offset, entry)| (*offset, entry.time)), "at {target}");
         let newest = contents.iter().rev().max_by_key(|(_, entry)| entry.time);
-        let found = self.log().max_timestamp(ALL).expect("undamaged");
+        let found = self.log().by_time().max_timestamp(ALL).expect("undamaged");
         let found = found.map(|found| (found.offset, found.timestamp));
         assert_eq!(found, newest.map(|(offset, entry)| (*offset, entry.time)), "the largest");
     }
@@ -201,7 +201,7 @@ impl World {
                 mine.take_while(|sent| sent.base >= start && !sent.forgotten).cloned().collect();
             let mut is_removed = false;
             for (age, sent) in mine.into_iter().enumerate() {
-                let epoch = self.log().latest_epoch().expect("there are records");
+                let epoch = self.log().epochs().latest().expect("there are records");
                 let stored = self.log().read(sent.base, sent.last.plus(1), 1, true).expect("plan");
                 let stored = BatchHeader::parse(&stored.execute().expect("read"));
                 is_removed |= !stored.is_ok_and(|header| header.has_producer());

@@ -197,7 +197,7 @@ impl World {
             94 => {
                 self.epoch = self.epoch.next();
                 let (epoch, end) = (self.epoch, self.end);
-                self.log().assign_epoch(epoch, end);
+                self.log().epochs_mut().assign(epoch, end);
                 true
             }
             95..=96 => self.restart(),

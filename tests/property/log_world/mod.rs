@@ -455,8 +455,8 @@ impl World {
     fn elect(&mut self) -> bool {
         self.epoch = self.epoch.next();
         let (epoch, end) = (self.epoch, self.end);
-        self.log().assign_epoch(epoch, end);
-        assert_eq!(self.log().latest_epoch(), Some(epoch));
+        self.log().epochs_mut().assign(epoch, end);
+        assert_eq!(self.log().epochs().latest(), Some(epoch));
         assert_eq!(self.log().epoch_end_offset(epoch), (epoch, end));
         true
     }
@@ -607,7 +607,7 @@ impl World {
             panic!("log {:?}\nmodel {:?}", bases(&found), bases(&expected));
         }
         for (base, batch) in expected.iter().filter(|(base, _)| *base >= start) {
-            assert_eq!(self.log().epoch_for_offset(*base), Some(batch.epoch), "at {base}");
+            assert_eq!(self.log().epochs().epoch_for(*base), Some(batch.epoch), "at {base}");
         }
     }
 
@@ -645,12 +645,12 @@ impl World {
             .collect();
         let target = TimestampMs(self.time - self.rng.below(6_000) as i64);
         let expected = records.iter().find(|record| record.1 >= target).copied();
-        let found = self.log().offset_for_timestamp(target, upto).expect("undamaged");
+        let found = self.log().by_time().offset_for_timestamp(target, upto).expect("undamaged");
         let found = found.map(|found| (found.offset, found.timestamp, found.leader_epoch));
         assert_eq!(found, expected, "target {target} upto {upto}");
         let largest = records.iter().map(|record| record.1).max();
         let expected = records.iter().find(|record| Some(record.1) == largest && record.1.0 >= 0);
-        let found = self.log().max_timestamp(upto).expect("undamaged");
+        let found = self.log().by_time().max_timestamp(upto).expect("undamaged");
         let found = found.map(|found| (found.offset, found.timestamp, found.leader_epoch));
         assert_eq!(found, expected.copied(), "largest upto {upto}");
     }

@@ -110,7 +110,7 @@ impl Inner {
         let leader_epoch = self.replica.leader_epoch();
         let log = self.log.as_mut().ok_or(Error::NotLeader)?;
         // This node has started a moment ago, and its metadata is older than its log.
-        if log.first_epoch_after(leader_epoch).is_some() {
+        if log.epochs().first_after(leader_epoch).is_some() {
             return Err(Error::NotLeader);
         }
         let batch = if acks == Acks::All { batch } else { batch.written_at_once() };

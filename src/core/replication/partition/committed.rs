@@ -96,7 +96,7 @@ impl Partition {
         let inner = self.lock();
         let log = inner.log.as_ref()?;
         let offset = inner.replica.high_watermark();
-        let epoch = log.epoch_for_offset(offset.plus(-1))?;
+        let epoch = log.epochs().epoch_for(offset.plus(-1))?;
         (offset > log.log_start_offset()).then_some(Watermark { offset, epoch })
     }
 
@@ -110,7 +110,7 @@ impl Partition {
         };
         // Logs with the same epoch at an offset are equal up to that offset.
         let offset = stored.offset.min(log.log_end_offset());
-        let matches = log.epoch_for_offset(offset.plus(-1)) == Some(stored.epoch);
+        let matches = log.epochs().epoch_for(offset.plus(-1)) == Some(stored.epoch);
         if matches && offset > inner.replica.high_watermark() {
             let settings = inner.replica.settings();
             let view = inner.replica.log();

@@ -25,7 +25,7 @@ impl Partition {
         if !inner.replica.has_enough_replicas() {
             return Err(Error::NotEnoughReplicas);
         }
-        inner.log.as_ref().ok_or(Error::NotLeader)?.check_disk_space(Origin::Coordinator)?;
+        inner.log.as_ref().ok_or(Error::NotLeader)?.home().check_disk_space(Origin::Coordinator)?;
         Ok(())
     }
 

@@ -35,7 +35,7 @@ pub struct LogSummary {
     pub start: Offset,
     /// The log end offset.
     pub end: Offset,
-    /// See [`Log::corruption`].
+    /// See [`Log::corrupt_ranges`].
     pub corruption: Vec<CorruptRange>,
 }
 
@@ -51,7 +51,7 @@ impl Partition {
             epochs,
             start: log.log_start_offset(),
             end: log.log_end_offset(),
-            corruption: log.corruption(),
+            corruption: log.corrupt_ranges().all(),
         })
     }
 
@@ -93,13 +93,14 @@ impl Partition {
         let mut inner = self.lock();
         let alone = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
         let Some(log) = inner.log.as_mut() else { return };
-        let Some(offset) = log.first_epoch_after(newest) else { return };
+        let Some(offset) = log.epochs().first_after(newest) else { return };
         let name = &self.name;
         purlin_base::error!(partition = %name, %offset, %newest, "the log has a leader epoch that never was");
         if alone {
             // Nobody has better records.
-            log.forget_epochs_after(newest);
-            log.assign_epoch(newest, log.log_end_offset());
+            log.epochs_mut().forget_after(newest);
+            let end = log.log_end_offset();
+            log.epochs_mut().assign(newest, end);
             return;
         }
         inner.condition.begin_refetch();
@@ -167,7 +168,8 @@ impl Inner {
         let Some(Ok((first, _))) = BatchIter::new(records).next() else { return };
         let end = log.log_end_offset();
         // Intact records are not given up for a batch that has none.
-        let is_better = first.record_count > 0 || log.holes().any(|hole| hole.upto >= end);
+        let is_better =
+            first.record_count > 0 || log.corrupt_ranges().holes().any(|hole| hole.upto >= end);
         if splits(end, &first) && is_better {
             spawn::in_place(|| self.refetch_split(first.base_offset));
         }

@@ -181,9 +181,9 @@ impl Inner {
         let log = self.log.as_ref()?;
         let end = self.trusted_end(log, node);
         let last_epoch = if end < log.log_end_offset() {
-            log.epoch_for_offset(Offset(end.0 - 1))
+            log.epochs().epoch_for(Offset(end.0 - 1))
         } else {
-            log.latest_epoch()
+            log.epochs().latest()
         };
         // Repairs need the leader's word that the logs agree, and it responds only if it has news.
         let needs_response = !follower.is_matched() && self.repairs_ranges();
@@ -485,7 +485,7 @@ fn stopped(reason: &str) -> Result<Took, FollowError> {
 /// Batches carry the epochs of the leaders that took them: never older than the log's newest, and
 /// never newer than the leader that sends them.
 fn check_epochs(log: &Log, leader_epoch: LeaderEpoch, records: &Bytes) -> Result<(), FollowError> {
-    let mut newest = log.latest_epoch().unwrap_or(LeaderEpoch::NONE);
+    let mut newest = log.epochs().latest().unwrap_or(LeaderEpoch::NONE);
     for batch in BatchIter::new(records) {
         let (header, _) = batch.map_err(|error| FollowError::Refused(error.to_string()))?;
         if header.leader_epoch < newest || header.leader_epoch > leader_epoch {

@@ -117,7 +117,7 @@ impl Partition {
 /// Whether the log has `promised` records from `offset` on. Those of later epochs have replaced them.
 pub(super) fn breaks_promise(log: &Log, promised: Option<Acknowledged>, offset: Offset) -> bool {
     let Some((epoch, end)) = promised else { return false };
-    offset < end.min(log.first_epoch_after(epoch).unwrap_or_else(|| log.log_end_offset()))
+    offset < end.min(log.epochs().first_after(epoch).unwrap_or_else(|| log.log_end_offset()))
         && !Mutant::StrandedRecordsDropped.is_active()
 }
 

@@ -44,7 +44,7 @@ impl History {
             return (decided < start && epoch < rewind.leader_epoch).then_some(decided);
         }
         let from = rewind.end.max(start);
-        (from < log.log_end_offset() && log.epoch_for_offset(from)? < rewind.leader_epoch)
+        (from < log.log_end_offset() && log.epochs().epoch_for(from)? < rewind.leader_epoch)
             .then_some(if rewind.end < start { decided.min(start) } else { from })
     }
 
@@ -62,7 +62,7 @@ impl History {
     fn uploaded_beyond(&self, log: &Log) -> Option<Offset> {
         let pointer = self.bounds.pointer()?;
         let is_same = pointer.end <= log.log_end_offset()
-            && log.epoch_for_offset(pointer.end.plus(-1)) == Some(pointer.last_epoch);
+            && log.epochs().epoch_for(pointer.end.plus(-1)) == Some(pointer.last_epoch);
         (!is_same).then_some(pointer.end)
     }
 
@@ -190,19 +190,26 @@ impl Partition {
     /// The compaction horizon as readers see it; `None` once the partition is closed.
     pub fn horizon(&self) -> Option<Horizon> {
         let inner = self.lock();
-        Some(Horizon { offset: inner.history.horizon(), expiries: inner.log.as_ref()?.expiries() })
+        Some(Horizon {
+            offset: inner.history.horizon(),
+            expiries: inner.log.as_ref()?.compaction_progress().expiries(),
+        })
     }
 
     /// The offset after the last tombstone that a horizon at `horizon` lets expire.
     pub fn tombstones_below(&self, horizon: Offset) -> Offset {
-        self.lock().log.as_ref().map_or(horizon, |log| log.tombstones_below(horizon))
+        self.lock()
+            .log
+            .as_ref()
+            .map_or(horizon, |log| log.compaction_progress().tombstones_below(horizon))
     }
 
     /// What compaction has done to a leader's tombstones; `None` once the partition is closed.
     pub fn tombstones(&self) -> Option<Tombstones> {
         let inner = self.lock();
         let log = inner.log.as_ref()?;
-        let removed_below = inner.history.inherited.max(log.tombstones_removed_below());
+        let removed_below =
+            inner.history.inherited.max(log.compaction_progress().tombstones_removed_below());
         Some(Tombstones { removed_below, applied_below: log.compacted_offset().max(removed_below) })
     }
 

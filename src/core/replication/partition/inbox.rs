@@ -149,7 +149,7 @@ impl Inbox {
             }
             contents.in_flight = log.flush_in_flight();
             contents.role = match inner.replica.leader() {
-                Some(_) if log.latest_epoch() > Some(epoch) => None,
+                Some(_) if log.epochs().latest() > Some(epoch) => None,
                 Some(_) => Tally::of(&inner.replica).map(Role::Leader),
                 None => {
                     inner.follower_status(node).filter(|status| status.is_sound).map(Role::Follower)

@@ -62,8 +62,8 @@ impl LogTrust {
         if !self.records_commits {
             return Range::default();
         }
-        let end_of = |last| log.first_epoch_after(last).unwrap_or(log.log_end_offset());
-        replica::unrecorded(epoch, recorded, end_of, |end| log.epoch_for_offset(end.plus(-1)))
+        let end_of = |last| log.epochs().first_after(last).unwrap_or(log.log_end_offset());
+        replica::unrecorded(epoch, recorded, end_of, |end| log.epochs().epoch_for(end.plus(-1)))
     }
 
     /// Whether recovery has left nothing but corrupt ranges at `offsets`, and no file proves their
@@ -72,7 +72,7 @@ impl LogTrust {
         self.was_corrupt
             && self.was_recovered(offsets.start)
             && log.ledger().epochs_proven_upto() < offsets.end
-            && spawn::in_place(|| log.is_corrupt_throughout(offsets))
+            && spawn::in_place(|| log.corrupt_ranges().is_corrupt_throughout(offsets))
     }
 
     /// The start of a corrupt range that keeps a leader from checking a follower's log: a newer
@@ -81,17 +81,20 @@ impl LogTrust {
         if !claim.last_epoch.is_known() || Mutant::HiddenEpochIgnored.is_active() {
             return None;
         }
-        let newer = log.first_epoch_after(claim.last_epoch).filter(|at| self.was_recovered(*at))?;
+        let newer =
+            log.epochs().first_after(claim.last_epoch).filter(|at| self.was_recovered(*at))?;
         let proven = log.ledger().epochs_proven_upto();
         // The first epoch is taken to begin at the log start, also if a hole lies there.
-        let hole = log.holes().filter(|hole| hole.upto > proven).find(|hole| {
+        let hole = log.corrupt_ranges().holes().filter(|hole| hole.upto > proven).find(|hole| {
             hole.upto == newer || (hole.from == newer && newer == log.log_start_offset())
         });
         let reported = log.ledger().reported().filter(|at| *at < newer && newer > proven);
         let mut from = hole.map(|hole| hole.from).or(reported)?;
         // Holes end at a segment's end, so one corrupt range can be several.
-        while let Some(earlier) =
-            log.holes().find(|hole| hole.upto == from && from > proven.max(hole.from))
+        while let Some(earlier) = log
+            .corrupt_ranges()
+            .holes()
+            .find(|hole| hole.upto == from && from > proven.max(hole.from))
         {
             from = earlier.from;
         }
@@ -125,6 +128,6 @@ impl Partition {
 }
 
 fn commit_upto(leader: &Inner, end: Offset) -> Option<Commit> {
-    let last_epoch = leader.log.as_ref()?.epoch_for_offset(end.plus(-1))?;
+    let last_epoch = leader.log.as_ref()?.epochs().epoch_for(end.plus(-1))?;
     Some(Commit { leader_epoch: leader.replica.leader_epoch(), end, last_epoch })
 }

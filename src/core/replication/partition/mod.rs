@@ -450,7 +450,7 @@ impl Inner {
             match effect {
                 Effect::RecordEpoch { epoch, start } => {
                     if let Some(log) = &mut self.log {
-                        log.assign_epoch(epoch, start);
+                        log.epochs_mut().assign(epoch, start);
                     }
                     self.writers = late::Writers::since(late::Moment::now());
                     deferred.wake = true;

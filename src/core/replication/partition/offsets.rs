@@ -226,9 +226,9 @@ impl Inner {
             OffsetSpec::EarliestPendingUpload => {
                 Ok(at(uploaded.map(|end| end.max(self.log_start(log)))))
             }
-            OffsetSpec::MaxTimestamp => Ok(log.max_timestamp(readable_to)?.into()),
+            OffsetSpec::MaxTimestamp => Ok(log.by_time().max_timestamp(readable_to)?.into()),
             OffsetSpec::Timestamp(target) => {
-                Ok(log.offset_for_timestamp(target, readable_to)?.into())
+                Ok(log.by_time().offset_for_timestamp(target, readable_to)?.into())
             }
         }
     }
@@ -238,7 +238,7 @@ impl Inner {
     fn at(&self, log: &Log, offset: Offset) -> ListedOffset {
         let own = match self.history.bounds().pointer() {
             Some(pointer) if offset < log.log_start_offset() => Some(pointer.epoch_at(offset)),
-            _ if offset < log.log_end_offset() => log.epoch_for_offset(offset),
+            _ if offset < log.log_end_offset() => log.epochs().epoch_for(offset),
             _ => None,
         };
         ListedOffset {

@@ -167,11 +167,11 @@ impl Repair<'_> {
         let is_usable = inner.condition.is_usable() && !inner.condition.must_refetch();
         let log =
             inner.log.as_mut().filter(|_| is_usable).ok_or(purlin_storage::Error::CalledOff)?;
-        let before = log.corruption();
+        let before = log.corrupt_ranges().all();
         let result = step(log);
         match log.failure().map(str::to_owned) {
             Some(reason) => inner.fail(&reason),
-            None if log.corruption() != before => inner.corruption_changed(),
+            None if log.corrupt_ranges().all() != before => inner.corruption_changed(),
             None => return result,
         }
         self.0.release(inner);
@@ -191,7 +191,7 @@ impl Repair<'_> {
                 return Ok(0);
             }
             match inner.log.as_ref().zip(inner.agreed_epoch()) {
-                Some((log, epoch)) => (log.holes().collect::<Vec<_>>(), epoch),
+                Some((log, epoch)) => (log.corrupt_ranges().holes().collect::<Vec<_>>(), epoch),
                 None => return Ok(0),
             }
         };
@@ -231,8 +231,9 @@ impl Repair<'_> {
         if has_batches || self.0.lock().replica.follower().is_none() {
             return batches;
         }
-        let (upto, log_end) =
-            self.0.inspect_log(|log| (log.end_of_holes(request.upto), log.log_end_offset()));
+        let (upto, log_end) = self.0.inspect_log(|log| {
+            (log.corrupt_ranges().end_of_holes(request.upto), log.log_end_offset())
+        });
         let RangeRequest { topic_id, partition, leader_epoch, from, .. } = *request;
         let wider = if upto > request.upto {
             fetch(&RangeRequest::new(topic_id, partition, leader_epoch, from..upto))?
@@ -247,8 +248,10 @@ impl Repair<'_> {
             return batches;
         }
         self.0.change(|inner| {
-            let has_hole =
-                inner.log.as_ref().is_some_and(|log| log.end_of_holes(from) >= request.upto);
+            let has_hole = inner
+                .log
+                .as_ref()
+                .is_some_and(|log| log.corrupt_ranges().end_of_holes(from) >= request.upto);
             if has_hole && inner.agreed_epoch() == Some(leader_epoch) {
                 inner.refetch_split(from);
             }

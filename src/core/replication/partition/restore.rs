@@ -39,7 +39,7 @@ impl Inner {
         let leader_epoch = self.replica.leader_epoch();
         let log = self.log.as_mut().ok_or(Error::NotLeader)?;
         // After a restart, the metadata may be older than the log.
-        if log.first_epoch_after(leader_epoch).is_some() {
+        if log.epochs().first_after(leader_epoch).is_some() {
             return Err(Error::NotLeader);
         }
         let before = log.log_end_offset();

@@ -23,13 +23,11 @@ mod keys;
 pub mod occupied;
 mod output;
 mod plan;
-mod progress;
+pub(super) mod progress;
 mod replace;
 mod round;
 
-pub(super) use output::Finished;
-pub(super) use progress::Progress;
-pub(super) use replace::{Replaced, end_replacements};
+pub(super) use replace::end_replacements;
 pub use round::compact;
 
 use super::core::Log;

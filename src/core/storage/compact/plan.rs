@@ -83,21 +83,6 @@ impl Log {
         self.compacted.expired_upto(self.dir.clock.expiry_time(now)?)
     }
 
-    /// Changes whenever compaction drops an expired tombstone or marker.
-    pub fn expiries(&self) -> i64 {
-        self.compacted.expiries()
-    }
-
-    /// The offset after the last tombstone that a compaction horizon at `horizon` lets expire.
-    pub fn tombstones_below(&self, horizon: Offset) -> Offset {
-        self.compacted.tombstones_below(horizon)
-    }
-
-    /// The offset after the last expired tombstone that compaction has dropped since the log was opened.
-    pub fn tombstones_removed_below(&self) -> Offset {
-        self.compacted.tombstones_removed_below()
-    }
-
     /// Takes up what a checkpoint remembers of an earlier run. A hint: an offset that cannot be
     /// right makes the next round begin at the log start.
     pub fn restore_compacted_offset(&mut self, offset: Offset) {
@@ -114,7 +99,7 @@ impl Log {
             return Ok(None);
         }
         let count = self.compactable(stable)?;
-        let first_dirty = self.first_dirty();
+        let first_dirty = self.compacted.first_dirty(self.segments.start());
         let mut found = Dirtiness { clean_bytes: 0, dirty_bytes: 0, is_overdue: false };
         let now = self.dir.clock.now();
         let overdue = now.0.saturating_sub(self.config.compaction_lag_ms_max);
@@ -150,10 +135,6 @@ impl Log {
             self.roll(end).map_err(Error::io(&self.dir))?;
         }
         Ok(is_due)
-    }
-
-    fn first_dirty(&self) -> Offset {
-        self.compacted.upto().max(self.segments.start())
     }
 
     /// How many segments, from the first on, may be compacted.
@@ -193,7 +174,7 @@ impl Log {
         let (Some(first), Some(last)) = (sources.first(), sources.last()) else {
             return Ok(None);
         };
-        let first_dirty = self.first_dirty();
+        let first_dirty = self.compacted.first_dirty(self.segments.start());
         if last.end <= first_dirty {
             return Ok(None);
         }

@@ -6,7 +6,7 @@ use super::expiring::Expiring;
 use purlin_base::types::{Offset, TimestampMs};
 
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub struct Progress {
     upto: Offset,
     /// Whether it comes from a checkpoint, which may be newer than restored segments.
     is_hint: bool,
@@ -27,7 +27,8 @@ impl Progress {
         self.is_hint
     }
 
-    pub(super) fn expiries(&self) -> i64 {
+    /// Changes whenever compaction drops an expired tombstone or marker.
+    pub fn expiries(&self) -> i64 {
         self.expiries
     }
 
@@ -48,11 +49,13 @@ impl Progress {
         self.tombstones_removed_below = self.tombstones_removed_below.max(tombstones_below);
     }
 
-    pub(super) fn tombstones_removed_below(&self) -> Offset {
+    /// The offset after the last expired tombstone that compaction has dropped since the log was opened.
+    pub fn tombstones_removed_below(&self) -> Offset {
         self.tombstones_removed_below
     }
 
-    pub(super) fn tombstones_below(&self, horizon: Offset) -> Offset {
+    /// The offset after the last tombstone that a compaction horizon at `horizon` lets expire.
+    pub fn tombstones_below(&self, horizon: Offset) -> Offset {
         self.expiring.tombstones_below(horizon)
     }
 
@@ -64,5 +67,10 @@ impl Progress {
     /// The log is empty, and starts there.
     pub(crate) fn restart(&mut self, offset: Offset) {
         (self.upto, self.tombstones_removed_below) = (offset, Offset::ZERO);
+    }
+
+    /// Where the next round finds records that no round has seen.
+    pub(super) fn first_dirty(&self, log_start: Offset) -> Offset {
+        self.upto.max(log_start)
     }
 }

@@ -10,14 +10,16 @@
 //! indexes anew. Whoever cuts the log in between has to end the replacement first.
 
 use super::output::{Finished, cleaned_path};
-use crate::editor::Editor;
+use crate::dir::LogDir;
+use crate::editor::{Editor, Replaced};
 use crate::error::Error;
 use crate::files::{FileKind, parse_name, path_of, remove};
 use crate::moves::MoveWatch;
 use crate::segment::Segment;
+use crate::segment_files::SegmentFiles;
 use crate::walk::{End, Extent, Walker};
 use purlin_base::env::disk::{Disk, OpenMode};
-use purlin_base::types::Offset;
+use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,14 +29,6 @@ const MARK: &str = ".swap";
 /// The mark of a segment that is taking the place of others.
 pub(super) fn mark_path(dir: &Path, base: Offset) -> PathBuf {
     dir.join(format!("{:020}{MARK}", base.0))
-}
-
-/// Old segments whose files may still be there.
-#[derive(Debug)]
-pub(crate) struct Replaced {
-    /// The segment in whose place they were.
-    by: Offset,
-    covered: Vec<Offset>,
 }
 
 impl Editor<'_> {
@@ -224,4 +218,17 @@ fn spoil_txn_index(
         spoil.map_err(Error::io(&path))?;
     }
     Ok(())
+}
+
+impl Segment {
+    /// A segment that compaction has written, and whose files have their names now.
+    fn replacing(dir: &LogDir, written: Finished, created: TimestampMs) -> Self {
+        let files = SegmentFiles::new(dir, written.base);
+        let mut segment = Self::with_files(files, written.size, created);
+        segment.has_txn_index = written.has_txn_index;
+        segment.txn_crc = written.txn_crc;
+        segment.files.set_has_gap_index(written.has_gap_index);
+        segment.set_timestamps(&written.indexed);
+        segment
+    }
 }

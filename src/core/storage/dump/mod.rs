@@ -252,7 +252,8 @@ pub fn dump(disk: &dyn Disk, path: &Path, deep: bool) -> Result<(Kind, Entries),
         Kind::LeaderEpochs => Box::new(text::epochs(&*file, &path)?.into_iter().map(Ok)),
         Kind::Offsets => Box::new(text::offsets(&*file, &path)?.into_iter().map(Ok)),
         Kind::Properties if wal::is_file(&name) => {
-            Box::new(wal::describe(&file, &path).map_err(Error::io(&path))?.into_iter().map(Ok))
+            let parts = wal::describe(&file, &path).map_err(Error::io(&path))?;
+            Box::new(parts.into_iter().map(wal_entry).map(Ok))
         }
         Kind::Properties => Box::new(text::properties(&*file, &path)?.into_iter().map(Ok)),
     };
@@ -261,6 +262,15 @@ pub fn dump(disk: &dyn Disk, path: &Path, deep: bool) -> Result<(Kind, Entries),
 
 fn problem(position: u64, problem: impl Into<String>) -> Entry {
     Entry::Problem { position, problem: problem.into() }
+}
+
+fn wal_entry(part: wal::Described) -> Entry {
+    match part {
+        wal::Described::Entry { position, value } => {
+            Entry::Property { key: position.to_string(), value }
+        }
+        wal::Described::Corrupt { position, problem } => Entry::Problem { position, problem },
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use super::{BatchEntry, Entry, RecordEntry, problem};
 use crate::error::Error;
 use crate::limits;
-use crate::preallocation::is_zero_filled;
+use crate::scan::is_zero_filled;
 use bytes::Bytes;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::protocol::records::{

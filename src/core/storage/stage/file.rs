@@ -1,13 +1,12 @@
 //! A segment file whose last bytes may still be in memory.
 
 use super::Stage;
-use crate::append::is_full;
-use crate::error::{Unwritten, is_descriptor_shortage};
-use crate::flush::Group;
+use crate::error::{Unwritten, is_descriptor_shortage, is_full};
+use crate::group::Group;
 use crate::limits::wal::{
     DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN, STAGE_WRITE_BYTES_MAX,
 };
-use crate::wal::misalignment;
+use crate::wal::buffer::misalignment;
 use bytes::Bytes;
 use purlin_base::env::disk::{DiskFile, FileIdentity};
 use purlin_base::env::spawn;

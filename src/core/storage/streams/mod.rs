@@ -7,7 +7,7 @@
 //!
 //! Both routes are durable, so a wrong guess only costs time.
 
-mod barrier;
+pub(super) mod barrier;
 mod gathering;
 mod policy;
 #[cfg(test)]
@@ -15,6 +15,5 @@ mod policy_tests;
 mod queue;
 mod waiters;
 
-pub(super) use barrier::Seat;
 pub(super) use policy::Logged;
 pub(super) use queue::{Next, StreamQueue, Turn};

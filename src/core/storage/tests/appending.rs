@@ -37,7 +37,7 @@ fn batches_get_consecutive_offsets_and_survive_a_reopen() {
     let log = fixture.open();
     assert_eq!(read_all(&log, Offset::ZERO), before);
     assert_eq!(log.flushed_offset(), Offset(120));
-    assert_eq!(log.latest_epoch(), Some(LeaderEpoch(5)));
+    assert_eq!(log.epochs().latest(), Some(LeaderEpoch(5)));
     log.close().expect("close");
     let clean = OpenHints { clean_shutdown: true, ..OpenHints::default() };
     let log = LogFixture { hints: clean, ..fixture }.open();
@@ -189,9 +189,11 @@ fn trap_3_timestamps_log_append_time() {
     let header = BatchHeader::parse_checked(&appended.bytes).expect("the checksum is right");
     assert_eq!(header.timestamp_kind(), TimestampKind::LogAppendTime);
     assert_eq!(header.max_timestamp, TimestampMs(NOW));
-    let found = log.offset_for_timestamp(TimestampMs(NOW), ALL).expect("read").expect("found");
+    let found =
+        log.by_time().offset_for_timestamp(TimestampMs(NOW), ALL).expect("read").expect("found");
     assert_eq!((found.offset, found.timestamp), (Offset(0), TimestampMs(NOW)));
-    let found = log.offset_for_timestamp(TimestampMs(6), ALL).expect("read").expect("found");
+    let found =
+        log.by_time().offset_for_timestamp(TimestampMs(6), ALL).expect("read").expect("found");
     assert_eq!(found.timestamp, TimestampMs(NOW), "time queries use the leader's time");
 
     let batch = idempotent(1, 0, 2);
@@ -214,9 +216,12 @@ fn trap_3_timestamps_header_max_is_not_trusted() {
         assert_eq!(appended.bytes[43..], batch[43..], "the records are as they were sent");
         let header = BatchHeader::parse_checked(&appended.bytes).expect("a right checksum");
         assert_eq!(header.max_timestamp, TimestampMs(NOW + 2), "put right: followers believe it");
-        let max = |log: &Log| log.max_timestamp(ALL).expect("read").expect("found").timestamp;
+        let max =
+            |log: &Log| log.by_time().max_timestamp(ALL).expect("read").expect("found").timestamp;
         assert_eq!(max(&log), TimestampMs(NOW + 2));
-        let late = |log: &Log| log.offset_for_timestamp(TimestampMs(NOW + 3), ALL).expect("read");
+        let late = |log: &Log| {
+            log.by_time().offset_for_timestamp(TimestampMs(NOW + 3), ALL).expect("read")
+        };
         assert_eq!(late(&log), None);
         drop(log);
         let log = fixture.open();
@@ -277,7 +282,7 @@ fn followers_take_what_a_leader_stamped() {
     assert_eq!(appended.last_offset.next(), leader.log_end_offset());
     assert_eq!(read_all(&copy, Offset::ZERO), read_all(&leader, Offset::ZERO));
     assert_eq!(copy.producers(), leader.producers());
-    assert_eq!(copy.latest_epoch(), Some(LeaderEpoch(2)));
+    assert_eq!(copy.epochs().latest(), Some(LeaderEpoch(2)));
     assert_eq!(copy.epoch_end_offset(LeaderEpoch(0)), leader.epoch_end_offset(LeaderEpoch(0)));
     assert!(copy.segment_count() > 1);
     let old = copy

@@ -237,12 +237,12 @@ fn trap_12_log_delete_horizon_is_no_records_time() {
     assert_eq!(header.base_timestamp, TimestampMs(NOW + 1_000));
     assert_eq!(header.max_timestamp, TimestampMs(NOW + 1));
     let found = |log: &Log, time| {
-        let found = log.offset_for_timestamp(TimestampMs(time), ALL).expect("read");
+        let found = log.by_time().offset_for_timestamp(TimestampMs(time), ALL).expect("read");
         found.map(|found| (found.offset.0, found.timestamp.0))
     };
     assert_eq!(found(&log, NOW), Some((1, NOW + 1)));
     assert_eq!(found(&log, NOW + 2), None, "nothing is as late as the horizon");
-    assert_eq!(log.max_timestamp(ALL).expect("read").expect("found").offset, Offset(1));
+    assert_eq!(log.by_time().max_timestamp(ALL).expect("read").expect("found").offset, Offset(1));
     drop(log);
     log = fixture.open();
     assert_eq!(found(&log, NOW + 2), None, "nor after a restart");
@@ -492,10 +492,16 @@ fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
         }
         let log = held.0.borrow();
         assert_eq!((markers(&log).0.contains(&2), offsets(&log).contains(&5)), (stay, stay));
-        assert_eq!(log.tombstones_removed_below(), Offset(if stay { 0 } else { 6 }));
+        assert_eq!(
+            log.compaction_progress().tombstones_removed_below(),
+            Offset(if stay { 0 } else { 6 })
+        );
         if stay {
             // A horizon that passes only markers passes no tombstone.
-            assert_eq!([5, 9].map(|horizon| log.tombstones_below(Offset(horizon)).0), [0, 6]);
+            assert_eq!(
+                [5, 9].map(|horizon| log.compaction_progress().tombstones_below(Offset(horizon)).0),
+                [0, 6]
+            );
         }
     }
 }
@@ -507,5 +513,8 @@ fn the_scrub_keeps_the_index_of_a_segment_with_an_emptied_batch() {
     append(&mut log, keyed(&[("a", Some("3"))]).build());
     let mut log = round(log);
     log.scrub_all().expect("scrub");
-    assert_eq!(log.max_timestamp(ALL).expect("read").map(|found| found.offset), Some(Offset(2)));
+    assert_eq!(
+        log.by_time().max_timestamp(ALL).expect("read").map(|found| found.offset),
+        Some(Offset(2))
+    );
 }

@@ -1,7 +1,6 @@
 //! What goes: retention, DeleteRecords, truncation.
 
 use super::*;
-use crate::limits;
 
 fn filled(fixture: &LogFixture, batches: i64) -> Log {
     let mut log = fixture.open();
@@ -28,7 +27,7 @@ fn truncation_takes_producers_epochs_and_bytes_back() {
     log.truncate_to(Offset(21)).expect("truncate");
     assert_eq!(log.log_end_offset(), Offset(20), "a batch goes as a whole");
     assert_eq!(log.flushed_offset(), Offset(20));
-    assert_eq!(log.latest_epoch(), Some(LeaderEpoch(1)));
+    assert_eq!(log.epochs().latest(), Some(LeaderEpoch(1)));
     assert_eq!(log.epoch_end_offset(LeaderEpoch(1)), (LeaderEpoch(1), Offset(20)));
     assert!(plan.bytes_if_cached().is_some() || matches!(plan.execute(), Err(Error::Moved)));
     let again = append_in(&mut log, idempotent(1, 20, 2), 7);
@@ -107,7 +106,7 @@ fn a_reset_log_starts_where_it_is_told() {
         let mut log = filled(&fixture, 20);
         log.reset_to(Offset(at)).expect("reset");
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(at), Offset(at)));
-        assert_eq!((log.size_bytes(), log.latest_epoch()), (0, None));
+        assert_eq!((log.size_bytes(), log.epochs().latest()), (0, None));
         let appended = append_in(&mut log, plain(2), 9);
         assert_eq!(appended.base_offset, Offset(at));
         drop(log);
@@ -133,7 +132,7 @@ fn delete_records_moves_the_start_and_drops_whole_segments() {
     assert!(matches!(log.read(Offset(60), ALL, 1, true), Err(Error::OutOfRange { .. })));
     let first = read_all(&log, Offset(61));
     assert_eq!(first[0].base_offset, Offset(60), "the whole batch around the start");
-    assert_eq!(log.epoch_for_offset(Offset(61)), Some(LeaderEpoch(0)));
+    assert_eq!(log.epochs().epoch_for(Offset(61)), Some(LeaderEpoch(0)));
     drop(log);
     fixture.hints.log_start_checkpoint = Some(Offset(61));
     assert_eq!(fixture.open().log_start_offset(), Offset(61));

@@ -204,7 +204,8 @@ fn the_scrub_rebuilds_an_offset_or_time_index_with_any_flipped_bit() {
         let intact = content();
         for bit in 0..intact.len() as u64 * 8 {
             fixture.disk.flip_bit(&file(0, suffix), bit / 8, (bit % 8) as u8);
-            let found = log.offset_for_timestamp(TimestampMs(NOW + 1), ALL).expect("look up");
+            let found =
+                log.by_time().offset_for_timestamp(TimestampMs(NOW + 1), ALL).expect("look up");
             assert_eq!(found.map(|found| found.offset), Some(Offset(8)), "{suffix}, bit {bit}");
             log.segments[0].files.suspect.store(false, std::sync::atomic::Ordering::Relaxed);
             log.scrub_all().expect("scrub");
@@ -230,15 +231,15 @@ fn a_temporary_read_error_destroys_nothing_on_a_single_replica() {
     let mut log = open(&fixture);
     fixture.disk.make_unreadable(&file(0, "log"), 5000);
     log.scrub_all().expect("scrub");
-    let [hole] = log.corruption()[..] else { panic!("{:?}", log.corruption()) };
+    let [hole] = log.corrupt_ranges().all()[..] else { panic!("{:?}", log.corrupt_ranges().all()) };
     assert!(hole.upto.since(hole.from) <= 17, "one block: {hole:?}");
     assert_eq!(log.dir.shared.logs_with_read_errors(), ["t-0"]);
     drop(log);
     let mut log = open(&fixture);
-    assert_eq!((log.corruption(), log.log_end_offset()), (vec![hole], Offset(100)));
+    assert_eq!((log.corrupt_ranges().all(), log.log_end_offset()), (vec![hole], Offset(100)));
     fixture.disk.make_readable();
     log.scrub_all().expect("scrub");
-    assert_eq!((log.corruption(), bases(&log).len()), (vec![], 100));
+    assert_eq!((log.corrupt_ranges().all(), bases(&log).len()), (vec![], 100));
 }
 
 #[test]
@@ -249,7 +250,10 @@ fn an_unreadable_end_is_given_up_only_with_peers_or_by_an_operator() {
         assert!(try_open(&fixture, Redundancy::Sole).is_err());
         if has_peers {
             let log = try_open(&fixture, Redundancy::Replicated).expect("open");
-            assert_eq!(log.missing_tail().map(|tail| tail.upto), Some(Offset(100)));
+            assert_eq!(
+                log.corrupt_ranges().missing_tail().map(|tail| tail.upto),
+                Some(Offset(100))
+            );
             continue;
         }
         let offline = OfflineLogs::new(Arc::new(fixture.disk.clone()), Path::new("/data"));

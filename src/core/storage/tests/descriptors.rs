@@ -73,7 +73,11 @@ fn flushed_records_survive_a_power_loss_after_rolls_truncations_and_retention() 
         let node = Node::start(node.fixture, 0);
         for index in 0..6 {
             let log = node.open(index);
-            assert_eq!((bases(&log), log.corruption()), (expected.clone(), vec![]), "seed {seed}");
+            assert_eq!(
+                (bases(&log), log.corrupt_ranges().all()),
+                (expected.clone(), vec![]),
+                "seed {seed}"
+            );
         }
     }
 }

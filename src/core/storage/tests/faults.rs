@@ -222,7 +222,7 @@ fn damaged_indexes_and_snapshots_never_matter() {
             assert_eq!(read_all(&log, Offset(0)), expected);
             assert_eq!(log.producers(), producers);
             assert_eq!(log.epoch_end_offset(LeaderEpoch(1)), (LeaderEpoch(1), Offset(80)));
-            let max = log.max_timestamp(ALL).expect("read").expect("found");
+            let max = log.by_time().max_timestamp(ALL).expect("read").expect("found");
             assert_eq!(max.timestamp, TimestampMs(NOW + 1));
             log.checkpoint().expect("repairs what was found");
             assert_eq!(read_all(&log, Offset(0)), expected);

@@ -43,7 +43,7 @@ fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
             flip_epoch(&fixture, batch, bit);
             let mut log = try_open(&fixture, Redundancy::Replicated).expect("open");
             let case = format!("batch {batch}, bit {bit}, killed: {is_killed}");
-            for hole in Vec::from_iter(log.holes()) {
+            for hole in Vec::from_iter(log.corrupt_ranges().holes()) {
                 assert_eq!((hole.from.0, hole.upto.since(hole.from)), (batch as i64, 1), "{case}");
                 let mut job = log.start_repair(hole.from).expect("isolated");
                 job.add(&read(&peer, hole.from, hole.upto).expect("read")).expect("fits");
@@ -72,7 +72,7 @@ fn a_sole_replica_keeps_a_batch_with_a_flipped_leader_epoch() {
         flip_epoch(&fixture, batch, 0);
         let log = open(&fixture);
         assert_eq!(
-            (log.epochs_with_records(), log.corruption()),
+            (log.epochs_with_records(), log.corrupt_ranges().all()),
             (expected, vec![]),
             "batch {batch}"
         );
@@ -90,7 +90,10 @@ fn an_epoch_that_was_truncated_casts_no_doubt_on_its_replacement() {
         drop(log);
         fixture.disk.crash(seed);
         let log = try_open(&fixture, Redundancy::Replicated).expect("open");
-        assert_eq!((log.latest_epoch(), log.log_end_offset()), (Some(LeaderEpoch(1)), Offset(2)));
+        assert_eq!(
+            (log.epochs().latest(), log.log_end_offset()),
+            (Some(LeaderEpoch(1)), Offset(2))
+        );
     }
 }
 
@@ -139,7 +142,10 @@ fn truncated_records_in_an_older_copy_of_a_sealed_segment_are_not_served() {
     assert_eq!(read(&log, Offset::ZERO, ALL).expect("read"), copy[..copy.len() / 3]);
     assert!(matches!(read(&log, Offset(2), ALL), Err(Error::Corrupt { .. })));
     log.scrub_all().expect("scrub");
-    assert_eq!(Vec::from_iter(log.holes().map(|hole| (hole.from.0, hole.upto.0))), [(1, 3)]);
+    assert_eq!(
+        Vec::from_iter(log.corrupt_ranges().holes().map(|hole| (hole.from.0, hole.upto.0))),
+        [(1, 3)]
+    );
 }
 
 #[test]
@@ -189,7 +195,7 @@ fn truncated_records_before_a_newer_segment_are_replaced_without_the_epoch_check
 
 /// Repairs all holes from a peer's batches, one for each offset, and checks that the log serves those.
 fn repair_from(log: &mut Log, batches: &[Bytes], case: &str) {
-    for hole in Vec::from_iter(log.holes()) {
+    for hole in Vec::from_iter(log.corrupt_ranges().holes()) {
         let mut job = log.start_repair(hole.from).expect("isolated");
         job.add(&batches[hole.from.0 as usize..hole.upto.0 as usize].concat()).expect("fits");
         job.copy_rest().expect("copy");
@@ -258,7 +264,8 @@ fn a_truncation_to_the_end_of_a_short_segment_does_not_turn_its_loss_into_a_gap(
         flush(&mut log);
         log.scrub_all().expect("scrub");
         let kept = (length / batch) as i64;
-        let holes = Vec::from_iter(log.holes().map(|hole| (hole.from.0, hole.upto.0)));
+        let holes =
+            Vec::from_iter(log.corrupt_ranges().holes().map(|hole| (hole.from.0, hole.upto.0)));
         assert_eq!(holes, Vec::from_iter((kept < 3).then_some((kept, 3))), "{length} bytes");
         let served = read(&log, Offset(3), ALL).expect("read");
         assert_eq!(served.len(), plain(1).len(), "{length} bytes");
@@ -351,7 +358,7 @@ fn a_base_offset_that_moves_within_a_gap_is_never_served() {
         log.scrub_all().expect("scrub");
         let offset = Offset(contents(&leader)[batch].0);
         assert!(
-            matches!(log.corruption()[..], [it] if (it.from..it.upto).contains(&offset)),
+            matches!(log.corrupt_ranges().all()[..], [it] if (it.from..it.upto).contains(&offset)),
             "{case}"
         );
     }
@@ -369,7 +376,7 @@ fn a_corrupt_gap_index_costs_no_record_and_is_rebuilt() {
         fixture.disk.flip_bit(&file(0, "gapindex"), bit / 8, (bit % 8) as u8);
         assert_eq!(contents(&log), records);
         log.scrub_all().expect("scrub");
-        assert_eq!((stored(), log.corruption()), (index.clone(), vec![]), "bit {bit}");
+        assert_eq!((stored(), log.corrupt_ranges().all()), (index.clone(), vec![]), "bit {bit}");
     }
 }
 
@@ -425,7 +432,7 @@ fn a_crash_while_a_follower_copies_gaps_is_no_corruption() {
             fixture.disk.remove_file(&file(0, "gapindex")).expect("remove");
         }
         let log = try_open(&fixture, Redundancy::Replicated).expect("open");
-        assert!(log.corruption().is_empty(), "has rows: {has_rows}");
+        assert!(log.corrupt_ranges().all().is_empty(), "has rows: {has_rows}");
         let kept = if has_rows { 7 } else { 6 };
         assert!(contents(&log).starts_with(&contents(&leader)[..kept]), "has rows: {has_rows}");
     }
@@ -470,7 +477,7 @@ fn a_gap_whose_row_cannot_be_written_is_not_flushed() {
             drop(log);
             fixture.disk.crash(1);
             let log = reopen();
-            assert_eq!((contents(&log), log.corruption()), (contents(&leader), vec![]));
+            assert_eq!((contents(&log), log.corrupt_ranges().all()), (contents(&leader), vec![]));
         }
     }
 }

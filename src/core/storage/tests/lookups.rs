@@ -19,10 +19,11 @@ fn wavy() -> (LogFixture, Log, Vec<i64>) {
 fn the_first_record_at_or_after_a_time_is_found() {
     let (_fixture, log, times) = wavy();
     for target in (NOW - 100..NOW + 5_000).step_by(23) {
-        let found = log.offset_for_timestamp(TimestampMs(target), ALL).expect("read");
+        let found = log.by_time().offset_for_timestamp(TimestampMs(target), ALL).expect("read");
         let expected = times.iter().position(|time| *time >= target);
         assert_eq!(found.map(|found| found.offset.0 as usize), expected, "{target}");
-        let bounded = log.offset_for_timestamp(TimestampMs(target), Offset(30)).expect("read");
+        let bounded =
+            log.by_time().offset_for_timestamp(TimestampMs(target), Offset(30)).expect("read");
         let expected = times[..30].iter().position(|time| *time >= target);
         assert_eq!(bounded.map(|found| found.offset.0 as usize), expected, "{target} below 30");
     }
@@ -32,14 +33,14 @@ fn the_first_record_at_or_after_a_time_is_found() {
 fn the_largest_timestamp_is_found_below_a_bound() {
     let (_fixture, mut log, times) = wavy();
     for upto in 1..80 {
-        let found = log.max_timestamp(Offset(upto as i64)).expect("read").expect("some");
+        let found = log.by_time().max_timestamp(Offset(upto as i64)).expect("read").expect("some");
         let largest = times[..upto].iter().max().expect("some");
         assert_eq!(found.timestamp, TimestampMs(*largest));
         assert_eq!(found.offset.0 as usize, times.iter().position(|time| time == largest).unwrap());
     }
-    assert_eq!(log.max_timestamp(Offset(0)).expect("read"), None);
+    assert_eq!(log.by_time().max_timestamp(Offset(0)).expect("read"), None);
     log.raise_log_start(Offset(79)).expect("raise");
-    let found = log.max_timestamp(ALL).expect("read").expect("some");
+    let found = log.by_time().max_timestamp(ALL).expect("read").expect("some");
     assert_eq!(found.offset, Offset(79), "what lies below the log start does not count");
 }
 

@@ -71,7 +71,7 @@ fn retention_is_no_loss_only_where_the_version_kept_no_record_of_it() {
     for version in [1, 2] {
         let (fixture, kept) = crashed_after_retention(version);
         let log = start(&fixture).expect("open");
-        assert_eq!((bases(&log), log.corruption()), (kept, vec![]));
+        assert_eq!((bases(&log), log.corrupt_ranges().all()), (kept, vec![]));
     }
     for version in [3, 10, 11, 12] {
         let (fixture, _) = crashed_after_retention(version);
@@ -91,7 +91,7 @@ fn an_old_log_stays_whole_wherever_its_first_start_loses_power() {
             fixture.disk.crash(seed);
             let log = start(&fixture).expect("open");
             assert_eq!(
-                (bases(&log), log.corruption()),
+                (bases(&log), log.corrupt_ranges().all()),
                 (kept, vec![]),
                 "change {cut}, seed {seed}"
             );
@@ -111,7 +111,7 @@ fn a_log_that_opens_late_is_old_until_then_and_no_longer() {
         fixture.disk.crash(seed);
     }
     let log = start(&fixture).expect("open");
-    assert_eq!(log.corruption(), []);
+    assert_eq!(log.corrupt_ranges().all(), []);
     drop(log);
     fixture.disk.crash(1);
     fixture.disk.remove_file(&file(kept[0], "log")).expect("removed");
@@ -131,7 +131,7 @@ fn an_offline_repair_writes_no_newer_file_and_leaves_the_mark() {
     }
     assert!(is_marked(&fixture));
     let log = start(&fixture).expect("open");
-    assert_eq!((bases(&log), log.corruption()), (kept, vec![]));
+    assert_eq!((bases(&log), log.corrupt_ranges().all()), (kept, vec![]));
 }
 
 #[test]
@@ -163,6 +163,10 @@ fn records_epochs_and_aborts_survive_without_the_files_of_later_versions() {
             fixture.disk.remove_file(&Path::new(DATA).join(name)).expect("removed");
         }
         let log = start(&fixture).expect("open");
-        assert_eq!((contents(&log), log.corruption()), (expected, vec![]), "version {version}");
+        assert_eq!(
+            (contents(&log), log.corrupt_ranges().all()),
+            (expected, vec![]),
+            "version {version}"
+        );
     }
 }

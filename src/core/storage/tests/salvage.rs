@@ -116,8 +116,12 @@ impl Node {
         );
         log.scrub_all().expect("scrub");
         assert_eq!(self.unreadable(log), unreadable);
-        let mut reported: Vec<_> =
-            log.corruption().iter().map(|corruption| corruption.from..corruption.upto).collect();
+        let mut reported: Vec<_> = log
+            .corrupt_ranges()
+            .all()
+            .iter()
+            .map(|corruption| corruption.from..corruption.upto)
+            .collect();
         reported.extend(quarantined(log).iter().map(|file| file.from..file.upto));
         for base in self.acked.keys() {
             let is_reported = reported.iter().any(|range| range.contains(base));
@@ -128,7 +132,10 @@ impl Node {
             );
         }
         log.accept_losses().expect("repair");
-        assert_eq!((log.corruption(), self.unreadable(log)), (vec![], unreadable.clone()));
+        assert_eq!(
+            (log.corrupt_ranges().all(), self.unreadable(log)),
+            (vec![], unreadable.clone())
+        );
         let served =
             read_all(log, Offset::ZERO).iter().filter(|batch| batch.record_count > 0).count();
         assert_eq!(served + unreadable.len(), self.acked.len(), "a reader gets past every loss");
@@ -273,7 +280,7 @@ fn any_flipped_header_bit_costs_one_batch_at_most() {
         drop(running);
         let intact = node.intact();
         let mut log = node.open();
-        assert_eq!(log.latest_epoch(), Some(LeaderEpoch(1)));
+        assert_eq!(log.epochs().latest(), Some(LeaderEpoch(1)));
         node.check(&mut log, &intact);
     }
 }
@@ -313,7 +320,7 @@ fn a_power_loss_alone_needs_no_operator_and_reports_no_loss() {
         let batches = read_all(&log, Offset::ZERO);
         assert!(batches[..10].iter().all(BatchHeader::has_producer));
         assert!(version == VERSIONS[0] || !batches.iter().any(is_filler), "a prefix remains");
-        assert_eq!(log.corruption(), []);
+        assert_eq!(log.corrupt_ranges().all(), []);
         assert!(quarantined(&log).iter().all(|file| file.reason <= Reason::Suspect));
     }
 }
@@ -403,7 +410,7 @@ fn descriptor_exhaustion_at_any_step_is_temporary() {
             let expected = bases(&log);
             node.fixture.disk.crash(opens);
             let log = node.open();
-            assert_eq!((bases(&log), log.corruption()), (expected, vec![]));
+            assert_eq!((bases(&log), log.corrupt_ranges().all()), (expected, vec![]));
         }
     }
     assert!(Mutant::ShortageFailsLog.with(|| exhausted(roll, 0)).1.failure().is_some());
@@ -583,7 +590,7 @@ fn with_hidden_marker(node: &Node, start: Offset) -> (Log, Vec<Bytes>) {
     let mut log = node.open();
     log.scrub_all().expect("scrub");
     log.raise_log_start(start).expect("deleted");
-    let holes: Vec<_> = log.holes().map(|hole| (hole.from, hole.upto)).collect();
+    let holes: Vec<_> = log.corrupt_ranges().holes().map(|hole| (hole.from, hole.upto)).collect();
     assert_eq!(holes, [(start, Offset(5))]);
     (log, batches)
 }

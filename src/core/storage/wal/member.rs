@@ -3,7 +3,7 @@
 use super::Wal;
 use super::entry::{Entry, EntryLocation};
 use crate::error::{Error, is_postponed};
-use crate::streams::Seat;
+use crate::streams::barrier::Seat;
 use crate::tail::Batches;
 use purlin_base::env::disk::DiskFile;
 use purlin_base::env::sync::Mutex;

@@ -16,7 +16,7 @@
 //! Locks, outermost first: a log's, `Wal::reclaim`, `Wal::unreplayed`, and then either a member's
 //! syncs or `Wal::writer`.
 
-mod buffer;
+pub(super) mod buffer;
 mod entry;
 mod fit;
 mod member;
@@ -26,11 +26,10 @@ mod replay;
 mod scan;
 mod writer;
 
-pub(super) use buffer::misalignment;
 pub(super) use entry::{Entry, EntryLocation};
 pub(super) use member::Member;
 pub(super) use overlay::{Overlay, overlaid};
-pub(super) use scan::{Contents, describe, is_file};
+pub(super) use scan::{Contents, Described, describe, is_file};
 
 use super::error::Error;
 use super::shared::Shared;

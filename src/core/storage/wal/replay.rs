@@ -10,7 +10,7 @@ use crate::durable::{Durable, key_of};
 use crate::error::Error;
 use crate::files::{FileKind, copy_range, path_of};
 use crate::limits::wal::WAL_THREADS;
-use crate::open::{Listing, is_set_aside};
+use crate::listing::{Listing, is_set_aside};
 use crate::quarantine::Reason;
 use crate::shared::Shared;
 use crate::unreadable::BadBlocks;

@@ -1,7 +1,6 @@
 //! Reads the files of a write-ahead log, and tells a torn last write from corruption. Changes nothing.
 
 use super::entry::{EntryLocation, FileId, HEADER_BYTES_MAX, Header};
-use crate::dump;
 use crate::error::Error;
 use crate::limits::SCAN_BUFFER_BYTES;
 use crate::limits::wal::{WAL_BLOCK_BYTES, WAL_ENTRY_BYTES_MAX, WAL_RESYNC_BYTES_MAX};
@@ -150,8 +149,14 @@ pub(crate) fn is_file(name: &str) -> bool {
     FileId::parse(name).is_some()
 }
 
+/// A part of a file, in words for a dump.
+pub(crate) enum Described {
+    Entry { position: u64, value: String },
+    Corrupt { position: u64, problem: String },
+}
+
 /// A file's entries by position, and then its corrupt ranges.
-pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<dump::Entry>> {
+pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<Described>> {
     let id = path.file_name().and_then(|name| FileId::parse(name.to_str()?));
     let id = id.ok_or(io::ErrorKind::InvalidFilename)?;
     let length = file.len()?;
@@ -168,11 +173,11 @@ pub(crate) fn describe(file: &Arc<dyn DiskFile>, path: &Path) -> io::Result<Vec<
         };
         let state = if entry.is_intact { "" } else { " (torn or corrupt)" };
         let value = format!("{name}, generation {generation}: {content}{state}");
-        dump::Entry::Property { key: entry.bytes.start.to_string(), value }
+        Described::Entry { position: entry.bytes.start, value }
     };
     let problems = corrupt_ranges(&found, synced, length).into_iter().map(|bytes| {
         let problem = format!("{} bytes of entries are corrupt", bytes.end - bytes.start);
-        dump::Entry::Problem { position: bytes.start, problem }
+        Described::Corrupt { position: bytes.start, problem }
     });
     Ok(found.iter().map(row).chain(problems).collect())
 }

@@ -24,7 +24,7 @@ fn survives_a_lost_cancellation(mut node: Node, mut log: Log, later: impl Fn(&mu
     replace_small(&node.fixture.disk, &path, &before).expect("write");
     node.start();
     let log = node.open(0);
-    log.corruption().is_empty() && stored(&log) == acknowledged
+    log.corrupt_ranges().all().is_empty() && stored(&log) == acknowledged
 }
 
 /// A log whose one entry holds two batches, after `synced` batches that no entry holds.
@@ -100,7 +100,7 @@ fn a_deleted_segment_or_directory_gets_its_logged_records_back() {
         let log = node.open(0);
         let read: Vec<_> = read_all(&log, first).iter().map(|header| header.crc).collect();
         assert_eq!(read, logged.iter().map(|batch| batch.2).collect::<Vec<_>>());
-        assert_eq!(log.corruption(), lost);
+        assert_eq!(log.corrupt_ranges().all(), lost);
     }
 }
 
@@ -134,7 +134,7 @@ fn a_bad_block_costs_only_its_entries_and_is_reported() {
     node.fixture.disk.make_unreadable(&node.wal_files()[0], 5000);
     node.start();
     let log = node.open(0);
-    let [hole] = log.corruption()[..] else { panic!("{:?}", log.corruption()) };
+    let [hole] = log.corrupt_ranges().all()[..] else { panic!("{:?}", log.corrupt_ranges().all()) };
     assert!(hole.upto.since(hole.from) < 25 && log.log_end_offset() == Offset(100), "{hole:?}");
     assert!(log.dir.shared.integrity().quarantined.iter().any(|file| file.log == WAL_DIR));
 }

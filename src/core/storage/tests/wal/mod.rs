@@ -386,7 +386,10 @@ fn corruption_costs_only_the_entry_that_it_touches_and_is_reported() {
         assert_eq!(problems.count(), 1);
         node.start();
         let log = node.open(0);
-        assert_eq!((log.corruption(), log.log_end_offset()), (expected.to_vec(), Offset(45)));
+        assert_eq!(
+            (log.corrupt_ranges().all(), log.log_end_offset()),
+            (expected.to_vec(), Offset(45))
+        );
         assert!(log.dir.shared.integrity().quarantined.iter().any(|file| file.log == WAL_DIR));
     }
 }

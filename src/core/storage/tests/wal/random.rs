@@ -3,7 +3,7 @@
 
 use super::super::compacting::{in_transaction, marker};
 use super::*;
-use crate::streams::Seat;
+use crate::streams::barrier::Seat;
 use purlin_base::env::spawn;
 use purlin_base::protocol::records::ControlKind;
 
@@ -236,7 +236,8 @@ impl World {
         let end = log.log_end_offset();
         assert!(end >= replica.acked, "log {number} ends at {end}, before {}", replica.acked);
         assert!(
-            log.corruption()
+            log.corrupt_ranges()
+                .all()
                 .iter()
                 .all(|corruption| corruption.kind == CorruptionKind::Suspect
                     && corruption.from == end)

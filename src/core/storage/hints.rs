@@ -1,0 +1,57 @@
+//! What a caller knows before a log is opened, and what recovery reports back.
+
+use super::shared::Shared;
+use purlin_base::types::{Offset, TopicId};
+use std::sync::Arc;
+
+/// Whether other copies of a log exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Redundancy {
+    /// Nothing is known about the log's owner. Recovery leaves no hole above the flushed offset.
+    #[default]
+    Unknown,
+    /// A partition's only replica. Recovery keeps every intact batch that may have been acknowledged.
+    Sole,
+    /// A replica with peers, which hold every acknowledged record that it truncates.
+    Replicated,
+}
+
+/// What is known about a log before it is opened.
+#[derive(Debug, Clone, Default)]
+pub struct OpenHints {
+    /// The topic's id; written into `partition.metadata`, and compared with what is there.
+    pub topic_id: Option<TopicId>,
+    /// From the recovery point checkpoint of the data directory. Without it everything is scanned.
+    pub flushed_checkpoint: Option<Offset>,
+    /// From the log start offset checkpoint of the data directory.
+    pub log_start_checkpoint: Option<Offset>,
+    /// Whether the node said that it stopped in good order, with every log closed.
+    pub clean_shutdown: bool,
+    /// What the logs of a data directory share; a private one with the basic layout when missing.
+    pub shared: Option<Arc<Shared>>,
+    /// Whether other replicas hold what recovery truncates.
+    pub redundancy: Redundancy,
+}
+
+/// What opening a log found and did.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RecoveryReport {
+    /// Bytes of batches that were read and checked.
+    pub scanned_bytes: u64,
+    /// Bytes that were cut off, because they were no whole, undamaged batch.
+    pub truncated_bytes: u64,
+    /// Segments that were removed, because they lay behind a cut.
+    pub removed_segments: usize,
+    /// Index, epoch and producer files that were rebuilt from batches.
+    pub rebuilt_files: usize,
+    /// Batches below the flushed checkpoint that are damaged, with undamaged ones behind them.
+    /// They are kept, and reading them gives an error.
+    pub corrupt_batches: usize,
+    /// Whether the log now ends below the flushed checkpoint: something that was durable is gone.
+    /// Also set when that checkpoint is missing and whole segments had to go. A replica of which
+    /// this is true must not be elected before it has copied what it lost.
+    pub lost_flushed: bool,
+    /// The first damaged batch that was kept, or that an earlier run has found. A replica with one
+    /// must not be elected while another has the records.
+    pub corrupt_from: Option<Offset>,
+}

@@ -1,0 +1,57 @@
+//! Transaction indexes at a start: which are vouched for by their checksums, and which are rebuilt.
+
+use super::checkpoint::encode_rows;
+use super::error::{Error, unless_full};
+use super::files::replace_small;
+use super::open::Recovery;
+use super::txn_index::{CHECKSUMS_FILE, OWED, checksum_of, parse_checksums, stored};
+use std::collections::BTreeMap;
+
+impl Recovery {
+    /// Checks the transaction indexes at a start. Returns the place of the first that is malformed,
+    /// altered, missing or not vouched for.
+    pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
+        let bytes = self.log.dir.read_derived(&self.log.dir.join(CHECKSUMS_FILE))?;
+        self.log.txn_basis.note_checksums(bytes.as_deref());
+        let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
+            // A bad block may not be writable either.
+            let path = self.log.dir.join(CHECKSUMS_FILE);
+            let owed =
+                encode_rows([format!("{} {OWED} 0", self.log.segments[0].base())].into_iter());
+            let written = replace_small(&*self.log.dir.disk, &path, owed.as_bytes());
+            unless_full(written.map_err(Error::io(&path)))?;
+            return Ok(Some(0));
+        };
+        let needs_rows = self.log.dir.has_full_layout();
+        for (segment_index, segment) in self.log.segments.iter_mut().enumerate() {
+            let Some(entries) = stored(segment).map_err(segment.io())? else {
+                return Ok(Some(segment_index));
+            };
+            segment.txn_crc = checksum_of(&entries);
+            let is_vouched = match rows.get(&segment.base()) {
+                Some(row) => *row == (segment.size, segment.txn_crc),
+                None => !(segment.has_txn_index && needs_rows),
+            };
+            if !is_vouched {
+                return Ok(Some(segment_index));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn has_txn_checksums(&self) -> Result<bool, Error> {
+        let dir = &self.log.dir;
+        dir.disk.exists(&dir.join(CHECKSUMS_FILE)).map_err(Error::io(dir))
+    }
+
+    /// For a log that was opened without checksums. If it has markers, its indexes may have been
+    /// deleted too. Earlier releases wrote no checksums for a log without aborts.
+    pub(super) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
+        if !self.log.producers.has_markers() || !self.log.dir.has_full_layout() {
+            return Ok(());
+        }
+        unless_full(self.log.derived().owe_rebuild(0))?;
+        let first = self.log.segments[0].base();
+        self.log.derived().rebuild_producers_and_aborted(first, 0)
+    }
+}
