@@ -2,10 +2,11 @@
 //!
 //! Invariant: no length in the input reserves memory before the input is known to be that long.
 //!
-//! bincode's own serde decoder allocates a string or a byte buffer before it reads it. Its only guard
-//! is a limit that is fixed at compile time, and that counts every integer at its full width. So
-//! bincode encodes, and decodes every primitive, but `Decoder` walks the value and borrows those two
-//! from the input first. It needs no limit, so it refuses no valid value, and is compiled once per type.
+//! bincode's own serde decoder allocates a string or a byte buffer before it reads it. Its only
+//! guard is a limit that is fixed at compile time, and that counts every integer at its full width.
+//! So bincode encodes, and decodes every primitive, but `Decoder` walks the value and borrows those
+//! two from the input first. It needs no limit, so it refuses no valid value, and is compiled once
+//! per type.
 
 use bincode::config::{self, Config, Configuration, Fixint, LittleEndian, Varint};
 use bincode::de::read::{Reader as _, SliceReader};
@@ -285,7 +286,7 @@ impl<'de, C: Config> de::VariantAccess<'de> for &mut Decoder<'de, C> {
 struct Items<'a, 'de, C: Config> {
     decoder: &'a mut Decoder<'de, C>,
     left: usize,
-    /// Whether the input has a byte for each item. Only then may a collection reserve room for them.
+    /// Whether the input has a byte for each item. Only then may a collection reserve capacity.
     is_plausible: bool,
 }
 

@@ -19,7 +19,8 @@ pub const BUG_VARIABLE: &str = "PURLIN_MUTANT";
 /// so a single stray variable must not cost them data.
 pub const CONFIRMATION: (&str, &str) = ("PURLIN_MUTANT_CONFIRM", "lose-data");
 
-/// The variable that, set to 1, makes a development build use the fallbacks for systems other than Linux.
+/// The variable that, set to 1, makes a development build use the fallbacks for systems other than
+/// Linux.
 pub const PORTABLE_VARIABLE: &str = "PURLIN_PORTABLE";
 
 /// The variable that makes a node's flushes alternate between their two routes, whatever the load.

@@ -1,5 +1,6 @@
-//! Limits of this crate, and those that independent crates share. Every other limit is beside its only
-//! user, or in the `limits` module of the lowest crate that uses it. Relations are asserted at compile time.
+//! Limits of this crate, and those that independent crates share. Every other limit is beside its
+//! only user, or in the `limits` module of the lowest crate that uses it. Relations are asserted at
+//! compile time.
 //!
 //! A queue, buffer, count or wait that is not bounded by such a number (or by a setting whose
 //! default is one) is a bug.
@@ -35,7 +36,7 @@ pub const DECODED_BYTES_PER_FRAME_BYTE: usize = 16;
 /// written to holds one more per partition.
 pub const OPEN_SEGMENT_FILES_MAX: usize = 512;
 
-/// Zeros that are written at a time behind the last batch of a segment, as room for the next ones.
+/// Zeros that are written at a time after a segment's last batch, to preallocate for later ones.
 pub const SEGMENT_PREALLOCATION_BYTES_MAX: u64 = 256 * 1024;
 
 /// Registered brokers.

@@ -33,7 +33,7 @@ const fn parts(module: &str) -> (&[u8], &[u8]) {
     }
 }
 
-/// The standard function cannot run at compile time.
+/// Replaces the standard `strip_prefix`, which cannot run at compile time.
 const fn strip_prefix<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     match (text, prefix) {
         (_, []) => Some(text),

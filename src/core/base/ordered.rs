@@ -1,7 +1,8 @@
 //! Sorting and B-trees that are cheap to compile.
 //!
-//! The standard sort is compiled anew for each element type and comparison, and `collect` into a B-tree
-//! brings one along. Keep the standard ones where each record pays for them.
+//! The standard sort is compiled anew for each element type and comparison, and `collect` into a
+//! B-tree brings one along. The sorts here compare through dynamic calls, so code that runs for
+//! each record should keep the standard ones.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +59,7 @@ fn sorted_indexes(count: usize, compare: &mut dyn FnMut(usize, usize) -> Orderin
     indexes
 }
 
-/// Brings the item at `sources[index]` to each place, by following the cycles.
+/// Moves the item at `sources[index]` to each `index`, by following the permutation's cycles.
 #[inline(never)]
 fn permute(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for first in 0..sources.len() {

@@ -1,21 +1,19 @@
-//! Pictures of numbers over time, and the page around them: one HTML file without scripts, readable in ten
-//! years.
+//! Time-series charts, and the HTML page around them, for the reports of `torture` and `bench`.
 //!
-//! Floor 0. `torture` and `bench` report with it.
+//! A report is one file without scripts, so that it stays readable for years. This module does not
+//! know what the numbers mean.
 //!
-//! Invariant: whatever text comes in is shown as text.
-//!
-//! Must never: know what the numbers are.
+//! Invariant: titles, headings and names are escaped, so that they are shown as text.
 
 use std::fmt::Write as _;
 
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 180.0;
-/// The same with the times below the curves.
+/// The height of a chart with its time labels.
 const LABELLED_HEIGHT: f64 = HEIGHT + 16.0;
-/// Room above the curves, for their names.
+/// The space above the curves, for their names.
 const LEGEND_HEIGHT: f64 = 14.0;
-/// Room around the pictures of a sheet, and for their headings.
+/// The space around the charts of a sheet, and for their headings.
 const MARGIN: f64 = 30.0;
 
 /// Colours of the curves, light first.
@@ -31,7 +29,7 @@ pub type Values = Vec<Option<f64>>;
 /// A span of time that is marked behind the curves.
 #[derive(Debug, Clone)]
 pub struct Band {
-    /// What it says when it is pointed at.
+    /// The tooltip.
     pub name: String,
     /// Its beginning, in seconds.
     pub from_s: f64,
@@ -66,7 +64,7 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
     for band in bands {
         let from = band.from_s / end * WIDTH;
         let width = ((band.to_s - band.from_s) / end * WIDTH).max(1.0);
-        // Writing to a string cannot fail; so below.
+        // Writing to a string cannot fail, so the results are ignored.
         let _ = writeln!(
             svg,
             "<rect class=\"band\" x=\"{from:.1}\" y=\"0\" width=\"{width:.1}\" height=\"{HEIGHT}\">\
@@ -87,7 +85,7 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
     for ((name, values), colour) in curves.iter().zip(colours) {
         let name = escaped(name);
         let point = |(index, value): (usize, &Option<f64>)| {
-            // In the middle of the time that it stands for.
+            // A value is drawn in the middle of its interval.
             let x = (index as f64 + 0.5) / values.len() as f64 * WIDTH;
             let y = y_of((*value)?);
             Some(format!("{x:.1},{y:.1}"))
@@ -99,7 +97,7 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
                 svg,
                 "<polyline fill=\"none\" stroke=\"{colour}\" stroke-linecap=\"round\" stroke-width=\"{}\" \
                  points=\"{} {}\"><title>{name}</title></polyline>",
-                // A moment alone is a dot.
+                // A single value is drawn thicker, so that it shows as a dot.
                 if line.len() == 1 { 5 } else { 1 },
                 line.join(" "),
                 line.last().copied().unwrap_or_default()
@@ -118,7 +116,8 @@ pub fn curves(seconds: f64, bands: &[Band], curves: &[(&str, Values)]) -> String
     svg
 }
 
-/// The next number with one digit before its zeros, for a scale that is easy to read. `value` is at least 1.
+/// The next number with one digit before its zeros, for a scale that is easy to read. `value` is at
+/// least 1.
 fn round_up(value: f64) -> f64 {
     let unit = 10f64.powi(value.log10() as i32);
     (value / unit).ceil() * unit

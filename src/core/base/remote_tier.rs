@@ -105,20 +105,20 @@ pub type Found = (TimestampMs, Offset, LeaderEpoch);
 pub struct Aborted {
     pub producer_id: ProducerId,
     pub first_offset: Offset,
-    /// Of its marker.
+    /// The offset of its abort marker.
     pub last_offset: Offset,
 }
 
 /// A failed request, or an object that is not as it was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Try again later.
+    /// The request failed, and may succeed later.
     #[error("{0}")]
     Unavailable(String),
-    /// Lost, unless a newer manifest has replaced it.
+    /// The object is lost, unless a newer manifest has replaced it.
     #[error("the object {0} is missing")]
     Missing(String),
-    /// In the bucket or on the way.
+    /// The object was corrupted in the bucket or in transit.
     #[error("the object {0} is corrupt")]
     Corrupt(String),
 }

@@ -1,4 +1,4 @@
-//! The limits that this crate uses.
+//! The bounds on names, logins and certificates that this crate's modules share.
 
 pub mod access;
 pub mod login;

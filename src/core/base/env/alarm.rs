@@ -1,4 +1,4 @@
-//! One timer for deadlines that keep moving ahead.
+//! One reusable timer for a deadline that keeps moving later, so that a move costs no timer update.
 
 use std::pin::Pin;
 use std::task::Context;

@@ -1,4 +1,4 @@
-//! Waits that double between attempts.
+//! Exponential backoff between retries, up to a limit.
 
 use backon::{BackoffBuilder as _, ExponentialBuilder};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 /// After this many doublings, a wait of 1 ms has reached any limit that is in use.
 const DOUBLINGS_MAX: u32 = 32;
 
-/// A sequence of waits, and the place in it.
+/// A sequence of waits, and the current position in it.
 #[derive(Debug, Clone, Copy)]
 pub struct Backoff {
     first_ms: u64,

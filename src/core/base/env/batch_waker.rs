@@ -1,7 +1,7 @@
-//! Hands a thread's wake-ups to a runtime in one trip.
+//! Passes a thread's wake-ups to a tokio runtime as one batch.
 //!
-//! A task that is woken from outside a tokio runtime wakes a worker to look for it, and that worker
-//! wakes a second one to look for more. An I/O event wakes only the worker that waits for I/O. So the
+//! A task that is woken from outside a runtime wakes a worker to look for it, and that worker wakes
+//! a second one to look for more. An I/O event wakes only the worker that waits for I/O. So the
 //! thread leaves its wakers here and writes to a pipe, and a task of the runtime wakes them.
 //!
 //! Invariant: every waker is woken. Once that task has ended, the thread does it.
@@ -48,7 +48,7 @@ impl Listener {
 }
 
 impl BatchWaker {
-    /// A bell of the current runtime, for as long as that runs.
+    /// Starts the waking task on the current runtime. The task lasts as long as that runtime.
     pub fn install() -> io::Result<Arc<Self>> {
         let (sender, receiver) = pipe::pipe()?;
         let pipe = sender.into_nonblocking_fd()?.into();

@@ -1,7 +1,7 @@
-//! Budgets of bytes: what is read from and written to the network is paid for first.
+//! Memory budgets: bytes are reserved before they are read from or written to the network.
 //!
-//! Invariant: the bytes out on lease never exceed the budget, and a lease that is dropped is
-//! paid back, whatever way its owner ended.
+//! Invariant: the leased bytes never exceed the budget, and a lease returns its bytes when it is
+//! dropped, however its owner ended.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl Drop for Waiting<'_> {
 #[derive(Debug)]
 pub struct Lease {
     units: OwnedSemaphorePermit,
-    /// Of a second budget, which also had to allow these bytes.
+    /// The lease of a second budget, which also had to allow these bytes.
     joined: Option<OwnedSemaphorePermit>,
 }
 
@@ -61,7 +61,7 @@ impl Budget {
         Self { units: Arc::new(Semaphore::new(units_max)), units_max, waits: Arc::default() }
     }
 
-    /// Takes `bytes` (at most the whole budget), in the order of asking.
+    /// Takes `bytes`, or the whole budget if that is less. Waiters are served in arrival order.
     pub async fn take(&self, bytes: usize) -> Lease {
         // A client that never waits must still yield to other tasks.
         tokio::task::consume_budget().await;
@@ -144,7 +144,7 @@ impl Lease {
         self.joined.is_some()
     }
 
-    /// The same `bytes`, whose last slice pays the lease back.
+    /// Ties the lease to `bytes`, so that it is released when their last slice is dropped.
     pub fn attach(self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(LeasedBytes { bytes, _lease: self })
     }
@@ -159,7 +159,7 @@ impl Lease {
         self.units.merge(other.units);
     }
 
-    /// Pays back all but `bytes`.
+    /// Releases all of the lease except `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
         let surplus = self.units.num_permits().saturating_sub(bytes.div_ceil(UNIT_BYTES));
         drop(self.units.split(surplus));

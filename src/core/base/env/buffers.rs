@@ -1,16 +1,16 @@
-//! Large buffers that are used again. Fresh memory costs several times what the copy into it does: the kernel
-//! clears each page when it is first touched (docs/decisions/011).
+//! A pool of large buffers. Fresh memory costs several times as much as the copy into it, because
+//! the kernel clears each page when it is first touched (docs/decisions/011).
 //!
-//! Invariant: what is kept never exceeds its bound.
+//! Invariant: the pooled bytes never exceed the pool's bound.
 
 use super::sync::Mutex;
 use bytes::Bytes;
 use std::sync::{Arc, Weak};
 
-/// Smaller ones cost little, and would make the list long.
+/// Smaller buffers are not pooled, because they are cheap and would make the list long.
 const BUFFER_BYTES_LEAST: usize = 16 * 1024;
 
-/// Buffers that nobody looks at any more, to be filled again.
+/// Buffers that are no longer referenced, and can be filled again.
 #[derive(Debug)]
 pub struct Buffers {
     kept: Mutex<Vec<Vec<u8>>>,
@@ -18,14 +18,14 @@ pub struct Buffers {
 }
 
 impl Buffers {
-    /// None yet; it will keep so many bytes at most.
+    /// Creates an empty pool that keeps at most `bytes_max` bytes.
     #[must_use]
     pub fn new(bytes_max: usize) -> Arc<Self> {
         Arc::new(Self { kept: Mutex::default(), bytes_max })
     }
 
-    /// A buffer with room for `wanted` bytes and not much more, so that what is kept of them holds on to no
-    /// more than twice its size. Its old contents are still in it.
+    /// Takes a buffer with capacity for `wanted` bytes and at most twice that, so that its contents
+    /// pin little extra memory. Its old contents are still in it.
     #[must_use]
     pub fn take(&self, wanted: usize) -> Option<Vec<u8>> {
         let mut kept = self.kept.lock();
@@ -34,7 +34,7 @@ impl Buffers {
         Some(kept.swap_remove(at))
     }
 
-    /// The contents of a buffer. It comes back when the last slice of them is dropped.
+    /// Shares a buffer's contents. It returns to the pool when their last slice is dropped.
     #[must_use]
     pub fn lend(self: &Arc<Self>, buffer: Vec<u8>) -> Bytes {
         Bytes::from_owner(Lent { buffer, home: Arc::downgrade(self) })
@@ -46,7 +46,7 @@ impl Buffers {
         self.kept.lock().iter().map(Vec::capacity).sum()
     }
 
-    /// Lets go of all.
+    /// Frees all pooled buffers.
     pub fn clear(&self) {
         *self.kept.lock() = Vec::new();
     }
@@ -62,7 +62,7 @@ impl Buffers {
     }
 }
 
-/// A buffer that is looked at.
+/// A buffer whose contents are still referenced.
 struct Lent {
     buffer: Vec<u8>,
     home: Weak<Buffers>,
@@ -76,7 +76,7 @@ impl AsRef<[u8]> for Lent {
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        // Whoever kept them may be gone.
+        // The pool may have been dropped meanwhile.
         if let Some(home) = self.home.upgrade() {
             home.give_back(std::mem::take(&mut self.buffer));
         }

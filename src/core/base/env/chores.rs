@@ -1,6 +1,6 @@
-//! Work that can wait, one item after another, on a thread that is there only while there is any.
+//! A queue of background work, whose thread exists only while there are items.
 //!
-//! Invariant: one item at a time. A panic ends the work on its item alone, counted.
+//! Invariant: items run one at a time. A panic is counted, and ends only the work on its item.
 
 use super::spawn;
 use super::sync::Mutex;
@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-/// Items that wait for what is to be done with each. What a process leaves undone is lost: whoever
-/// adds an item must find it again at the next start, or do without.
+/// The queued items. They are lost when the process ends, so whoever adds an item must find it
+/// again at the next start, or do without it.
 pub struct Chores<T> {
     name: &'static str,
     work: Box<dyn Fn(T) + Send + Sync>,
@@ -37,14 +37,14 @@ impl<T> Chores<T> {
 }
 
 impl<T: Send + 'static> Chores<T> {
-    /// None yet. `name` is the thread's.
+    /// Creates an empty queue, whose thread will be called `name`.
     #[must_use]
     pub fn new(name: &'static str, work: impl Fn(T) + Send + Sync + 'static) -> Arc<Self> {
         let waiting = Mutex::new(Waiting { items: VecDeque::new(), is_served: false });
         Arc::new(Self { name, work: Box::new(work), waiting })
     }
 
-    /// Adds items, as many as the caller has a bound for.
+    /// Queues items. The queue has no bound, so the caller must limit their number.
     pub fn add(self: &Arc<Self>, items: impl IntoIterator<Item = T>) {
         let mut waiting = self.waiting.lock();
         waiting.items.extend(items);

@@ -1,7 +1,7 @@
-//! Time, as a value that can be replaced: the wall clock, and one that never goes back.
+//! The wall clock and the monotonic clock, behind a trait so that tests can replace them.
 //!
-//! Wall time only ever decides retention, timestamps and what people read. No safety rule
-//! depends on either; waits of tasks use tokio's monotonic timers.
+//! Wall time decides only retention, timestamps and what people read. No safety rule depends on
+//! either clock, and tasks wait on tokio's monotonic timers.
 
 use super::running;
 use crate::types::TimestampMs;
@@ -19,7 +19,8 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// wall clock. In a node, they leave out the time for which it was paused or its machine slept.
     fn monotonic_ms(&self) -> i64;
 
-    /// As [`Self::monotonic_ms`], but with pauses and sleep: the time that has passed for other nodes.
+    /// As [`Self::monotonic_ms`], but with pauses and sleep: the time that has passed for other
+    /// nodes.
     fn elapsed_ms(&self) -> i64 {
         self.monotonic_ms()
     }
@@ -49,7 +50,7 @@ pub trait Clock: Send + Sync + fmt::Debug {
     }
 }
 
-/// When this process first asked.
+/// When this process first read the monotonic time.
 static BEGUN: LazyLock<Instant> = LazyLock::new(running_now);
 static BEGUN_SINCE_BOOT: LazyLock<Duration> = LazyLock::new(since_boot);
 
@@ -62,7 +63,7 @@ fn since_boot() -> Duration {
     let clock = match super::platform::is_linux() {
         #[cfg(target_os = "linux")]
         true => rustix::time::ClockId::Boottime,
-        // On macOS, this one does.
+        // On macOS, the monotonic clock goes on during a suspension.
         _ => rustix::time::ClockId::Monotonic,
     };
     rustix::time::clock_gettime(clock).try_into().unwrap_or_default()
@@ -90,7 +91,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that stands still until it is moved. Clones share their hands.
+/// A clock that stands still until a test moves it. Clones show the same time.
 #[derive(Debug, Clone, Default)]
 pub struct ManualClock(Arc<Hands>);
 

@@ -14,7 +14,7 @@ const ADMIN_CONNECTIONS_MAX: usize = 64;
 /// Descriptors kept for the metadata, segment rolls, checkpoints and new partitions.
 const WORKING_DESCRIPTORS_MAX: usize = 1_024;
 
-/// Of those, the ones that stay open for direct writes.
+/// The working descriptors that stay open for direct writes.
 const DIRECT_WRITERS_MAX: usize = 128;
 
 /// macOS reports no hard limit, but may refuse a soft one above this.
@@ -37,7 +37,8 @@ pub fn raise_limit() -> Option<u64> {
     }
 }
 
-/// Whether a process has this file open for writing. Only those that `/proc` or `lsof` shows to this user count.
+/// Whether a process has this file open for writing. Only those that `/proc` or `lsof` shows to
+/// this user count.
 pub fn has_writer(file: &File) -> bool {
     if !is_linux() {
         return open_modes(file)
@@ -48,7 +49,8 @@ pub fn has_writer(file: &File) -> bool {
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let mut links =
         entries(Path::new("/proc")).flat_map(|process| entries(&process.path().join("fd")));
-    // Following a link could hang on a network's file system. Its own mode is that of the descriptor.
+    // Following a link could hang on a network's file system. Its own mode is that of the
+    // descriptor.
     let is_found = links.any(|link| {
         fs::read_link(link.path()).is_ok_and(|target| target == path)
             && link.metadata().is_ok_and(|own| !own.permissions().readonly())

@@ -26,7 +26,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// How [`Disk::open`] treats what is there.
+/// How [`Disk::open`] treats an existing or a missing file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
     /// Reading only; the file must exist.
@@ -37,7 +37,7 @@ pub enum OpenMode {
     CreateOrWrite,
     /// Reading and writing; fails with `AlreadyExists` if it is there.
     CreateNew,
-    /// Reading and writing; whatever was there is cut to nothing.
+    /// Reading and writing; an existing file is truncated to zero bytes.
     CreateOrTruncate,
 }
 
@@ -50,10 +50,10 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
-/// Room on the file system that holds a path, in bytes.
+/// The space of the file system that holds a path, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// All there is.
+    /// The size of the file system.
     pub total_bytes: u64,
     /// What an unprivileged process may still use.
     pub available_bytes: u64,
@@ -118,7 +118,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Those of the file system; afterwards nothing is known about unsynced names.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// The room left where `path` lies.
+    /// The space of the file system that holds `path`.
     ///
     /// # Errors
     /// Those of the file system.
@@ -177,8 +177,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         Ok(self.len()? == 0)
     }
 
-    /// Whether the file has a name, this one or another: whoever removed it may not be the last who
-    /// wants it.
+    /// Whether the file still has a hard link, under this name or another. If so, others may still
+    /// need its content.
     ///
     /// # Errors
     /// Those of the file system.
@@ -197,14 +197,15 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         Ok(None)
     }
 
-    /// Cuts or grows (with zeros) the file to `length` bytes.
+    /// Truncates the file to `length` bytes, or extends it with zeros.
     ///
     /// # Errors
     /// Those of the file system.
     fn set_len(&self, length: u64) -> io::Result<()>;
 
-    /// Sets blocks aside for bytes that will be written, also behind the end of the file, whose length
-    /// stays. [`Self::set_len`] frees what was not used of them. A hint: a file system may not know how.
+    /// Preallocates blocks for bytes that will be written, also beyond the end of the file, whose
+    /// length stays. [`Self::set_len`] frees the unused ones. This is only a hint, because some
+    /// file systems cannot preallocate.
     fn set_aside(&self, bytes: Range<u64>) {
         let _ = bytes;
     }
@@ -218,8 +219,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Says that nobody will want these bytes soon, so that the system need not keep them in memory.
-    /// A hint: none is lost, synced or not.
+    /// Lets the system drop these bytes from the page cache, because nobody will read them soon.
+    /// This is only a hint, and loses no bytes, synced or not.
     fn release_pages(&self, bytes: Range<u64>) {
         let _ = bytes;
     }
@@ -376,7 +377,7 @@ impl DiskFile for RealFile {
 
     #[cfg(target_os = "linux")]
     fn set_aside(&self, bytes: Range<u64>) {
-        // A write that finds no blocks says so itself.
+        // A failure is ignored, because a write that finds no blocks reports that itself.
         let _ = super::disk_linux::allocate(&self.0, bytes);
     }
 

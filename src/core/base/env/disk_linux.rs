@@ -1,4 +1,5 @@
-//! What [`super::disk::RealDisk`] uses only on Linux. With the fallbacks forced, each call declines.
+//! What [`super::disk::RealDisk`] uses only on Linux. With the fallbacks forced, each call
+//! declines.
 
 use super::descriptors::Shares;
 use super::platform::is_linux;
@@ -33,7 +34,8 @@ pub(super) fn allocate(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::KEEP_SIZE, bytes.start, length)?)
 }
 
-/// A read that updates the access time may wait for the file system's journal, even with `RWF_NOWAIT`.
+/// A read that updates the access time may wait for the file system's journal, even with
+/// `RWF_NOWAIT`.
 pub(super) fn keep_access_time(file: &fs::File) {
     if is_linux() {
         // Only the file's owner may ask for this.
@@ -75,7 +77,8 @@ pub(super) fn write_back(file: &fs::File) -> io::Result<()> {
         return Ok(());
     }
     let error = io::Error::last_os_error();
-    // Without flags, it fails only where a sandbox lacks or forbids it. The sync then does all the work.
+    // Without flags, it fails only where a sandbox lacks or forbids it. The sync then does all the
+    // work.
     if succeeds(0) { Err(error) } else { Ok(()) }
 }
 
@@ -97,8 +100,9 @@ pub(super) fn write_parts_at(
     Ok(())
 }
 
-/// A descriptor of its own: `O_DIRECT` on the shared one would break unaligned reads. The caller
-/// must call [`close_direct`] before it closes `file`, whose number the next file may get.
+/// Returns a second descriptor, because `O_DIRECT` on the shared one would break unaligned reads.
+/// The caller must call [`close_direct`] before it closes `file`, whose number the next file may
+/// get.
 pub(super) fn direct(file: &fs::File) -> Option<Arc<fs::File>> {
     let owner = file.as_raw_fd();
     if let Some((_, direct)) = DIRECT.lock().iter().find(|(known, _)| *known == owner) {

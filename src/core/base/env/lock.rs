@@ -1,4 +1,4 @@
-//! A file that at most one process holds.
+//! Lock files, each of which at most one process holds.
 
 use rustix::fs::{Mode, OFlags};
 use std::fs;
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What became of an attempt to hold a lock file.
+/// The result for an attempt to hold a lock file.
 #[derive(Debug)]
 pub enum LockOutcome {
     /// Held until the value is dropped or the process ends, however it ends.
@@ -26,7 +26,7 @@ pub struct FileLock {
 /// Bytes of a lock file that are read to name its holder.
 const HOLDER_BYTES_MAX: u64 = 256;
 
-/// Between two tries of [`hold_within`].
+/// The wait between two attempts of [`hold_within`].
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Tries to hold the lock file at `path`, which is made if it is missing. The file names its
@@ -57,7 +57,7 @@ pub fn hold(path: &Path) -> io::Result<LockOutcome> {
     }
 }
 
-/// As [`hold`], but asks again for up to `timeout` while another process holds the file.
+/// As [`hold`], but retries for up to `timeout` while another process holds the file.
 ///
 /// # Errors
 /// Those of the file system.
@@ -84,7 +84,7 @@ pub fn hold_name(name: &str) -> io::Result<Option<OwnedFd>> {
             use std::os::unix::net::{SocketAddr, UnixDatagram};
             UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?).map(OwnedFd::from)
         }
-        // Not `TMPDIR`, which differs between users.
+        // `TMPDIR` would not do, because it differs between users.
         _ => lock_shared_file(&Path::new("/tmp").join(name)),
     };
     match held.as_ref().map_err(io::Error::kind) {

@@ -1,20 +1,22 @@
-//! Free memory that the allocator holds on to.
+//! Tunes glibc's allocator, and returns the free memory that it holds to the system.
 //!
-//! glibc gives back only what is free at the end of its heaps. After a burst, or while a machine stands still for
-//! a moment, pages that are free between others stay with the process for good: up to a third of a busy node's memory.
+//! By itself, glibc returns only what is free at the end of its heaps. After a burst, or a short
+//! stall of the machine, free pages between used ones stay with the process for good. They can be a
+//! third of a busy node's memory.
 
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 
 /// A larger block goes back to the system as soon as it is free.
 static REUSED_BYTES_MAX: AtomicI32 = AtomicI32::new(16 * 1024 * 1024);
 
-/// Gives free pages back to the system. That holds up whoever allocates meanwhile, for milliseconds. Does nothing
-/// with other C libraries, whose allocators do it themselves.
+/// Gives free pages back to the system. That holds up whoever allocates meanwhile, for
+/// milliseconds. Does nothing with other C libraries, whose allocators do it themselves.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
 pub fn give_back() {
     if super::platform::is_linux() {
-        // SAFETY: it may be called at any time, from any thread, with any number, and touches no memory in use.
+        // SAFETY: it may be called at any time, from any thread, with any number, and touches no
+        // memory in use.
         unsafe { libc::malloc_trim(0) };
     }
 }
@@ -23,8 +25,9 @@ pub fn give_back() {
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn give_back() {}
 
-/// Lets the allocator reuse the memory of large requests. By default glibc returns it once about two requests are
-/// free, and each page then faults again. Each arena keeps such blocks, so a small budget allows only small ones.
+/// Lets the allocator reuse the memory of large requests. By default glibc returns it once about
+/// two requests are free, and each page then faults again. Each arena keeps such blocks, so a small
+/// budget allows only small ones.
 pub fn reuse_large_blocks(budget_bytes: u64) {
     REUSED_BYTES_MAX.fetch_min(i32::try_from(budget_bytes / 64).unwrap_or(i32::MAX), Relaxed);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -33,8 +36,9 @@ pub fn reuse_large_blocks(budget_bytes: u64) {
     }
 }
 
-/// Limits the allocator to one arena for each core, unless the environment sets a limit. A worker that hands
-/// over continues on another thread, and each arena that it reaches would keep a tail cache's worth of memory.
+/// Limits the allocator to one arena for each core, unless the environment sets a limit. A worker
+/// that hands over continues on another thread, and each arena that it reaches would keep a tail
+/// cache's worth of memory.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
 pub fn limit_arenas(cores: usize) {
@@ -67,9 +71,9 @@ pub fn give_back_all() {
     give_back();
 }
 
-/// glibc has several arenas, and `malloc_trim` leaves the free end of all but the first. Only a large
-/// `free` in the same arena returns that. `realloc` stays in a block's arena whichever thread calls it, so one block
-/// from each arena reaches them all.
+/// glibc has several arenas, and `malloc_trim` leaves the free end of all but the first. Only a
+/// large `free` in the same arena returns that. `realloc` stays in a block's arena whichever thread
+/// calls it, so one block from each arena reaches them all.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod arenas {
     use crate::env::sync::Mutex;
@@ -84,8 +88,9 @@ mod arenas {
 
     static ANCHORS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
-    /// The thresholds are at most half of what glibc's own adjustment can reach. The first arena grows without
-    /// padding, as the others do: `calloc` would clear it, which costs 5 MB for sled's untouched tables.
+    /// The thresholds are at most half of what glibc's own adjustment can reach. The first arena
+    /// grows without padding, as the others do: `calloc` would clear it, which costs 5 MB for
+    /// sled's untouched tables.
     #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
     pub(super) fn keep_free_ends(keeps: bool) {
         let reused = super::REUSED_BYTES_MAX.load(super::Relaxed);

@@ -1,13 +1,13 @@
-//! The only door to the world: clock, randomness, tasks, shutdown, disk; and memory that is used again.
+//! The interface to the operating system: clocks, randomness, tasks, shutdown, disks and memory.
 //!
-//! Floor 0. Everything above reaches time, chance, threads and files through here, so that tests
-//! and the simulator can put their own world in its place.
+//! Other crates reach time, randomness, threads and files through this module, so that tests and
+//! the simulation can replace them.
 //!
-//! Invariant: no other module calls `SystemTime::now`, `std::fs`, `tokio::fs`, `tokio::spawn` or
-//! a random number generator; `DOORS` in `tests/tidy` has the exceptions, such as `cli` for the
-//! files of users. Nor does any use what only Linux has; here, each such use has a fallback ([`platform`]).
+//! Invariant: no other module calls `SystemTime::now`, `std::fs`, `tokio::fs`, `tokio::spawn` or a
+//! random number generator. `tests/tidy` lists the exceptions, such as `cli` for the files of
+//! users. Only this module uses Linux's own interfaces, and each use has a fallback ([`platform`]).
 //!
-//! Must never: know what a record, a topic or a node is.
+//! Nothing here may know what a record, a topic or a node is.
 
 pub mod alarm;
 pub mod backoff;

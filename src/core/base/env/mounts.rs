@@ -10,7 +10,7 @@ struct Mount {
     is_in_memory: bool,
 }
 
-/// Only Linux tells them, so there are none elsewhere.
+/// The mount table. It is empty on other systems than Linux, which do not report one.
 #[derive(Debug, Default)]
 pub struct Mounts(Vec<Mount>);
 
@@ -40,8 +40,8 @@ impl Mounts {
         innermost.filter(|mount| mount.point.parent().is_some() && !mount.is_in_memory)
     }
 
-    /// Whether `path` is on a volume that outlasts its container. Docker, Podman and containerd give an
-    /// anonymous one a name of 64 hexadecimal digits.
+    /// Whether `path` is on a volume that outlasts its container. Docker, Podman and containerd
+    /// give an anonymous one a name of 64 hexadecimal digits.
     pub fn is_lasting(&self, path: &Path) -> bool {
         let is_random = |name: &std::ffi::OsStr| {
             name.len() == 64 && name.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit)

@@ -9,7 +9,8 @@ use std::path::Path;
 /// Deeper than any file of a node.
 const DEPTH_MAX: usize = 16;
 
-/// Gives root's files below `dir` to the owner of `dir`. Does nothing unless this process is root's.
+/// Gives root's files below `dir` to the owner of `dir`. Does nothing unless this process is
+/// root's.
 pub fn give_back(dir: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
@@ -22,7 +23,8 @@ pub fn give_back(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The owner could link to any of root's files, so this works on descriptors, and skips links of both kinds.
+/// The owner could link to any of root's files, so this works on descriptors, and skips links of
+/// both kinds.
 fn give_entries(dir: &OwnedFd, top: &Stat, depth: usize) -> Result<()> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     for entry in Dir::read_from(dir)? {

@@ -1,6 +1,6 @@
-//! Other programs' files in the page cache: has them written, or takes them out so that they are read from the disk.
+//! Writes back other programs' cached pages, or evicts them so that the next read uses the disk.
 //!
-//! Must never: change what a file holds, or follow a link out of the directory that was named.
+//! Nothing here may change a file's content, or follow a link out of the named directory.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,7 +15,8 @@ pub fn write_back() {
 /// Evicts every regular file below a directory. It takes no more rights than reading them does.
 ///
 /// # Errors
-/// When a file or directory cannot be read, or the system is not Linux. One that its owner removes meanwhile is no error.
+/// When a file or directory cannot be read, or the system is not Linux. One that its owner removes
+/// meanwhile is no error.
 pub fn evict(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         match entry.and_then(|entry| evict_entry(&entry)) {

@@ -1,6 +1,7 @@
 //! Chooses between Linux's own interfaces and the fallbacks for other Unix systems.
 //!
-//! Invariant: a fallback may be slower or know less, but keeps every promise about durability and exclusion.
+//! Invariant: a fallback may be slower or know less, but keeps every promise about durability and
+//! exclusion.
 
 use crate::development::{IS_ON, PORTABLE_VARIABLE};
 use std::io;
@@ -9,7 +10,8 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// Whether Linux's own interfaces are used. In a development build, [`PORTABLE_VARIABLE`] turns them off.
+/// Whether Linux's own interfaces are used. In a development build, [`PORTABLE_VARIABLE`] turns
+/// them off.
 pub fn is_linux() -> bool {
     static IS_FORCED: LazyLock<bool> =
         LazyLock::new(|| std::env::var(PORTABLE_VARIABLE).is_ok_and(|value| value == "1"));
@@ -40,7 +42,8 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().trim().to_owned()
 }
 
-/// Keeps the kernel from queueing more than `bytes` that a TCP connection cannot send yet. Other systems have small buffers.
+/// Keeps the kernel from queueing more than `bytes` that a TCP connection cannot send yet. Other
+/// systems have small buffers.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
 pub fn limit_unsent(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
     match is_linux() {
@@ -50,7 +53,8 @@ pub fn limit_unsent(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
     }
 }
 
-/// Ends a TCP connection whose sent bytes stay unacknowledged for `time`. Other systems keep their own limit.
+/// Ends a TCP connection whose sent bytes stay unacknowledged for `time`. Other systems keep their
+/// own limit.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
 pub fn limit_unacknowledged(socket: &impl AsFd, time: Duration) -> io::Result<()> {
     match is_linux() {

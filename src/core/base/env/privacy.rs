@@ -1,7 +1,7 @@
 //! Keeps the other users of a machine out of the directories that hold records and secrets.
 //!
-//! Only the rights of others are removed. Those of the group follow the umask, because containers and
-//! backup agents rely on them.
+//! Only the rights of others are removed. Those of the group follow the umask, because containers
+//! and backup agents rely on them.
 
 use rustix::fs::{self, Dir, FileType, Mode, OFlags};
 use std::io;
@@ -37,10 +37,11 @@ pub fn close(path: &Path) {
     }
 }
 
-/// Closes a directory that holds only Purlin's files, and its entries except those that are `public`.
+/// Closes a directory that holds only Purlin's files, and its entries except those that are
+/// `public`.
 ///
-/// A directory of another user, such as a mount, keeps its mode, because its users may depend on that.
-/// Its closed entries then protect the data.
+/// A directory of another user, such as a mount, keeps its mode, because its users may depend on
+/// that. Its closed entries then protect the data.
 pub fn close_with_entries(dir: &Path, public: &[&str]) {
     let Ok(dir) = fs::open(dir, FLAGS, Mode::empty()) else { return };
     // Another owner could link to any of this user's files.

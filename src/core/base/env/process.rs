@@ -29,7 +29,8 @@ pub fn is_in_foreground() -> bool {
     matches!(fields[..], [_, _, group, _, _, foreground, ..] if group == foreground)
 }
 
-/// Whether a key on the terminal has caused a signal with this `si_code`. Other systems do not tell.
+/// Whether a key on the terminal has caused a signal with this `si_code`. Other systems do not
+/// tell.
 pub fn is_typed(signal: Signal, code: i32) -> bool {
     match is_linux() {
         true => code == SI_KERNEL && signal != Signal::HUP,
@@ -40,7 +41,7 @@ pub fn is_typed(signal: Signal, code: i32) -> bool {
 /// Whether this process was started to ignore a hangup, as by `nohup`.
 pub fn ignores_hangup() -> bool {
     hangup_is_ignored_by(getpid()).unwrap_or_else(|| {
-        // A child inherits that.
+        // A child inherits an ignored signal, so a shell can test it.
         Command::new("/bin/sh")
             .args(["-c", "kill -HUP $$"])
             .status()
@@ -56,7 +57,8 @@ fn hangup_is_ignored_by(process: Pid) -> Option<bool> {
     mask.map(|mask| mask & 1 == 1)
 }
 
-/// The parent, if it reads this process's output and has not started it with `nohup`. Only Linux tells.
+/// The parent, if it reads this process's output and has not started it with `nohup`. Only Linux
+/// tells.
 pub fn reading_parent() -> Option<Pid> {
     let parent = getppid().filter(|_| is_linux())?;
     // A test runner that itself runs under `nohup`, as on many CI agents, only passes that on.
@@ -81,7 +83,8 @@ pub fn reading_parent() -> Option<Pid> {
     is_reader.then_some(parent)
 }
 
-/// A shell that, at the end of its input, kills the processes that have this variable, and then its own group.
+/// A shell that, at the end of its input, kills the processes that have this variable, and then its
+/// own group.
 pub fn watchdog(variable: &str, value: &str) -> Command {
     // `ps` shows arguments too, so none of these has the name and the value in one piece.
     let find = match is_linux() {
@@ -111,13 +114,14 @@ pub fn lower_thread_priority(niceness: i32) {
     }
 }
 
-/// Makes allocations beyond `bytes` fail, without a core dump. `false` means that the system does not
-/// count all of them, so the caller must watch [`super::usage`].
+/// Makes allocations beyond `bytes` fail, without a core dump. `false` means that the system does
+/// not count all of them, so the caller must watch [`super::usage`].
 pub fn limit_memory(bytes: u64) -> io::Result<bool> {
     lower_limit(Resource::Core, 0)?;
     if is_linux() {
         lower_limit(Resource::Data, bytes)?;
-        // In a container that runs out of memory, the kernel should pick this process, not its parent.
+        // In a container that runs out of memory, the kernel should pick this process, not its
+        // parent.
         let _ = fs::write("/proc/self/oom_score_adj", "1000");
     }
     Ok(is_linux())

@@ -1,7 +1,9 @@
-//! Timer coalescing: periodic tasks share their wake-ups, which cost an idle node more than the work.
+//! Timer coalescing: periodic tasks share their wake-ups, which cost an idle node more than the
+//! work.
 //!
-//! A wait is shortened to end on a grid that the process shares. The grid's step divides the period,
-//! so a loop keeps its rate. Without a node in the process, as in a simulation, waits are exact.
+//! A wait is shortened to end on a grid that the process shares. The grid's step divides the
+//! period, so a loop keeps its rate. Without a node in the process, as in a simulation, waits are
+//! exact.
 //!
 //! Must never: time a wait that has to last, or a loop that measures time by counting its rounds.
 

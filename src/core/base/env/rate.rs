@@ -1,7 +1,7 @@
 //! The one rate limiter: a token bucket that can go into debt.
 //!
-//! Work is charged once its size is known, and further work waits until the debt is repaid. The limiter
-//! reads no clock and never sleeps, so threads, tasks and the simulation can all use it.
+//! Work is charged once its size is known, and further work waits until the debt is repaid. The
+//! limiter reads no clock and never sleeps, so threads, tasks and the simulation can all use it.
 
 use std::time::{Duration, Instant};
 

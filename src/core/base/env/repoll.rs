@@ -1,12 +1,12 @@
 //! Lets tasks wake themselves and each other without waking another worker.
 //!
-//! tokio treats a task that is woken while it runs as one that yields, and wakes another worker for it.
-//! It does the same for the second task that one poll wakes. For a few microseconds of work, that costs
-//! more than it gains. So a task polls itself again, and the tasks that it wakes [`in_line`] run one
-//! after another on its worker.
+//! tokio treats a task that is woken while it runs as one that yields, and wakes another worker for
+//! it. It does the same for the second task that one poll wakes. For a few microseconds of work,
+//! that costs more than it gains. So a task polls itself again, and the tasks that it wakes
+//! [`in_line`] run one after another on its worker.
 //!
-//! Invariant: a line is always held by a task that runs or has been woken. That task passes it on at
-//! the end of its poll, before it waits for the disk, and when it is dropped.
+//! Invariant: a line is always held by a task that runs or has been woken. That task passes it on
+//! at the end of its poll, before it waits for the disk, and when it is dropped.
 
 use super::sync::Mutex;
 use super::wakeups;
@@ -24,7 +24,7 @@ const ROUNDS_MAX: usize = 4;
 /// tokio runs so many woken tasks in a row before it looks at its queue.
 const LINE_MAX: usize = 3;
 
-/// Tasks that are to be woken, the first one first.
+/// The tasks that are to be woken, in order.
 type Line = SmallVec<Arc<Flag>, LINE_MAX>;
 
 thread_local! {
@@ -44,7 +44,7 @@ struct Flag {
 struct Sleeper {
     /// `None` while the task runs, and once it has been woken.
     task: Option<Waker>,
-    /// Those whose turn comes after its next poll.
+    /// The tasks that run after this task's next poll.
     line: Line,
 }
 
@@ -99,8 +99,8 @@ impl<F: Fn()> Drop for Scope<F> {
     }
 }
 
-/// Runs `work`. If its results `are_small`, the first tasks that it wakes wait for the end of this poll,
-/// and then for one another.
+/// Runs `work`. If its results `are_small`, the first tasks that it wakes wait for the end of this
+/// poll, and then for one another.
 pub fn in_line<T>(are_small: bool, work: impl FnOnce() -> T) -> T {
     IS_LINING_UP.set(are_small && HAS_TURN.get());
     let _end = Scope(|| IS_LINING_UP.set(false));

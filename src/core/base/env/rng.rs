@@ -1,4 +1,4 @@
-//! Chance: ids that must be unique, and jitter.
+//! Randomness: unique ids, jitter, and seeded generators for repeatable tests.
 
 use rand::Rng as _;
 

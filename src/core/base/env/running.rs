@@ -1,10 +1,10 @@
-//! Time that passes only while this process runs, for timers that judge a disk, a peer or a client.
+//! Time that passes only while this process runs, for timeouts of a disk, a peer or a client.
 //!
 //! The monotonic clock goes on while a process is stopped or its container is frozen, so everything
 //! that it waited for would look late. A thread that does nothing else therefore ticks, and running
 //! time never gets far ahead of the last tick. That also holds for threads that resume before it.
 //!
-//! Must never: time a lease, which others count down meanwhile.
+//! Running time must never time a lease, because other nodes count that down during a pause.
 
 use super::spawn;
 use std::io;

@@ -1,4 +1,4 @@
-//! Telling every task that the process is to end.
+//! The signal that tells every task of a node to stop.
 
 use tokio::sync::watch;
 

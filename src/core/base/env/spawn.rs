@@ -71,7 +71,8 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    // Boxed, so that the rest is compiled once for each kind of output, and not for each task.
+    // The future is boxed, so that the rest is compiled once for each output type, not for each
+    // task.
     spawn_boxed(task, future.boxed())
 }
 
@@ -127,7 +128,7 @@ pub async fn blocking<T: Send + 'static>(
 
 type Boxed = Box<dyn Any + Send>;
 
-/// Not generic, so that the runtime's part is compiled once.
+/// This is not generic, so that the runtime's part is compiled once.
 async fn blocking_dyn(
     task: &'static str,
     work: Box<dyn FnOnce() -> Boxed + Send>,
@@ -150,21 +151,22 @@ pub fn keep_on_this_thread() {
     IS_SIMULATED.set(true);
 }
 
-/// Lets [`in_place`] hand over the calling thread's tasks. For the threads of a multi-threaded runtime.
+/// Lets [`in_place`] hand over the calling thread's tasks. For the threads of a multi-threaded
+/// runtime.
 pub fn allow_handover() {
     CAN_HAND_OVER.set(true);
     super::memory::note_thread();
 }
 
-/// Runs `work`, which may wait for a disk, on this thread. An async worker first hands its other tasks
-/// to another thread. That costs a wake-up, but nested calls are free.
+/// Runs `work`, which may wait for a disk, on this thread. An async worker first hands its other
+/// tasks to another thread. That costs a wake-up, but nested calls are free.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     WAITS.set(WAITS.get() + 1);
     #[cfg(any(test, feature = "testing"))]
     let work = || as_worker(false, work);
     let mut work = Some(work);
     let mut output = None;
-    // Not generic, so that the runtime's part is compiled once.
+    // The closure is not generic, so that the runtime's part is compiled once.
     let run: &mut dyn FnMut() = &mut || output = work.take().map(|work| work());
     super::repoll::leave_line();
     wakeups::suspended(
@@ -198,7 +200,8 @@ pub fn in_place_if<T>(may_wait: bool, work: impl FnOnce() -> T) -> T {
     if may_wait { in_place(work) } else { work() }
 }
 
-/// For recurring work that makes either no call of [`in_place`] or many, such as a request's appends.
+/// Saves handovers in recurring work that calls [`in_place`] either never or many times, such as a
+/// request's appends.
 #[derive(Debug, Default)]
 pub struct Handover {
     is_expected: AtomicBool,

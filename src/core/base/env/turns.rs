@@ -14,7 +14,7 @@ pub struct Turns(Arc<Mutex<State>>);
 struct State {
     free: usize,
     per_owner: usize,
-    /// Only those who hold a turn or wait for one.
+    /// The owners that hold a turn or wait for one.
     owners: BTreeMap<Arc<str>, Owner>,
     tickets: u64,
 }

@@ -1,4 +1,4 @@
-//! What processes and the machine have taken so far, as the kernel counts it in `/proc`, or else `ps`.
+//! The CPU time and memory that processes and the machine use, from `/proc` or else from `ps`.
 
 use super::platform::{is_linux, kernel_text, ps};
 use rustix::time::{ClockId, clock_gettime};
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// How the kernel counts CPU time for programs, per second.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// What a process has taken.
+/// The resources that a process has used.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
     /// CPU time since its start, in ms, to the nearest ten.
@@ -17,7 +17,8 @@ pub struct Usage {
     pub resident_bytes: u64,
 }
 
-/// What a process has taken, by its id; this one without. Nothing if there is no such process.
+/// The usage of the process with this id, or of this process for `None`. Returns `None` if there is
+/// no such process.
 #[must_use]
 pub fn of(process: Option<u32>) -> Option<Usage> {
     if !is_linux() {
@@ -134,9 +135,9 @@ pub fn process_time() -> Duration {
 /// CPU time of the whole machine since it started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Machine {
-    /// In which something was done, in ticks.
+    /// The ticks in which the CPUs were busy.
     pub busy_ticks: u64,
-    /// All of it, in ticks.
+    /// All ticks, busy or idle.
     pub all_ticks: u64,
 }
 

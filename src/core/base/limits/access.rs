@@ -1,4 +1,4 @@
-//! Limits of ACLs, users, quotas and the audit log.
+//! The limit on changes of ACLs, users and quotas that several crates share.
 
 /// Items that one request may create, change or delete, as in Kafka.
 pub const CHANGES_PER_REQUEST_MAX: usize = 10_000;

@@ -1,4 +1,4 @@
-//! Bounds of listeners, TLS and SASL.
+//! The limit on SASL logins that several crates share.
 
 /// Requests of one login: two ApiVersions, the handshake and the mechanism's steps.
 pub const LOGIN_REQUESTS_MAX: u32 = 8;

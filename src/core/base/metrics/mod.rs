@@ -1,9 +1,10 @@
 //! Metrics that every layer can record, and their text format.
 //!
-//! Each node has one [`Recorder`], installed on all its threads, so several nodes can share a process
-//! and no handle is passed around. On other threads the functions here do nothing.
+//! Each node has one [`Recorder`], installed on all its threads, so several nodes can share a
+//! process and no handle is passed around. On other threads the functions here do nothing.
 //!
-//! Invariant: cardinality is bounded. A label is a string literal, or is capped in `limits::metrics`.
+//! Invariant: cardinality is bounded. A label is a string literal, or a constant caps the number of
+//! its values.
 
 mod page;
 mod recorder;
@@ -37,7 +38,7 @@ pub fn current() -> Option<Arc<Recorder>> {
 }
 
 fn record(update: impl FnOnce(&Recorder)) {
-    // Fails only while the thread is exiting.
+    // This fails only while the thread is exiting.
     let _ = CURRENT.try_with(|current| current.borrow().as_deref().map(update));
 }
 

@@ -42,7 +42,7 @@ impl Counters {
     }
 }
 
-/// A `Family` would need an owned key for every lookup, and cannot be capped.
+/// The counters by topic. A `Family` would need an owned key for every lookup, and has no cap.
 #[derive(Debug, Default)]
 pub(super) struct Topics {
     named: RwLock<HashMap<String, Counters>>,

@@ -56,7 +56,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether clients try again by themselves. Those of the codes that Kafka's Java
+            /// Whether clients retry by themselves, which holds for the codes that Kafka's Java
             /// client maps to a retriable exception.
             #[must_use]
             pub const fn is_retriable(self) -> bool {

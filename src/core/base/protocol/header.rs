@@ -5,7 +5,7 @@ use super::primitives::{DecodeError, Reader, TaggedFields, Writer};
 use super::{ApiKey, Message, Request, Str};
 use bytes::Bytes;
 
-/// What stands in front of every request.
+/// The header of a request.
 ///
 /// Its own version follows from the API and the API's version: 1, or 2 (which ends with tagged
 /// fields) where the API's version is flexible. The client id keeps its two-byte length in both.
@@ -15,17 +15,18 @@ pub struct RequestHeader {
     pub api_key: ApiKey,
     /// The version that the body is written in.
     pub api_version: i16,
-    /// Comes back in the response.
+    /// The id that the response repeats.
     pub correlation_id: i32,
-    /// What the client calls itself. Shares the frame's bytes.
+    /// The client's `client.id`. Shares the frame's bytes.
     pub client_id: Option<Str>,
     /// Tagged fields, of which the protocol defines none so far.
     pub unknown_tagged_fields: TaggedFields,
 }
 
 impl RequestHeader {
-    /// Reads the header and leaves the reader at the body. An unknown version of a known API is
-    /// no error here: what to answer is the caller's to decide, and ApiVersions has an answer.
+    /// Reads the header and leaves the reader at the body. An unknown version of a known API is no
+    /// error here, because the caller decides how to respond, and ApiVersions has a response for
+    /// it.
     ///
     /// # Errors
     /// [`DecodeError::UnknownApi`] for a key that does not exist, and whatever is wrong with the
@@ -56,20 +57,20 @@ impl RequestHeader {
     }
 }
 
-/// What stands in front of every response.
+/// The header of a response.
 ///
-/// Version 1 ends with tagged fields and belongs to flexible versions of an API; but ApiVersions
-/// answers with version 0 always, because its client does not know yet what we speak (KIP-511).
+/// Version 1 ends with tagged fields, and belongs to the flexible versions of an API. ApiVersions
+/// always uses version 0, because its client does not know the broker's versions yet (KIP-511).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ResponseHeader {
-    /// The one of the request.
+    /// The request's correlation id.
     pub correlation_id: i32,
     /// Tagged fields, of which the protocol defines none so far.
     pub unknown_tagged_fields: TaggedFields,
 }
 
 impl ResponseHeader {
-    /// A header for the answer to this request.
+    /// A header for the response to the request with this id.
     #[must_use]
     pub fn new(correlation_id: i32) -> Self {
         Self { correlation_id, unknown_tagged_fields: TaggedFields::default() }

@@ -1,11 +1,10 @@
-//! The Kafka wire: primitives, messages by API, record batches.
+//! Kafka's wire protocol: primitive types, the messages of each API, and record batches.
 //!
-//! Floor 0. Bytes in, values out, and back; no sockets, no state.
+//! This module only turns bytes into values and back. It knows nothing of connections or logs, or
+//! of what a request means.
 //!
-//! Invariant: decoding never allocates by a count from the wire before it has checked that count
-//! against the bytes that are left. Decoding never panics, whatever the bytes.
-//!
-//! Must never: know about connections, logs, or what a request means.
+//! Invariants: decoding never panics, whatever the bytes. It allocates by a count from the wire
+//! only after it has checked that count against the remaining bytes.
 
 mod api_key;
 mod error_code;

@@ -36,7 +36,7 @@ pub trait Message: Sized {
     fn sample(tape: &mut Tape<'_>, version: i16) -> Self;
 }
 
-/// A request: which API it belongs to, and what answers it.
+/// A request, with its API and the type of its response.
 pub trait Request: Message {
     /// The API.
     const KEY: ApiKey;
@@ -44,7 +44,7 @@ pub trait Request: Message {
     const VERSIONS: RangeInclusive<i16>;
     /// The first version with compact lengths and tagged fields (KIP-482); `i16::MAX` if none.
     const FLEXIBLE_FROM: i16;
-    /// The answer.
+    /// The response to this request.
     type Response: Message;
 }
 
@@ -468,8 +468,8 @@ macro_rules! schema {
                 reader: &mut $crate::protocol::primitives::Reader,
                 layout: $crate::protocol::schema::Layout,
             ) -> Result<Option<Self>, $crate::protocol::primitives::DecodeError> {
-                // A structure that may be null has a byte in front that says whether it is: -1, or 0
-                // in tagged fields.
+                // A structure that may be null has a byte in front that says whether it is: -1, or
+                // 0 in tagged fields.
                 match i8::from_be_bytes(reader.array()?) {
                     ..=0 => Ok(None),
                     _ => <Self as $crate::protocol::schema::Wire>::read(reader, layout).map(Some),

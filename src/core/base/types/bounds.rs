@@ -4,23 +4,25 @@ use super::tier::{Pointer, Tier};
 use super::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-/// Decided once for all replicas, and stored in the metadata. Only a [`Rewind`] lowers them.
+/// A partition's bounds. They are stored in the metadata, so that all replicas discard the same
+/// records. Only a [`Rewind`] lowers them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogBounds {
     /// Replicas hold no records below this. Unless the remote tier has them, they are deleted.
     pub log_start: Offset,
     /// The compaction horizon: a replica may have dropped tombstones and markers below this.
     pub horizon: Offset,
-    /// Stored in a record of its own.
+    /// The remote tier. Serde skips it and the fields below, since each is stored as its own
+    /// record.
     #[serde(skip)]
     pub tier: Option<Tier>,
-    /// Stored in a record of its own.
+    /// The latest commit of an older epoch's records.
     #[serde(skip)]
     pub commit: Option<Commit>,
-    /// Stored in a record of its own.
+    /// The latest truncation that a mirror decided.
     #[serde(skip)]
     pub rewind: Option<Rewind>,
-    /// See [`Self::tombstone_horizon`]. Stored in a record of its own.
+    /// See [`Self::tombstone_horizon`].
     #[serde(skip)]
     pub tombstones: Option<Offset>,
 }
@@ -45,7 +47,7 @@ pub enum Writers {
     Mirror,
 }
 
-/// Records of an older epoch that a leader committed. It takes the place of the entry that a Raft
+/// Says that a leader committed records of an older epoch. It replaces the no-op entry that a Raft
 /// leader would append to outrank the epochs in between (decision 010).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Commit {
@@ -100,7 +102,8 @@ impl LogBounds {
 pub struct Horizon {
     /// As [`LogBounds::horizon`].
     pub offset: Offset,
-    /// Changes whenever the leader drops one. Comparable only within a leader epoch.
+    /// A count that changes whenever the leader drops a tombstone or marker. It is comparable only
+    /// within a leader epoch.
     pub expiries: i64,
 }
 

@@ -1,4 +1,4 @@
-//! The header by which a producer delays a job.
+//! The record header by which a producer delays a record's delivery to share groups.
 
 use super::TimestampMs;
 
@@ -21,7 +21,8 @@ impl Due {
     }
 }
 
-/// Epoch milliseconds or seconds, as text or from Java's `LongSerializer`, or RFC 3339. Fractions round up.
+/// Epoch milliseconds or seconds, as text or from Java's `LongSerializer`, or RFC 3339. Fractions
+/// round up.
 pub fn parse_time(value: &[u8]) -> Option<TimestampMs> {
     // As milliseconds, these would be in January or February 1970, which nobody means.
     let of_number = |number: i64| {
@@ -31,7 +32,7 @@ pub fn parse_time(value: &[u8]) -> Option<TimestampMs> {
     if let Ok(long @ [0, 0, ..]) = <[u8; 8]>::try_from(value) {
         return of_number(i64::from_be_bytes(long));
     }
-    // The usual form, which a new leader may have to read a million times.
+    // This is the usual form. It has a fast path, because a new leader may read a million of them.
     if value.len() == 13 && value.iter().all(u8::is_ascii_digit) {
         return of_number(value.iter().fold(0, |ms, digit| ms * 10 + i64::from(digit - b'0')));
     }

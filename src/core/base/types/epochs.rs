@@ -1,4 +1,4 @@
-//! Epochs: counters that fence what is old. A larger epoch always wins.
+//! Epochs: counters that fence stale leaders, brokers and producers. A larger epoch always wins.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -48,7 +48,8 @@ epoch!(
     i32
 );
 epoch!(
-    /// Counts the changes to one partition's ISR and replicas; compared by AlterPartition (KIP-497).
+    /// Counts the changes to one partition's ISR and replicas; compared by AlterPartition
+    /// (KIP-497).
     PartitionEpoch,
     i32
 );

@@ -1,13 +1,14 @@
 //! Where a topic's partitions ended before partitions were added.
 //!
-//! New partitions move keys, so a reader that needs the order of a key's records reads every partition
-//! up to these ends first. They are taken before the new count is visible: no record below them was
-//! placed by it. A producer with stale metadata may still write above them by the former count.
+//! New partitions move keys, so a reader that needs the order of a key's records reads every
+//! partition up to these ends first. The ends are taken before the new count is visible, so no
+//! record below them was partitioned by it. A producer with stale metadata may still write above
+//! them by the former count.
 
 use super::Offset;
 
-/// The topic config that holds [`FormerEnds`] as `END,END;END,END,END`, oldest first. As a config, it
-/// reaches backups, buckets and mirrors.
+/// The topic config that holds [`FormerEnds`] as `END,END;END,END,END`, oldest first. As a config,
+/// it reaches backups, buckets and mirrors.
 pub const ENDS_CONFIG: &str = "purlin.former.ends";
 
 /// For each addition of partitions, the end of every partition that there was. The counts rise.
@@ -15,8 +16,8 @@ pub const ENDS_CONFIG: &str = "purlin.former.ends";
 pub struct FormerEnds(Vec<Vec<Offset>>);
 
 impl FormerEnds {
-    /// Reads the config of a topic with so many partitions. It skips malformed entries, and those of
-    /// an addition that has not happened: one that failed, or that a copy of the topic lacks.
+    /// Reads the config of a topic with so many partitions. It skips malformed entries, and those
+    /// of an addition that has not happened: one that failed, or that a copy of the topic lacks.
     pub fn parse(value: &str, partitions: usize) -> Self {
         let parse_end = |end: &str| end.parse().ok().filter(|end| *end >= 0).map(Offset);
         let mut all: Vec<Vec<Offset>> = Vec::new();

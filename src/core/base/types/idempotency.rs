@@ -6,28 +6,29 @@ use super::{ProducerId, TimestampMs};
 /// transactions.
 pub const KEY_PRODUCER_MIN: ProducerId = ProducerId(3 << 61);
 
-/// Kafka clients count from 0, so one that picks an id of the keys' range stays an ordinary producer.
+/// The lowest sequence of a key's batch. Kafka clients count from 0, so one that picks an id in the
+/// keys' range stays an ordinary producer.
 pub const KEY_SEQUENCE_MIN: i32 = 1 << 30;
 
 /// Why a log refuses a new key.
 pub const TOO_MANY_KEYS: &str = "the partition has no memory for more idempotency keys; send more \
     records with each key, or lower purlin.http.idempotency.ms";
 
-/// Covers the nodes' clocks, and the time that a write takes.
+/// A margin for the skew between the nodes' clocks, and for the time that a write takes.
 pub const CLOCK_SLACK_MS: i64 = 60_000;
 
-/// The topic config that lists its [`Growth`]s as `COUNT@TIME,COUNT@TIME`, oldest first. As a config,
-/// it reaches backups, buckets and mirrors.
+/// The topic config that lists its [`Growth`]s as `COUNT@TIME,COUNT@TIME`, oldest first. As a
+/// config, it reaches backups, buckets and mirrors.
 pub const GROWTH_CONFIG: &str = "purlin.former.partitions";
 
-/// The newest that a topic remembers.
+/// A topic remembers only this many of its newest growths.
 const GROWTHS_MAX: usize = 32;
 
 /// Partitions were added to a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Growth {
     pub former_count: usize,
-    /// By the controller's clock.
+    /// When the partitions were added, by the controller's clock.
     pub at: TimestampMs,
 }
 

@@ -1,12 +1,11 @@
-//! The invariant catalogue: one name for each thing that must always hold, and the pure checkers
-//! of those that can be seen from outside. Production assertions, the model, the simulation
-//! and the tests of known bugs share both.
+//! The invariant catalogue: one name for each thing that must always hold, and the pure checkers of
+//! those that can be seen from outside. Production assertions, the model, the simulation and the
+//! tests of known bugs share both.
 //!
 //! Names are those of the KIP-966 TLA+ specification where it has one.
 //!
-//! Invariant: a checker never changes what it looks at, and builds text only for a broken one.
-//!
-//! Must never: forgive. Whoever has a reason to look away does not call the checker.
+//! A checker never changes what it looks at, and builds text only for a violation. It makes no
+//! exceptions: where an invariant need not hold, the caller does not call its checker.
 
 mod checks;
 mod history;
@@ -99,7 +98,7 @@ impl fmt::Display for Invariant {
 /// An invariant that does not hold, and what shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Violation {
-    /// Which one.
+    /// The invariant that is violated.
     pub invariant: Invariant,
     /// What was seen.
     pub what: String,
@@ -113,7 +112,7 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// What a checker answers.
+/// The result of a checker.
 pub type Check = Result<(), Violation>;
 
 /// The one way to make a [`Check`]: `what` is only called for a broken invariant.
@@ -124,7 +123,7 @@ pub fn check(invariant: Invariant, holds: bool, what: impl FnOnce() -> String) -
     if holds { Ok(()) } else { Err(Violation { invariant, what: what() }) }
 }
 
-/// Stops the task when an invariant is broken: going on would spread the damage.
+/// Stops the task when an invariant is broken, because going on would spread the corruption.
 ///
 /// # Panics
 /// When `holds` is false.

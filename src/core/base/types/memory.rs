@@ -15,7 +15,7 @@ pub struct Pool {
     /// Its label in metrics.
     pub name: &'static str,
     parts: u64,
-    /// More would gain nothing.
+    /// The pool's largest size, beyond which more memory would gain nothing.
     mib_max: u64,
 }
 

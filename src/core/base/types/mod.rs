@@ -1,11 +1,11 @@
-//! The vocabulary: ids, epochs, offsets and times as newtypes, and the invariant catalogue.
-//!
-//! Floor 0. Pure values only.
+//! The values that all crates share: ids, epochs, offsets and times as newtypes, the catalogue of
+//! invariants, and the planted bugs.
 //!
 //! Invariant: two things that must not be mixed up (an offset and an epoch, a node id and a
-//! partition index) never share a type. Arithmetic on offsets lives here and nowhere else.
+//! partition index) never share a type.
 //!
-//! Must never: do I/O, read a clock, or import any other module of this crate.
+//! These are plain values, so nothing here may use a disk, the network or a clock. Only [`mutant`]
+//! reads the process's environment.
 
 pub mod bounds;
 pub mod delays;

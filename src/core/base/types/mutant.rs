@@ -1,9 +1,9 @@
-//! Known bugs that tests put back, one at a time, to see that they are caught.
+//! Planted bugs, which tests switch on one at a time to show that each is caught.
 //!
-//! A guard that matters asks `Mutant::X.is_active()` and is left out when it is. In a release
-//! build without the feature `mutants` the answer is `false` at compile time.
+//! A safety check tests `Mutant::X.is_active()`, and is skipped if that holds. In a release build
+//! without the feature `mutants`, it is `false` at compile time.
 //!
-//! Must never: be active unless a test (or `--features mutants`) asked for it by name.
+//! Invariant: a bug is active only if a test or the process's environment has named it.
 
 mod list;
 

@@ -1,10 +1,11 @@
 //! The times that do not count towards the retention of a topic's records.
 //!
-//! Retention goes by timestamps, so records that waited for eight days in a backup, in a bucket or on
-//! a standby without a source would be deleted as soon as they are back. Such a wait is a *pause*.
-//! The records that it covers expire later by its length.
+//! Retention goes by timestamps, so records that waited for eight days in a backup, in a bucket or
+//! on a standby without a source would be deleted as soon as they are back. Such a wait is a
+//! *pause*. The records that it covers expire later by its length.
 //!
-//! Invariant: a pause only keeps records longer, and never beyond one retention period after its end.
+//! Invariant: a pause only keeps records longer, and never beyond one retention period after its
+//! end.
 
 use super::{Offset, PartitionIndex, TimestampMs};
 use std::collections::BTreeMap;
@@ -14,7 +15,8 @@ use std::ops::Range;
 /// config, it reaches backups, buckets and mirrors.
 pub const PAUSES_CONFIG: &str = "purlin.retention.pauses";
 
-/// The longest value that is written. Each partition's leader scans it whenever it applies retention.
+/// The longest value that is written. Each partition's leader scans it whenever it applies
+/// retention.
 const VALUE_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

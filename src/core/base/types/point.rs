@@ -28,13 +28,13 @@ pub struct Snapshot {
     pub begun: TimestampMs,
 }
 
-/// A cut whose records are in the bucket.
+/// A snapshot of offsets whose records are in the bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saved {
     pub cut: OffsetSnapshot,
-    /// Of a tiered partition, only the records from the stable offset on.
+    /// The copied records. For a tiered partition, they are only those from the stable offset on.
     pub snapshot: Option<Snapshot>,
-    /// The log has lost records of the snapshot before.
+    /// Whether the log has lost records that the previous snapshot held.
     #[serde(default)]
     pub follows_loss: bool,
 }

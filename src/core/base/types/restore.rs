@@ -13,12 +13,12 @@ pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 /// returns it only when asked for it, so a restored topic shows the configs of its original.
 pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
-/// When a mirror's copy last had all records of its source. It is not stored: DescribeConfigs returns
-/// it by name, so that a backup can make a pause of the time since.
+/// When a mirror's copy last had all records of its source. It is not stored: DescribeConfigs
+/// returns it by name, so that a backup can make a pause of the time since.
 pub const COPY_SYNCED_CONFIG: &str = "purlin.mirror.synced.ms";
 
-/// The topic configs that Purlin keeps for itself, and that backups and mirrors copy. DescribeConfigs
-/// returns them only by name, and AlterConfigs leaves them as they are.
+/// The topic configs that Purlin keeps for itself, and that backups and mirrors copy.
+/// DescribeConfigs returns them only by name, and AlterConfigs leaves them as they are.
 pub const HIDDEN_CONFIGS: [&str; 4] = [
     LINEAGE_CONFIG,
     super::idempotency::GROWTH_CONFIG,
@@ -27,11 +27,12 @@ pub const HIDDEN_CONFIGS: [&str; 4] = [
 ];
 
 /// The replication factor that a topic grows to as nodes join. It is not stored as a config: only
-/// CreateTopics takes it, and DescribeConfigs returns it only by name, while the topic lacks replicas.
+/// CreateTopics takes it, and DescribeConfigs returns it only by name, while the topic lacks
+/// replicas.
 pub const REPLICAS_TARGET_CONFIG: &str = "purlin.replication.factor.target";
 
-/// Takes the place of a topic's id where Kafka has none, as with an inter-broker protocol before 2.8.
-/// It is stored, so the hash (128-bit FNV-1a) is a format.
+/// Stands in for a topic's id where Kafka has none, as with an inter-broker protocol before 2.8. It
+/// is stored, so the hash (128-bit FNV-1a) is a format.
 pub fn stand_in_id(topic: &str) -> TopicId {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = (1 << 88) + 0x13b;

@@ -14,7 +14,8 @@ impl RetentionTime {
         (deletes && ms >= 0).then_some(Self { ms })
     }
 
-    /// Whether the next pass may delete a record with this timestamp. A negative one stands for none.
+    /// Whether the next pass may delete a record with this timestamp. A negative one stands for
+    /// none.
     pub fn has_expired(self, timestamp: TimestampMs, now: TimestampMs) -> bool {
         (0..now.0.saturating_sub(self.ms)).contains(&timestamp.0)
     }
@@ -24,7 +25,8 @@ impl RetentionTime {
         delay_ms > 0 && delay_ms >= self.ms
     }
 
-    /// Whether records would lose a noticeable part of their time if this outage counted towards it.
+    /// Whether records would lose a noticeable part of their time if this outage counted towards
+    /// it.
     pub fn is_shortened_by(self, outage_ms: i64) -> bool {
         outage_ms > self.ms / 100
     }

@@ -1,4 +1,4 @@
-//! Users' text in terminals, metrics and shell commands.
+//! Makes text from users safe to show in terminals, metrics and shell commands.
 
 use std::fmt::{Display, Write as _};
 
@@ -48,8 +48,8 @@ pub fn shell_word(word: impl Display) -> String {
     format!("'{}'", Vec::from_iter(parts).join(r"'\''"))
 }
 
-/// Whether a path still has what a shell or a template would have replaced: a leading `~` or `$`, or
-/// a placeholder. Used as it is, it would name a new directory that nobody looks for.
+/// Whether a path still has what a shell or a template would have replaced: a leading `~` or `$`,
+/// or a placeholder. Used as it is, it would name a new directory that nobody looks for.
 pub fn is_unexpanded_path(path: &str) -> bool {
     path.trim_start_matches('/').starts_with(['~', '$']) || has_placeholder(path)
 }

@@ -13,7 +13,7 @@ pub const ATTACH_MARKER: &str = "tier:";
 /// Names an object of one partition. It is never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectId {
-    /// Of the only manifest that can add the object to the log.
+    /// The generation of the only manifest that can add the object to the log.
     pub generation: u64,
     pub leader_epoch: LeaderEpoch,
     pub nonce: u64,
@@ -31,9 +31,9 @@ pub struct Pointer {
     pub first: (Offset, LeaderEpoch),
     /// The first offset that is not uploaded.
     pub end: Offset,
-    /// Of the record before `end`.
+    /// The leader epoch of the record before `end`.
     pub last_epoch: LeaderEpoch,
-    /// Of the record batches.
+    /// The total size of the record batches.
     pub bytes: u64,
     pub max_timestamp: TimestampMs,
 }

@@ -1,9 +1,11 @@
 //! Metadata versions, and the one table of the features that each enables.
 //!
 //! A cluster has one finalised version. A command, apply rule, config key, RPC or file format that
-//! the previous release lacks is used only once its feature is enabled. A released version never changes.
+//! the previous release lacks is used only once its feature is enabled. A released version never
+//! changes.
 //!
-//! Only the previous release's version and the latest one run. An older cluster migrates before it serves.
+//! Only the previous release's version and the latest one run. An older cluster migrates before it
+//! serves.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -23,7 +25,8 @@ pub struct MetadataVersion(pub i16);
 pub enum Feature {
     /// A move can have a throttle, which ends with it.
     MoveThrottles,
-    /// No leader offers consumers a follower that is about to go, so that follower can send them back.
+    /// No leader offers consumers a follower that is about to go, so that follower can send them
+    /// back.
     FitFollowers,
     /// A protected copy refuses the configs of its source by which it would keep less.
     ProtectedCopies,
@@ -37,7 +40,8 @@ pub enum Feature {
     RestoredRetention,
     /// The committed offsets of a pipeline do not expire.
     LastingPositions,
-    /// Every share group obeys delays unless it opts out, and leaders refuse those that cannot be obeyed.
+    /// Every share group obeys delays unless it opts out, and leaders refuse those that cannot be
+    /// obeyed.
     DelaysByDefault,
     /// Dead letters have the rights of a named user, also if a super user set them up.
     NamedAuthors,

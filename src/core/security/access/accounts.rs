@@ -1,7 +1,7 @@
 //! Tells a user whose password has changed from one who was deleted and created again.
 //!
-//! Sessions outlast the former only. A node may apply a deletion and a creation at once, so the
-//! credentials alone cannot tell them apart.
+//! A session survives a new password, but not a deletion. A node may apply a deletion and a
+//! creation at once, so the credentials alone cannot tell the two apart.
 
 use rpds::RedBlackTreeMapSync as Map;
 use std::hash::{Hash, Hasher};

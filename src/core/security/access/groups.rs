@@ -26,7 +26,8 @@ pub fn check_group_name(name: &str) -> Result<(), String> {
     check_part("group name", name)
 }
 
-/// Checks the name of a member. It need not have a password: tokens and certificates name users too.
+/// Checks the name of a member. It need not have a password: tokens and certificates name users
+/// too.
 pub fn check_member_name(name: &str) -> Result<(), String> {
     if name.starts_with(GROUP_PREFIX) {
         return Err("a member is a user, because groups do not nest".to_owned());
@@ -45,7 +46,7 @@ fn check_part(what: &str, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// That a user belongs to a group. The order of the fields is the stored format.
+/// A user's membership of a group. The order of the fields is the stored format.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Membership {
     pub user: String,
@@ -154,7 +155,7 @@ pub struct TokenGroups {
 impl TokenGroups {
     /// `is_incomplete` says that the user may be in further groups. Exceeding a limit does so too.
     pub fn new<'a>(listed: impl IntoIterator<Item = &'a str>, mut is_incomplete: bool) -> Self {
-        // No ACL can name the others.
+        // Names that no ACL could match are dropped.
         let can_match = |name: &&str| {
             (1..=NAME_BYTES_MAX - GROUP_PREFIX.len()).contains(&name.len()) && *name != WILDCARD
         };
@@ -188,7 +189,7 @@ impl TokenGroups {
         self.names.as_ref().is_some_and(|names| names.contains(group))
     }
 
-    /// Differs between different groups.
+    /// A hash of the groups, by which a caller notices that they differ.
     pub fn revision(&self) -> u64 {
         hash(self)
     }

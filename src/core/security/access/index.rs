@@ -39,7 +39,8 @@ impl Pattern {
         })
     }
 
-    /// By the group's name. A pattern has few groups, while a token may list hundreds.
+    /// The ACLs of groups, by name. Decisions iterate over these, because a pattern has few groups
+    /// while a token may list hundreds.
     fn of_groups(&self) -> impl Iterator<Item = (&str, &Map<Arc<Acl>, Hosts>)> {
         let from_prefix = self.0.range::<str, _>((Included(GROUP_PREFIX), Unbounded));
         from_prefix.map_while(|(name, acls)| Some((name.strip_prefix(GROUP_PREFIX)?, acls)))
@@ -90,7 +91,7 @@ impl Acls {
         self.group_count > 0
     }
 
-    /// Differs between different sets. Not stable across releases.
+    /// A hash that changes with the set of ACLs. It is not stable across releases.
     pub fn revision(&self) -> u64 {
         self.revision
     }

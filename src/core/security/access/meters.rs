@@ -12,14 +12,15 @@ use std::time::{Duration, Instant};
 
 /// Milliseconds of its quota that a new client may use at once.
 const QUOTA_BURST_MS: u64 = 1000;
-/// Milliseconds of an unused byte or request quota that a client saves beyond that. Together they are
-/// the ten seconds that Kafka lets an idle client use at once.
+/// Milliseconds of an unused byte or request quota that a client saves beyond that. Together they
+/// are the ten seconds that Kafka lets an idle client use at once.
 const QUOTA_SAVINGS_MS: u64 = 9000;
 /// The burst of controller mutations, where Kafka allows eleven seconds' worth.
 const MUTATION_BURST_MS: u64 = 11_000;
 /// Longest delay of a throttled client, in milliseconds. Further debt is forgiven.
 const THROTTLE_MS_MAX: u64 = 300_000;
-/// The same for the request quota, so that one slow request does not expire group sessions.
+/// The longest delay for the request quota. It is short, so that one slow request does not expire
+/// group sessions.
 const REQUEST_THROTTLE_MS_MAX: u64 = 1000;
 /// Quota owners that a node meters separately.
 pub(crate) const METERS_MAX: usize = 65_536;

@@ -28,7 +28,7 @@ pub struct Policy {
 #[derive(Debug, Clone, Copy)]
 pub struct Enforced<'a> {
     pub rules: &'a Rules,
-    /// Otherwise an ACL for a group matches nobody.
+    /// Whether ACLs for groups apply. If not, such an ACL matches nobody.
     pub applies_groups: bool,
 }
 
@@ -54,7 +54,7 @@ impl Enforced<'_> {
 pub enum Decision<'a> {
     NoAuthorizer,
     SuperUser,
-    /// Its permission is the outcome.
+    /// This ACL matched, and its permission is the outcome.
     Acl(&'a Acl),
     /// The resource has no ACL for anyone, and `allow.everyone.if.no.acl.found` is on.
     Unprotected,
@@ -87,7 +87,7 @@ impl Policy {
     /// Reads the broker settings, by Kafka's names.
     pub fn from_settings<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Self {
         let value = |name| setting(name).unwrap_or_default().trim();
-        // Semicolons, because certificate subjects contain commas.
+        // Semicolons separate the users, because certificate subjects contain commas.
         let super_users = value("super.users").split(';').map(str::trim);
         Self {
             is_enabled: !value("authorizer.class.name").is_empty(),
@@ -137,7 +137,7 @@ impl Policy {
         }
     }
 
-    /// Decides silently, as for the items of a listing.
+    /// Decides without an audit line, as for the items of a listing.
     pub fn allows(
         &self,
         enforced: Enforced<'_>,
@@ -173,7 +173,7 @@ impl Policy {
         operation: Operation,
         kind: ResourceType,
     ) -> bool {
-        // No real name contains it, so only prefixes and the wildcard select a name that does.
+        // No real name contains a NUL, so only prefixes and the wildcard select a name that does.
         const UNNAMED: &str = "\0";
         let allows =
             |name: &str| self.allows(enforced, session, operation, Resource { kind, name });

@@ -43,7 +43,7 @@ impl Change {
     }
 }
 
-/// For the audit log. Names are escaped, and credentials are left out.
+/// Describes the change for the audit log. Names are escaped, and credentials are left out.
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -145,14 +145,15 @@ impl Rules {
         self.credentials.iter().map(|((user, mechanism), stored)| (&**user, *mechanism, stored))
     }
 
-    /// Whether the user has had a credential ever since `earlier`. Its password sessions last that long.
+    /// Whether the user has had a credential ever since `earlier`. Its password sessions last that
+    /// long.
     pub fn has_kept_user(&self, user: &str, earlier: &Self) -> bool {
         self.accounts.has_kept(user, &earlier.accounts)
     }
 
     /// Makes rules from a snapshot continue those that this process had before. A snapshot does not
-    /// tell a new password from a new user of the same name, so only a user who still has one of its
-    /// credentials counts as kept.
+    /// tell a new password from a new user of the same name, so only a user who still has one of
+    /// its credentials counts as kept.
     pub fn continue_from(&mut self, earlier: &Self) {
         let mut accounts = earlier.accounts.clone();
         for (user, _, _) in earlier.credentials() {
@@ -184,7 +185,7 @@ impl Rules {
         context.finish().as_ref().to_vec()
     }
 
-    /// Set together with the first password.
+    /// The key for the salts of unknown users. It is set together with the first password.
     pub fn decoy_key(&self) -> Option<DecoyKey> {
         self.decoy_key
     }
@@ -207,7 +208,8 @@ impl Rules {
 
     /// The most specific quota of a client, in Kafka's order of precedence.
     pub fn client_limit(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<Limit> {
-        // Every produce and fetch asks, and most clusters have no quota of this kind.
+        // This returns early, because every produce and fetch calls it and most clusters have no
+        // quota.
         self.quotas.range((kind, Entity::default())..).next().filter(|((of, _), _)| *of == kind)?;
         let [users, clients] = [user, client_id]
             .map(|name| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None]);

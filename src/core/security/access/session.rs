@@ -1,4 +1,4 @@
-//! Who sends a request.
+//! The identity behind a connection's requests, by which ACLs and quotas are applied.
 
 use super::TokenGroups;
 use std::fmt;
@@ -48,12 +48,13 @@ pub struct Session {
     pub address: IpAddr,
     /// The name of the listener that accepted the connection.
     pub listener: Arc<str>,
-    /// Stored memberships are not among them, because each decision reads the current ones.
+    /// The groups that the login's token lists. Stored memberships are not among them, because each
+    /// decision reads the current ones.
     pub groups: TokenGroups,
 }
 
 impl Session {
-    /// For a login without a token.
+    /// Creates the session of a login without a token.
     pub fn new(principal: Principal, address: IpAddr, listener: Arc<str>) -> Self {
         Self { principal, address, listener, groups: TokenGroups::default() }
     }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 const ADMIN_AUTHORIZATION_BYTES_MAX: usize = 8 * 1024;
 /// Password checks of the admin port that run at once.
 const ADMIN_LOGINS_MAX: usize = 2;
-/// How long the verdict on a password is remembered.
+/// How long the result of a password check is cached.
 const ADMIN_LOGIN_CACHE_MS: u64 = 60_000;
 /// Verified passwords that are remembered.
 const ADMIN_LOGINS_CACHED_MAX: usize = 256;
@@ -32,18 +32,19 @@ pub struct BasicLogins {
     listener: &'static str,
     guesses: Guesses,
     checks: Arc<Semaphore>,
-    /// Lazy, because seeding the generator slows the start of a node that has no logins.
+    /// The key of the attempts' hashes. It is lazy, because seeding the generator slows the start
+    /// of a node that has no logins.
     cache_key: LazyLock<[u8; 32]>,
     verified: Recent,
-    /// Repeating one of these is no new guess. So a client with an outdated password does not
-    /// throttle those at its address that have the current one.
+    /// The attempts that failed recently. Repeating one is no new guess, so a client with an
+    /// outdated password does not throttle those at its address that have the current one.
     refused: Recent,
 }
 
 /// A keyed hash of a name, a password and the user's stored keys.
 type Attempt = [u8; 32];
 
-/// Oldest first.
+/// Recent attempts with their times, oldest first.
 #[derive(Default)]
 struct Recent(Mutex<VecDeque<(Attempt, Instant)>>);
 
@@ -107,7 +108,7 @@ impl BasicLogins {
         if self.refused.contains(&attempt) {
             return Err(self.refuse(ip, Some(&login.user), "bad_credentials"));
         }
-        // Before the verified logins, which would otherwise confirm guesses at any rate.
+        // The throttle comes before the cache, which would otherwise confirm guesses at any rate.
         self.admit(ip, &login.user)?;
         if !self.verified.contains(&attempt) {
             self.verify(ip, rules, &login, attempt).await?;
@@ -135,7 +136,7 @@ impl BasicLogins {
         BasicRefusal::Wrong
     }
 
-    /// The stored keys are a part of it, so a changed or deleted user misses both caches.
+    /// Hashes a login with the user's stored keys, so a changed or deleted user misses both caches.
     fn attempt(&self, rules: &Rules, login: &AdminLogin) -> Attempt {
         let stored = ScramMechanism::ALL.map(|mechanism| rules.credential(&login.user, mechanism));
         let mut parts = vec![login.user.as_bytes(), login.password.expose().as_bytes()];

@@ -28,7 +28,8 @@ pub(super) fn read(claims: &Value, path: &str) -> TokenGroups {
 }
 
 /// The value at `path`, which is null if it is absent. `None` if the path leads through something
-/// that is no object. A name may contain dots itself, as a URL does, so the longest one comes first.
+/// that is no object. A name may contain dots itself, as a URL does, so the longest one comes
+/// first.
 fn find<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
     if value.is_null() {
         return Some(value);

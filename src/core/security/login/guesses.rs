@@ -1,9 +1,9 @@
 //! Limits password guesses without locking out the other users of an address.
 //!
 //! A valid password cannot be told from a lucky guess, so once an address is over its limit, both
-//! must wait. Two rules keep clients with an outdated password from getting it there. Their refusals
-//! are delayed, so that clients that wait for one retry no faster than the limit. And names that
-//! failed recently cannot use up the last part of the address's allowance.
+//! must wait. Two rules keep clients with an outdated password from getting it there. Their
+//! refusals are delayed, so that clients that wait for one retry no faster than the limit. And
+//! names that failed recently cannot use up the last part of the address's budget.
 
 use super::throttle::{INTERVAL, Throttle, origin};
 use crate::limits::login::LOGIN_FAILURES_BURST;

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenSettings {
     pub jwks: Location,
-    /// Replaces the system's CAs for fetching `jwks`.
+    /// The CA file that replaces the system's CAs for fetching `jwks`.
     pub ca: Option<PathBuf>,
     pub refresh_ms: u64,
     pub issuer: Option<String>,
@@ -32,7 +32,8 @@ pub struct TokenSettings {
     pub clock_skew_s: u64,
 }
 
-/// Checks tokens, and keeps the keys current. While the provider is down, the last keys stay in use.
+/// Checks tokens, and keeps the keys current. While the provider is down, the last keys stay in
+/// use.
 pub struct TokenValidator {
     settings: TokenSettings,
     keys: RwLock<Arc<[Key]>>,

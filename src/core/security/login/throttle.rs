@@ -22,7 +22,7 @@ struct Buckets {
     swept: Option<Instant>,
 }
 
-/// One IPv6 host usually has a whole /64.
+/// The address under which failures count. For IPv6 it is the /64, which one host usually has.
 pub(super) fn origin(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -22,7 +22,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 #[derive(Debug, Clone)]
 pub enum TokenSource {
     Fixed(Secret),
-    /// Read at each login, because another process renews it.
+    /// A file that is read at each login, because another process renews it.
     File(PathBuf),
     Provider(Arc<ClientCredentials>),
 }
@@ -52,7 +52,7 @@ impl ClientCredentials {
     }
 
     fn token(&self) -> Result<Secret, String> {
-        // Held during the request, so that connections share one token.
+        // The lock is held during the request, so that connections share one token.
         let mut cached = self.cached.lock();
         if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
             return Ok(token.clone());

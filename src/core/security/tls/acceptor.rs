@@ -31,7 +31,7 @@ pub enum ClientAuth {
 pub struct ServerFiles {
     /// The chain, leaf first.
     pub certificate: PathBuf,
-    /// May be the same file.
+    /// The private key, which may be in the certificate's file.
     pub key: PathBuf,
     /// The CAs of client certificates, or those certificates themselves.
     pub ca: Option<PathBuf>,
@@ -50,7 +50,7 @@ pub struct Acceptor {
 struct Loaded {
     config: Arc<ServerConfig>,
     leaf: CertificateDer<'static>,
-    /// Of the files' content.
+    /// A digest of the files' content, by which a reload notices a change.
     digest: Vec<u8>,
     /// The last reload's error, and how often in a row it occurred.
     failure: Option<(Error, u32)>,
@@ -99,7 +99,8 @@ impl Acceptor {
             Err(error) => {
                 let earlier = loaded.failure.take().filter(|(earlier, _)| *earlier == error);
                 let times = earlier.map_or(1, |(_, times)| times.saturating_add(1));
-                // The first time, the certificate may have been replaced and its key not yet.
+                // A first failure is not logged, because the key may be replaced just after the
+                // certificate.
                 if times == 2 {
                     purlin_base::error!(
                         listener = self.name,

@@ -13,9 +13,9 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     store: TrustStore,
-    /// Absent if the store has no CA.
+    /// The standard verifier, which is absent if the store has no CA.
     web_pki: Option<Arc<dyn ClientCertVerifier>>,
-    /// Java clients offer only a certificate whose issuer is among these.
+    /// The issuers that the server names. Java clients offer only a certificate from one of them.
     issuers: Vec<DistinguishedName>,
     is_mandatory: bool,
     algorithms: WebPkiSupportedAlgorithms,

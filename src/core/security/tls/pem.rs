@@ -31,7 +31,7 @@ impl Error {
 pub fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
     let unreadable = |error| Error::new(path.display(), error);
     let file = std::fs::File::open(path).map_err(unreadable)?;
-    // Growing would leave copies of a key behind.
+    // The buffer starts large, because growing it would leave copies of a key in freed memory.
     let mut bytes = Zeroizing::new(Vec::with_capacity(16 * 1024));
     file.take(SECURITY_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
     if bytes.len() as u64 > SECURITY_FILE_BYTES_MAX {

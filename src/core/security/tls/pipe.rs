@@ -20,7 +20,7 @@ pub struct Pipe {
 #[derive(Debug)]
 pub struct PipeReader(Arc<Mutex<Queue>>);
 
-/// After it is dropped, the other end still reads what was written.
+/// A pipe's writing half. After it is dropped, the other end still reads what was written.
 #[derive(Debug)]
 pub struct PipeWriter(Arc<Mutex<Queue>>);
 

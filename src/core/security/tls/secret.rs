@@ -1,4 +1,4 @@
-//! Text that must not be shown.
+//! Passwords, tokens and keys, in a type that keeps them out of logs and error messages.
 
 use super::pem::{Error, read_file};
 use purlin_base::encoding;

@@ -106,7 +106,7 @@ impl Stream {
         }
     }
 
-    /// The halves of a plain stream share no lock.
+    /// Splits the stream. The halves of a plain stream share no lock.
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Self::Plain(tcp) => {

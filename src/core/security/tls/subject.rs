@@ -104,7 +104,7 @@ impl MappingRules {
                 let (replacement, after) = field(after).ok_or(SYNTAX)?;
                 let case = after.chars().next().filter(|case| matches!(case, 'L' | 'U'));
                 rest = &after[usize::from(case.is_some())..];
-                // Checked alone first: `a)|(b` would escape the anchors.
+                // The pattern is compiled alone first, because `a)|(b` would escape the anchors.
                 let (pattern, whole) = Regex::new(pattern)
                     .and_then(|alone| Ok((alone, Regex::new(&format!("^(?:{pattern})$"))?)))
                     .map_err(|error| {

@@ -14,9 +14,9 @@ use std::sync::Arc;
 /// What a server's certificate must chain to.
 #[derive(Debug)]
 pub enum Anchor {
-    /// By the rules of the Web PKI.
+    /// The certificate must chain to one of these roots, by the rules of the Web PKI.
     Roots(Arc<RootCertStore>),
-    /// By the rules of OpenSSL and Java.
+    /// The store must accept the certificate, by the rules of OpenSSL and Java.
     Trusted(TrustStore),
     /// The CA with this SHA-256 fingerprint, which the server sends in its chain.
     Pinned([u8; 32]),

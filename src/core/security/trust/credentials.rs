@@ -26,7 +26,8 @@ pub struct Credentials {
     /// The trusted CAs, as PEM.
     pub(crate) authorities: String,
     pub server: Arc<ServerConfig>,
-    /// Needs no client certificate. Only with the built-in CA.
+    /// The configuration for joining nodes, which need no client certificate. It exists only with
+    /// the built-in CA.
     pub join_server: Option<Arc<ServerConfig>>,
     client: ClientConfig,
     verifier: Arc<dyn ClientCertVerifier>,

@@ -1,7 +1,7 @@
 //! How a new node and a member prove to each other that they know a token or the pre-shared secret.
 //!
 //! Neither sends it. Each sends an HMAC of a value exported from the TLS session (RFC 5705), which
-//! is useless on any other connection. The new node goes first, so a stranger learns nothing.
+//! is useless on any other connection. The new node goes first, so a foreign node learns nothing.
 
 use super::token::Claim;
 use super::{Error, Keyring, Token, mac, time_text};

@@ -1,8 +1,9 @@
 //! Trust between nodes: the built-in CA, node certificates, join tokens and the pre-shared secret.
 //!
 //! Every member holds the CA's key and issues its own certificate, so renewal needs neither a
-//! quorum nor another node. A node's private key never leaves its machine. The CA's key travels only
-//! over TLS: to a peer that proved a token or the secret, and to members at their registered addresses.
+//! quorum nor another node. A node's private key never leaves its machine. The CA's key travels
+//! only over TLS: to a peer that proved a token or the secret, and to members at their registered
+//! addresses.
 
 pub mod control;
 mod credentials;

@@ -51,7 +51,7 @@ struct Current {
     made_at_s: i64,
     /// The built-in chain and key.
     pem: Option<Zeroizing<String>>,
-    /// Of the operator's files.
+    /// A digest of the operator's files, by which a refresh notices a change.
     digest: [u8; 32],
 }
 
@@ -70,7 +70,8 @@ impl PeerFiles {
         let ([chain, key, ca], digest) = self.read()?;
         let [name, ca_name] = [&self.certificate, &self.ca].map(|path| path.display().to_string());
         let pair = tls::key_pair(&chain, &key, &name)?;
-        // Only certificates: this text is published, and the file may also hold a key.
+        // Only the certificates are kept, because this text is published and the file may hold a
+        // key.
         let authorities = tls::certificates(&ca, &ca_name)?.iter().map(|der| pem(der)).collect();
         let credentials = Credentials::new(pair, None, authorities, &ca_name)
             .map_err(|error| Error(format!("{name}: {error}")))?;
@@ -197,7 +198,7 @@ impl Trust {
         Arc::clone(&self.current().credentials)
     }
 
-    /// `None` with the operator's files.
+    /// The built-in CAs, or `None` if the node uses the operator's files.
     pub fn keyring(&self) -> Option<Arc<Keyring>> {
         match &self.current().source {
             Source::BuiltIn(keyring) => Some(Arc::clone(keyring)),
@@ -231,7 +232,8 @@ impl Trust {
         self.publish(&mut written)
     }
 
-    /// Stores and uses `keyring` if it is newer, and returns the revision in use. Blocks on the disk.
+    /// Stores and uses `keyring` if it is newer, and returns the revision in use. Blocks on the
+    /// disk.
     pub fn adopt(&self, keyring: Keyring) -> Result<Revision, Error> {
         let mut written = self.writer.lock();
         let Some(own) = self.keyring().filter(|own| own.cluster() == keyring.cluster()) else {

@@ -37,7 +37,7 @@ pub struct PeerFiles {
     pub ca: PathBuf,
 }
 
-/// Whether the node in `dir` is secure. In doubt it is.
+/// Whether the node in `dir` is secure. If that cannot be read, it counts as secure.
 pub fn is_secure(dir: &Path) -> bool {
     dir.join(TRUST).try_exists().unwrap_or(true)
 }
@@ -76,7 +76,7 @@ pub fn save(dir: &Path, source: &Source) -> Result<(), Error> {
             let text = serde_json::to_vec_pretty(files)
                 .map_err(|_| Error("the paths of the PEM files must be UTF-8".to_owned()))?;
             replace(&dir.join(FILES), &text, PRIVATE)?;
-            // `load` prefers a keyring.
+            // A former keyring must go, because `load` would prefer it.
             remove(&dir.join(KEYRING))
         }
     }
@@ -123,7 +123,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Error> {
             fs::File::open(parent.parent().unwrap_or(parent))?.sync_all()?;
         }
         let temporary = path.with_extension("tmp");
-        // A leftover would keep its mode.
+        // A leftover file is removed first, because it would keep its old mode.
         let _ = fs::remove_file(&temporary);
         let mut file =
             fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;

@@ -1,4 +1,4 @@
-//! The bytes of one file: as programs see them, as the platter has them, and what lies between.
+//! The bytes of one simulated file: what reads see, what is durable, and the unsynced changes.
 
 use crate::env::rng::Seeded;
 
@@ -44,7 +44,7 @@ impl Content {
         }
     }
 
-    /// A sync that failed: the pages count as clean from now on, but are on no platter.
+    /// Simulates a failed sync: the pages count as clean from now on, but are not durable.
     pub(super) fn sync_failed(&mut self) {
         self.pending.clear();
     }
@@ -63,7 +63,7 @@ impl Content {
         }
     }
 
-    /// Keeps what was synced, and of the rest what chance says.
+    /// Keeps what was synced, and a random part of the rest.
     pub(super) fn crash(&mut self, rng: &mut Seeded) {
         let pending = std::mem::take(&mut self.pending);
         let count = pending.len();
@@ -123,7 +123,7 @@ impl Content {
             if rng.chance(50) {
                 overwrite(&mut self.durable, at + from, &bytes[from..to]);
             } else if rng.chance(50) && self.durable.len() < at + to {
-                // The length reached the platter, the bytes did not.
+                // The length became durable, but the bytes did not.
                 self.durable.resize(at + to, 0);
             }
             from = to;

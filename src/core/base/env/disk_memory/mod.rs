@@ -29,7 +29,7 @@ pub enum OpKind {
     SyncData,
     /// `sync_dir`.
     SyncDir,
-    /// `set_len`, and opening with a cut.
+    /// `set_len`, and opening with truncation.
     SetLen,
     /// Opening a file.
     Open,
@@ -71,7 +71,7 @@ impl MemoryDisk {
         self.0.lock()
     }
 
-    /// Changing operations so far: writes, syncs, cuts, and names made, moved or removed.
+    /// Counts the changes so far: writes, syncs, truncations, creations, renames and removals.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.state().changes

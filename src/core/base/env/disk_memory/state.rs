@@ -1,4 +1,4 @@
-//! Names, faults and power of the disk in memory.
+//! The state of the in-memory disk: its directory tree, injected faults and power.
 
 use super::OpKind;
 use super::content::Content;
@@ -108,13 +108,13 @@ pub(super) struct State {
     /// Opens that succeed before descriptors run out.
     pub(super) opens_left: Option<u64>,
     pub(super) capacity: Option<u64>,
-    /// By `set_aside`.
+    /// The ranges that `set_aside` was called with.
     pub(super) set_aside: Vec<Range<u64>>,
     /// By inode: the position up to which `reserve` has taken space.
     reserved: BTreeMap<u64, u64>,
-    /// By `write_direct_at`.
+    /// The ranges that `write_direct_at` wrote.
     pub(super) direct_writes: Vec<Range<u64>>,
-    /// By `release_pages`.
+    /// The ranges that `release_pages` was called with.
     pub(super) released: Vec<Range<u64>>,
 }
 
@@ -155,10 +155,10 @@ fn parts(path: &Path) -> impl Iterator<Item = &str> {
     })
 }
 
-/// What is to become of a change, once faults and power were asked.
+/// What happens to a change, given the injected faults and the power.
 enum FaultOutcome {
     Go,
-    /// Do it, but leave it unsynced and say that the power went.
+    /// The change happens but stays unsynced, and the call reports a power cut.
     GoDark,
     Fail(io::Error),
 }
@@ -489,7 +489,7 @@ impl State {
             let grows = (position + bytes.len() as u64).saturating_sub(self.allocated_bytes(inode));
             let free_bytes = capacity.saturating_sub(self.used_bytes());
             if grows > free_bytes {
-                // Nothing fits if the write begins beyond the room that is left.
+                // Nothing fits if the write begins beyond the remaining capacity.
                 let fits = bytes
                     .len()
                     .saturating_sub(usize::try_from(grows - free_bytes).unwrap_or(usize::MAX));

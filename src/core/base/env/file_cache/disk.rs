@@ -24,7 +24,8 @@ impl CachedDisk {
     ) -> io::Result<()> {
         let doomed: Vec<_> = self.cache.registry().named(target).collect();
         for entry in &doomed {
-            // Its readers go on, which takes a descriptor from now on.
+            // The file's readers go on, and a file without a name cannot be reopened, so it stays
+            // open.
             entry.set_removed(true);
             let _ = entry.with(&self.cache, |_| Ok(()));
         }

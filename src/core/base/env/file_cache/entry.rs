@@ -186,7 +186,8 @@ impl Handle {
     fn change(&self, change: impl FnOnce(&dyn DiskFile) -> io::Result<()>) -> io::Result<()> {
         self.with(|file| {
             let result = change(file);
-            // Afterwards, so that a sync that began during the write does not count for it.
+            // The write is counted afterwards, so that a sync that began during it does not cover
+            // it.
             self.entry.writes.fetch_add(1, Ordering::AcqRel);
             result
         })

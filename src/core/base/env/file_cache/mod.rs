@@ -10,7 +10,8 @@
 //! - Using an open file takes no shared lock and no extra system call.
 //! - An operation that fails for lack of descriptors has done nothing, and can be repeated.
 //!
-//! Locks, outermost first: an entry's `file`, entries' `name` in the order of their ids, `Registry`.
+//! Locks, outermost first: an entry's `file`, entries' `name` in the order of their ids,
+//! `Registry`.
 
 mod disk;
 mod entry;
@@ -141,7 +142,7 @@ impl FileCache {
         }
     }
 
-    /// Closes a batch of files, so that choosing and syncing them is paid for rarely. Returns
+    /// Closes a batch of files, so that the cost of choosing and syncing them is rare. Returns
     /// whether any was closed.
     fn close_some(&self) -> bool {
         let victims = self.registry().take_victims();

@@ -51,7 +51,7 @@ schema! {
 
     /// The result for each partition.
     struct AddPartitionsToTxnResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// An error that applies to the whole request.
         error_code: ErrorCode, 4..;

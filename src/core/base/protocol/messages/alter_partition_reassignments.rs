@@ -39,19 +39,19 @@ schema! {
 
     /// Which moves have begun.
     struct AlterPartitionReassignmentsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// What the request said about other numbers of replicas.
         allow_replication_factor_change: bool, 1.., default true;
         /// What went wrong with the request as a whole, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
         /// The topics.
         responses: Vec<ReassignableTopicResponse>, 0..;
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     struct ReassignableTopicResponse {
         /// The topic's name.
         name: Str, 0..;
@@ -59,13 +59,13 @@ schema! {
         partitions: Vec<ReassignablePartitionResponse>, 0..;
     }
 
-    /// What became of one partition.
+    /// The result for one partition.
     struct ReassignablePartitionResponse {
         /// The partition.
         partition_index: PartitionIndex, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
     }
 }

@@ -34,13 +34,13 @@ schema! {
 
     /// Which moves have begun.
     struct AlterReplicaLogDirsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// The topics.
         results: Vec<AlterReplicaLogDirTopicResult>, 0..;
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     struct AlterReplicaLogDirTopicResult {
         /// The topic's name.
         topic_name: Str, 0..;
@@ -48,7 +48,7 @@ schema! {
         partitions: Vec<AlterReplicaLogDirPartitionResult>, 0..;
     }
 
-    /// What became of one partition.
+    /// The result for one partition.
     struct AlterReplicaLogDirPartitionResult {
         /// The partition.
         partition_index: PartitionIndex, 0..;

@@ -1,5 +1,5 @@
-//! ApiVersions: which APIs, versions and features the broker has. The first request of most clients.
-//! KIP-35, KIP-511 (client software), KIP-584 (features), KIP-1242 (the expected broker).
+//! ApiVersions: which APIs, versions and features the broker has. The first request of most
+//! clients. KIP-35, KIP-511 (client software), KIP-584 (features), KIP-1242 (the expected broker).
 
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
@@ -26,7 +26,7 @@ schema! {
         error_code: ErrorCode, 0..;
         /// The APIs.
         api_keys: Vec<ApiVersion>, 0..;
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 1..;
         /// The features that this broker could use. Older clients fail on one whose lowest version
         /// is 0, so it is left out below version 4.

@@ -20,7 +20,7 @@ schema! {
 
     /// The groups.
     struct ConsumerGroupDescribeResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// One row for each group that was asked about.
         groups: Vec<DescribedConsumerGroup>, 0..;
@@ -30,7 +30,7 @@ schema! {
     struct DescribedConsumerGroup {
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
         /// The group.
         group_id: Str, 0..;
@@ -52,13 +52,13 @@ schema! {
     struct DescribedConsumerGroupMember {
         /// Its id.
         member_id: Str, 0..;
-        /// Its static name, if it has one.
+        /// Its `group.instance.id`, if it is a static member.
         instance_id: Option<Str>, 0.., nullable 0..;
-        /// Where the consumer is.
+        /// The consumer's rack.
         rack_id: Option<Str>, 0.., nullable 0..;
         /// Its epoch.
         member_epoch: i32, 0..;
-        /// What the client calls itself.
+        /// The client's `client.id`.
         client_id: Str, 0..;
         /// Where it connects from.
         client_host: Str, 0..;

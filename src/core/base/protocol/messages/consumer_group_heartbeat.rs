@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat: the whole life of a member of a consumer group whose partitions the broker
-//! assigns (KIP-848).
+//! ConsumerGroupHeartbeat: the whole life of a member of a consumer group whose partitions the
+//! broker assigns (KIP-848).
 
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
@@ -21,7 +21,7 @@ schema! {
         member_epoch: i32, 0..;
         /// The name by which a static member is known over its restarts.
         instance_id: Option<Str>, 0.., nullable 0..;
-        /// Where the consumer is.
+        /// The consumer's rack.
         rack_id: Option<Str>, 0.., nullable 0..;
         /// Milliseconds that the member may take to give up partitions; -1 if unchanged.
         rebalance_timeout_ms: i32, 0.., default -1;
@@ -45,11 +45,11 @@ schema! {
 
     /// What the member should do.
     struct ConsumerGroupHeartbeatResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
         /// The member's id, if the broker made it.
         member_id: Option<Str>, 0.., nullable 0..;

@@ -33,21 +33,21 @@ schema! {
         broker_ids: Vec<NodeId>, 0..;
     }
 
-    /// What became of each topic.
+    /// The result for each topic.
     struct CreatePartitionsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
-        /// The answers, in the order of the request.
+        /// The results, in the order of the request.
         results: Vec<CreatePartitionsTopicResult>, 0..;
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     struct CreatePartitionsTopicResult {
         /// The name.
         name: Str, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
     }
 }

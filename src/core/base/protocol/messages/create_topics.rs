@@ -1,4 +1,4 @@
-//! CreateTopics: new topics, with their settings. KIP-4, KIP-525 (settings in the answer).
+//! CreateTopics: new topics, with their settings. KIP-4, KIP-525 (settings in the response).
 
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
@@ -47,15 +47,15 @@ schema! {
         value: Option<Str>, 0.., nullable 0..;
     }
 
-    /// What became of each topic.
+    /// The result for each topic.
     struct CreateTopicsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 2..;
         /// The topics.
         topics: Vec<CreatableTopicResult>, 0..;
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     struct CreatableTopicResult {
         /// The name.
         name: Str, 0..;
@@ -63,7 +63,7 @@ schema! {
         topic_id: TopicId, 7..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 1.., nullable 0..;
         /// Why the settings are not in the response, if they are not.
         topic_config_error_code: ErrorCode, 5.., tag 0;

@@ -14,13 +14,13 @@ schema! {
 
     /// What was forgotten.
     struct DeleteGroupsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// One row for each group.
         results: Vec<DeletedGroup>, 0..;
     }
 
-    /// What became of one group.
+    /// The result for one group.
     struct DeletedGroup {
         /// The group.
         group_id: Str, 0..;

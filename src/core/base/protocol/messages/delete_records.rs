@@ -31,9 +31,9 @@ schema! {
         offset: Offset, 0..;
     }
 
-    /// What became of each partition.
+    /// The result for each partition.
     struct DeleteRecordsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// The topics.
         topics: Vec<DeleteRecordsTopicResult>, 0..;
@@ -47,7 +47,7 @@ schema! {
         partitions: Vec<DeleteRecordsPartitionResult>, 0..;
     }
 
-    /// What became of one partition.
+    /// The result for one partition.
     struct DeleteRecordsPartitionResult {
         /// The partition.
         partition_index: PartitionIndex, 0..;

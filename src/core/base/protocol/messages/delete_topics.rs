@@ -25,15 +25,15 @@ schema! {
         topic_id: TopicId, 6..;
     }
 
-    /// What became of each topic.
+    /// The result for each topic.
     struct DeleteTopicsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 1..;
-        /// The answers, in the order of the request.
+        /// The results, in the order of the request.
         responses: Vec<DeletableTopicResult>, 0..;
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     struct DeletableTopicResult {
         /// The name.
         name: Option<Str>, 0.., nullable 6..;
@@ -41,7 +41,7 @@ schema! {
         topic_id: TopicId, 6..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 5.., nullable 5..;
     }
 }

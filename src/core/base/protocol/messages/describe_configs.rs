@@ -29,9 +29,9 @@ schema! {
 
     /// The settings.
     struct DescribeConfigsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
-        /// The answers, in the order of the request.
+        /// The results, in the order of the request.
         results: Vec<DescribeConfigsResult>, 0..;
     }
 
@@ -39,7 +39,7 @@ schema! {
     struct DescribeConfigsResult {
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
         /// 2: topic; 4: broker; others by Kafka's numbers.
         resource_type: i8, 0..;
@@ -69,7 +69,7 @@ schema! {
         documentation: Option<Str>, 3.., nullable 0..;
     }
 
-    /// A place that the value could come from, in the order of preference.
+    /// A source that the value could come from, in the order of precedence.
     struct DescribeConfigsSynonym {
         /// The name.
         name: Str, 1..;

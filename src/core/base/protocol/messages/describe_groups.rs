@@ -18,7 +18,7 @@ schema! {
 
     /// The groups.
     struct DescribeGroupsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 1..;
         /// One row for each group that was asked about.
         groups: Vec<DescribedGroup>, 0..;
@@ -28,7 +28,7 @@ schema! {
     struct DescribedGroup {
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 6.., nullable 6..;
         /// The group.
         group_id: Str, 0..;
@@ -48,9 +48,9 @@ schema! {
     struct DescribedGroupMember {
         /// Its id.
         member_id: Str, 0..;
-        /// Its static name, if it has one.
+        /// Its `group.instance.id`, if it is a static member.
         group_instance_id: Option<Str>, 4.., nullable 4..;
-        /// What the client calls itself.
+        /// The client's `client.id`.
         client_id: Str, 0..;
         /// Where it connects from.
         client_host: Str, 0..;

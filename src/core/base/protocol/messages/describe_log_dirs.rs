@@ -24,11 +24,11 @@ schema! {
 
     /// The data directories.
     struct DescribeLogDirsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 3..;
-        /// The answers, in the order of the request.
+        /// The results, in the order of the request.
         results: Vec<DescribeLogDirsResult>, 0..;
     }
 

@@ -32,7 +32,7 @@ schema! {
     struct DescribeQuorumResponse {
         /// What went wrong with the request as a whole, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 2.., nullable 2..;
         /// The topics.
         topics: Vec<TopicDescription>, 0..;
@@ -54,7 +54,7 @@ schema! {
         partition_index: PartitionIndex, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 2.., nullable 2..;
         /// Who leads the group, or -1.
         leader_id: NodeId, 0..;

@@ -33,7 +33,7 @@ schema! {
 
     /// One page of topics and partitions.
     struct DescribeTopicPartitionsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// The topics.
         topics: Vec<DescribeTopicPartitionsResponseTopic>, 0..;

@@ -18,7 +18,7 @@ schema! {
 
     /// The states.
     struct DescribeTransactionsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// One entry per requested id.
         transaction_states: Vec<TransactionState>, 0..;

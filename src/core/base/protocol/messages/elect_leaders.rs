@@ -26,9 +26,9 @@ schema! {
         partitions: Vec<PartitionIndex>, 0..;
     }
 
-    /// What became of the elections.
+    /// The result for the elections.
     struct ElectLeadersResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// What went wrong with the request as a whole, if anything.
         error_code: ErrorCode, 1..;
@@ -36,7 +36,7 @@ schema! {
         replica_election_results: Vec<ReplicaElectionResult>, 0..;
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     struct ReplicaElectionResult {
         /// The topic's name.
         topic: Str, 0..;
@@ -44,13 +44,13 @@ schema! {
         partition_result: Vec<PartitionResult>, 0..;
     }
 
-    /// What became of one partition.
+    /// The result for one partition.
     struct PartitionResult {
         /// The partition.
         partition_id: PartitionIndex, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
     }
 }

@@ -1,5 +1,6 @@
-//! Fetch: read record batches. KIP-98 (read committed), KIP-227 (sessions), KIP-320 (leader epochs),
-//! KIP-392 (preferred replica), KIP-516 (topic ids from version 13), KIP-951 (current leader).
+//! Fetch: read record batches. KIP-98 (read committed), KIP-227 (sessions), KIP-320 (leader
+//! epochs), KIP-392 (preferred replica), KIP-516 (topic ids from version 13), KIP-951 (current
+//! leader).
 
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
@@ -15,7 +16,7 @@ schema! {
     struct FetchRequest {
         /// The cluster's id.
         cluster_id: Option<Str>, 12.., nullable 12.., tag 0;
-        /// The replica that asks; -1 for a client.
+        /// The requesting replica; -1 for a client.
         replica_id: NodeId, 0..=14, default NodeId::NONE;
         /// The replica that asks, from version 15 on.
         replica_state: ReplicaState, 15.., tag 1;
@@ -42,7 +43,7 @@ schema! {
 
     /// Who fetches, when it is a replica.
     struct ReplicaState {
-        /// The replica that asks; -1 for a client.
+        /// The requesting replica; -1 for a client.
         replica_id: NodeId, 15.., default NodeId::NONE;
         /// The broker epoch of the replica that asks, or -1.
         replica_epoch: BrokerEpoch, 15.., default BrokerEpoch::NONE;
@@ -90,13 +91,13 @@ schema! {
 
     /// Record batches, and where each partition stands.
     struct FetchResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 1..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 7..;
         /// The fetch session, or 0 for none.
         session_id: i32, 7..;
-        /// The answers, in the order of the request.
+        /// The results, in the order of the request.
         responses: Vec<FetchableTopicResponse>, 0..;
         /// Where the leaders named above listen.
         node_endpoints: Vec<NodeEndpoint>, 16.., tag 0;

@@ -20,11 +20,11 @@ schema! {
 
     /// The coordinators: one up to version 3, a list from version 4.
     struct FindCoordinatorResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 1..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..=3;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 1..=3, nullable 1..=3;
         /// The node.
         node_id: NodeId, 0..=3;
@@ -48,7 +48,7 @@ schema! {
         port: i32, 4..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 4..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 4.., nullable 4..;
     }
 }

@@ -34,19 +34,19 @@ schema! {
         value: Option<Str>, 0.., nullable 0..;
     }
 
-    /// What became of each resource.
+    /// The result for each resource.
     struct IncrementalAlterConfigsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
-        /// The answers, in the order of the request.
+        /// The results, in the order of the request.
         responses: Vec<AlterConfigsResourceResponse>, 0..;
     }
 
-    /// What became of one resource.
+    /// The result for one resource.
     struct AlterConfigsResourceResponse {
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
         /// 2: topic; 4: broker; others by Kafka's numbers.
         resource_type: i8, 0..;

@@ -24,7 +24,7 @@ schema! {
 
     /// A producer id and its epoch.
     struct InitProducerIdResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;

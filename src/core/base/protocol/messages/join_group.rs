@@ -13,7 +13,7 @@ schema! {
     struct JoinGroupRequest {
         /// The group.
         group_id: Str, 0..;
-        /// Milliseconds without a heartbeat after which the member is put out.
+        /// Milliseconds without a heartbeat after which the member is removed.
         session_timeout_ms: i32, 0..;
         /// Milliseconds that the other members are given to join when the group rebalances.
         rebalance_timeout_ms: i32, 1.., default -1;
@@ -39,7 +39,7 @@ schema! {
 
     /// The new generation.
     struct JoinGroupResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 2..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
@@ -63,7 +63,7 @@ schema! {
     struct JoinGroupMember {
         /// Its id.
         member_id: Str, 0..;
-        /// Its static name, if it has one.
+        /// Its `group.instance.id`, if it is a static member.
         group_instance_id: Option<Str>, 5.., nullable 5..;
         /// What it said about the chosen protocol.
         metadata: Bytes, 0..;

@@ -1,4 +1,4 @@
-//! LeaveGroup: members of a classic group leave, or are put out by an operator. KIP-345 (several at
+//! LeaveGroup: members of a classic group leave, or are removed by an operator. KIP-345 (several at
 //! once, static ones by name), KIP-800 (a reason).
 
 use crate::protocol::schema::{request, schema};
@@ -21,7 +21,7 @@ schema! {
     struct LeavingMember {
         /// Its id; may be empty where the static name says who it is.
         member_id: Str, 3..;
-        /// Its static name, if it has one.
+        /// Its `group.instance.id`, if it is a static member.
         group_instance_id: Option<Str>, 3.., nullable 3..;
         /// Why it leaves, for people.
         reason: Option<Str>, 5.., nullable 5..;
@@ -29,7 +29,7 @@ schema! {
 
     /// Who has left.
     struct LeaveGroupResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 1..;
         /// What went wrong with the whole request, if anything.
         error_code: ErrorCode, 0..;
@@ -37,7 +37,7 @@ schema! {
         members: Vec<LeftMember>, 3..;
     }
 
-    /// What became of one member.
+    /// The result for one member.
     struct LeftMember {
         /// Its id, as it was asked.
         member_id: Str, 3..;

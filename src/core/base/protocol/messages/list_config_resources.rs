@@ -17,7 +17,7 @@ schema! {
 
     /// What has configs.
     struct ListConfigResourcesResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;

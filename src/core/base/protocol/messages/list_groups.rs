@@ -16,7 +16,7 @@ schema! {
 
     /// The groups.
     struct ListGroupsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 1..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;

@@ -10,7 +10,7 @@ request!(ListOffsetsRequest => ListOffsetsResponse, ListOffsets, 1..=11, flexibl
 schema! {
     /// Looks up offsets.
     struct ListOffsetsRequest {
-        /// The replica that asks; -1 for a client.
+        /// The requesting replica; -1 for a client.
         replica_id: NodeId, 0..;
         /// 0: read up to the high watermark; 1: up to the last stable offset.
         isolation_level: i8, 2..;
@@ -35,14 +35,13 @@ schema! {
         /// The leader epoch that the client knows, or -1 to skip the check.
         current_leader_epoch: LeaderEpoch, 4.., default LeaderEpoch::NONE;
         /// The timestamp to look for: the first record at or after it. -1 latest, -2 earliest, -3
-        /// largest
-        /// timestamp, -4 earliest local, -5 latest tiered, -6 earliest pending upload.
+        /// largest timestamp, -4 earliest local, -5 latest tiered, -6 earliest pending upload.
         timestamp: i64, 0..;
     }
 
     /// The offsets found.
     struct ListOffsetsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 2..;
         /// The topics.
         topics: Vec<ListOffsetsTopicResponse>, 0..;

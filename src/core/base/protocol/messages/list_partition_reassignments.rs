@@ -28,11 +28,11 @@ schema! {
 
     /// The moves.
     struct ListPartitionReassignmentsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
         /// The topics of which partitions move.
         topics: Vec<OngoingTopicReassignment>, 0..;
@@ -50,11 +50,11 @@ schema! {
     struct OngoingPartitionReassignment {
         /// The partition.
         partition_index: PartitionIndex, 0..;
-        /// All its replicas: those that stay, come and go.
+        /// All its replicas, including those that are being added or removed.
         replicas: Vec<NodeId>, 0..;
-        /// Those that come.
+        /// The replicas that are being added.
         adding_replicas: Vec<NodeId>, 0..;
-        /// Those that go.
+        /// The replicas that are being removed.
         removing_replicas: Vec<NodeId>, 0..;
     }
 }

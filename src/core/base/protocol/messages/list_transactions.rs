@@ -22,7 +22,7 @@ schema! {
 
     /// The matching ids.
     struct ListTransactionsResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// The error, if any.
         error_code: ErrorCode, 0..;

@@ -30,7 +30,7 @@ schema! {
 
     /// Brokers and topics.
     struct MetadataResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 3..;
         /// The live brokers.
         brokers: Vec<MetadataResponseBroker>, 0..;

@@ -16,7 +16,7 @@ schema! {
         generation_id_or_member_epoch: i32, 1.., default -1;
         /// The member; empty for a consumer outside of any group's protocol.
         member_id: Str, 1..;
-        /// Its static name, if it has one.
+        /// Its `group.instance.id`, if it is a static member.
         group_instance_id: Option<Str>, 7.., nullable 7..;
         /// Milliseconds for which the offsets are to be kept; -1 for the broker's default.
         retention_time_ms: i64, 2..=4, default -1;
@@ -46,15 +46,15 @@ schema! {
         committed_metadata: Option<Str>, 0.., nullable 0..;
     }
 
-    /// What became of the offsets.
+    /// The result for the offsets.
     struct OffsetCommitResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 3..;
         /// The topics.
         topics: Vec<OffsetCommitTopicResult>, 0..;
     }
 
-    /// What became of a topic's offsets.
+    /// The result for a topic's offsets.
     struct OffsetCommitTopicResult {
         /// Its name.
         name: Str, 0..=9;
@@ -64,7 +64,7 @@ schema! {
         partitions: Vec<OffsetCommitPartitionResult>, 0..;
     }
 
-    /// What became of one offset.
+    /// The result for one offset.
     struct OffsetCommitPartitionResult {
         /// The partition.
         partition_index: PartitionIndex, 0..;

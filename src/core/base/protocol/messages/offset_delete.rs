@@ -33,13 +33,13 @@ schema! {
     struct OffsetDeleteResponse {
         /// What went wrong with the whole request, if anything.
         error_code: ErrorCode, 0..;
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// The topics.
         topics: Vec<OffsetDeleteTopicResult>, 0..;
     }
 
-    /// What became of a topic's offsets.
+    /// The result for a topic's offsets.
     struct OffsetDeleteTopicResult {
         /// Its name.
         name: Str, 0..;
@@ -47,7 +47,7 @@ schema! {
         partitions: Vec<OffsetDeletePartitionResult>, 0..;
     }
 
-    /// What became of one offset.
+    /// The result for one offset.
     struct OffsetDeletePartitionResult {
         /// The partition.
         partition_index: PartitionIndex, 0..;

@@ -1,5 +1,5 @@
-//! OffsetFetch: where groups have come to. KIP-447 (only stable offsets), KIP-709 (several groups in
-//! one request, from version 8), KIP-848 (member epochs, from version 9), topics by id from 10.
+//! OffsetFetch: where groups have come to. KIP-447 (only stable offsets), KIP-709 (several groups
+//! in one request, from version 8), KIP-848 (member epochs, from version 9), topics by id from 10.
 
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
@@ -52,7 +52,7 @@ schema! {
 
     /// Committed offsets.
     struct OffsetFetchResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 3..;
         /// The topics.
         topics: Vec<OffsetFetchTopicResult>, 0..=7;

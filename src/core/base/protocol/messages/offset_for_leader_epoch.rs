@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch: where a leader epoch ends, for consumers that check for truncation. KIP-101,
-//! KIP-320.
+//! OffsetForLeaderEpoch: where a leader epoch ends, for consumers that check for truncation.
+//! KIP-101, KIP-320.
 
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
@@ -10,7 +10,7 @@ request!(OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse, OffsetForL
 schema! {
     /// Asks where leader epochs end.
     struct OffsetForLeaderEpochRequest {
-        /// The replica that asks; -1 for a client.
+        /// The requesting replica; -1 for a client.
         replica_id: NodeId, 3.., default NodeId(-2);
         /// The topics.
         topics: Vec<OffsetForLeaderTopic>, 0..;
@@ -36,7 +36,7 @@ schema! {
 
     /// Where the epochs end.
     struct OffsetForLeaderEpochResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 2..;
         /// The topics.
         topics: Vec<OffsetForLeaderTopicResult>, 0..;

@@ -13,7 +13,7 @@ schema! {
     struct ProduceRequest {
         /// The transactional id, or null for a producer without transactions.
         transactional_id: Option<Str>, 3.., nullable 3..;
-        /// Who must have the records before the answer: 0 nobody (and no answer is sent), 1 the
+        /// Who must have the records before the response: 0 nobody (and no response is sent), 1 the
         /// leader, -1 every in-sync replica.
         acks: i16, 0..;
         /// Milliseconds that the client is ready to wait.
@@ -40,11 +40,11 @@ schema! {
         records: Option<Bytes>, 0.., nullable 0..;
     }
 
-    /// What became of each batch.
+    /// The result for each batch.
     struct ProduceResponse {
-        /// The answers, in the order of the request.
+        /// The results, in the order of the request.
         responses: Vec<TopicProduceResponse>, 0..;
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 1..;
         /// Where the leaders named above listen.
         node_endpoints: Vec<NodeEndpoint>, 10.., tag 0;
@@ -60,7 +60,7 @@ schema! {
         partition_responses: Vec<PartitionProduceResponse>, 0..;
     }
 
-    /// What became of the batch for one partition.
+    /// The result for the batch for one partition.
     struct PartitionProduceResponse {
         /// The partition.
         index: PartitionIndex, 0..;
@@ -74,7 +74,7 @@ schema! {
         log_start_offset: Offset, 5.., default Offset::NONE;
         /// The records because of which the batch was refused.
         record_errors: Vec<BatchIndexAndErrorMessage>, 8..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 8.., nullable 8..;
         /// The leader to turn to, when it is not this node.
         current_leader: LeaderIdAndEpoch, 10.., tag 0;
@@ -82,7 +82,7 @@ schema! {
 
     /// A record that was refused.
     struct BatchIndexAndErrorMessage {
-        /// The record's place in the batch.
+        /// The record's index in the batch.
         batch_index: i32, 8..;
         /// Why it was refused.
         batch_index_error_message: Option<Str>, 8.., nullable 8..;

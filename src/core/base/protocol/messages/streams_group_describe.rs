@@ -101,13 +101,13 @@ schema! {
         user_endpoint: Option<UserEndpoint>, 0.., nullable 0..;
         /// Its failure domains.
         client_tags: Vec<KeyValue>, 0..;
-        /// How much state it has.
+        /// The changelog offsets that its tasks have restored.
         task_offsets: Vec<TaskOffset>, 0..;
-        /// How much there is.
+        /// The end offsets of those changelogs.
         task_end_offsets: Vec<TaskOffset>, 0..;
         /// Its tasks.
         assignment: TaskAssignment, 0..;
-        /// Those that it should have.
+        /// The tasks that it should have.
         target_assignment: TaskAssignment, 0..;
         /// Always false.
         is_classic: bool, 0..;
@@ -115,11 +115,11 @@ schema! {
 
     /// Tasks by role.
     struct TaskAssignment {
-        /// Running.
+        /// The tasks that process records.
         active_tasks: Vec<TaskIds>, 0..;
-        /// Copied.
+        /// The tasks that keep a copy of the state.
         standby_tasks: Vec<TaskIds>, 0..;
-        /// Being prepared.
+        /// The tasks that restore state before they become active.
         warmup_tasks: Vec<TaskIds>, 0..;
     }
 }

@@ -1,4 +1,5 @@
-//! StreamsGroupHeartbeat: a thread of a Kafka Streams application joins, stays or leaves (KIP-1071).
+//! StreamsGroupHeartbeat: a thread of a Kafka Streams application joins, stays or leaves
+//! (KIP-1071).
 
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
@@ -29,7 +30,7 @@ schema! {
         member_id: Str, 0..;
         /// 0 joins, -1 leaves, and -2 leaves until a restart.
         member_epoch: i32, 0..;
-        /// That of the last response.
+        /// The endpoint information epoch of the last response.
         endpoint_information_epoch: i32, 0..;
         /// A static member's name.
         instance_id: Option<Str>, 0.., nullable 0..;
@@ -37,7 +38,7 @@ schema! {
         rack_id: Option<Str>, 0.., nullable 0..;
         /// How long a revocation may take.
         rebalance_timeout_ms: i32, 0.., default -1;
-        /// Only in a join.
+        /// The topology, which is sent only in a join.
         topology: Option<Topology>, 0.., nullable 0..;
         /// The tasks that it runs.
         active_tasks: Option<Vec<TaskIds>>, 0.., nullable 0..;
@@ -51,9 +52,9 @@ schema! {
         user_endpoint: Option<UserEndpoint>, 0.., nullable 0..;
         /// Its failure domains.
         client_tags: Option<Vec<KeyValue>>, 0.., nullable 0..;
-        /// How much state it has.
+        /// The changelog offsets that its tasks have restored.
         task_offsets: Option<Vec<TaskOffset>>, 0.., nullable 0..;
-        /// How much there is.
+        /// The end offsets of those changelogs.
         task_end_offsets: Option<Vec<TaskOffset>>, 0.., nullable 0..;
         /// Asks all members to stop.
         shutdown_application: bool, 0..;
@@ -189,9 +190,9 @@ schema! {
     struct EndpointPartitions {
         /// The member's endpoint.
         user_endpoint: UserEndpoint, 0..;
-        /// Of its active tasks.
+        /// The input partitions of its active tasks.
         active_partitions: Vec<NamedPartitions>, 0..;
-        /// Of its others.
+        /// The input partitions of its other tasks.
         standby_partitions: Vec<NamedPartitions>, 0..;
     }
 

@@ -16,7 +16,7 @@ schema! {
         generation_id: i32, 0..;
         /// The member.
         member_id: Str, 0..;
-        /// Its static name, if it has one.
+        /// Its `group.instance.id`, if it is a static member.
         group_instance_id: Option<Str>, 3.., nullable 3..;
         /// What kind of group the member takes it for.
         protocol_type: Option<Str>, 5.., nullable 5..;
@@ -36,7 +36,7 @@ schema! {
 
     /// The member's assignment.
     struct SyncGroupResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 1..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;

@@ -54,7 +54,7 @@ schema! {
 
     /// The result for each partition.
     struct TxnOffsetCommitResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// The results by topic.
         topics: Vec<TxnOffsetCommitResponseTopic>, 0..;

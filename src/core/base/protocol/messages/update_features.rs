@@ -29,25 +29,25 @@ schema! {
         upgrade_type: i8, 1.., default 1;
     }
 
-    /// What became of the levels.
+    /// The result for the levels.
     struct UpdateFeaturesResponse {
-        /// Milliseconds that the client should stay silent for, by a quota; 0 for none.
+        /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;
         /// What went wrong with the request as a whole, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
         /// The features. Since version 2 all of them change, or none does.
         results: Vec<UpdatableFeatureResult>, 0..=1;
     }
 
-    /// What became of one feature.
+    /// The result for one feature.
     struct UpdatableFeatureResult {
         /// Its name.
         feature: Str, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
-        /// More about the error, for people.
+        /// The error message, if any.
         error_message: Option<Str>, 0.., nullable 0..;
     }
 }

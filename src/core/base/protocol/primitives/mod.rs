@@ -39,7 +39,8 @@ pub enum DecodeError {
         "it names too many items for the memory budget; split it, or raise purlin.memory.bytes"
     )]
     Entries,
-    /// More tagged fields in one structure than [`crate::protocol::primitives::reader::TAGGED_FIELDS_MAX`].
+    /// More tagged fields in one structure than
+    /// [`crate::protocol::primitives::reader::TAGGED_FIELDS_MAX`].
     #[error("{0} tagged fields in one structure")]
     TaggedFields(usize),
     /// Null where this version knows no null.

@@ -1,4 +1,7 @@
-//! Reads one frame.
+//! Decodes the protocol's primitive types from one frame.
+//!
+//! The frame is untrusted, so every length is checked against the remaining bytes, and arrays
+//! against a memory budget too.
 
 use super::{DecodeError, TaggedFields};
 use crate::limits;
@@ -197,7 +200,7 @@ impl Reader {
     /// over just its bytes, or says that it does not know the tag; then the field is kept.
     ///
     /// # Errors
-    /// What `known` fails with, and what damaged fields give.
+    /// What `known` fails with, and the errors of malformed fields.
     pub fn tagged_fields(
         &mut self,
         mut known: impl FnMut(u32, &mut Self) -> Result<bool, DecodeError>,
@@ -227,8 +230,8 @@ impl Reader {
                 self.budget = inner.budget;
                 self.small_entries_left = inner.small_entries_left;
             } else {
-                // The first takes a vector with room for a few; a vector that grows holds its old
-                // and its doubled room for a moment.
+                // The first field allocates capacity for a few. A vector that grows holds its old
+                // and its doubled allocation for a moment.
                 let fields = if unknown.is_empty() { 5 } else { 3 };
                 self.charge(fields, size_of::<(u32, Bytes)>())?;
                 unknown.push(tag, inner.frame);

@@ -1,4 +1,4 @@
-//! Collects the pieces of one message.
+//! Encodes one message as a list of chunks, so that large record batches are sent without a copy.
 
 use super::TaggedFields;
 use crate::protocol::ErrorCode;
@@ -7,9 +7,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 /// A piece of what was written.
 #[derive(Debug, Clone)]
 enum Piece {
-    /// Written here.
+    /// Bytes that the writer copied into its own buffer.
     Own(BytesMut),
-    /// Handed over whole.
+    /// Bytes that the writer shares with its caller.
     Shared(Bytes),
 }
 

@@ -1,12 +1,12 @@
-//! Batches one after another.
+//! Iterates over consecutive record batches, without decoding their records.
 
 use super::{BatchError, BatchHeader};
 
-/// The batches of a run of bytes, such as a fetch answer or a part of a segment: each one's header
-/// and all of its bytes, header included. Checksums are not checked.
+/// The batches in a slice, such as a fetch response or a part of a segment. Each item is a header
+/// and all of its batch's bytes, header included. Checksums are not checked.
 ///
-/// Ends after the first error. A batch that is cut short at the end gives
-/// [`BatchError::Truncated`], which a consumer of old brokers' answers has to expect.
+/// The iterator ends after the first error. A partial batch at the end gives
+/// [`BatchError::Truncated`], which a consumer must expect in the responses of old brokers.
 #[derive(Debug, Clone)]
 pub struct BatchIter<'a> {
     rest: &'a [u8],
@@ -14,7 +14,7 @@ pub struct BatchIter<'a> {
 }
 
 impl<'a> BatchIter<'a> {
-    /// Over `bytes`, from the first.
+    /// Starts at the first byte of `bytes`.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes, position: 0 }

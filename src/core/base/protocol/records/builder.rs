@@ -21,7 +21,7 @@ pub struct BatchBuilder {
     max_timestamp: TimestampMs,
     last_offset_delta: i32,
     count: i32,
-    /// Room for the header, then the records, not compressed yet.
+    /// Space for the header, followed by the records, which are not compressed yet.
     bytes: Vec<u8>,
 }
 
@@ -32,7 +32,7 @@ impl BatchBuilder {
         Self::with_capacity(compression, 1024)
     }
 
-    /// The same, with room for this many bytes of records.
+    /// As [`Self::new`], with capacity for this many bytes of records.
     #[must_use]
     pub fn with_capacity(compression: Compression, bytes: usize) -> Self {
         let mut buffer = Vec::with_capacity(BatchHeader::SIZE + bytes);
@@ -87,7 +87,7 @@ impl BatchBuilder {
         self.flags = if on { self.flags | bit } else { self.flags & !bit };
     }
 
-    /// Appends a record at the next offset, and says which that is, less the base offset.
+    /// Appends a record at the next offset, and returns its offset delta.
     ///
     /// # Panics
     /// After `i32::MAX` records, or with a key, value or header of 2 GiB: no batch may be nearly

@@ -1,10 +1,10 @@
-//! The four codecs of record batches.
+//! The four compression codecs of record batches.
 //!
-//! What a producer may send: gzip members, snappy raw or in Xerial's framing, LZ4 frames,
-//! Zstandard frames. What we send is what Kafka's Java client sends, so that every client reads it.
+//! A producer may send gzip members, snappy (raw or in Xerial's framing), LZ4 frames or Zstandard
+//! frames. Purlin writes what Kafka's Java client writes, so that every client can read it.
 //!
-//! Invariant: unpacking goes in small steps and stops at the caller's limit, whatever the input
-//! claims about itself.
+//! Invariant: decompression goes in small steps and stops at the caller's limit, whatever size the
+//! input declares.
 
 use super::{BatchError, Compression, lz4};
 use parking_lot::{Mutex, MutexGuard};
@@ -26,8 +26,8 @@ const SNAPPY_RATIO_MAX: usize = 22;
 /// Output from which a decoder needs [`LARGE_WINDOW`].
 const SMALL_WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
-/// A few kB of Zstandard can fill a window of 128 MiB, and raw snappy is unpacked as one block. So one
-/// decoder at a time may do either.
+/// A few kB of Zstandard can fill a window of 128 MiB, and raw snappy is unpacked as one block. So
+/// one decoder at a time may do either.
 static LARGE_WINDOW: Mutex<()> = Mutex::new(());
 
 const CORRUPT: BatchError = BatchError::Malformed("compressed records cannot be decompressed");
@@ -36,7 +36,7 @@ const CORRUPT: BatchError = BatchError::Malformed("compressed records cannot be 
 ///
 /// # Errors
 /// [`BatchError::TooLarge`] when the result would be larger than `bytes_max`, and
-/// [`BatchError::Malformed`] when `packed` is damaged.
+/// [`BatchError::Malformed`] when `packed` is corrupt.
 pub fn decompress(
     codec: Compression,
     packed: &[u8],
@@ -48,7 +48,7 @@ pub fn decompress(
     Ok(out)
 }
 
-/// Packs all of `plain`.
+/// Compresses all of `plain`.
 #[must_use]
 pub fn compress(codec: Compression, plain: &[u8]) -> Vec<u8> {
     // Writing to a vector does not fail, so the only errors left would be our own mistakes.
@@ -138,7 +138,8 @@ fn has_legacy_zstd_frame(mut frames: &[u8]) -> bool {
 }
 
 impl Compression {
-    /// Refuses what Purlin unpacks only because it may be stored already, and Kafka's clients do not.
+    /// Refuses a new batch that Kafka's clients could not decompress. Purlin still decompresses
+    /// such batches, because a log may hold some already.
     pub fn check_arriving(self, packed: &[u8]) -> Result<(), BatchError> {
         match self {
             Self::Lz4 => lz4::check_arriving(packed),
@@ -266,7 +267,7 @@ impl<'a> Snappy<'a> {
                 }
                 Some(_) => self.rest = self.rest.get(XERIAL_HEADER_BYTES..).unwrap_or_default(),
                 None => {
-                    // Damage is left for the decoder.
+                    // The decoder reports corruption, so this check need not.
                     let Ok(Some(_)) = self.next_block() else { break };
                 }
             }

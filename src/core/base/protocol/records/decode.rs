@@ -1,4 +1,4 @@
-//! Records with their contents, for whoever reads them.
+//! Decodes a batch into records with their keys, values and headers.
 
 use super::codec::decompress;
 use super::scan::{NEGATIVE_HEADERS, NULL_HEADER, records_of};
@@ -114,7 +114,7 @@ impl Fields<'_> {
         let key = self.bytes()?;
         let value = self.bytes()?;
         let count = read_length(&mut self.rest)?.ok_or(NEGATIVE_HEADERS)?;
-        // Each takes two bytes at least.
+        // Each header takes at least two bytes, so a larger count is false.
         if count > self.rest.len() / 2 {
             return Err(ENDS_EARLY);
         }

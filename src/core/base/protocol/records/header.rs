@@ -57,10 +57,10 @@ pub enum BatchError {
     TooLarge(usize),
 }
 
-/// How the records of a batch are packed.
+/// The compression codec of a batch's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Compression {
-    /// As they are.
+    /// The records are not compressed.
     #[default]
     None,
     /// RFC 1952.
@@ -326,7 +326,7 @@ impl BatchHeader {
     }
 
     /// When a node wrote this batch with an idempotency key, whatever its records' timestamps are.
-    /// `None` if compaction has put a delete horizon in its place.
+    /// `None` if compaction has replaced that time with a delete horizon.
     #[must_use]
     pub fn key_time(&self) -> Option<TimestampMs> {
         let time = match self.timestamp_kind() {
@@ -337,8 +337,9 @@ impl BatchHeader {
         (self.has_idempotency_key() && time.0 >= 0).then_some(time)
     }
 
-    /// Takes a batch outside a transaction from its producer, for another cluster. The first batch
-    /// of a raised epoch keeps a trace, by which a redrive finds its own.
+    /// Removes the producer id from a non-transactional batch that is copied to another cluster.
+    /// The first batch of an epoch above 0 keeps the id's low bits as its base sequence. By this
+    /// trace, a redrive recognises its own batches.
     pub fn disown(&mut self) {
         let is_raised = self.producer_epoch.0 > 0;
         if is_raised && self.has_producer() && self.base_sequence.0 == 0 {
@@ -379,7 +380,7 @@ impl BatchHeader {
         Self::stamp_max_timestamp(batch, now);
     }
 
-    /// Puts the largest timestamp right, and computes the checksum anew.
+    /// Corrects the batch's max timestamp, and recomputes the checksum.
     ///
     /// # Panics
     /// When `batch` is not exactly one batch: the caller has parsed it before.

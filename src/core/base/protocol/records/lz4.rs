@@ -1,7 +1,8 @@
 //! Opens LZ4 frames. The decoder clears a buffer of the frame's declared block size, and Go clients
 //! declare 4 MiB for every batch. So a frame of one block is first tried with smaller sizes.
 //!
-//! The decoder reads more than Java's clients do, so [`check_arriving`] keeps the rest out of the log.
+//! The decoder reads more than Java's clients do, so [`check_arriving`] keeps the rest out of the
+//! log.
 
 use super::BatchError;
 use lz4_flex::frame::FrameDecoder;
@@ -28,11 +29,12 @@ const GUESSES: [(u32, u8); 3] = [(8 << 10, 0x40), (32 << 10, 0x50), (512 << 10, 
 
 /// The literals with which a block that has a match must end.
 const LAST_LITERALS_MIN: usize = 5;
-/// The room that the reference decoder needs in its buffer where a match begins.
+/// The space that the reference decoder needs in its buffer where a match begins.
 const MATCH_MARGIN_MIN: usize = 12;
 const MATCH_BYTES_MIN: usize = 4;
 
-/// Refuses a frame that the decoder reads, and Java's clients do not. Damage is left for the decoder.
+/// Refuses a frame that the decoder reads and Java's clients do not. Corruption is left for the
+/// decoder to report.
 pub(super) fn check_arriving(frame: &[u8]) -> Result<(), BatchError> {
     let refuse = |cause| Err(BatchError::Malformed(cause));
     if frame.starts_with(&LEGACY_MAGIC) {
@@ -99,8 +101,8 @@ fn layout(flags: u8) -> (usize, usize) {
     (header_bytes, bytes_if(BLOCK_CHECKSUMS, 4))
 }
 
-/// The header and the blocks of a frame that has no end mark after them. Releases up to 0.1.3 stored
-/// frames that stop before or within the mark, or at an empty block.
+/// The header and the blocks of a frame that has no end mark after them. Releases up to 0.1.3
+/// stored frames that stop before or within the mark, or at an empty block.
 fn without_end_mark(frame: &[u8]) -> Option<&[u8]> {
     let Some([flags, ..]) = frame.strip_prefix(&MAGIC) else {
         return legacy_without_rest(frame);

@@ -1,4 +1,4 @@
-//! Records as they lie in a batch, for compaction: it looks at keys, and copies the rest unseen.
+//! Records in their encoded form, for compaction, which reads the keys and copies the rest.
 
 use super::codec::{compress, decompress};
 use super::scan::records_of;
@@ -43,7 +43,7 @@ pub struct RawRecords<'a> {
 }
 
 impl<'a> RawRecords<'a> {
-    /// Over `count` records.
+    /// Iterates over the first `count` records.
     #[must_use]
     pub fn new(records: &'a [u8], count: usize) -> Self {
         Self { rest: records, left: count }

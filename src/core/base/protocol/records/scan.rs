@@ -1,4 +1,4 @@
-//! Records without their contents: what a broker has to know to check a batch.
+//! Walks a batch's records without keeping their contents, so that a broker can validate it.
 
 use super::codec::{Unpacker, unpack_error};
 use super::varint::{ByteSource, ENDS_EARLY, read_int, read_length, read_long};
@@ -12,7 +12,7 @@ const UNPACK_BUFFER_BYTES: usize = 16 * 1024;
 /// What the scan of one record found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordMeta {
-    /// The record's place in the batch, from 0.
+    /// The record's index in the batch, from 0.
     pub index: usize,
     /// Offset, less the batch's base offset.
     pub offset_delta: i32,
@@ -53,7 +53,7 @@ impl RecordMeta {
 ///
 /// # Errors
 /// Those of [`BatchHeader::parse`], [`BatchError::Codec`], [`BatchError::TooLarge`] and
-/// [`BatchError::Malformed`]; records before the damage have been given to `each` by then.
+/// [`BatchError::Malformed`]; records before the corruption have been given to `each` by then.
 pub fn scan_records(
     batch: &[u8],
     bytes_max: usize,
@@ -152,7 +152,7 @@ pub(super) const NEGATIVE_HEADERS: BatchError =
     BatchError::Malformed("the header count is negative");
 pub(super) const NULL_HEADER: BatchError = BatchError::Malformed("a header has no key");
 
-/// No time is longer, not even one with the name of its zone.
+/// The longest delivery time in a header. None is longer, even with the name of its time zone.
 const TIME_BYTES_MAX: usize = 128;
 
 /// Reads the length of a field, which must end within its record.
@@ -220,7 +220,8 @@ impl Source for SliceSource<'_> {
     }
 
     fn position(&self) -> usize {
-        // Counts from the far end, which serves differences just as well.
+        // The position counts from the far end, which is enough because callers only subtract
+        // positions.
         usize::MAX / 2 - self.rest.len()
     }
 

@@ -6,11 +6,11 @@ use super::BatchError;
 pub(super) trait ByteSource {
     fn byte(&mut self) -> Result<u8, BatchError>;
 
-    /// Hears that a number of 32 bits took more than [`INT_BYTES_MAX`].
+    /// Is called when a 32-bit number took more than [`INT_BYTES_MAX`] bytes.
     fn note_overlong_number(&mut self) {}
 }
 
-/// Java's clients read no longer number of 32 bits.
+/// The longest encoding of a 32-bit number that Java's clients read.
 const INT_BYTES_MAX: u32 = 5;
 
 /// What every source says at its end.
@@ -38,7 +38,7 @@ fn read_counted(source: &mut impl ByteSource) -> Result<(i64, u32), BatchError> 
     for shift in 0..10_u32 {
         let byte = source.byte()?;
         let bits = u64::from(byte & 0x7f);
-        // The tenth byte has room for one bit only.
+        // The tenth byte can hold only one more bit.
         if shift == 9 && bits > 1 {
             break;
         }

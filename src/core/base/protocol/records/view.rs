@@ -26,7 +26,7 @@ impl<'a> RecordView<'a> {
     #[inline]
     pub fn take(records: &mut &'a [u8]) -> Result<Self, BatchError> {
         let record = field(records)?.ok_or(BatchError::Malformed("a record has no length"))?;
-        // The attributes, the timestamp and the offset.
+        // The view skips the attributes, the timestamp and the offset.
         let mut rest = record.get(1..).ok_or(ENDS_EARLY)?;
         read_long(&mut rest)?;
         read_long(&mut rest)?;

@@ -1,4 +1,4 @@
-//! Checkers of single states.
+//! Checks the invariants that one state of the replicas and the controller can show.
 
 use super::{Check, Invariant, Violation, check};
 use crate::types::{LeaderEpoch, NodeId, Offset};
@@ -8,7 +8,7 @@ use std::fmt::Debug;
 /// One replica's log, one entry per offset.
 #[derive(Debug, Clone, Copy)]
 pub struct LogImage<'a, R> {
-    /// Whose.
+    /// The node that holds the replica.
     pub node: NodeId,
     /// The log start offset: where `records` begins.
     pub start: Offset,
@@ -37,11 +37,11 @@ impl<R> LogImage<'_, R> {
 pub struct PartitionImage<'a> {
     /// All replicas.
     pub replicas: &'a [NodeId],
-    /// The in-sync ones.
+    /// The in-sync replicas.
     pub isr: &'a [NodeId],
     /// The eligible leader replicas.
     pub elr: &'a [NodeId],
-    /// Who leads.
+    /// The leader, if there is one.
     pub leader: Option<NodeId>,
     /// In-sync replicas that an acknowledgement needs.
     pub insync_min: usize,
@@ -149,7 +149,8 @@ pub fn log_matching<R: PartialEq + Debug>(a: &LogImage<'_, R>, b: &LogImage<'_, 
         let (Some(in_a), Some(in_b)) = (a.at(offset), b.at(offset)) else { break };
         let same = in_a == in_b;
         let broken = match differed {
-            // One leader writes one batch at an offset, over one past.
+            // An epoch has one leader, which writes each offset once, so both logs share this
+            // prefix.
             Some(first) if in_a.0 == in_b.0 => Some(first),
             None if !same && in_a.0 == in_b.0 => Some(offset),
             None if !same && offset < both_committed => Some(offset),

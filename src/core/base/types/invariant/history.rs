@@ -1,4 +1,4 @@
-//! Checkers that look at a history, not at a state.
+//! Checks the invariants that only a sequence of states can show.
 
 use super::{Check, Invariant, check};
 use crate::types::{LeaderEpoch, NodeId, ProducerId};

@@ -1,4 +1,4 @@
-//! The list of planted bugs.
+//! The list of planted bugs. Each comment describes the wrong behaviour that its bug causes.
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident,)*) => {
@@ -30,17 +30,17 @@ mutants! {
     /// The leader counts what a follower appended, not what it flushed.
     FollowerCountedBeforeFlush,
     /// While a proposal is open, the proposed ISR alone counts: a shrink lets the high watermark
-    /// move over the smaller set (case 8).
+    /// move over the smaller set.
     HighWatermarkOverProposedIsr,
-    /// While a proposal is open, the decided ISR alone counts (case 7).
+    /// While a proposal is open, the decided ISR alone counts.
     HighWatermarkOverDecidedIsr,
-    /// The high watermark moves while the ISR is smaller than `min.insync.replicas` (case 16).
+    /// The high watermark moves while the ISR is smaller than `min.insync.replicas`.
     MinIsrNotChecked,
     /// A member that has not reported in this epoch holds nothing back.
     UnreportedMemberCounted,
-    /// A fetch of an older leader epoch counts (case 6).
+    /// A fetch of an older leader epoch counts.
     OldEpochFetchCounted,
-    /// A fetch with another broker epoch than the registered one counts (case 12).
+    /// A fetch with another broker epoch than the registered one counts.
     BrokerEpochNotCheckedOnFetch,
     /// A report counts before a fetch has shown that the logs agree.
     ReportBeforeFetchCounted,
@@ -51,45 +51,45 @@ mutants! {
     // Who joins the ISR.
     /// A follower joins below the high watermark (KIP-966 CHECK).
     JoinBelowHighWatermark,
-    /// A follower joins below the start of the leader's epoch (KIP-966 CHECK, case 13).
+    /// A follower joins below the start of the leader's epoch (KIP-966 CHECK).
     JoinBelowEpochStart,
     /// A follower joins without a fetch in this epoch (KIP-966 CHECK).
     JoinWithoutFetch,
-    /// An open proposal is forgotten by metadata that does not answer it (case 9).
+    /// An open proposal is dropped on a metadata update that does not decide it.
     ProposalForgottenUnanswered,
     /// Any refusal of an ISR change counts as certain, also one for an old epoch (KIP-497).
     AnyRefusalSettles,
     // What a follower does to its log.
-    /// A follower truncates to its high watermark (KIP-101, case 1).
+    /// A follower truncates to its high watermark (KIP-101).
     TruncateToHighWatermark,
     /// A follower truncates to where the leader says, though its own epoch ends earlier (KIP-279).
     TruncateToLeaderEndAlone,
-    /// A leader does not look whether the follower's log agrees (case 2).
+    /// A leader does not check whether the follower's log has diverged.
     DivergenceNotTold,
-    /// An epoch without a write leaves no trace in the log (KAFKA-7415, case 4).
+    /// An epoch without a write leaves no trace in the log (KAFKA-7415).
     EpochNotRecordedAtElection,
-    /// An answer of an older leader epoch is taken (KIP-966 CHECK, case 5).
+    /// A fetch response of an older leader epoch is accepted (KIP-966 CHECK).
     AnswerOfOldEpochTaken,
-    /// News of an older leadership is taken (KIP-966 CHECK, case 5).
+    /// Metadata of an older leader epoch is applied (KIP-966 CHECK).
     OlderLeadershipTaken,
-    /// An answer to a fetch from another offset than the log's end is taken (KIP-966 CHECK).
+    /// A response to a fetch from another offset than the log end is accepted (KIP-966 CHECK).
     AnswerFromElsewhereTaken,
     /// A follower vouches for records before the leader has found that the logs agree.
     ReportBeforeMatch,
     // What the controller accepts.
-    /// A change against an older partition epoch is taken (KIP-966 CHECK, case 10).
+    /// A change against an older partition epoch is taken (KIP-966 CHECK).
     StaleAlterPartitionAccepted,
     /// A change by a leader of an older epoch is taken.
     OldLeaderAltersIsr,
     /// A change by a process that registered anew since is taken.
     AskersBrokerEpochNotChecked,
-    /// A member that registered anew since the leader saw it is taken (KIP-966 CHECK, case 12).
+    /// A member that registered anew since the leader saw it is taken (KIP-966 CHECK).
     MembersBrokerEpochNotChecked,
-    /// A fenced broker leads, stays in the ISR and joins it (case 11).
+    /// A fenced broker leads, stays in the ISR and joins it.
     FencedBrokerCounts,
     /// A broker that registers anew is unfenced at once, and stays where it was.
     RegistrationKeepsIsr,
-    /// A lossy stop leaves a replica eligible where nothing waited for its disk (cases 17, 18).
+    /// A lossy stop leaves a replica eligible where nothing waited for its disk.
     LossyStopKeepsEligible,
     // Elections.
     /// The ELR is kept though the ISR is large enough (KIP-966).
@@ -101,39 +101,39 @@ mutants! {
     /// A new leader gets the old one's epoch.
     LeaderEpochNotRaised,
     /// A replica is removed within the leader epoch, so that the leader may take it for the same
-    /// when it comes back (KIP-966 CHECK, case 14).
+    /// when it comes back (KIP-966 CHECK).
     RemovalKeepsLeaderEpoch,
     /// A change does not count the partition epoch up.
     PartitionEpochNotRaised,
-    /// A reassignment ends before the new replicas are in sync (case 35).
+    /// A reassignment ends before the new replicas are in sync.
     ReassignmentCompletesEarly,
-    /// A reassignment ends with too few in-sync replicas (case 35).
+    /// A reassignment ends with too few in-sync replicas.
     ReassignmentDropsBelowMin,
     // The log and its shell.
-    /// A failed sync counts as done (case 31).
+    /// A failed sync counts as done.
     SyncErrorIgnored,
-    /// Truncation leaves what is known of producers (case 37).
+    /// Truncation leaves what is known of producers.
     ProducersNotRolledBack,
-    /// Truncation leaves the leader epochs (case 4).
+    /// Truncation leaves the leader epochs.
     EpochsNotRolledBack,
-    /// A repeated batch is appended again (case 36).
+    /// A repeated batch is appended again.
     DuplicateAppended,
     // Around the cores: only a whole cluster shows these.
-    /// `acks=all` is answered at once.
+    /// A produce with `acks=all` gets its response at once.
     AcksNotAwaited,
     /// Consumers are served what is not committed.
     ReadBeyondHighWatermark,
-    /// The metadata group answers before its log is on disk.
+    /// The metadata group responds before its log is on disk.
     MetadataAnsweredUnsynced,
     /// The cleaner drops the newest record of a key instead of the others.
     NewestRecordCompacted,
-    /// Coordinators answer before their records are committed.
+    /// Coordinators respond before their records are committed.
     GroupAnswersNotAwaited,
     /// A new coordinator serves without having read what the last one wrote.
     GroupsServedUnread,
     /// A partition is given to a member while another may still have it.
     HeldPartitionGiven,
-    /// Members that were put out may go on committing.
+    /// Members that were removed from their group may go on committing offsets.
     StaleEpochCommits,
     // Recovery, metadata, transactions, queues and the other features.
     /// After an outage any former ISR member is elected, whatever its log holds.
@@ -182,7 +182,8 @@ mutants! {
     OpenTransactionsStable,
     /// One partition of a committed multi-partition transaction gets an abort marker.
     CommitTorn,
-    /// A new coordinator aborts the transactions that it finds open, and still acknowledges commits.
+    /// A new coordinator aborts the transactions that it finds open, and still acknowledges
+    /// commits.
     FailoverAbortsSilently,
     /// A new coordinator forgets the partitions of the transactions that it finds open.
     FailoverForgetsPartitions,
@@ -204,7 +205,7 @@ mutants! {
     UnsyncedCheckpointTrusted,
     /// Replay overwrites intact batches that differ from a write-ahead log entry's later ones.
     ReplayOverwritesBatches,
-    /// A log with a damaged, uncommitted tail wins the election after an outage.
+    /// A log with a corrupt, uncommitted tail wins the election after an outage.
     DamagedTailOutranks,
     /// A running log reads its transaction index unchecked.
     TxnIndexTrusted,
@@ -220,7 +221,7 @@ mutants! {
     LocalDefaultsDelete,
     /// A node whose clock is wrong still expires data by time.
     WrongClockExpires,
-    /// A backup ends at its first cut, although compaction has overtaken it.
+    /// A backup ends at its first snapshot of offsets, although compaction has overtaken it.
     BackupOvertaken,
     /// A log that has lost its tail wins the election after an outage, although another is intact.
     LostTailOutranks,
@@ -266,7 +267,7 @@ mutants! {
     RetainedNeverReleased,
     /// A leader in the minority releases a retained replica that is still stopping.
     RetainedReleasedEarly,
-    /// A last leader that has crashed waits for a retained replica as for a witness.
+    /// A last leader that has crashed waits for a retained replica as for an ELR member.
     RetainedWitnessAwaited,
     /// A leader that planned stops have left in the minority acknowledges uncommitted records.
     MinorityAcknowledges,
@@ -288,7 +289,7 @@ mutants! {
     IneligibleLogTrusted,
     /// A recovery election ignores a longer log that extends the eligible one.
     LongerLogIgnored,
-    /// One witness and any other replica confirm a log, although the ELR has two members.
+    /// One ELR member and any other replica confirm a log, although the ELR has two members.
     OneWitnessConfirms,
     /// A recovery election trusts a replica that knows it has lost records.
     KnownLossIgnored,
@@ -296,11 +297,12 @@ mutants! {
     OtherWatermarksIgnored,
     /// A node does not compare its checkpoint's registration with the metadata.
     RollbackUnnoticed,
-    /// A sole witness leads after 20 s, even if it is damaged.
+    /// The only ELR member leads after 20 s, even if its log is corrupt.
     SoleWitnessLeads,
     /// A leader accepts a follower's log although a corrupt range may hide where they diverge.
     HiddenEpochIgnored,
-    /// The leader epochs that one start has guessed for a corrupt range count as proven at the next.
+    /// The leader epochs that one start has guessed for a corrupt range count as proven at the
+    /// next.
     GuessedEpochsTrusted,
     /// A leader commits records of an older epoch without recording that in the metadata.
     OldEpochCommitted,
@@ -316,7 +318,8 @@ mutants! {
     StoredAddressBarred,
     /// A node at a new address looks only for a second process with its own id.
     OnlyOwnIdCompared,
-    /// Two responses for one id count as two live processes, although one may have replaced the other.
+    /// Two responses for one id count as two live processes, although one may have replaced the
+    /// other.
     RestartTakenForCopy,
     /// A node at a new address does not wait for seeds that may be starting copies.
     SeedsNotAwaited,
@@ -380,7 +383,8 @@ mutants! {
     TermsNotSkipped,
     /// A voter skips no terms once it has met a leader.
     TermsSkippedOnlyWhenCold,
-    /// A candidate that has heard all of its voters skips no terms, although the voters may have changed.
+    /// A candidate that has heard all of its voters skips no terms, although the voters may have
+    /// changed.
     TermsSkippedOnlyForAbsentees,
     /// A candidate skips no terms if its term is beyond the one that its clean stop gives.
     OvertakenStopSkipsNothing,
@@ -390,13 +394,13 @@ mutants! {
     LongerLogNotAwaited,
     /// A member that its own log makes a learner refuses every candidate with a shorter log.
     LearnerBlocksElection,
-    /// It accepts a candidate that lacks the last committed change of members.
+    /// Such a learner accepts a candidate that lacks the last committed change of members.
     LearnerWaivesChange,
     /// After a cold start, voters do not wait for a learner that may have replaced one of them.
     SilentLearnerNotAwaited,
     /// After a cold start, voters ignore a learner's newer membership.
     NewerMembershipIgnored,
-    /// They ignore it if that change is older than their own last entry.
+    /// Voters ignore a learner's newer membership if it is older than their own last entry.
     OlderChangeIgnored,
     /// After a cold start, voters do not wait for one that outlived them.
     LastVoterNotAwaited,
@@ -426,7 +430,7 @@ mutants! {
     InternalTopicsCached,
     /// Transactions commit while a restore point reads its offsets.
     PointDuringCommits,
-    /// The cleaner goes on between a restore point's cut and its copy.
+    /// The cleaner goes on between a restore point's snapshot of offsets and its copy.
     PointOvertaken,
     /// A node uses a bucket that is ahead of its metadata.
     BucketAheadIgnored,
@@ -440,7 +444,7 @@ mutants! {
     DeletionsIgnored,
     /// A planned change goes on as a failover when its successor does not catch up in time.
     TimeoutMovesLeader,
-    /// An entry replaces running leaders that its clearance does not name.
+    /// An entry replaces running leaders that its approved transfers do not name.
     ClearanceIgnored,
     /// A leader is sealed although its successor is far behind.
     SealedWhileBehind,
@@ -448,7 +452,8 @@ mutants! {
     SealEndsWithPause,
     /// A successor counts as drained as soon as its leader is sealed.
     SealNotAwaited,
-    /// A leader that stops, or that stops have left in the minority, acknowledges uncommitted records.
+    /// A leader that stops, or that stops have left in the minority, acknowledges uncommitted
+    /// records.
     StoppingLeaderAcknowledges,
     /// A node whose stop ends the quorum does not catch up with the remaining leaders.
     LastRecordsNotCollected,
