@@ -4,8 +4,6 @@
 //! standard library's checks of unsafe code, which slow down both the compiler and the program. The
 //! other crates therefore ask this module, and not `cfg(debug_assertions)`.
 
-pub use crate::types::mutant::plant_from_environment;
-
 /// Whether this is a development build, as `cargo run` and `cargo test` make.
 pub const IS_ON: bool = cfg!(debug_assertions);
 

@@ -7,7 +7,6 @@
 
 pub mod access;
 pub mod login;
-pub(crate) mod metrics;
 
 /// Batches of earlier producers that a leader describes to a new replica.
 pub const SEED_BATCHES_MAX: usize = 20_000;

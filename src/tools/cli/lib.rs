@@ -38,7 +38,6 @@ mod txn;
 mod user;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use purlin_base::development;
 use purlin_record_commands::{bench, consume, log, produce};
 use purlin_terminal::{
     client_file, command_config, connect, context, failure, foreign_addresses, interrupt, output,
@@ -154,7 +153,7 @@ pub fn run() -> ExitCode {
 
 /// Runs the command, and returns its exit code.
 fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
-    development::plant_from_environment().map_err(failure::Failure::Usage)?;
+    purlin_base::types::mutant::plant_from_environment().map_err(failure::Failure::Usage)?;
     purlin_base::env::signals::end_as_usual()?;
     purlin_records::jq::process::allow();
     purlin_base::env::spawn::silence_shutdown_panics();

@@ -1,1 +1,0 @@
-//! Limits of metrics and change logs.
