@@ -38,7 +38,7 @@ impl Wanted {
 /// The commits that leaders wait for, and that `image` lacks.
 pub(super) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<AdvanceBounds> {
     let advance = |partition: Arc<Partition>| {
-        let commit = partition.withheld_commit()?;
+        let commit = partition.commits().withheld_commit()?;
         let topic_id = partition.topic_id();
         let index = partition.topic_partition().partition;
         let is_new = image.topic_by_id(topic_id)?.bounds(index).commit < Some(commit);

@@ -135,17 +135,17 @@ impl Evidence {
 }
 
 fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
-    partition.verify_tail();
+    partition.integrity().verify_tail();
     // The epoch is read first: if the log changes afterwards, the report is rejected as outdated.
     let offsets = partition.offsets().ok()?;
-    let summary = partition.log_summary()?;
+    let summary = partition.integrity().log_summary()?;
     if offsets.flushed < summary.end {
         partition.request_flush();
     }
     let (inside, beyond): (Vec<&CorruptRange>, Vec<&CorruptRange>) =
         summary.corruption.iter().partition(|range| range.from < summary.end);
     // Deleted records must not make the only complete log lose to a shorter one.
-    let start = partition.decided_start();
+    let start = partition.history().decided_start();
     let live =
         |range: &&CorruptRange| range.upto.max(start).since(range.from.max(start)).unsigned_abs();
     let inspection = Inspection {
@@ -157,7 +157,7 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
         epochs: summary.epochs,
         holes: inside.iter().map(live).sum(),
         lost_tail: beyond.iter().any(|range| range.kind == CorruptionKind::Corrupt),
-        lacks_committed: partition.lacks_committed(),
+        lacks_committed: partition.history().lacks_committed(),
     };
     inspection.report(trust)
 }

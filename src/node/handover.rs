@@ -40,9 +40,11 @@ pub fn readiness(table: &Table, question: Question, transfer: &Transfer) -> Opti
     let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
     let replica = table.by_id(topic_id, partition)?;
     let drain = match question {
-        Question::Approach => replica.approach(leader_epoch, successor),
-        Question::Drain => replica.hand_over(leader_epoch, successor),
-        Question::Collect(registration) => replica.collect(leader_epoch, (successor, registration)),
+        Question::Approach => replica.handover().approach(leader_epoch, successor),
+        Question::Drain => replica.handover().hand_over(leader_epoch, successor),
+        Question::Collect(registration) => {
+            replica.handover().collect(leader_epoch, (successor, registration))
+        }
     };
     Some(match drain {
         Drain::Done => Readiness::Ready,
@@ -76,7 +78,7 @@ impl Backlogs {
         for (replica, known) in &mut self.replicas {
             let partition = replica.topic_partition().partition;
             let backlog = |missing| Backlog { topic_id: replica.topic_id(), partition, missing };
-            match replica.prepare_stop() {
+            match replica.handover().prepare_stop() {
                 Poll::Ready(missing) => *known = missing.map(Some).map(backlog),
                 // Among many busy replicas, one is always locked.
                 Poll::Pending => *known = known.take().or_else(|| Some(backlog(None))),

@@ -102,7 +102,7 @@ pub(super) fn retain<P>(
         let is_copy = image.state().mirrors().is_mirrored(topic_id);
         let saved = saved.filter(|_| image.has_snapshots(topic));
         let saved_end = saved.map(|ends| ends.get(&(topic_id, index)).copied().unwrap_or_default());
-        match partition.retention_start(&image.retention_pauses(topic, index)) {
+        match partition.history().retention_start(&image.retention_pauses(topic, index)) {
             Ok(Some((start, epoch))) => {
                 let start = letters.held_from(partition).map_or(start, |from| from.min(start));
                 let start = saved_end.map_or(start, |end| end.min(start));
@@ -110,8 +110,9 @@ pub(super) fn retain<P>(
                     if is_copy { start.min(partition.source_start.offset()) } else { start };
                 if start > bounds(image, partition).log_start {
                     let advance = Advance::log_start(topic_id, index, epoch, start);
-                    advances
-                        .extend(advance.with_commit(|start| partition.commit_deleted_by(start)));
+                    advances.extend(
+                        advance.with_commit(|start| partition.commits().commit_deleted_by(start)),
+                    );
                 }
             }
             Ok(None) => {}
@@ -124,8 +125,8 @@ pub(super) fn retain<P>(
 /// Deletes the records below each decided log start, on leaders and followers alike.
 pub(super) fn adopt(table: &Table, image: &Image) {
     for partition in table.all() {
-        partition.set_bounds(bounds(image, &partition));
-        partition.adopt_log_start();
+        partition.history().set_bounds(bounds(image, &partition));
+        partition.history().adopt_log_start();
         report(&partition, partition.remove_deleted());
     }
 }
@@ -148,9 +149,10 @@ fn report(partition: &Partition, removed: Result<Vec<Removed>, partition::Error>
 pub(super) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
     let wanted = |partition: Arc<Partition>| {
         matches!(expiry(image, &partition), Expiry::Below(_)).then_some(())?;
-        let (horizon, epochs) = partition.wanted_horizon()?;
+        let (horizon, epochs) = partition.history().wanted_horizon()?;
         let index = partition.topic_partition().partition;
-        let bound = Bound::Horizons(horizon, epochs.1, partition.tombstones_below(horizon));
+        let bound =
+            Bound::Horizons(horizon, epochs.1, partition.history().tombstones_below(horizon));
         Some(Advance::new(partition.topic_id(), index, epochs.0, bound))
     };
     AdvanceBounds::batches(table.all().into_iter().filter_map(wanted).collect())
@@ -165,7 +167,7 @@ pub(super) fn expiry(image: &Image, partition: &Partition) -> Expiry {
     }
     // The reconciler may not have seen this image yet.
     let bounds = bounds(image, partition);
-    partition.set_bounds(bounds);
+    partition.history().set_bounds(bounds);
     Expiry::Below(bounds.horizon)
 }
 

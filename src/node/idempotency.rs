@@ -69,7 +69,7 @@ fn sweep(services: &Services) {
     let mut usage = Usage::default();
     let mut counts = Vec::with_capacity(partitions.len());
     for partition in &partitions {
-        let (count, was_full) = partition.expire_keys(lifetime_ms);
+        let (count, was_full) = partition.holdings().expire_keys(lifetime_ms);
         usage.full_partitions.extend(was_full.then(|| partition.topic_partition().to_string()));
         counts.push(count);
     }

@@ -387,7 +387,7 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
     let partitions = reconciler.table.all();
     spawn::in_parallel("close partition", PARTITION_OPENERS_MAX, partitions, |partition| {
         let name = partition.topic_partition().clone();
-        let before = partition.checkpoint();
+        let before = partition.checkpoints().checkpoint();
         let result = partition.close();
         // Inserts and pushes leave both whole, whoever panics elsewhere.
         let mut guard = closed.lock();

@@ -121,7 +121,7 @@ fn limit_state(services: &Services, resident: u64) {
     let budget = services.reconciler.config.memory_budget();
     let partitions = services.reconciler.table.all();
     if producer_bytes(services) > budget.share(Pool::PRODUCERS) {
-        partitions.iter().for_each(|partition| partition.pack_producers());
+        partitions.iter().for_each(|partition| partition.holdings().pack_producers());
     }
     let (counts, bytes): (Vec<_>, Vec<_>) = partitions
         .iter()
@@ -144,7 +144,7 @@ fn limit_state(services: &Services, resident: u64) {
     services.reconciler.shared.limit_producers(limit);
     let mut crowded = Vec::new();
     for (partition, count) in partitions.iter().zip(counts).filter(|entry| entry.1 >= limit) {
-        partition.forget_producers(PRODUCER_IDLE_MS);
+        partition.holdings().forget_producers(PRODUCER_IDLE_MS);
         crowded.push(format!("{} ({count})", partition.topic_partition()));
     }
     *services.memory.crowded.lock() = crowded;

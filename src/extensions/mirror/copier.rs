@@ -278,8 +278,8 @@ impl Copier {
         })
         .await?;
         for (partition_id, partition) in raised {
-            partition.set_bounds(bounds(partition_id));
-            partition.adopt_log_start();
+            partition.history().set_bounds(bounds(partition_id));
+            partition.history().adopt_log_start();
         }
         Ok(())
     }

@@ -193,7 +193,7 @@ impl Slot {
         let start = wanted.min(self.partition.offsets().ok()?.high_watermark);
         (start > decided).then(|| {
             Advance::log_start(topic, index, self.epoch, start)
-                .with_commit(|start| self.partition.commit_deleted_by(start))
+                .with_commit(|start| self.partition.commits().commit_deleted_by(start))
         })
     }
 }

@@ -101,7 +101,7 @@ impl Auditor {
                 let at_ms = self.reconciler.clock.monotonic_ms();
                 self.lock_marks().insert(partition_id, Mark::Outvoted { at_ms });
                 self.counts.diverged.add_one();
-                partition.copy_afresh("its records differ from those of most replicas");
+                partition.history().copy_afresh("its records differ from those of most replicas");
             }
         }
         Ok(())

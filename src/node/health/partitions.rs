@@ -58,7 +58,8 @@ pub(crate) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<Finding> {
     for partition in reconciler.table.all() {
         let name = partition.topic_partition();
         failed.extend(partition.failure().map(|reason| format!("{name} ({reason})")));
-        let corruption = partition.log_summary().into_iter().flat_map(|log| log.corruption);
+        let corruption =
+            partition.integrity().log_summary().into_iter().flat_map(|log| log.corruption);
         for corruption in corruption.filter(|corruption| corruption.kind == CorruptionKind::Corrupt)
         {
             let list = if partition.is_leader() { &mut unreadable } else { &mut corrupt };

@@ -100,14 +100,14 @@ impl<F: Fetchers> Reconciler<F> {
         }
         let registration =
             |id: &NodeId| image.broker(*id).filter(|broker| !broker.fenced).map(|b| b.epoch);
-        partition.set_bounds(topic.bounds(index));
+        partition.history().set_bounds(topic.bounds(index));
         if let Some(link) = image.state().mirrors().link(topic.id) {
-            partition.follow_mirror(link.writers(), link.fork(index));
+            partition.history().follow_mirror(link.writers(), link.fork(index));
         }
         let is_replicated = decided.replicas.len() > 1;
         let was_absent =
             topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));
-        partition.set_log_trust(is_replicated, is_replicated && was_absent);
+        partition.commits().set_log_trust(is_replicated, is_replicated && was_absent);
         self.review_departures(image, topic, partition);
         partition.assign(
             self.node,
@@ -121,7 +121,7 @@ impl<F: Fetchers> Reconciler<F> {
             },
         );
         // The registration came after all that an earlier process has heard of, and written.
-        partition.distrust_epochs_after(decided.leader_epoch);
+        partition.integrity().distrust_epochs_after(decided.leader_epoch);
         let electing = decided.leader.is_none() && decided.replicas.len() > 1;
         let in_sync = decided.isr.contains(&self.node);
         self.controller_requests.evidence.assigned((topic.id, index), in_sync, electing);
@@ -158,7 +158,7 @@ impl<F: Fetchers> Reconciler<F> {
     fn review_departures(&self, image: &Image, topic: &Topic, partition: &Partition) {
         let index = partition.topic_partition().partition;
         let is_in_minority = self.departures.lock().review(image.state(), self.node, topic, index);
-        partition.set_in_minority(is_in_minority);
+        partition.handover().set_in_minority(is_in_minority);
     }
 
     /// The minimum of in-sync replicas is the group's, never this node's own: what may lead is

@@ -62,10 +62,10 @@ impl<F: Fetchers> Reconciler<F> {
     pub(crate) fn checkpoint(&self) {
         let partitions = self.table.all();
         // First, so that the sync covers what the recovery checkpoints describe.
-        partitions.iter().for_each(|partition| partition.advance_recovery_point());
+        partitions.iter().for_each(|partition| partition.checkpoints().advance_recovery_point());
         // It logs its error, and holds back the recovery points of the logs that it concerns.
         let _ = self.shared.checkpoint_wal();
-        partitions.iter().for_each(|partition| partition.record_recovery_point());
+        partitions.iter().for_each(|partition| partition.checkpoints().record_recovery_point());
         self.write_checkpoints();
     }
 
@@ -86,7 +86,7 @@ impl<F: Fetchers> Reconciler<F> {
         let mut capped = Vec::new();
         for partition in self.table.all() {
             // One that was deleted meanwhile has nothing to be remembered.
-            let Some(mut checkpoint) = partition.checkpoint() else { continue };
+            let Some(mut checkpoint) = partition.checkpoints().checkpoint() else { continue };
             if committed_only && checkpoint.high_watermark < checkpoint.flushed {
                 checkpoint.flushed = checkpoint.high_watermark;
                 capped.push((Arc::clone(&partition), checkpoint.flushed));
@@ -95,7 +95,9 @@ impl<F: Fetchers> Reconciler<F> {
         }
         let is_written = !self.checkpoints.is_suspended();
         match self.save_checkpoints(&found) {
-            Ok(()) if is_written => capped.iter().for_each(|(one, at)| one.checkpointed_at(*at)),
+            Ok(()) if is_written => {
+                capped.iter().for_each(|(one, at)| one.checkpoints().checkpointed_at(*at))
+            }
             Ok(()) => {}
             Err(error) => {
                 purlin_base::warn!(%error, "checkpoints not written; recovery takes longer")

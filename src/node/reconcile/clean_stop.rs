@@ -50,8 +50,10 @@ impl<F: Fetchers> Reconciler<F> {
         let Some(CleanStop { ends, peers, .. }) = stop else { return };
         self.departures.lock().resume(peers);
         for (partition_id, end) in ends {
-            let log =
-                self.table.by_id(partition_id.0, partition_id.1).and_then(|one| one.log_summary());
+            let log = self
+                .table
+                .by_id(partition_id.0, partition_id.1)
+                .and_then(|one| one.integrity().log_summary());
             if log.is_some_and(|log| log.end == end) {
                 self.controller_requests.evidence.stopped(partition_id);
             }

@@ -97,7 +97,7 @@ impl<F: Fetchers> Reconciler<F> {
             }
             match self.try_open(image, topic, &name, remembered.of(&name), moment) {
                 Ok(partition) => {
-                    partition.set_bounds(topic.bounds(index));
+                    partition.history().set_bounds(topic.bounds(index));
                     self.table.insert(partition);
                 }
                 Err(error) => {
@@ -185,7 +185,7 @@ impl<F: Fetchers> Reconciler<F> {
         if self.shared.count_unused(
             all.iter().map(|partition| partition.inspect_log(|log| log.unused_bytes())).sum(),
         ) {
-            all.iter().for_each(|partition| partition.release_unused());
+            all.iter().for_each(|partition| partition.holdings().release_unused());
         }
     }
 
@@ -210,7 +210,7 @@ impl<F: Fetchers> Reconciler<F> {
         let index = name.partition;
         // It may have been deleted while this waited for its turn.
         let current = self.table.by_id(topic_id, index).filter(|one| std::ptr::eq(&**one, stopped));
-        let found = current.and_then(|one| one.checkpoint());
+        let found = current.and_then(|one| one.checkpoints().checkpoint());
         let (Some(topic), Some(found)) = (image.topic_by_id(topic_id), found) else { return };
         if !topic.partition(index).is_some_and(|decided| decided.offline.contains(&self.node)) {
             return;

@@ -21,7 +21,7 @@ impl<F: Fetchers> Reconciler<F> {
             Some((
                 partition.topic_id(),
                 partition.topic_partition().partition,
-                partition.promised()?,
+                partition.handover().promised()?,
             ))
         });
         let rows: Rows = rows.collect();
@@ -40,7 +40,7 @@ impl<F: Fetchers> Reconciler<F> {
         let rows = bytes.and_then(|bytes| checked::decode::<Rows>(&bytes));
         for (topic_id, index, promised) in rows.unwrap_or_default() {
             if let Some(partition) = self.table.by_id(topic_id, index) {
-                partition.restore_promised(promised);
+                partition.handover().restore_promised(promised);
             }
         }
     }

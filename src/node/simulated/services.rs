@@ -224,7 +224,7 @@ impl Services {
         let (upto, epoch) = partition.deletion(upto)?;
         let index = partition.topic_partition().partition;
         let advance = Advance::log_start(partition.topic_id(), index, epoch, upto);
-        let advances = advance.with_commit(|start| partition.commit_deleted_by(start));
+        let advances = advance.with_commit(|start| partition.commits().commit_deleted_by(start));
         Ok((upto, AdvanceBounds::batches(advances.collect())))
     }
 

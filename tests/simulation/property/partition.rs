@@ -99,8 +99,8 @@ struct World {
 /// Deletes on a leader as its node does, once the metadata has decided what it asked for.
 pub fn delete_records(partition: &Partition, upto: Offset) -> Result<(), Error> {
     let (log_start, _) = partition.deletion(upto)?;
-    partition.set_bounds(LogBounds { log_start, ..LogBounds::default() });
-    partition.adopt_log_start();
+    partition.history().set_bounds(LogBounds { log_start, ..LogBounds::default() });
+    partition.history().adopt_log_start();
     Ok(())
 }
 
@@ -260,8 +260,8 @@ impl World {
     }
 
     fn write_checkpoint(&mut self) {
-        self.partition.advance_recovery_point();
-        if let Some(checkpoint) = self.partition.checkpoint() {
+        self.partition.checkpoints().advance_recovery_point();
+        if let Some(checkpoint) = self.partition.checkpoints().checkpoint() {
             self.checkpoint = Some(checkpoint);
         }
     }

@@ -418,7 +418,8 @@ impl Sim {
         use purlin_base::env::disk::{Disk as _, OpenMode};
         let disk = &self.node(id).disk;
         let bad = self.node(id).partition(index).filter(|_| self.plan.bad_node == Some(id.0));
-        let epochs = bad.and_then(|one| one.log_summary()).map_or(Vec::new(), |log| log.epochs);
+        let epochs =
+            bad.and_then(|one| one.integrity().log_summary()).map_or(Vec::new(), |log| log.epochs);
         let mut stored: Vec<u8> = Vec::new();
         for entry in disk.list(&dir_of(index)).unwrap_or_default() {
             if !entry.name.ends_with(".log") {

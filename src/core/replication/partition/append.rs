@@ -1,12 +1,19 @@
-//! Appending as the leader, in request order.
+//! The leader's appends: those of producers, coordinators, restores and mirrors.
+//!
+//! Invariants:
+//! - Leadership and the minimum ISR are checked under the same lock as the append, so a deposed
+//!   leader writes nothing.
+//! - Batches get their offsets in the order of the calls. Restored and mirrored batches keep theirs.
+//! - An append is not yet a commit: [`super::Group`] waits for the high watermark.
 
 use super::serve::Batch;
 use super::{Error, Inner, Partition};
 use crate::replica::Input;
 use bytes::Bytes;
+use purlin_base::env::spawn;
 use purlin_base::types::bounds::Writers;
 use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
-use purlin_storage::{AppendError, Incoming, Origin};
+use purlin_storage::{AppendError, Incoming, Origin, RestoredBatches};
 
 /// When a produce counts as done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,7 +27,7 @@ pub enum Acks {
 }
 
 impl Acks {
-    /// Reads the number on the wire; nothing for numbers without a meaning.
+    /// Parses the `acks` field of a produce request. Returns `None` for an invalid value.
     #[must_use]
     pub fn from_wire(acks: i16) -> Option<Self> {
         match acks {
@@ -45,7 +52,7 @@ pub struct Appended {
     pub log_start_offset: Offset,
     /// Whether the producer had sent this batch before; then nothing was written.
     pub duplicate: bool,
-    /// The leadership that took it. Once that is over, nothing is known about the write.
+    /// The leader epoch of the append. A later leader may or may not have the records.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -68,7 +75,63 @@ impl Partition {
         self.append_with(batch, origin, |inner, batch| inner.append(batch, acks, origin))
     }
 
-    /// Calls `append` under the lock. An expensive validation comes first.
+    /// The epoch in which this node leads, and the high watermark; nothing on a follower.
+    #[must_use]
+    pub fn leadership(&self) -> Option<(LeaderEpoch, Offset)> {
+        let inner = self.lock();
+        inner.check_leader(LeaderEpoch::NONE).ok()?;
+        Some((inner.replica.leader_epoch(), inner.replica.high_watermark()))
+    }
+
+    /// Whether [`Self::append_as_coordinator`] would be taken now.
+    ///
+    /// # Errors
+    /// As that would give.
+    pub fn check_coordinator(&self, epoch: LeaderEpoch) -> Result<(), Error> {
+        let inner = self.lock();
+        inner.check_leader(epoch)?;
+        if !inner.replica.has_enough_replicas() {
+            return Err(Error::NotEnoughReplicas);
+        }
+        inner.log.as_ref().ok_or(Error::NotLeader)?.home().check_disk_space(Origin::Coordinator)?;
+        Ok(())
+    }
+
+    /// Appends a batch of a coordinator that loaded its state in `epoch`. Whether it is committed is
+    /// to be asked with [`Self::committed`].
+    ///
+    /// # Errors
+    /// [`Error::FencedEpoch`] and [`Error::NotLeader`] when that leadership is over, and as
+    /// [`Self::append`]. Nothing was written in any of these.
+    pub fn append_as_coordinator(
+        &self,
+        batch: Bytes,
+        epoch: LeaderEpoch,
+    ) -> Result<Appended, Error> {
+        self.append_with(batch, Origin::Coordinator, |inner, batch| {
+            inner.check_leader(epoch)?;
+            inner.append(batch, Acks::All, Origin::Coordinator)
+        })
+    }
+
+    /// Appends the batches that the log lacks. [`Self::committed`] then waits for all of them.
+    ///
+    /// # Errors
+    /// As [`Self::append`], except that a full disk may leave some of the batches appended.
+    pub fn restore(&self, batches: &[u8]) -> Result<Appended, Error> {
+        spawn::in_place(|| {
+            let batches = RestoredBatches::check(batches)?;
+            self.change(|inner| inner.restore(batches, LeaderEpoch::NONE))
+        })
+    }
+
+    /// As [`Self::restore`], for a mirror that copies in `epoch`.
+    pub fn append_mirrored(&self, batches: Vec<u8>, epoch: LeaderEpoch) -> Result<Appended, Error> {
+        let batches = RestoredBatches::mirrored(batches)?;
+        self.change(|inner| inner.restore(batches, epoch))
+    }
+
+    /// Calls `append` under the lock. An expensive validation runs first, so that it blocks no one.
     pub(super) fn append_with<T>(
         &self,
         batch: impl Into<Incoming>,
@@ -140,5 +203,44 @@ impl Inner {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    fn restore(&mut self, batches: RestoredBatches, epoch: LeaderEpoch) -> Result<Appended, Error> {
+        self.check_leader(epoch)?;
+        let expected = if epoch.is_known() { Writers::Mirror } else { Writers::All };
+        if self.history.writers() != expected {
+            return Err(Error::NotLeader);
+        }
+        if !self.replica.has_enough_replicas() {
+            return Err(Error::NotEnoughReplicas);
+        }
+        let leader_epoch = self.replica.leader_epoch();
+        let log = self.log.as_mut().ok_or(Error::NotLeader)?;
+        // After a restart, the metadata may be older than the log.
+        if log.epochs().first_after(leader_epoch).is_some() {
+            return Err(Error::NotLeader);
+        }
+        let before = log.log_end_offset();
+        let last_offset = Offset(batches.end().0 - 1);
+        let result = log.append_restored(batches, leader_epoch);
+        let log_start_offset = log.log_start_offset();
+        let end = log.log_end_offset();
+        if let Err(AppendError::Failed(reason)) = result {
+            self.fail(&reason);
+            return Err(Error::Storage(reason));
+        }
+        if end > before {
+            self.step(Input::Appended { end });
+            self.deferred.followers = true;
+        }
+        result?;
+        Ok(Appended {
+            base_offset: before,
+            last_offset,
+            append_time: None,
+            log_start_offset,
+            duplicate: end == before,
+            leader_epoch,
+        })
     }
 }

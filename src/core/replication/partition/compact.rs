@@ -124,7 +124,7 @@ impl Compaction<'_> {
     /// replica. All else concerns the compaction alone.
     fn failed(&self, error: purlin_storage::Error) -> Error {
         if matches!(error, purlin_storage::Error::Corrupt { .. }) {
-            self.0.found_corruption(&error);
+            self.0.integrity().found_corruption(&error);
         }
         self.0.change(Inner::fail_if_log_did);
         error.into()

@@ -39,11 +39,23 @@ pub struct LogSummary {
     pub corruption: Vec<CorruptRange>,
 }
 
+/// A view of a partition for the detection of corruption in this replica's log.
+#[derive(Debug)]
+pub struct Integrity<'a>(&'a Partition);
+
 impl Partition {
+    /// Gives access to the detection of corruption in this replica's log.
+    #[must_use]
+    pub fn integrity(&self) -> Integrity<'_> {
+        Integrity(self)
+    }
+}
+
+impl Integrity<'_> {
     /// The state of the log; `None` if the replica is stopped or closed.
     #[must_use]
     pub fn log_summary(&self) -> Option<LogSummary> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let log = inner.log.as_ref().filter(|_| inner.condition.failure().is_none())?;
         let epochs = log.epochs_with_records();
         Some(LogSummary {
@@ -58,14 +70,14 @@ impl Partition {
     /// The first offset from which on this replica's bytes cannot be trusted, if there is one.
     #[must_use]
     pub fn corrupt_from(&self) -> Option<Offset> {
-        self.lock().log.as_ref().and_then(Log::corrupt_from)
+        self.0.lock().log.as_ref().and_then(Log::corrupt_from)
     }
 
     /// Reads the records above the high watermark, once in a leader epoch. No other replica may have
     /// them, so an election has to know whether they are intact. May wait for the disk.
     pub fn verify_tail(&self) {
         let mut from = {
-            let mut inner = self.lock();
+            let mut inner = self.0.lock();
             let epoch = inner.replica.leader_epoch();
             if !inner.log_trust.begin_verifying(epoch) || Mutant::DamagedTailOutranks.is_active() {
                 return;
@@ -76,7 +88,7 @@ impl Partition {
         while budget > 0 {
             let plan =
                 |log: &Log| log.read(from, log.log_end_offset(), REPAIR_READ_BYTES_MAX, true);
-            let Some(Ok(plan)) = self.lock().log.as_ref().map(plan) else { return };
+            let Some(Ok(plan)) = self.0.lock().log.as_ref().map(plan) else { return };
             let batches = match plan.execute() {
                 Ok(batches) => batches,
                 Err(error) => return self.found_corruption(&error),
@@ -90,11 +102,11 @@ impl Partition {
     /// checksum covers the epoch of a batch.) To be called only with metadata that is newer than all
     /// that this node has written before it started.
     pub fn distrust_epochs_after(&self, newest: LeaderEpoch) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let alone = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
         let Some(log) = inner.log.as_mut() else { return };
         let Some(offset) = log.epochs().first_after(newest) else { return };
-        let name = &self.name;
+        let name = &self.0.name;
         purlin_base::error!(partition = %name, %offset, %newest, "the log has a leader epoch that never was");
         if alone {
             // Nobody has better records.
@@ -105,13 +117,13 @@ impl Partition {
         }
         inner.condition.begin_refetch();
         inner.corrupt_at(offset);
-        self.release(inner);
+        self.0.release(inner);
     }
 
     /// The leader of `epoch` counts with nothing of this replica's log above an offset: see
     /// [`Fetched::spared_above`](purlin_rpc::replica::Fetched::spared_above).
     pub(super) fn spared_above(&self, epoch: LeaderEpoch, offset: Offset) {
-        spawn::in_place(|| self.change(|inner| inner.repair(self.node, epoch, offset)));
+        spawn::in_place(|| self.0.change(|inner| inner.repair(self.0.node, epoch, offset)));
     }
 
     /// Reads cold records for a follower. May wait for the disk.
@@ -134,19 +146,19 @@ impl Partition {
             purlin_storage::Error::Corrupt { .. } => self.found_corruption(error),
             // Nothing is wrong with the disk.
             _ if error.is_shortage() => {}
-            _ => self.change(|inner| inner.fail_with(error)),
+            _ => self.0.change(|inner| inner.fail_with(error)),
         }
     }
 
     /// Remembers damage that a read has found.
     pub(super) fn found_corruption(&self, error: &purlin_storage::Error) {
         let purlin_storage::Error::Corrupt { offset, .. } = error else { return };
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         if !inner.log.as_ref().is_some_and(|log| log.ledger().knows(*offset)) {
-            purlin_base::error!(partition = %self.name, %error, "corrupt records are not served");
+            purlin_base::error!(partition = %self.0.name, %error, "corrupt records are not served");
         }
         inner.corrupt_at(*offset);
-        self.release(inner);
+        self.0.release(inner);
     }
 }
 

@@ -1,4 +1,7 @@
-//! A partition as the flusher sees it.
+//! Lets the node's flusher sync a partition, and reports the new durable offset to the replica.
+//!
+//! The sync runs without the partition's lock. A failed sync stops the replica, because a later
+//! one could succeed although data was lost.
 //!
 //! A small flush of a partition that is in sync needs no lock of its own: it comes from the
 //! [inbox](super::inbox), and returns there unless it completes a commit.
@@ -60,7 +63,8 @@ impl FlushTarget for Partition {
     }
 
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
-        // Before the acknowledgement, and without the lock.
+        // The durable offset is recorded before the acknowledgement, so that recovery can detect a
+        // loss. The write happens without the lock, because it may wait for the disk.
         let update = || self.lock().log.as_ref()?.durable_update(result.is_ok());
         if let Some(update) = (!job.is_recorded()).then(update).flatten() {
             update.write();
@@ -82,7 +86,7 @@ impl Partition {
     }
 
     fn end_flush(&self, mut inner: MutexGuard<'_, Inner>, job: FlushJob, result: io::Result<()>) {
-        // Closed or deleted meanwhile: nobody waits for this any more.
+        // The partition was closed or deleted meanwhile, so no request waits for this flush.
         let Some(log) = inner.log.as_mut() else { return };
         match log.finish_flush(job, result) {
             Ok(upto) if inner.replica.leader().is_some() => {

@@ -1,4 +1,9 @@
-//! The follower's side of replication: what the leader's answers do to the local log.
+//! The follower's side of replication: applies the leader's fetch responses to the local log.
+//!
+//! Invariants:
+//! - A response from an older leader epoch, or to a fetch from before a truncation, changes nothing.
+//! - The recovery point is lowered before the log is truncated below it.
+//! - The leader epochs of appended batches never decrease, and never exceed the sender's.
 
 use super::{Inner, Order, Partition};
 use crate::replica::short::{self, Extension};
@@ -9,12 +14,12 @@ use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_storage::{AppendError, Appended, Log, Origin, Reason};
 
-/// Where a follower stands: what it asks its leader from.
+/// The state of its log that a follower sends with a fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchPosition {
-    /// Whom it copies from.
+    /// The node that the follower fetches from.
     pub leader: NodeId,
-    /// In which leader epoch.
+    /// The leader epoch that the follower knows.
     pub leader_epoch: LeaderEpoch,
     /// Its log end offset.
     pub end: Offset,
@@ -32,7 +37,7 @@ pub struct FetchPosition {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FollowerStatus {
     pub(super) position: FetchPosition,
-    /// The leader has confirmed the log, and it has no damage.
+    /// The leader has confirmed the log, and it has no corruption.
     pub(super) is_sound: bool,
     /// The log end offset, if it is not yet flushed and the leader waits for that.
     pub(super) flush_target: Option<Offset>,
@@ -49,7 +54,7 @@ impl FollowerStatus {
     }
 }
 
-/// What a leader answered about one partition.
+/// One partition's part of a leader's fetch response.
 #[derive(Debug, Clone)]
 pub enum LeaderResponse {
     /// The next batches, or none.
@@ -61,7 +66,7 @@ pub enum LeaderResponse {
         /// Whole batches, as the leader stores them.
         records: Bytes,
     },
-    /// The logs part before the follower's end (KIP-595).
+    /// The logs diverge before the follower's end (KIP-595).
     Diverging {
         /// The leader's largest epoch that is not above the follower's last.
         epoch: LeaderEpoch,
@@ -79,10 +84,10 @@ pub enum LeaderResponse {
     },
 }
 
-/// What an answer did to the local log.
+/// What a response did to the local log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Took {
-    /// Nothing: the answer is of an older leader epoch, or of a fetch from before the log was cut.
+    /// The response was ignored: it is from an older leader epoch, or from before a truncation.
     Stale,
     /// The records were appended, if there were any, and the watermarks taken.
     Records {
@@ -91,17 +96,17 @@ pub enum Took {
         /// Whether the leader has committed more than this log has: this replica is behind.
         behind: bool,
     },
-    /// The log or its epochs were cut, or are about to be: fetch again from where it ends now.
+    /// The log or its epochs were truncated, or are about to be: fetch again from where it ends now.
     Truncated,
 }
 
-/// Why an answer was not taken, by what the follower does next.
+/// Why a response was not applied, by what the follower does next.
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
-    /// The disk is full: stop fetching, and try again when there may be room.
+    /// The disk is full: stop fetching, and try again when there may be space.
     #[error("the disk is full: {0}")]
     DiskFull(String),
-    /// The bytes are damaged, or do not continue this log: fetch them again.
+    /// The bytes are corrupt, or do not continue this log: fetch them again.
     #[error("what the leader sent cannot be appended: {0}")]
     Refused(String),
     /// The local storage failed, or the partition was closed: stop for good.
@@ -242,7 +247,7 @@ impl Inner {
                 (FetchReply::OutOfRange { start, end }, seed)
             }
         };
-        // If the leader rejects the log up to its damage, it rejects the whole log too.
+        // If the leader rejects the log up to its corruption, it rejects the whole log too.
         let is_rejected = !matches!(reply, FetchReply::Records { .. })
             && self.refetch_from(log) == Some(fetch_offset);
         let fetch_offset = if is_rejected { log.log_end_offset() } else { fetch_offset };
@@ -338,7 +343,7 @@ impl Inner {
                 let raised = log.raise_log_start(start).map(|_| log.log_start_offset());
                 let start = raised.map_err(|error| self.stop_or_retry(&error))?;
                 self.start_raised(start);
-                // Says nothing new about the records.
+                // This order says nothing new about the records.
                 return Ok(Took::Stale);
             }
             Order::Truncate { to, .. } if to < log.compacted_offset() => {
@@ -380,7 +385,7 @@ impl Inner {
         Ok(Took::Truncated)
     }
 
-    /// The log was cut, and this is what is left.
+    /// Tells the rules that the log was truncated to `view`.
     pub(super) fn on_truncated(&mut self, view: LogView) {
         self.promise.end_truncation();
         self.log_trust.truncate(view.end);

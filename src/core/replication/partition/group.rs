@@ -1,6 +1,8 @@
-//! A group: the writes of one request, from their appends to its response.
+//! The writes of one produce request, from their appends to its response. This is the counterpart
+//! of Kafka's delayed produce, and has nothing to do with consumer groups.
 //!
-//! Each write joins under the lock of its own append. The request then has one waiter, which is woken
+//! Each write joins under the lock of its own append, so it cannot miss its commit.
+//! The request then has one waiter, which is woken
 //! once, when the last of its partitions has committed or failed.
 
 use super::waiters::{Outcome, Waiter};
@@ -13,7 +15,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 use tokio::time::{Instant, timeout_at};
 
-/// Dropping it gives up the wait. The records may still commit.
+/// The writes of one request. Dropping the group ends the wait, but the records may still commit.
 #[derive(Debug, Default)]
 pub struct Group {
     /// `None` until a write has to wait.
@@ -32,7 +34,7 @@ pub struct Written {
 }
 
 impl Group {
-    /// As [`Partition::append`], for a parsed batch. One of a transaction needs its `guard`.
+    /// As [`Partition::append`], for a parsed batch. A transactional batch needs its `guard`.
     pub fn append(
         &mut self,
         partition: &Partition,

@@ -12,7 +12,19 @@ use std::time::Duration;
 /// A sealed leader epoch, and how many offsets each in-sync follower lacks below the seal.
 type Missing = (LeaderEpoch, Vec<(NodeId, i64)>);
 
+/// A view of a partition for the steps of a planned change of this partition's leader.
+#[derive(Debug)]
+pub struct PlannedHandover<'a>(&'a Partition);
+
 impl Partition {
+    /// Gives access to the steps of a planned change of this partition's leader.
+    #[must_use]
+    pub fn handover(&self) -> PlannedHandover<'_> {
+        PlannedHandover(self)
+    }
+}
+
+impl PlannedHandover<'_> {
     /// Whether `successor` is close enough to take over the leadership of `epoch`. Never blocks.
     pub fn approach(&self, epoch: LeaderEpoch, successor: NodeId) -> Drain {
         self.poll_drain(|handover, state, now_ms| {
@@ -47,25 +59,25 @@ impl Partition {
 
     /// The records that were acknowledged before a planned change, unless they are committed.
     pub fn promised(&self) -> Option<Acknowledged> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         inner.handover.promised(&inner.replica)
     }
 
     /// Takes what [`Self::promised`] returned before a restart.
     pub fn restore_promised(&self, promised: Acknowledged) {
-        self.lock().handover.restore(promised);
+        self.0.lock().handover.restore(promised);
     }
 
     /// Saves what a stop could not hand over, before the replica is removed from this node.
     pub(super) fn quarantine_stranded(&self, log: &Log) {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let promised = inner.handover.promised(&inner.replica);
         let from = inner.handover.handed_over();
         drop(inner);
         if let Some(from) = from.filter(|from| breaks_promise(log, promised, *from)) {
             warn_of_loss(log, from);
             if let Err(error) = log.quarantine_from(from, Reason::Unconfirmed) {
-                purlin_base::error!(partition = %self.name, %error, "the records could not be saved");
+                purlin_base::error!(partition = %self.0.name, %error, "the records could not be saved");
             }
         }
     }
@@ -73,21 +85,21 @@ impl Partition {
     /// Refuses clients' writes for `span_ms`, because the topic is about to be deleted. Every
     /// acknowledged record lies below the returned offset.
     pub fn close_for_deletion(&self, epoch: LeaderEpoch, span_ms: u32) -> Result<Offset, Error> {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.check_leader(epoch)?;
         let Inner { handover, replica, .. } = &mut *inner;
-        Ok(handover.close(replica, self.monotonic_ms(), span_ms))
+        Ok(handover.close(replica, self.0.monotonic_ms(), span_ms))
     }
 
-    /// Precedes [`Self::assign`]. A leader that planned stops have left in the minority acknowledges
+    /// Precedes [`Partition::assign`]. A leader that planned stops have left in the minority acknowledges
     /// only what is committed.
     pub fn set_in_minority(&self, is_in_minority: bool) {
-        self.lock().handover.set_in_minority(is_in_minority);
+        self.0.lock().handover.set_in_minority(is_in_minority);
     }
 
     /// The leader epoch that is being handed over, and how long a refusal may wait for the next.
     pub fn handover_pause(&self) -> Option<(LeaderEpoch, Duration)> {
-        let (epoch, left_ms) = self.lock().handover.pause(self.monotonic_ms())?;
+        let (epoch, left_ms) = self.0.lock().handover.pause(self.0.monotonic_ms())?;
         Some((epoch, Duration::from_millis(left_ms)))
     }
 
@@ -104,12 +116,12 @@ impl Partition {
         &self,
         poll: impl FnOnce(&mut Handover, &mut State, i64) -> T,
     ) -> Poll<Option<T>> {
-        let Some(mut inner) = self.try_lock_for_mail() else { return Poll::Pending };
-        self.inbox.deliver(&mut inner, None);
+        let Some(mut inner) = self.0.try_lock_for_mail() else { return Poll::Pending };
+        self.0.inbox.deliver(&mut inner, None);
         let Inner { handover, replica, condition, .. } = &mut *inner;
         let output =
-            condition.failure().is_none().then(|| poll(handover, replica, self.monotonic_ms()));
-        self.release(inner);
+            condition.failure().is_none().then(|| poll(handover, replica, self.0.monotonic_ms()));
+        self.0.release(inner);
         Poll::Ready(output)
     }
 }

@@ -102,21 +102,33 @@ impl History {
     }
 }
 
+/// A view of a partition for the log start and compaction horizon that all replicas share.
+#[derive(Debug)]
+pub struct SharedHistory<'a>(&'a Partition);
+
 impl Partition {
+    /// Gives access to the log start and compaction horizon that all replicas share.
+    #[must_use]
+    pub fn history(&self) -> SharedHistory<'_> {
+        SharedHistory(self)
+    }
+}
+
+impl SharedHistory<'_> {
     /// Notes what the metadata says. The log start takes effect with the next leader epoch, or with
     /// [`Self::adopt_log_start`]; this call does not touch the disk.
     pub fn set_bounds(&self, bounds: LogBounds) {
         let wake = {
-            let known = &mut self.lock().history.bounds;
+            let known = &mut self.0.lock().history.bounds;
             let before = std::mem::replace(known, known.merged(bounds));
             before.tier.is_some() && before.start() != known.start()
         };
-        self.finish(DeferredActions { wake, ..DeferredActions::default() });
+        self.0.finish(DeferredActions { wake, ..DeferredActions::default() });
     }
 
     /// Applies the decisions of mirrors, before the replica is assigned. May wait for the disk.
     pub fn follow_mirror(&self, writers: Writers, fork: Option<Offset>) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.history.writers = writers;
         if let Some((log, fork)) = inner.log.as_mut().zip(fork) {
             log.producer_state_mut().forget_below(fork);
@@ -130,31 +142,31 @@ impl Partition {
         inner.promise.announce_truncation(end);
         inner.step(Input::Stand { epoch });
         inner.deferred.recovery_point_lowered = true;
-        self.release(inner);
-        purlin_base::info!(partition = %self.name, %end, "truncating the log for its mirror");
-        self.change(|inner| inner.rewind(end));
+        self.0.release(inner);
+        purlin_base::info!(partition = %self.0.name, %end, "truncating the log for its mirror");
+        self.0.change(|inner| inner.rewind(end));
     }
 
     /// Deletes the records below the decided log start. May wait for the disk.
     pub fn adopt_log_start(&self) {
-        let has_moved = self.change(|inner| {
+        let has_moved = self.0.change(|inner| {
             let before = inner.replica.log().start;
             inner.adopt_log_start(false);
             inner.replica.log().start != before
         });
         if has_moved {
-            self.notices.log_start_moved(&self.name);
+            self.0.notices.log_start_moved(&self.0.name);
         }
     }
 
     /// The log start in the metadata. A restarted replica may not have adopted it yet.
     pub fn decided_start(&self) -> Offset {
-        self.lock().history.log_start()
+        self.0.lock().history.log_start()
     }
 
     /// Whether the metadata proves that this replica lacks committed records.
     pub fn lacks_committed(&self) -> bool {
-        let inner = self.lock();
+        let inner = self.0.lock();
         inner.replica.log().end < inner.history.bounds.committed()
     }
 
@@ -164,8 +176,8 @@ impl Partition {
         &self,
         pauses: &PartitionPauses,
     ) -> Result<Option<(Offset, LeaderEpoch)>, Error> {
-        let now = self.clock.now();
-        let inner = self.lock();
+        let now = self.0.clock.now();
+        let inner = self.0.lock();
         let Ok(log) = inner.led_log(LeaderEpoch::NONE) else { return Ok(None) };
         let start =
             log.retention(now, inner.replica.high_watermark()).with_pauses(pauses).start()?;
@@ -177,8 +189,8 @@ impl Partition {
     /// The horizon that would let this leader drop its expired tombstones and markers, if it is
     /// higher than the decided one and every replica has flushed up to it.
     pub fn wanted_horizon(&self) -> Option<(Offset, (LeaderEpoch, PartitionEpoch))> {
-        let now = self.clock.now();
-        let inner = self.lock();
+        let now = self.0.clock.now();
+        let inner = self.0.lock();
         let due = inner.led_log(LeaderEpoch::NONE).ok()?.expired_upto(now)?;
         let leader = inner.replica.leader()?;
         let mut flushed = leader.followers().map(|(_, progress)| progress.flushed);
@@ -189,7 +201,7 @@ impl Partition {
 
     /// The compaction horizon as readers see it; `None` once the partition is closed.
     pub fn horizon(&self) -> Option<Horizon> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         Some(Horizon {
             offset: inner.history.horizon(),
             expiries: inner.log.as_ref()?.compaction_progress().expiries(),
@@ -198,7 +210,8 @@ impl Partition {
 
     /// The offset after the last tombstone that a horizon at `horizon` lets expire.
     pub fn tombstones_below(&self, horizon: Offset) -> Offset {
-        self.lock()
+        self.0
+            .lock()
             .log
             .as_ref()
             .map_or(horizon, |log| log.compaction_progress().tombstones_below(horizon))
@@ -206,7 +219,7 @@ impl Partition {
 
     /// What compaction has done to a leader's tombstones; `None` once the partition is closed.
     pub fn tombstones(&self) -> Option<Tombstones> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let log = inner.log.as_ref()?;
         let removed_below =
             inner.history.inherited.max(log.compaction_progress().tombstones_removed_below());
@@ -216,16 +229,16 @@ impl Partition {
     /// Gives up this replica's contents, because they differ from those of the others. A leader
     /// yields. A follower leaves the ISR, quarantines its log, and copies the leader's.
     pub fn copy_afresh(&self, reason: &str) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let has_records = |log: &&mut Log| log.log_start_offset() < log.log_end_offset();
         let Some(log) = inner.log.as_mut().filter(has_records) else { return };
-        purlin_base::error!(partition = %self.name, reason, "the replica will be copied afresh");
+        purlin_base::error!(partition = %self.0.name, reason, "the replica will be copied afresh");
         if let Err(error) = log.owe_fresh_copy() {
-            purlin_base::error!(partition = %self.name, %error, "that could not be recorded");
+            purlin_base::error!(partition = %self.0.name, %error, "that could not be recorded");
         }
         inner.condition.begin_refetch();
         inner.corruption_changed();
-        self.release(inner);
+        self.0.release(inner);
     }
 }
 

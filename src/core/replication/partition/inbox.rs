@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    /// Spares the holder of the partition's lock a look at empty contents.
+    /// This flag lets the holder of the partition's lock skip the inbox's lock when nothing waits.
     has_mail: AtomicBool,
     contents: Mutex<Contents>,
 }
@@ -31,7 +31,8 @@ pub(super) struct Inbox {
 struct Contents {
     /// `None` while the partition is not in sync: everything then takes its lock.
     role: Option<Role>,
-    /// How far the flush in flight counts.
+    /// The offset that the running flush makes durable. A result for any other offset is refused,
+    /// because the log may have been truncated meanwhile.
     in_flight: Option<Offset>,
     flush: Option<Flush>,
 }
@@ -105,7 +106,7 @@ impl Inbox {
         self.with(|contents| contents.tally().map_or(Tallied::Irregular, |tally| tally.hold(fetch)))
     }
 
-    /// Where a follower stands, if it is in sync and intact.
+    /// The follower's fetch position, if it is in sync and has no corruption.
     pub(super) fn follower_status(&self) -> Option<FollowerStatus> {
         match self.contents.lock().role {
             Some(Role::Follower(follower_status)) => Some(follower_status),

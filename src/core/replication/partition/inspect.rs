@@ -94,7 +94,7 @@ impl Audited<'_> {
     }
 
     fn obstacle(&self, error: purlin_storage::Error) -> Obstacle {
-        self.partition.found_corruption(&error);
+        self.partition.integrity().found_corruption(&error);
         match error {
             purlin_storage::Error::OutOfRange { requested, start, .. } if requested < start => {
                 Obstacle::Overtaken(start)

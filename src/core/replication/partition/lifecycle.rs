@@ -1,4 +1,4 @@
-//! Opening, roles, settings, retention, checkpoints, and the end.
+//! How a partition is opened, takes its role and settings from the metadata, and is closed.
 
 use super::ahead::Ahead;
 use super::follow::view_of;
@@ -6,7 +6,7 @@ use super::log_trust::LogTrust;
 use super::promise::Promise;
 use super::replicas::Replicas;
 use super::waiters::{Outcome, Sessions, Waiters, Watchers};
-use super::{DeferredActions, Error, Inner, Notices, Partition};
+use super::{Checkpoint, DeferredActions, Error, Inner, Notices, Partition};
 use crate::replica::{self, Input, Settings};
 use purlin_base::env::clock::Clock;
 use purlin_base::env::disk::Disk;
@@ -64,19 +64,6 @@ pub struct Assignment {
     pub isr: BTreeSet<NodeId>,
     /// Who may be elected although not in sync (KIP-966).
     pub elr: BTreeSet<NodeId>,
-}
-
-/// What the node's checkpoint files remember of a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Checkpoint {
-    /// Recovery starts here: what lies before is flushed, and so is what is derived from it.
-    pub flushed: Offset,
-    /// The high watermark.
-    pub high_watermark: Offset,
-    /// The log start offset.
-    pub log_start: Offset,
-    /// Up to where the log is compacted; zero where it never was.
-    pub compacted: Offset,
 }
 
 /// How long the end of a partition waits for a flush that is under way.
@@ -278,52 +265,6 @@ impl Partition {
         result
     }
 
-    /// What to remember in the node's checkpoint files; `None` once closed or deleted. Moves on
-    /// only with [`Self::advance_recovery_point`].
-    #[must_use]
-    pub fn checkpoint(&self) -> Option<Checkpoint> {
-        let mut inner = self.lock();
-        let high_watermark = inner.replica.high_watermark();
-        let flushed = inner.recovery_point();
-        let log = inner.log.as_ref()?;
-        let log_start = log.log_start_offset();
-        let compacted = log.compacted_offset();
-        inner.promise.note_checkpoint(flushed);
-        Some(Checkpoint { flushed, high_watermark, log_start, compacted })
-    }
-
-    /// Takes note that the checkpoint files now promise only `flushed`, which is less than
-    /// [`Self::checkpoint`] returned. No other checkpoint may have begun since.
-    pub fn checkpointed_at(&self, flushed: Offset) {
-        self.lock().promise.note_checkpoint(flushed);
-    }
-
-    /// Writes the files of this partition that a later recovery point builds on. Waits for the
-    /// disk, without the lock. Trouble is logged: recovery then takes longer.
-    pub fn advance_recovery_point(&self) {
-        let begin = |log: &mut Log| log.start_checkpoint();
-        let begun = self.lock().log.as_mut().map_or(Ok(None), begin);
-        let done = begun.and_then(|job| {
-            let Some(job) = job else { return Ok(()) };
-            let result = job.run();
-            let mut inner = self.lock();
-            inner.log.as_mut().map_or(Ok(()), |log| log.finish_checkpoint(&job, result))
-        });
-        if let Err(error) = done {
-            purlin_base::warn!(partition = %self.name, %error, "checkpoint not written; recovery takes longer");
-        }
-        self.record_recovery_point();
-        self.flush_if_resting();
-    }
-
-    /// Writes the recovery point to `durable-offsets`.
-    pub fn record_recovery_point(&self) {
-        let update = self.lock().log.as_ref().and_then(|log| log.durable_update(false));
-        if let Some(update) = update {
-            update.write();
-        }
-    }
-
     /// Flushes and closes the log. Everyone who waits is told that this node does not lead. The
     /// values are what the last checkpoint should say; `None` when it was closed before.
     ///
@@ -349,7 +290,7 @@ impl Partition {
     /// told that this node does not lead. What to do with the directory is the node's affair.
     pub fn retire(&self) {
         if let Some(log) = self.take_log() {
-            self.quarantine_stranded(&log);
+            self.handover().quarantine_stranded(&log);
         }
     }
 

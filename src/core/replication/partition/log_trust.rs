@@ -102,25 +102,37 @@ impl LogTrust {
     }
 }
 
+/// A view of a partition for the commits that the metadata has to record.
+#[derive(Debug)]
+pub struct Commits<'a>(&'a Partition);
+
 impl Partition {
-    /// Precedes [`Self::assign`]. `records_commits` says that the node proposes
+    /// Gives access to the commits that the metadata has to record.
+    #[must_use]
+    pub fn commits(&self) -> Commits<'_> {
+        Commits(self)
+    }
+}
+
+impl Commits<'_> {
+    /// Precedes [`Partition::assign`]. `records_commits` says that the node proposes
     /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at a risk while
     /// this replica was absent.
     pub fn set_log_trust(&self, records_commits: bool, missed_election: bool) {
-        let log_trust = &mut self.lock().log_trust;
+        let log_trust = &mut self.0.lock().log_trust;
         (log_trust.records_commits, log_trust.missed_election) = (records_commits, missed_election);
     }
 
     /// What the metadata has to record before this leader's high watermark advances.
     pub fn withheld_commit(&self) -> Option<Commit> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         commit_upto(&inner, inner.replica.withheld()?)
     }
 
     /// What the metadata has to record with a log start that deletes every committed record. No log
     /// will show their epoch any more.
     pub fn commit_deleted_by(&self, start: Offset) -> Option<Commit> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let empties =
             inner.replica.knows_high_watermark() && start == inner.replica.high_watermark();
         commit_upto(&inner, start).filter(|_| empties && inner.log_trust.records_commits)

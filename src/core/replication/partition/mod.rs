@@ -1,7 +1,21 @@
-//! The shell around one partition: its log, its replica state, its waiters.
+//! One replica of a partition: its log, its replication state, and the requests that wait for it.
 //!
-//! Floor 2. Carries inputs to [`crate::replica`] and its effects to the log, the flusher and those
-//! who wait.
+//! [`crate::replica`] holds the rules of replication and does no I/O. This module feeds it inputs,
+//! and carries out its effects. A write with `acks=all` takes this path:
+//!
+//! ```text
+//!                    leader                                    follower
+//! produce --> group --> append --> serve --- records ---> fetcher --> follow
+//!               ^         |          ^                       |  ^       |
+//!               |         v          +--- flushed offset ----+  |       v
+//!               |       flush        |                          +---- flush
+//!               |         |          v
+//!               |         +------> inbox
+//!               |                    |
+//!               +-- high watermark --+
+//! ```
+//!
+//! Tasks beside that path have their own views, such as [`Partition::handover`].
 //!
 //! Invariants:
 //! - Leadership is checked under the same lock as the append or read that it allows.
@@ -11,18 +25,18 @@
 //!   only after it passed the original (`DurableAcknowledgement`).
 //! - After a failed write, sync or assertion the replica is stopped: nothing it holds is acknowledged.
 //!
-//! Must never: decide who leads, or look at the metadata.
+//! A partition never elects a leader or reads the metadata: the node calls [`Partition::assign`].
 
 mod activity;
 mod ahead;
 mod append;
 mod assertions;
 mod changes;
+mod checkpoints;
 mod committed;
 mod compact;
 mod condition;
 mod contact;
-mod coordinate;
 mod corruption;
 mod error;
 pub mod fetcher;
@@ -47,7 +61,6 @@ mod read;
 pub mod rejected;
 mod repair;
 mod replicas;
-mod restore;
 pub mod serve;
 mod share;
 mod supply;
@@ -61,12 +74,13 @@ pub use append::{Acks, Appended};
 pub use changes::ChangeCount;
 pub use changes::ChangeGuard;
 pub use changes::Watcher;
+pub use checkpoints::Checkpoint;
 pub use committed::Watermark;
 pub use corruption::LogSummary;
 pub use error::Error;
 pub use follow::{FetchPosition, FollowError, LeaderResponse, Took};
 pub use group::{Group, Written};
-pub use lifecycle::{Assignment, Checkpoint, OpenOptions};
+pub use lifecycle::{Assignment, OpenOptions};
 pub use offsets::{ListedOffset, OffsetSpec, Offsets};
 pub use point::Hold;
 pub use read::next_offset;
@@ -90,8 +104,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LockResult, Mutex, MutexGuard, Weak};
 use waiters::{Outcome, Sessions, Waiters, Watchers};
 
-/// What a partition has to say to the node that it lives on. Called without the partition's lock;
-/// must not block.
+/// The events that a partition reports to its node. The methods are called without the partition's
+/// lock, and must not block.
 pub trait Notices: Send + Sync + fmt::Debug {
     /// The leader wants another ISR from the controller.
     fn isr_wanted(&self, partition: &TopicPartition, topic_id: TopicId, proposal: IsrProposal);
@@ -108,12 +122,12 @@ pub trait Notices: Send + Sync + fmt::Debug {
         _report: FlushReport,
     ) {
     }
-    /// A log was cut, or is about to be, below what its recovery point checkpoint says. The checkpoint
-    /// must be written again before this returns, or after a crash it would miss what was cut, or
+    /// A log was truncated, or is about to be, below what its recovery point checkpoint says. The checkpoint
+    /// must be written again before this returns, or after a crash it would miss what was removed, or
     /// vouch for bytes that are appended only now.
     fn recovery_point_lowered(&self, _partition: &TopicPartition) {}
 
-    /// A leader has a [`Partition::withheld_commit`].
+    /// The metadata has to record a commit before the high watermark advances: see [`Partition::commits`].
     fn commit_withheld(&self, _partition: &TopicPartition, _topic_id: TopicId) {}
 }
 
@@ -148,7 +162,7 @@ struct Inner {
     log: Option<Log>,
     replica: replica::State,
     handover: replica::Handover,
-    /// Those of the current step. The steps reuse its memory.
+    /// The effects of the current step. They are kept here so that a step does not allocate.
     effects: Vec<Effect>,
     /// Empty while the lock is free: [`Partition::release`] takes it.
     deferred: DeferredActions,
@@ -190,7 +204,7 @@ struct DeferredActions {
     isr: Option<Box<IsrProposal>>,
     failed: Option<String>,
     report: Option<FlushReport>,
-    /// The log was cut, or is about to be, below what the last checkpoint says is on disk.
+    /// The log was truncated, or is about to be, below what the last checkpoint says is on disk.
     recovery_point_lowered: bool,
     commit_withheld: bool,
     /// What a follower has to do to its log; done by whoever gave the input.
@@ -289,7 +303,8 @@ impl Partition {
         Ok(inner.led_log(LeaderEpoch::NONE)?.producers())
     }
 
-    /// The lock, with all that waited in the inbox taken. Its holder may be waiting for the disk.
+    /// Takes the lock and empties the inbox, so that the caller sees every flush and acknowledgement.
+    /// It can block, because the current holder may be waiting for the disk.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         loop {
             let mut inner = self.lock_for_mail();
@@ -368,7 +383,7 @@ impl Partition {
         self.finish_with(deferred, None);
     }
 
-    /// `update` is all that followers need to know of it, if that is so simple.
+    /// As [`Self::finish`]. With an `update`, fetch sessions can respond without taking the lock.
     fn finish_with(&self, deferred: DeferredActions, update: Option<&Update>) {
         if deferred.recovery_point_lowered {
             spawn::in_place(|| self.notices.recovery_point_lowered(&self.name));
@@ -420,7 +435,7 @@ impl Inner {
         self.run(rule);
     }
 
-    /// Precedes the step that tells the rules of an append.
+    /// Reports new transaction markers to the rules, before the step that reports their append.
     fn note_markers(&mut self) {
         if let Some(log) = &self.log
             && let Some(end) =

@@ -192,7 +192,7 @@ impl Partition {
             Ok(bytes) => Ok((plan, bytes)),
             Err(purlin_storage::Error::Moved) => Ok((plan, Bytes::new())),
             Err(error) => {
-                self.read_failed(&error);
+                self.integrity().read_failed(&error);
                 Err(error.into())
             }
         }

@@ -76,7 +76,7 @@ impl Partition {
         drop(inner);
         let read = memory.read(plan, Queueing::Wait).map_err(|_| ReplicaError::Busy)?;
         let mut batches = read.map_err(|error| {
-            self.found_corruption(&error);
+            self.integrity().found_corruption(&error);
             ReplicaError::Storage
         })?;
         let mut bytes = 0;
@@ -118,7 +118,7 @@ impl Repair<'_> {
                     return Ok(());
                 }
                 Err(error @ purlin_storage::Error::Corrupt { .. }) => {
-                    self.0.found_corruption(&error);
+                    self.0.integrity().found_corruption(&error);
                     return Ok(());
                 }
                 Err(error) => return Err(self.cannot_serve(Offset::ZERO, error)),

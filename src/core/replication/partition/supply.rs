@@ -133,10 +133,22 @@ impl FollowerStarts {
     }
 }
 
+/// A view of a partition for the leader's handling of its followers' fetches and reports.
+#[derive(Debug)]
+pub struct Followers<'a>(&'a Partition);
+
 impl Partition {
+    /// Gives access to the leader's handling of its followers' fetches and reports.
+    #[must_use]
+    pub fn followers(&self) -> Followers<'_> {
+        Followers(self)
+    }
+}
+
+impl Followers<'_> {
     /// The producers that a follower misses if it restarts at the local start.
     pub(super) fn seed(&self, start: Offset) -> Option<Bytes> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         inner.log.as_ref()?.producer_state().snapshot_below(start).map(Bytes::from)
     }
 
@@ -149,7 +161,8 @@ impl Partition {
         &self,
         fetch: &ReplicaFetch,
     ) -> Result<ReplicaFetchResult, ReplicaError> {
-        self.fetch_from(fetch, Some(fetch.claim.end), self.monotonic_ms()).map(Supply::into_result)
+        self.fetch_from(fetch, Some(fetch.claim.end), self.0.monotonic_ms())
+            .map(Supply::into_result)
     }
 
     /// As [`Self::fetch_as_replica`], with the records from `from` on, or with none.
@@ -159,23 +172,23 @@ impl Partition {
         from: Option<Offset>,
         now_ms: i64,
     ) -> Result<Supply, ReplicaError> {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let supply = inner.fetch_as_replica(fetch, from, now_ms);
         inner.deferred.wake |= fetch.fresh && supply.is_ok() && inner.follower_starts.note(fetch);
-        self.release(inner);
+        self.0.release(inner);
         supply
     }
 
     /// Counts a fetch that only acknowledges records, and takes the lock only if it completes a commit.
     /// After `false` nothing is counted, and the fetch needs [`Self::fetch_from`].
     pub(super) fn count_acknowledgement(&self, fetch: News) -> bool {
-        match self.inbox.post_fetch(fetch) {
+        match self.0.inbox.post_fetch(fetch) {
             Tallied::Held => true,
             Tallied::Irregular => false,
             Tallied::Due => {
-                let mut inner = self.lock_for_mail();
-                let is_counted = self.inbox.deliver_with(&mut inner, fetch);
-                self.release(inner);
+                let mut inner = self.0.lock_for_mail();
+                let is_counted = self.0.inbox.deliver_with(&mut inner, fetch);
+                self.0.release(inner);
                 is_counted
             }
         }
@@ -187,10 +200,10 @@ impl Partition {
     /// # Errors
     /// [`Error::NotLeader`], [`Error::Storage`].
     pub fn low_watermark(&self, replicas: &[NodeId]) -> Result<Offset, Error> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let own = inner.log_start(inner.led_log(LeaderEpoch::NONE)?);
         let epoch = inner.replica.leader_epoch();
-        let others = replicas.iter().filter(|id| **id != self.node);
+        let others = replicas.iter().filter(|id| **id != self.0.node);
         let starts = others.map(|id| inner.follower_starts.of(*id, epoch));
         Ok(starts.fold(own, Offset::min))
     }
@@ -205,11 +218,11 @@ impl Partition {
         broker_epoch: BrokerEpoch,
         report: &ReportPartition,
     ) -> Result<(), ReplicaError> {
-        let now_ms = self.monotonic_ms();
+        let now_ms = self.0.monotonic_ms();
         let leader_epoch = report.leader_epoch;
         let end = report.end;
         let flushed = report.flushed;
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.check_replica(follower, broker_epoch, leader_epoch)?;
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
         // The rules would not count it, and an idle follower has nothing more to report.
@@ -217,7 +230,7 @@ impl Partition {
             return Err(ReplicaError::NameAgain);
         }
         inner.step(Input::Reported { follower, leader_epoch, broker_epoch, end, flushed, now_ms });
-        self.release(inner);
+        self.0.release(inner);
         Ok(())
     }
 
@@ -225,13 +238,13 @@ impl Partition {
     /// to be. Its fetches go before those of followers that are behind.
     #[must_use]
     pub fn counts_replica(&self, follower: NodeId) -> bool {
-        let inner = self.lock();
+        let inner = self.0.lock();
         inner.replica.leader().is_some_and(|leader| leader.waits_for(follower))
     }
 
     /// Whether this leader has counted the follower with a longer log than one that ends at `end`.
     pub(super) fn has_seen_beyond(&self, follower: NodeId, end: Offset) -> bool {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
         progress.is_some_and(|progress| progress.end > Some(end))
     }

@@ -153,8 +153,8 @@ impl Fixture {
     /// Deletes as a node does, once the metadata has decided what the leader asked for.
     fn delete_records(&self, upto: i64) -> Result<Offset, Error> {
         let (log_start, _) = self.partition.deletion(Offset(upto))?;
-        self.partition.set_bounds(LogBounds { log_start, ..LogBounds::default() });
-        self.partition.adopt_log_start();
+        self.partition.history().set_bounds(LogBounds { log_start, ..LogBounds::default() });
+        self.partition.history().adopt_log_start();
         Ok(log_start)
     }
 
@@ -707,8 +707,8 @@ fn before_a_log_is_cut_the_checkpoint_promises_less() {
     }
     fixture.flusher.flush_waiting();
     let promised = || {
-        fixture.partition.advance_recovery_point();
-        fixture.partition.checkpoint().expect("open").flushed
+        fixture.partition.checkpoints().advance_recovery_point();
+        fixture.partition.checkpoints().checkpoint().expect("open").flushed
     };
     assert_eq!(promised(), Offset(3));
     fixture.follow(2, 5);
@@ -763,9 +763,9 @@ fn corruption_above_the_high_watermark_is_known_before_an_election() {
         fixture.partition.close().expect("closed");
         fixture.disk.flip_bit(Path::new("/d/t-0/00000000000000000000.log"), 100, 0);
         let partition = Fixture::on(fixture.disk.clone(), Some(Offset(3))).partition;
-        assert_eq!(partition.corrupt_from(), None, "a clean start reads only the end");
-        partition.verify_tail();
-        partition.corrupt_from() == Some(Offset::ZERO)
+        assert_eq!(partition.integrity().corrupt_from(), None, "a clean start reads only the end");
+        partition.integrity().verify_tail();
+        partition.integrity().corrupt_from() == Some(Offset::ZERO)
     };
     assert!(is_found());
     assert!(!purlin_base::types::mutant::Mutant::DamagedTailOutranks.with(is_found));

@@ -148,7 +148,7 @@ impl TieredLog<'_> {
     /// The first batches of a range. Below the horizon, they could bring back a deleted value.
     async fn read_snapshot(self, offsets: Range<Offset>) -> Option<Bytes> {
         let (epoch, prefix, Snapshot { pointer, .. }) = self.0.point.snapshot()?;
-        let first = self.0.horizon()?.offset.max(pointer.first.0);
+        let first = self.0.history().horizon()?.offset.max(pointer.first.0);
         (epoch == self.0.leader_epoch() && first <= offsets.start && offsets.end <= pointer.end)
             .then_some(())?;
         self.0.tiers.reader().ok()?.read_snapshot(self.at(pointer), prefix, offsets).await

@@ -84,7 +84,7 @@ impl Uploads<'_> {
         };
         let (plan, memory) = self.partition.lock().led_log(self.epoch).map(plan)?;
         let read = memory.read(plan?, queueing).ok().transpose();
-        Ok(read.inspect_err(|error| self.partition.found_corruption(error))?)
+        Ok(read.inspect_err(|error| self.partition.integrity().found_corruption(error))?)
     }
 
     /// The aborted transactions that overlap stable offsets.

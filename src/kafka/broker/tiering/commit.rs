@@ -66,15 +66,15 @@ impl Tiering {
         let index = partition.topic_partition().partition;
         let advances = bounds.iter().flat_map(|bound| {
             Advance::new(topic, index, epoch, *bound)
-                .with_commit(|start| partition.commit_deleted_by(start))
+                .with_commit(|start| partition.commits().commit_deleted_by(start))
         });
         self.commits.submit(advances.collect()).await?;
         let image = self.metadata.image();
         let decided = image.topic_by_id(topic).ok_or(Error::Superseded)?.bounds(index);
         let partition = Arc::clone(partition);
         let adopt = move || {
-            partition.set_bounds(decided);
-            partition.adopt_log_start();
+            partition.history().set_bounds(decided);
+            partition.history().adopt_log_start();
         };
         spawn::blocking("local retention", adopt).await;
         Ok(decided)

@@ -48,7 +48,8 @@ impl Tiering {
         } else {
             closed_ms
         };
-        let end = upto.or_else(|| partition.close_for_deletion(epoch, closed_ms).ok())?;
+        let end =
+            upto.or_else(|| partition.handover().close_for_deletion(epoch, closed_ms).ok())?;
         let offsets = partition.led_offsets(epoch).ok()?;
         let is_committed = topic.bounds(index).pointer().is_some_and(|pointer| pointer.end >= end);
         let is_gone = end <= offsets.log_start;

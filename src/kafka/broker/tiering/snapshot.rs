@@ -56,7 +56,7 @@ pub(super) async fn take(
             Err(error) => return Err(error),
         }
     }
-    let expiries = || partition.horizon().map(|horizon| horizon.expiries);
+    let expiries = || partition.history().horizon().map(|horizon| horizon.expiries);
     let before = expiries();
     let mut manifest = Manifest::default();
     manifest.raise_start(start);
@@ -86,7 +86,11 @@ fn continues(
 
     Ok((pointer.first.0..pointer.end).contains(&offsets.start)
         && !has_lost(target, previous, offsets)?
-        && target.partition.horizon().is_some_and(|horizon| horizon.offset <= pointer.end))
+        && target
+            .partition
+            .history()
+            .horizon()
+            .is_some_and(|horizon| horizon.offset <= pointer.end))
 }
 
 fn is_wasteful(target: &Target<'_>, previous: &Snapshot, log_bytes: u64) -> bool {

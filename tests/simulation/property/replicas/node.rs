@@ -139,7 +139,7 @@ impl Node {
             };
             let (partition, report) = Partition::open(options).expect("a crash leaves a log");
             assert!(!report.lost_flushed, "what was flushed is gone: {report:?}");
-            *checkpoint = partition.checkpoint();
+            *checkpoint = partition.checkpoints().checkpoint();
             table.insert(Arc::clone(&partition));
             partitions.push(partition);
         }
@@ -163,7 +163,7 @@ impl Node {
         let Some(running) = &self.up else { return };
         let lowered = std::mem::take(&mut running.ears.0.lock().expect("whole").lowered);
         for index in lowered {
-            self.checkpoints[index] = running.partitions[index].checkpoint();
+            self.checkpoints[index] = running.partitions[index].checkpoints().checkpoint();
         }
     }
 }

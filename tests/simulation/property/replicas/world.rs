@@ -346,8 +346,9 @@ impl World {
         let node = &mut self.nodes[node_index];
         let Some(running) = &node.up else { return };
         for (index, partition) in running.partitions.iter().enumerate() {
-            partition.advance_recovery_point();
-            node.checkpoints[index] = partition.checkpoint().or(node.checkpoints[index]);
+            partition.checkpoints().advance_recovery_point();
+            node.checkpoints[index] =
+                partition.checkpoints().checkpoint().or(node.checkpoints[index]);
         }
     }
 

@@ -21,7 +21,7 @@ fn restart_with_wrong_contents(trio: &mut Trio, id: NodeId) {
     trio.checkpoint(id);
     trio.crash(id);
     trio.start(id);
-    trio.partition(id).copy_afresh("it differs");
+    trio.partition(id).history().copy_afresh("it differs");
 }
 
 /// Reads from the disk: a restart has emptied the tail cache.
@@ -62,7 +62,7 @@ fn scenario_28_a_follower_cuts_what_is_damaged_once_it_cannot_be_elected_and_cop
     let mut trio = Trio::led();
     trio.produce_each(&["a", "b", "c"]);
     restart_with_wrong_contents(&mut trio, TWO);
-    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(0)));
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), Some(Offset(0)));
     // Still in the ISR, as far as it knows: it cuts nothing, and asks from the damage on.
     trio.elect(ONE, 2, &[ONE, TWO, THREE]);
     trio.fetch(TWO);
@@ -72,10 +72,10 @@ fn scenario_28_a_follower_cuts_what_is_damaged_once_it_cannot_be_elected_and_cop
     // Even a start that scans nothing knows.
     trio.crash(TWO);
     trio.start(TWO);
-    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(0)));
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), Some(Offset(0)));
     trio.elect(ONE, 2, &[ONE, THREE]);
     trio.settle();
-    assert_eq!(trio.partition(TWO).corrupt_from(), None);
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), None);
     assert_eq!(trio.values(TWO), ["a", "b", "c"]);
     assert_eq!(trio.proposals(ONE), [vec![ONE, TWO, THREE]]);
 }
@@ -90,7 +90,7 @@ fn corrupt_and_needed() -> Trio {
     trio.elect(ONE, 1, &[ONE, TWO]);
     trio.settle();
     assert_eq!(trio.proposals(ONE), Vec::<Vec<NodeId>>::new());
-    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(0)));
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), Some(Offset(0)));
     trio
 }
 
@@ -116,7 +116,7 @@ fn scenario_28_nothing_is_cut_while_the_leader_may_be_asking_for_the_followers_r
     assert_eq!(trio.proposals(ONE), [vec![ONE, THREE]]);
     trio.elect(ONE, 1, &[ONE, THREE]);
     trio.settle();
-    assert_eq!(trio.partition(TWO).corrupt_from(), None);
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), None);
     assert_eq!(trio.values(TWO), ["a", "b", "c"]);
     assert_eq!(trio.proposals(ONE), [vec![ONE, TWO, THREE]]);
 }
@@ -138,7 +138,7 @@ fn scenario_28_a_damaged_member_of_the_elr_leaves_it_and_then_repairs_itself() {
     trio.elr.clear();
     trio.elect(ONE, 1, &[ONE]);
     trio.settle();
-    assert_eq!(trio.partition(TWO).corrupt_from(), None);
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), None);
     assert_eq!(trio.values(TWO), ["a", "b", "c"]);
     assert_eq!(trio.proposals(ONE), [vec![ONE, TWO]]);
 }
@@ -152,7 +152,7 @@ fn scenario_28_a_leader_with_wrong_contents_yields() {
     trio.start(ONE);
     trio.elect(ONE, 2, &[ONE, TWO, THREE]);
     trio.settle();
-    trio.partition(ONE).copy_afresh("it differs");
+    trio.partition(ONE).history().copy_afresh("it differs");
     assert!(!trio.partition(ONE).is_leader());
     let failed = trio.running(ONE).ears.0.lock().expect("whole").failed.clone();
     assert_eq!(failed.len(), 1, "the node is told, so that another one leads");
@@ -193,8 +193,8 @@ fn scenario_28_a_follower_whose_last_epoch_never_was_copies_the_batch_again() {
     trio.produce_each(&["a", "b", "c"]);
     flip_epoch(&mut trio, TWO, 2, 3);
     trio.elect(ONE, 2, &[ONE, TWO, THREE]);
-    trio.partition(TWO).distrust_epochs_after(LeaderEpoch(2));
-    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(2)));
+    trio.partition(TWO).integrity().distrust_epochs_after(LeaderEpoch(2));
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), Some(Offset(2)));
     trio.produce(ONE, "d").expect("taken");
     trio.settle();
     assert_eq!(trio.proposals(ONE), [vec![ONE, THREE]]);
@@ -210,7 +210,7 @@ fn scenario_28_a_damaged_epoch_among_others_is_put_right_when_it_is_read() {
     trio.produce_each(&["a", "b", "c"]);
     flip_epoch(&mut trio, ONE, 1, 3);
     trio.elect(ONE, 2, &[ONE, TWO, THREE]);
-    trio.partition(ONE).distrust_epochs_after(LeaderEpoch(2));
+    trio.partition(ONE).integrity().distrust_epochs_after(LeaderEpoch(2));
     assert!(trio.partition(ONE).is_leader(), "nothing is lost");
     assert_eq!(epochs_cold(&trio, ONE), [1, 1, 1]);
 }
@@ -238,7 +238,7 @@ fn scenario_28_the_last_replica_goes_on_with_an_epoch_that_never_was() {
     trio.elect(ONE, 2, &[ONE]);
     // The metadata may be older than the log, until this start is registered.
     assert!(matches!(trio.produce(ONE, "too soon"), Err(Error::NotLeader)));
-    trio.partition(ONE).distrust_epochs_after(LeaderEpoch(2));
+    trio.partition(ONE).integrity().distrust_epochs_after(LeaderEpoch(2));
     trio.produce(ONE, "c").expect("taken");
     trio.flush(ONE);
     trio.checkpoint(ONE);
@@ -262,7 +262,7 @@ fn scenario_28_the_last_replica_keeps_what_it_has() {
     flip(&mut trio, ONE, 64);
     assert!(matches!(read_cold(&trio, ONE), Err(Error::Corrupt(_))));
     assert!(trio.partition(ONE).is_leader());
-    assert_eq!(trio.partition(ONE).corrupt_from(), Some(Offset(0)));
+    assert_eq!(trio.partition(ONE).integrity().corrupt_from(), Some(Offset(0)));
 }
 
 #[test]

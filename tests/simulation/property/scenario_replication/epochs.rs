@@ -151,7 +151,7 @@ fn scenario_06_a_fetch_of_an_old_epoch_counts_for_nothing() {
         at_least_one: true,
         fresh: true,
     };
-    let refused = partition.fetch_as_replica(&fetch).map(|_| ());
+    let refused = partition.followers().fetch_as_replica(&fetch).map(|_| ());
     assert_eq!(refused, Err(ReplicaError::StaleBrokerEpoch));
 }
 

@@ -127,7 +127,7 @@ fn scenario_34_a_wrong_clock_moves_no_leader_and_no_isr() {
         trio.settle();
         trio.partition(ONE).tick();
         assert!(trio.proposals(ONE).is_empty(), "nobody leaves the ISR");
-        let expired = trio.partition(ONE).retention_start(&PartitionPauses::default());
+        let expired = trio.partition(ONE).history().retention_start(&PartitionPauses::default());
         assert_eq!(expired.expect("works"), None);
         for id in [ONE, TWO, THREE] {
             assert!(trio.partition(id).remove_deleted().expect("works").is_empty());

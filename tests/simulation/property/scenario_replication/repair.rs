@@ -90,7 +90,10 @@ fn any_fault_in_any_segment_of_a_leader_or_follower_is_repaired() {
                     restart(&mut trio, if segment == 3 { THREE } else { ONE }, 4);
                 }
                 repair(&trio, id);
-                assert_eq!(trio.partition(id).log_summary(), trio.partition(THREE).log_summary());
+                assert_eq!(
+                    trio.partition(id).integrity().log_summary(),
+                    trio.partition(THREE).integrity().log_summary()
+                );
                 assert!(is_killed || trio.partition(ONE).is_leader());
                 trio.crash(id);
                 restart(&mut trio, id, 5);
@@ -169,7 +172,10 @@ fn a_leader_yields_when_no_follower_can_get_past_its_hole() {
     assert_eq!(repair(&trio, ONE), 0);
     assert!(!trio.partition(ONE).is_leader() && trio.partition(ONE).can_reopen());
     restart(&mut trio, TWO, 4);
-    assert_eq!(trio.partition(ONE).log_summary(), trio.partition(TWO).log_summary());
+    assert_eq!(
+        trio.partition(ONE).integrity().log_summary(),
+        trio.partition(TWO).integrity().log_summary()
+    );
 }
 
 #[test]
@@ -258,14 +264,14 @@ fn followers_repair_a_corrupt_batch_before_an_epoch_that_only_the_leader_has() {
             trio.produce(ONE, "mine").expect("taken");
             trio.flush(ONE);
             if has_checkpoint {
-                trio.partition(ONE).advance_recovery_point();
+                trio.partition(ONE).checkpoints().advance_recovery_point();
             }
             flip(&mut trio, ONE, 3, 11 * 72 + 68);
             for id in ALL.repeat(starts) {
                 trio.node(id).running = None;
                 trio.start(id);
             }
-            assert_eq!(trio.partition(ONE).corrupt_from(), Some(Offset(53)));
+            assert_eq!(trio.partition(ONE).integrity().corrupt_from(), Some(Offset(53)));
             trio.elr = elr.into_iter().collect();
             trio.elect(ONE, 7, &[ONE]);
             trio.settle();
@@ -338,14 +344,14 @@ fn a_bad_block_that_the_scrub_finds_is_repaired_from_a_peer() {
             trio.node(id).disk.make_unreadable(&path, 300);
             let (partition, peer) = (trio.partition(id), trio.partition(THREE));
             let _ = partition.scrub(&mut |_| true);
-            let is_reported = partition.corrupt_from().is_some();
+            let is_reported = partition.integrity().corrupt_from().is_some();
             for _ in 0..2 {
                 let _ = partition.repair(&mut |range| peer.read_range(range).ok());
             }
             if !is_reported || trio.node(id).disk.first_unreadable(&path).is_some() {
                 return false;
             }
-            assert_eq!(partition.log_summary(), peer.log_summary());
+            assert_eq!(partition.integrity().log_summary(), peer.integrity().log_summary());
             restart(&mut trio, id, 4);
             trio.shown(id) == expected
         };
@@ -366,7 +372,7 @@ fn a_bad_block_that_a_followers_fetch_meets_is_repaired_and_the_leader_stays() {
     trio.elect(ONE, 4, &[ONE, TWO]);
     trio.settle();
     let (leader, peer) = (trio.partition(ONE), trio.partition(TWO));
-    assert!(leader.is_leader() && leader.corrupt_from().is_some());
+    assert!(leader.is_leader() && leader.integrity().corrupt_from().is_some());
     assert_eq!(leader.repair(&mut |range| peer.read_range(range).ok()).expect("repaired"), 1);
     trio.clock.advance(5_000);
     trio.settle();
@@ -425,7 +431,7 @@ fn with_divergent_holes(holes: u8) -> Trio {
     trio.fetch(TWO);
     trio.fetch(TWO);
     assert_eq!(trio.offsets(TWO).log_end, Offset(1 + i64::from(holes)));
-    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(1)));
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), Some(Offset(1)));
     trio
 }
 
@@ -442,7 +448,7 @@ fn assert_rejoins(trio: &mut Trio, epoch: i32, values: &[&str]) {
         trio.clock.advance(1_000);
     }
     assert_eq!(isr, ALL);
-    assert_eq!(trio.partition(TWO).corrupt_from(), None);
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), None);
     assert_eq!(trio.values(TWO), values);
 }
 
@@ -467,7 +473,7 @@ fn a_follower_rejoins_although_an_older_leader_calls_a_split_batch_empty() {
     let mut trio = with_divergent_holes(1);
     respond(&trio, 4, Bytes::new());
     assert_eq!(trio.partition(TWO).repair(&mut |_| Some(Bytes::new())).expect("no error"), 0);
-    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(1)));
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), Some(Offset(1)));
     assert_rejoins(&mut trio, 4, &["a", "b", "c", "d"]);
 }
 
@@ -509,8 +515,8 @@ fn a_range_that_splits_a_batch_is_refused_unless_the_log_starts_there() {
     for (from, upto) in [(0, 1), (1, 3), (0, 4)] {
         assert_eq!(supplied_upto(from, upto), Some(Some(Offset(upto))));
     }
-    leader.set_bounds(LogBounds { log_start: Offset(2), ..LogBounds::default() });
-    leader.adopt_log_start();
+    leader.history().set_bounds(LogBounds { log_start: Offset(2), ..LogBounds::default() });
+    leader.history().adopt_log_start();
     assert_eq!(supplied_upto(2, 3), Some(Some(Offset(3))));
 }
 
@@ -533,7 +539,7 @@ fn a_hole_before_an_uncommitted_record_is_no_loss_of_committed_records() {
         if is_committed {
             trio.settle();
         }
-        let checkpoint = trio.partition(TWO).checkpoint().expect("open");
+        let checkpoint = trio.partition(TWO).checkpoints().checkpoint().expect("open");
         assert_eq!(checkpoint.high_watermark, Offset(1 + i64::from(is_committed)));
         trio.node(TWO).checkpoint = Some(Checkpoint { flushed: Offset::ZERO, ..checkpoint });
         // Epoch 2 now seems to begin at the log start.
@@ -541,7 +547,10 @@ fn a_hole_before_an_uncommitted_record_is_no_loss_of_committed_records() {
         trio.start(ONE);
         trio.elect(ONE, 3, &[ONE]);
         trio.settle();
-        assert_eq!(trio.partition(TWO).log_summary(), trio.partition(ONE).log_summary());
+        assert_eq!(
+            trio.partition(TWO).integrity().log_summary(),
+            trio.partition(ONE).integrity().log_summary()
+        );
         let files = trio.running(TWO).logs.integrity().quarantined;
         assert_eq!(files.iter().any(|file| file.reason == Reason::Committed), is_committed);
     }
@@ -577,11 +586,14 @@ fn corruption_that_no_scrub_has_located_is_no_loss_of_committed_records() {
         }
         restart_with_hidden_epochs(&mut trio, &[]);
         assert_eq!(trio.offsets(TWO).high_watermark, Offset(3 + i64::from(is_committed)));
-        assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(1)));
+        assert_eq!(trio.partition(TWO).integrity().corrupt_from(), Some(Offset(1)));
         trio.start(ONE);
         trio.elect(ONE, 4, &[ONE]);
         trio.settle();
-        assert_eq!(trio.partition(TWO).log_summary(), trio.partition(ONE).log_summary());
+        assert_eq!(
+            trio.partition(TWO).integrity().log_summary(),
+            trio.partition(ONE).integrity().log_summary()
+        );
         let files = trio.running(TWO).logs.integrity().quarantined;
         assert_eq!(files.iter().any(|file| file.reason == Reason::Committed), is_committed);
     }
@@ -605,7 +617,7 @@ fn a_committed_hole_whose_epoch_is_known_is_reported_as_lost() {
     trio.node(TWO).running = None;
     trio.start(TWO);
     assert_eq!(trio.offsets(TWO).high_watermark, Offset(2));
-    assert_eq!(trio.partition(TWO).corrupt_from(), Some(Offset(1)));
+    assert_eq!(trio.partition(TWO).integrity().corrupt_from(), Some(Offset(1)));
     trio.start(ONE);
     trio.elect(ONE, 3, &[ONE]);
     trio.settle();

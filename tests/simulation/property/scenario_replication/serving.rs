@@ -81,7 +81,9 @@ fn scenario_47_above_a_followers_high_watermark_is_not_available_rather_than_out
     crate::partition::delete_records(&trio.partition(ONE), Offset(1)).expect("deleted");
     trio.settle();
     assert!(matches!(read(&trio, 0, 1), Err(Error::NotLeader)));
-    trio.partition(TWO).set_bounds(LogBounds { log_start: Offset(1), ..LogBounds::default() });
+    trio.partition(TWO)
+        .history()
+        .set_bounds(LogBounds { log_start: Offset(1), ..LogBounds::default() });
     assert!(matches!(read(&trio, 0, 1), Err(Error::OffsetOutOfRange { .. })));
     // Only the leader may be asked for reads that must see everything.
     let partition = trio.partition(TWO);

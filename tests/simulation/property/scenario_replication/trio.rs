@@ -182,9 +182,9 @@ impl Trio {
     }
 
     pub fn checkpoint(&mut self, id: NodeId) {
-        self.partition(id).advance_recovery_point();
+        self.partition(id).checkpoints().advance_recovery_point();
         self.running(id).logs.sync_all_durable_offsets().expect("synced");
-        let checkpoint = self.partition(id).checkpoint();
+        let checkpoint = self.partition(id).checkpoints().checkpoint();
         self.node(id).checkpoint = checkpoint;
     }
 

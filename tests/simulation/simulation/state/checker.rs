@@ -415,7 +415,8 @@ impl Sim {
             let _ = writeln!(text, "\n{name:?}: {:?}", self.decided(partition_id));
             for node in &self.nodes {
                 let replica = self.replica(node.id, partition_id);
-                let state = replica.map(|it| (it.offsets().ok(), it.log_summary(), it.failure()));
+                let state = replica
+                    .map(|it| (it.offsets().ok(), it.integrity().log_summary(), it.failure()));
                 let _ = writeln!(text, " node {}: {state:?} {:?}", node.id, self.symptoms(node.id));
                 let dir = Path::new(DATA).join(format!("{}-{}", name.topic, name.index));
                 for path in files_below(&node.disk, &dir) {

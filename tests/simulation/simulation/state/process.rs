@@ -95,7 +95,7 @@ impl Server {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         while Instant::now() < deadline {
             let (alive, replicas) = self.live_replicas(partition_id)?;
-            let low_watermark = partition.low_watermark(&alive).ok()?;
+            let low_watermark = partition.followers().low_watermark(&alive).ok()?;
             if low_watermark >= wanted {
                 if alive.len() < replicas {
                     self.world.count(Rare::DeletedWhileDown);

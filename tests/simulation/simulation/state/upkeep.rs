@@ -146,9 +146,10 @@ impl Sim {
 
     /// After a whole pass, health must report a segment that cannot be read.
     pub(super) fn scrub(&mut self, id: NodeId, upkeep: &Upkeep, partition: &Partition) {
-        let (name, was_intact) = (partition.topic_partition(), partition.corrupt_from().is_none());
+        let (name, was_intact) =
+            (partition.topic_partition(), partition.integrity().corrupt_from().is_none());
         let scrubbed = partition.scrub(&mut |_| self.overlap(id));
-        if was_intact && partition.corrupt_from().is_some() {
+        if was_intact && partition.integrity().corrupt_from().is_some() {
             self.world().count(Rare::ScrubFound);
         }
         let node = self.node(id);
@@ -169,7 +170,7 @@ impl Sim {
     }
 
     fn repair(&mut self, id: NodeId, upkeep: &Upkeep, partition: &Partition) {
-        if partition.corrupt_from().is_none() {
+        if partition.integrity().corrupt_from().is_none() {
             // An index may have to be rebuilt.
             drop(partition.repair(&mut |_| None));
             return;

@@ -1,4 +1,6 @@
-//! What to ask one leader node for, and what its answers do. Synchronous; time is passed in.
+//! Builds the fetch requests for one leader node, and applies its responses to the partitions.
+//!
+//! The code is synchronous and takes the time as an argument, so that the simulator can drive it.
 
 use super::Throttle;
 use super::backlog::Backlog;
@@ -569,7 +571,7 @@ impl Core {
             }
             Ok(Fetched { high_watermark, log_start, spared_above, .. }) => {
                 if let Some(offset) = spared_above {
-                    slot.partition.spared_above(requested.leader_epoch, offset);
+                    slot.partition.integrity().spared_above(requested.leader_epoch, offset);
                 }
                 LeaderResponse::Records { high_watermark, log_start, records }
             }

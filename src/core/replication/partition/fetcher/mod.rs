@@ -1,16 +1,16 @@
-//! Copying from leaders: one fetcher per leader node.
+//! The follower's fetch loops. One fetcher copies all partitions that one other node leads.
 //!
 //! [`Core`] is synchronous and reads no clock: the simulator drives the very code that runs in
 //! production. [`Manager`] gives each core a task that makes its calls.
 //!
 //! Invariants:
-//! - An answer is taken only for the leader epoch and the log end that its fetch asked with, or if
+//! - A response is applied only for the leader epoch and the log end of its request, or if
 //!   it continues the log exactly.
 //! - After a call whose result is unknown the session begins anew and names every partition, so
 //!   none is ever skipped (KIP-227).
-//! - What is asked for, held and waited for is bounded.
+//! - Request sizes, buffered bytes and waits are bounded.
 //!
-//! Must never: decide who leads.
+//! A fetcher never chooses a leader: it follows the one that the partition was assigned.
 
 mod backlog;
 mod core;

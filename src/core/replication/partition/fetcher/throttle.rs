@@ -1,4 +1,4 @@
-//! How fast followers that are far behind may catch up.
+//! Limits the rate at which lagging followers catch up, so that they do not starve other traffic.
 
 use super::core::Key;
 use purlin_base::env::rate::Limiter;

@@ -1,6 +1,6 @@
 //! Reads the records of a follower's response that are not cached.
 //!
-//! Invariant: a large batch is paid for from before it is read until it is sent, and a response has
+//! Invariant: memory is reserved for a large batch from before it is read until it is sent, and a response has
 //! at most one. So a leader's memory does not grow with the number of its followers.
 
 use super::session::Part;
@@ -75,7 +75,7 @@ impl Part {
         let (Supplied::Cold(plan), Some(partition)) = (&mut *records, &self.partition) else {
             return Ok(());
         };
-        match plan.execute_within(allowed, |plan| partition.read_for_replica(plan))? {
+        match plan.execute_within(allowed, |plan| partition.integrity().read_for_replica(plan))? {
             Ok(batches) => *records = Supplied::Ready([wrap(batches)].into()),
             Err(error) => self.outcome = Err(error),
         }

@@ -1,4 +1,4 @@
-//! Answering followers: fetch sessions over the partitions of this node.
+//! The leader's side of replication: serves followers' fetch sessions (KIP-227).
 //!
 //! [`ReplicaServer::begin`] and [`ReplicaServer::poll`] are synchronous, for the simulator;
 //! [`ReplicaServer::fetch`] waits for news in between.
@@ -8,9 +8,9 @@
 //!   only with the records that follow. So nothing is sent twice.
 //! - A request that is not the next of its session ends that session: the follower then names
 //!   every partition (KIP-227), and none is silently left out.
-//! - Sessions, their partitions, and the bytes of one answer are bounded.
+//! - Sessions, their partitions, and the bytes of one response are bounded.
 //!
-//! Must never: hold a lock across an await, or serve bytes whose checksum was not verified.
+//! No lock is held across an await, and no bytes are served whose checksum was not verified.
 
 mod cold;
 mod ready;
@@ -326,9 +326,11 @@ impl ReplicaServer {
         }
         let take = |entry: &ReportPartition| {
             let taken = match self.table.by_id(entry.topic_id, entry.partition) {
-                Some(partition) => {
-                    partition.report_from_replica(report.replica, report.broker_epoch, entry)
-                }
+                Some(partition) => partition.followers().report_from_replica(
+                    report.replica,
+                    report.broker_epoch,
+                    entry,
+                ),
                 None => Err(ReplicaError::UnknownPartition),
             };
             Some((entry.topic_id, entry.partition, taken.err()?))

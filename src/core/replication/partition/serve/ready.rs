@@ -1,4 +1,4 @@
-//! Which partitions of a fetch session have news.
+//! Tracks which partitions of a fetch session have changed, so that a fetch need not visit the rest.
 
 use super::Update;
 use crate::limits::REPLICA_PARTITION_BYTES_MAX;

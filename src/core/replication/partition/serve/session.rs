@@ -1,4 +1,5 @@
-//! The fetch session of one follower: what it asked for, and what it was told.
+//! The leader's state of one follower's fetch session: the position that the follower requested for
+//! each partition, and what was sent. Requests and responses can therefore omit what is unchanged.
 
 use super::ready::Due;
 use super::{Index, Key, Ready, Update};
@@ -216,7 +217,11 @@ impl Session {
             held.acknowledge(requested);
             let claim = held.claim(self.replica, self.broker_epoch);
             held.counted = is_plain
-                && held.partition.count_acknowledgement(News::Fetched { claim, flushed, now_ms });
+                && held.partition.followers().count_acknowledgement(News::Fetched {
+                    claim,
+                    flushed,
+                    now_ms,
+                });
             if !held.counted {
                 self.ready.push_acknowledged(index);
             }
@@ -228,7 +233,8 @@ impl Session {
             None => Err(ReplicaError::UnknownPartition),
             // Only a first request can be a late one, which would pass for a loss of records.
             Some(partition)
-                if is_first && partition.has_seen_beyond(self.replica, requested.end) =>
+                if is_first
+                    && partition.followers().has_seen_beyond(self.replica, requested.end) =>
             {
                 Err(ReplicaError::NameAgain)
             }
@@ -277,7 +283,8 @@ impl Session {
         due.retain(|(index, _)| {
             let Some(held) = self.partitions.get(*index) else { return false };
             // A follower stops acknowledging once it is behind.
-            let is_live = held.cursor.is_some() || held.partition.counts_replica(self.replica);
+            let is_live =
+                held.cursor.is_some() || held.partition.followers().counts_replica(self.replica);
             if !is_live {
                 behind.push(((*index, None), true));
             }
@@ -346,16 +353,16 @@ impl Session {
         let from = (!held.responded).then(|| held.cursor.unwrap_or(requested.end));
         let outcome = match update.and_then(|update| held.supply(update, partition_bytes_max)) {
             Some(supply) => Ok(supply),
-            None => held.partition.fetch_from(&fetch, from, now_ms),
+            None => held.partition.followers().fetch_from(&fetch, from, now_ms),
         };
         held.is_needed = matches!(outcome, Ok(Supply::Records { spared_above: None, .. }));
         if outcome.is_ok() {
             held.counted = true;
         }
         let seed = match outcome {
-            Ok(Supply::Diverging { log_start, .. }) => held.partition.seed(log_start),
+            Ok(Supply::Diverging { log_start, .. }) => held.partition.followers().seed(log_start),
             Err(ReplicaError::OffsetOutOfRange { start, .. }) if fetch.claim.end < start => {
-                held.partition.seed(start)
+                held.partition.followers().seed(start)
             }
             _ => None,
         };

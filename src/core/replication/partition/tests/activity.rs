@@ -41,7 +41,7 @@ impl Hosted {
             at_least_one: true,
             fresh: true,
         };
-        self.0.partition.fetch_as_replica(&fetch).expect("served");
+        self.0.partition.followers().fetch_as_replica(&fetch).expect("served");
     }
 
     fn is_active_after(&self, ms: i64) -> bool {
@@ -57,7 +57,7 @@ impl Hosted {
         assert!(hosted.is_active_after(PARTITION_QUIET_MS), "the follower lacks a record");
         hosted.replicate();
         assert!(hosted.is_active_after(PARTITION_QUIET_MS), "its epoch is in no checkpoint");
-        hosted.0.partition.advance_recovery_point();
+        hosted.0.partition.checkpoints().advance_recovery_point();
         assert!(!hosted.is_active_after(0));
         hosted
     }
@@ -78,7 +78,7 @@ fn the_first_record_after_a_rest_makes_no_follower_late() {
 #[test]
 fn damage_and_failures_keep_a_partition_active() {
     let faults: [fn(&Partition); 2] = [
-        |partition| partition.copy_afresh("it differs"),
+        |partition| partition.history().copy_afresh("it differs"),
         |partition| partition.change(|inner| inner.fail("no disk")),
     ];
     for fault in faults {
@@ -94,7 +94,7 @@ fn a_checkpoint_flushes_files_that_changed_at_rest() {
     let is_flushed = || fixture.partition.lock().log.as_ref().expect("open").is_flushed();
     fixture.partition.lock().log.as_mut().expect("open").seal_for_compaction(1).expect("sealed");
     assert!(!is_flushed());
-    fixture.partition.advance_recovery_point();
+    fixture.partition.checkpoints().advance_recovery_point();
     fixture.flusher.flush_waiting();
     assert!(is_flushed());
 }
@@ -103,7 +103,7 @@ fn a_checkpoint_flushes_files_that_changed_at_rest() {
 fn a_checkpoint_stops_a_replica_whose_log_failed_at_rest() {
     let Hosted(fixture, table) = Hosted::resting();
     fixture.partition.lock().log.as_mut().expect("open").home_mut().fail("no disk");
-    fixture.partition.advance_recovery_point();
+    fixture.partition.checkpoints().advance_recovery_point();
     fixture.flusher.flush_waiting();
     assert_eq!(fixture.partition.failure().as_deref(), Some("no disk"));
     assert_eq!(table.active().len(), 1);

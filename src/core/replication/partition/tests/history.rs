@@ -23,7 +23,7 @@ impl Fixture {
             horizon: Offset(horizon),
             ..LogBounds::default()
         };
-        self.partition.set_bounds(bounds);
+        self.partition.history().set_bounds(bounds);
     }
 
     fn lead_with_peer(&self, epoch: i32, isr: &[NodeId]) {
@@ -39,7 +39,7 @@ impl Fixture {
             let log_start = Offset::ZERO;
             let response = LeaderResponse::Records { high_watermark, log_start, records };
             self.partition.append_from_leader(LeaderEpoch(epoch), before, response).expect("taken");
-            let _ = self.partition.checkpoint();
+            let _ = self.partition.checkpoints().checkpoint();
         }
         self.flusher.flush_waiting();
         self.offsets().log_end.0
@@ -104,9 +104,12 @@ fn a_follower_deletes_only_what_it_knows_to_be_committed() {
     fixture.follow(2, 5);
     fixture.copy(5, &[stamped(0, 3), stamped(1, 3), stamped(2, 3)], 2);
     fixture.bound(3, 0);
-    fixture.partition.adopt_log_start();
+    fixture.partition.history().adopt_log_start();
     assert_eq!(fixture.offsets().log_start, Offset(2));
-    assert_eq!(fixture.partition.retention_start(&Default::default()).expect("looks"), None);
+    assert_eq!(
+        fixture.partition.history().retention_start(&Default::default()).expect("looks"),
+        None
+    );
 }
 
 #[test]
@@ -115,7 +118,7 @@ fn a_deposed_leader_acknowledges_nothing_by_its_successors_log_start() {
     fixture.lead_with_peer(3, &[ME, PEER]);
     fixture.append_and_commit(keyed(None, "key", Some("never replicated")));
     fixture.bound(5, 0);
-    fixture.partition.adopt_log_start();
+    fixture.partition.history().adopt_log_start();
     assert_eq!(fixture.offsets().high_watermark, Offset::ZERO);
 }
 
@@ -127,7 +130,7 @@ fn a_log_that_ends_below_the_horizon_is_copied_afresh_from_each_leader() {
         assert_eq!([(); 2].map(|()| fixture.offer(5)), [1, 2]);
         fixture.bound(0, 3);
         fixture.follow(2, 6);
-        assert!(fixture.partition.lacks_committed());
+        assert!(fixture.partition.history().lacks_committed());
         fixture
     };
     assert_eq!(Mutant::HorizonIgnored.with(|| stale().offer(6)), 3);
@@ -168,23 +171,24 @@ fn an_unclean_leader_assigns_no_offset_below_the_horizon() {
 async fn a_tombstone_expires_only_below_the_horizon() {
     let fixture = with_expired_tombstone();
     fixture.churn(Expiry::Below(Offset::ZERO));
-    let (wanted, _) = fixture.partition.wanted_horizon().expect("a tombstone has expired");
+    let (wanted, _) =
+        fixture.partition.history().wanted_horizon().expect("a tombstone has expired");
     assert_eq!(wanted, Offset(2));
     fixture.churn(Expiry::Below(wanted));
     assert!(fixture.has_tombstone().await, "the horizon is not decided yet");
-    assert_eq!(fixture.partition.horizon().expect("open").expiries, 0);
+    assert_eq!(fixture.partition.history().horizon().expect("open").expiries, 0);
     fixture.bound(0, wanted.0);
     fixture.churn(Expiry::Below(wanted));
     assert!(!fixture.has_tombstone().await);
-    assert_eq!(fixture.partition.horizon().expect("open").expiries, 1);
-    assert_eq!(fixture.partition.wanted_horizon(), None);
+    assert_eq!(fixture.partition.history().horizon().expect("open").expiries, 1);
+    assert_eq!(fixture.partition.history().wanted_horizon(), None);
 }
 
 #[tokio::test]
 async fn a_leader_keeps_tombstones_while_a_follower_may_be_copying() {
     let fixture = with_expired_tombstone();
     fixture.lead_with_peer(4, &[ME]);
-    assert_eq!(fixture.partition.wanted_horizon(), None);
+    assert_eq!(fixture.partition.history().wanted_horizon(), None);
     fixture.bound(0, 2);
     fixture.churn(Expiry::Below(Offset(2)));
     assert!(fixture.has_tombstone().await);
@@ -204,7 +208,7 @@ fn a_compacted_range_is_neither_taken_from_a_peer_nor_supplied_to_one() {
         let is_supplied = fixture.partition.read_range(&request).is_ok();
         fixture.disk.flip_bit(Path::new("/d/t-0/00000000000000000000.log"), 30, 0);
         fixture.partition.scrub(&mut |_| true).expect("scrubs");
-        assert_eq!(fixture.partition.corrupt_from(), Some(Offset::ZERO));
+        assert_eq!(fixture.partition.integrity().corrupt_from(), Some(Offset::ZERO));
         let mut is_requested = false;
         let mut fetch = |_: &RangeRequest| {
             is_requested = true;
@@ -221,7 +225,7 @@ fn a_compacted_range_is_neither_taken_from_a_peer_nor_supplied_to_one() {
 fn a_fresh_copy_is_still_owed_after_the_leader_yields_and_reopens() {
     let fixture = with_expired_tombstone();
     fixture.lead_with_peer(4, &[ME, PEER]);
-    fixture.partition.copy_afresh("it differs");
+    fixture.partition.history().copy_afresh("it differs");
     assert!(fixture.partition.can_reopen());
     fixture.partition.retire();
     let reopened = Fixture::current(fixture.disk.clone());
@@ -256,7 +260,7 @@ fn a_damaged_log_that_the_leader_rejects_is_truncated() {
         assert_eq!(fixture.partition.fetch_position().expect("follows").end, Offset(3));
         fixture.partition.append_from_leader(LeaderEpoch(6), Offset(3), response).expect("taken");
         assert_eq!(fixture.offsets().log_end, Offset(end));
-        assert_eq!(fixture.partition.corrupt_from(), None);
+        assert_eq!(fixture.partition.integrity().corrupt_from(), None);
     }
 }
 
@@ -266,8 +270,11 @@ fn damage_below_the_decided_log_start_is_fetched_again_from_there() {
     fixture.bound(3, 0);
     assert_eq!(fixture.partition.fetch_position().expect("follows").end, Offset(3));
     fixture.partition.lock().replicas = replicas::Replicas::new([NodeId(2)].into(), [].into(), 2);
-    fixture.partition.spared_above(LeaderEpoch(6), Offset(3));
-    assert_eq!((fixture.offsets().log_end, fixture.partition.corrupt_from()), (Offset(1), None));
+    fixture.partition.integrity().spared_above(LeaderEpoch(6), Offset(3));
+    assert_eq!(
+        (fixture.offsets().log_end, fixture.partition.integrity().corrupt_from()),
+        (Offset(1), None)
+    );
 }
 
 #[tokio::test]
@@ -316,7 +323,7 @@ fn serves(disk: MemoryDisk, last_epoch: i32, end: i64) -> bool {
         at_least_one: true,
         fresh: true,
     };
-    fixture.partition.fetch_as_replica(&fetch).is_ok()
+    fixture.partition.followers().fetch_as_replica(&fetch).is_ok()
 }
 
 #[test]

@@ -80,7 +80,7 @@ async fn trap_05_rack_only_in_sync_followers_that_have_the_offset_are_named() {
             at_least_one: true,
             fresh: true,
         };
-        fixture.partition.fetch_as_replica(&fetch).expect("served");
+        fixture.partition.followers().fetch_as_replica(&fetch).expect("served");
     }
     assert_eq!(preferred("rack-2", 0), Some(NodeId(2)));
     assert_eq!(preferred("rack-2", 1), None, "it does not have that");
@@ -112,13 +112,18 @@ fn trap_09_delete_records_the_low_watermark_waits_for_every_replica() {
             at_least_one: true,
             fresh: true,
         };
-        fixture.partition.fetch_as_replica(&fetch).expect("served");
+        fixture.partition.followers().fetch_as_replica(&fetch).expect("served");
     };
     fetch(0);
     assert_eq!(fixture.delete_records(2).expect("committed"), Offset(2));
-    let everywhere = || fixture.partition.low_watermark(&[ME, NodeId(2)]).expect("leads");
+    let everywhere =
+        || fixture.partition.followers().low_watermark(&[ME, NodeId(2)]).expect("leads");
     assert_eq!(everywhere(), Offset(0));
-    assert_eq!(fixture.partition.low_watermark(&[ME]).expect("leads"), Offset(2), "it is gone");
+    assert_eq!(
+        fixture.partition.followers().low_watermark(&[ME]).expect("leads"),
+        Offset(2),
+        "it is gone"
+    );
     fetch(2);
     assert_eq!(everywhere(), Offset(2));
 }

@@ -166,7 +166,7 @@ fn a_late_first_fetch_is_no_loss_but_a_repeated_step_back_is() {
         let fetching = pair.server.begin(FOLLOWER, request).expect("taken");
         pair.server.poll(&fetching).expect("a response")
     };
-    let is_counted = || pair.leader.partition.has_seen_beyond(FOLLOWER, Offset::ZERO);
+    let is_counted = || pair.leader.partition.followers().has_seen_beyond(FOLLOWER, Offset::ZERO);
     let first = fetch(0, 1);
     assert!(first.session_id < 0, "or a follower of the previous release would not pipeline");
     assert!(matches!(first.partitions[0].outcome, Err(ReplicaError::NameAgain)));

@@ -28,7 +28,7 @@ fn a_report_that_overtakes_the_fetch_after_a_truncation_has_to_be_repeated() {
             at_least_one: true,
             fresh: true,
         };
-        fixture.partition.fetch_as_replica(&fetch).expect("served");
+        fixture.partition.followers().fetch_as_replica(&fetch).expect("served");
     };
     let flushed = ReportPartition {
         topic_id: fixture.partition.topic_id(),
@@ -37,7 +37,8 @@ fn a_report_that_overtakes_the_fetch_after_a_truncation_has_to_be_repeated() {
         end: Offset(2),
         flushed: Offset(2),
     };
-    let report = || fixture.partition.report_from_replica(follower, broker_epoch, &flushed);
+    let report =
+        || fixture.partition.followers().report_from_replica(follower, broker_epoch, &flushed);
 
     fetch(2);
     fetch(0);

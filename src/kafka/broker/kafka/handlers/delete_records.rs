@@ -159,7 +159,8 @@ async fn decide(
             let Deletion { partition, upto, leader_epoch } = deletion;
             let index = partition.topic_partition().partition;
             let advance = Advance::log_start(partition.topic_id(), index, *leader_epoch, *upto);
-            advances.extend(advance.with_commit(|start| partition.commit_deleted_by(start)));
+            advances
+                .extend(advance.with_commit(|start| partition.commits().commit_deleted_by(start)));
         }
     }
     // As in Kafka, a timeout of zero only means not to wait for the followers.
@@ -183,9 +184,9 @@ async fn delete(
     // The controller skips the decision of a deposed leader.
     let bounds = deletion.bounds(&context.metadata.image());
     let bounds = bounds.filter(|bounds| bounds.start() >= wanted);
-    partition.set_bounds(bounds.ok_or(ErrorCode::NotLeaderOrFollower)?);
+    partition.history().set_bounds(bounds.ok_or(ErrorCode::NotLeaderOrFollower)?);
     let adopting = Arc::clone(partition);
-    spawn::blocking("delete records", move || adopting.adopt_log_start()).await;
+    spawn::blocking("delete records", move || adopting.history().adopt_log_start()).await;
     let wake = Arc::new(Notify::new());
     let _watch = partition.watch(Arc::clone(&wake));
     loop {
@@ -197,7 +198,7 @@ async fn delete(
         let offline = view.offline(state);
         let alive: Vec<NodeId> =
             state.replicas.iter().copied().filter(|id| !offline.contains(id)).collect();
-        let low_watermark = partition.low_watermark(&alive).map_err(code)?;
+        let low_watermark = partition.followers().low_watermark(&alive).map_err(code)?;
         if low_watermark >= wanted {
             return Ok(low_watermark);
         }

@@ -96,7 +96,9 @@ fn is_tiered(image: &Image, name: &str, requested: &ListOffsetsPartition) -> boo
 fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsetsPartitionResponse) {
     let hosted = common::hosted_by_name(&broker.context, image, name, row.partition_index).ok();
     let Some(partition) = hosted.filter(|partition| partition.is_leader()) else { return };
-    if let Some((horizon, tombstones)) = partition.horizon().zip(partition.tombstones()) {
+    if let Some((horizon, tombstones)) =
+        partition.history().horizon().zip(partition.history().tombstones())
+    {
         row.unknown_tagged_fields.push(HORIZON_TAG, horizon.encode().into());
         row.unknown_tagged_fields.push(TOMBSTONES_TAG, tombstones.encode().into());
     }
