@@ -5,7 +5,8 @@
 //! period, so a loop keeps its rate. Without a node in the process, as in a simulation, waits are
 //! exact.
 //!
-//! Must never: time a wait that has to last, or a loop that measures time by counting its rounds.
+//! These timers may end early, so they must not time a wait that has to last, or a loop that
+//! measures time by counting its rounds.
 
 use super::running;
 use std::time::Duration;
