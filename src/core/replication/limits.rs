@@ -1,20 +1,22 @@
-//! The limits that this crate uses.
+//! Bounds on the sizes and waits of replication, which keep its memory and delays finite.
+//!
+//! The assertions at the end state how the bounds must relate to each other.
 
 use purlin_base::limits::{BATCH_BYTES_MAX_DEFAULT, METADATA_BROKERS_MAX, PARTITIONS_MAX};
 use purlin_rpc::limits::RPC_FRAME_BYTES_MAX;
 use purlin_settings::limits::FETCH_BYTES_MAX;
 pub(crate) mod storage;
 
-/// Fetches that wait for news of one partition.
+/// The most fetches that may wait for a change of one partition.
 pub const WATCHERS_PER_PARTITION_MAX: usize = 65_536;
 
-/// Bytes of records in one answer to a follower.
+/// The most bytes of records in one response to a follower.
 pub const REPLICA_FETCH_BYTES_MAX: u32 = 8 * 1024 * 1024;
 
-/// Bytes of one partition's records in one answer to a follower.
+/// The most bytes of one partition's records in one response to a follower.
 pub const REPLICA_PARTITION_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bytes of one answer that may go to partitions in which the follower is behind, so that they do
+/// Bytes of one response that may go to partitions in which the follower is behind, so that they do
 /// not hold up those whose producers wait.
 pub const REPLICA_CATCH_UP_BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -31,7 +33,7 @@ pub(crate) const REPLICA_PIPELINE_DEPTH: usize = 3;
 /// Partitions of one fetch session.
 pub const REPLICA_SESSION_PARTITIONS_MAX: usize = PARTITIONS_MAX;
 
-/// Milliseconds that a follower waits for an answer beyond the time that the leader may hold it.
+/// Milliseconds that a follower waits for a response beyond the time that the leader may hold it.
 pub const REPLICA_CALL_MS_MAX: u64 = 10_000;
 
 const _: () = assert!((BATCH_BYTES_MAX_DEFAULT as usize) < FETCH_BYTES_MAX);

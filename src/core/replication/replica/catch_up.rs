@@ -3,7 +3,8 @@
 //! A follower joins when it has reached the high watermark. One that is further away than the ISR's
 //! members is always a round trip behind that, so the high watermark waits for it.
 //!
-//! Invariant: a wait lasts one tick at most, and is only for a follower that should need a tenth of it.
+//! Invariant: a wait lasts one tick at most, and is only for a follower that should need a tenth of
+//! that time.
 
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
@@ -31,7 +32,8 @@ impl CatchUp {
         self.is_awaited = false;
     }
 
-    /// `reached` is the follower's offset that would count towards a commit.
+    /// Decides whether commits wait for the follower until the next tick. `reached` is its offset
+    /// that would count towards a commit.
     pub(super) fn tick(&mut self, reached: Option<Offset>, high_watermark: Offset) {
         let trailing = reached.filter(|reached| *reached < high_watermark);
         let keeps_up = trailing.zip(self.before).is_some_and(|(reached, before)| {

@@ -1,9 +1,11 @@
-//! What a replica wants to be done.
+//! The actions that a step requires of its caller, because the rules do no I/O themselves.
+//!
+//! The caller must carry them out in order, and report each change of the log as an input.
 
 use super::IsrProposal;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 
-/// Something that the shell has to do, in order.
+/// An action for the caller of [`super::step`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Note in the log that `epoch` begins at `start`, even if nothing is ever written in it.
@@ -17,15 +19,15 @@ pub enum Effect {
     RequestFlush,
     /// Show readers and waiters the new high watermark.
     AdvanceHighWatermark(Offset),
-    /// The log was cut below the high watermark, which went back with it.
+    /// The log was truncated below the high watermark, which went back with it.
     LowerHighWatermark(Offset),
     /// Ask the controller for another ISR.
     ProposeIsr(IsrProposal),
-    /// Tell everyone who waits that this node does not lead (any more, or in this epoch).
+    /// Notify all waiting requests that the leadership in which they began is over.
     LeadershipLost,
     /// Tell the controller that this replica cannot lead.
     GiveUpLeadership,
-    /// Append the records that came with the answer to the local log, then say
+    /// Append the records of the fetch response to the local log, then report
     /// [`super::Input::Appended`].
     AppendFetched,
     /// Tell the leader at once how much is on disk here.
@@ -33,8 +35,8 @@ pub enum Effect {
     /// As [`Effect::ReportFlushed`], but by a fetch, which the leader checks: it has not said yet
     /// that the logs agree.
     FetchAgain(FlushReport),
-    /// Cut the local log and its epochs at `to` (at the log's end, only the epochs), then say
-    /// [`super::Input::Truncated`].
+    /// Truncate the local log and its epochs to `to` (at the log's end, only the epochs), then
+    /// report [`super::Input::Truncated`].
     Truncate {
         /// Where the log is to end.
         to: Offset,
@@ -52,18 +54,18 @@ pub enum Effect {
     RaiseStart(Offset),
 }
 
-/// What a follower has, for its leader.
+/// A follower's report to its leader of how far its log is written and flushed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FlushReport {
-    /// To whom.
+    /// The leader that receives the report.
     pub leader: NodeId,
-    /// In which leader epoch.
+    /// The leader epoch in which the report is made.
     pub leader_epoch: LeaderEpoch,
     /// The follower's log end offset.
     pub end: Offset,
     /// Everything below is on its disk.
     pub flushed: Offset,
     /// Whether the leader has said, in this epoch, that the logs agree. If not, a report could
-    /// vouch for records that are about to be cut: only a fetch may say it.
+    /// vouch for records that are about to be truncated, so it must go in a fetch.
     pub agreed: bool,
 }

@@ -1,4 +1,7 @@
-//! What a leader makes of a follower's fetch, before anything is read or counted.
+//! The leader's checks of a follower's fetch: epochs, membership, divergence and range.
+//!
+//! They come before anything is read or counted, because the offset of a divergent log would
+//! acknowledge records that the follower does not have.
 
 use super::State;
 use purlin_base::types::mutant::Mutant;
@@ -7,24 +10,24 @@ use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 /// What a follower says of itself in a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct FetchClaim {
-    /// Who.
+    /// The follower that fetches.
     pub follower: NodeId,
-    /// Its registration.
+    /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
     /// The leader epoch that it believes in.
     pub leader_epoch: LeaderEpoch,
-    /// Its log end offset: what it asks for.
+    /// The fetch offset, which is the follower's log end offset.
     pub end: Offset,
     /// The newest leader epoch that its log knows; [`LeaderEpoch::NONE`] for a log without any.
     pub last_epoch: LeaderEpoch,
 }
 
-/// What a leader makes of a fetch.
+/// The result of validating a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FetchValidation {
     /// The follower's log is a prefix of this one: count it, and serve what comes next.
     Serve,
-    /// The logs part: nothing is counted, and the follower is told where (KIP-595).
+    /// The logs diverge: nothing is counted, and the response says where (KIP-595).
     Diverging {
         /// This log's largest epoch that is not above the follower's last.
         epoch: LeaderEpoch,
@@ -46,8 +49,8 @@ pub enum FetchValidation {
 }
 
 impl State {
-    /// Judges a fetch. `epoch_end` is what the local log's epochs say to the follower's
-    /// `last_epoch`: the largest epoch not above it, and where it ends; both "none" when unknown.
+    /// Validates a fetch. `epoch_end` is the local log's largest epoch that is not above the
+    /// follower's `last_epoch`, and its end offset; both are `NONE` when unknown.
     #[must_use]
     pub fn validate_fetch(
         &self,
@@ -84,7 +87,8 @@ impl State {
         FetchValidation::Serve
     }
 
-    /// Whether a fetch that [`Self::validate_fetch`] would serve comes from a log that cannot be compared.
+    /// Whether a fetch that [`Self::validate_fetch`] would serve comes from a log that cannot be
+    /// compared with this one.
     ///
     /// Its records end at this log's start, in an epoch that this log has forgotten. They may be
     /// divergent, and an open transaction among them would outlive their deletion.

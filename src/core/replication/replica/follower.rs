@@ -1,18 +1,21 @@
-//! Copying from a leader: what its answers mean for the local log.
+//! The follower's rules: whether a fetch response means to append, truncate or restart the log.
+//!
+//! A follower is matched once its leader has served it in this epoch. Only then may it send flush
+//! reports, because until then its log may hold divergent records.
 
 use super::{Effect, FetchReply, FlushReport, LogView, Role, State, lose_leadership, watermark};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 
-/// The state of one followership.
+/// The state of a follower in one leader epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Follower {
     pub(super) leader: NodeId,
     pub(super) epoch: LeaderEpoch,
     /// Whether the leader has found, in this epoch, that this log is a prefix of its own. Until
-    /// then a report of what is flushed could vouch for records that are about to be cut.
+    /// then a flush report could vouch for records that are about to be truncated.
     pub(super) matched: bool,
-    /// The newest high watermark that the leader told in this epoch.
+    /// The highest high watermark that the leader has sent in this epoch.
     pub(super) leader_watermark: Option<Offset>,
 }
 
@@ -35,7 +38,7 @@ impl Follower {
         self.matched
     }
 
-    /// The newest high watermark that the leader told in this epoch; zero before it told one.
+    /// The highest high watermark that the leader has sent in this epoch, or else zero.
     #[must_use]
     pub fn leader_watermark(&self) -> Offset {
         self.leader_watermark.unwrap_or(Offset::ZERO)
@@ -67,7 +70,7 @@ pub(super) fn follow(
     }
 }
 
-/// The leader answered a fetch.
+/// Turns the leader's response to a fetch into effects on the local log.
 pub(super) fn on_response(
     state: &mut State,
     leader_epoch: LeaderEpoch,
@@ -82,11 +85,11 @@ pub(super) fn on_response(
     if old || elsewhere {
         return;
     }
-    // Once the leader has said that the logs agree they do, up to their ends, as long as its epoch
-    // lasts: what says otherwise is about another position, and must cut nothing.
+    // A matched log stays a prefix of the leader's for the whole epoch. A response that says
+    // otherwise is about another position, and must truncate nothing.
     let parts = match reply {
         FetchReply::Records { .. } => false,
-        // A restart at the end of a log that the leader has deleted whole cuts nothing.
+        // A restart at the end of a log that the leader has deleted whole loses nothing.
         FetchReply::Diverging { log_start, .. } => log.start == log.end || log.end != log_start,
         FetchReply::OutOfRange { end, .. } => log.end > end,
     };
@@ -97,8 +100,7 @@ pub(super) fn on_response(
         FetchReply::Records { high_watermark, log_start } => {
             follower.matched = true;
             follower.leader_watermark = follower.leader_watermark.max(Some(high_watermark));
-            // First of all: what the leader has deleted is not to be seen any more, whatever
-            // becomes of the records.
+            // This comes first, so that deleted records disappear even if the append fails.
             if log_start > log.start && log_start <= log.end {
                 effects.push(Effect::RaiseStart(log_start));
             }
@@ -107,8 +109,8 @@ pub(super) fn on_response(
         }
         FetchReply::Diverging { end, log_start, local, .. } => {
             follower.matched = false;
-            // The end of the largest epoch that both know, by whoever of the two has less of it
-            // (KIP-279); without epochs of its own, what the leader says.
+            // The logs agree up to the end of their largest common epoch, in whichever log has less
+            // of it (KIP-279). A follower without epochs takes the leader's offset.
             let blind = local.1 == Offset::NONE || Mutant::TruncateToLeaderEndAlone.is_active();
             let own = if blind { log.end } else { local.1 };
             let to = end.min(own).min(log.end);
@@ -138,7 +140,7 @@ pub(super) fn on_response(
     }
 }
 
-/// The shell has cut the log.
+/// Adopts the truncated log, which the leader must match again.
 pub(super) fn truncated(state: &mut State, log: LogView, effects: &mut Vec<Effect>) {
     state.log = log;
     state.markers.from = state.markers.from.min(log.end);
@@ -156,8 +158,8 @@ pub(super) fn truncated(state: &mut State, log: LogView, effects: &mut Vec<Effec
     }
 }
 
-/// Tells the leader what is on disk: by a report once it has said that the logs agree, before by
-/// a fetch.
+/// Reports the flushed offset to the leader. An unmatched follower does so in a fetch, because the
+/// leader checks only fetches for divergence.
 pub(super) fn report(state: &State, effects: &mut Vec<Effect>) {
     let Role::Follower(follower) = &state.role else { return };
     let report = FlushReport {

@@ -1,10 +1,12 @@
-//! What can happen to a replica.
+//! The events that drive a replica: metadata changes, log operations, fetches and time.
+//!
+//! Inputs from the metadata or another node carry an epoch, so that stale ones can be ignored.
 
 use super::{LogView, Settings};
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use std::collections::BTreeSet;
 
-/// Something that happened.
+/// An event that has already happened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// The metadata says that this node leads. The same epoch again only brings new replicas
@@ -14,14 +16,14 @@ pub enum Input {
         epoch: LeaderEpoch,
         /// Version of replicas and ISR.
         partition_epoch: PartitionEpoch,
-        /// All replicas, this node included, with the epoch of their registration; `None` for a
-        /// broker that is fenced or unknown.
+        /// All replicas, this node included, with their broker epochs; `None` for a broker that is
+        /// fenced or unknown.
         replicas: Vec<(NodeId, Option<BrokerEpoch>)>,
         /// The ISR that the controller decided on.
         isr: BTreeSet<NodeId>,
-        /// Who may be elected once the ISR is empty (KIP-966).
+        /// The eligible leader replicas, which may be elected once the ISR is empty (KIP-966).
         elr: BTreeSet<NodeId>,
-        /// Milliseconds on the shell's monotonic clock.
+        /// Milliseconds on the caller's monotonic clock.
         now_ms: i64,
     },
     /// The metadata says that another node leads.
@@ -51,62 +53,62 @@ pub enum Input {
         /// The new log start offset.
         start: Offset,
     },
-    /// A follower asked for more, and `State::validate_fetch` found that its log agrees with this one.
+    /// A follower fetched, and [`super::State::validate_fetch`] found no divergence.
     Fetched {
-        /// Who.
+        /// The follower that fetched.
         follower: NodeId,
         /// The leader epoch that it believes in.
         leader_epoch: LeaderEpoch,
-        /// Its registration.
+        /// The follower's broker epoch.
         broker_epoch: BrokerEpoch,
-        /// Its log end offset: what it asks for.
+        /// The fetch offset, which is the follower's log end offset.
         end: Offset,
         /// Everything below is on its disk.
         flushed: Offset,
-        /// Milliseconds on the shell's monotonic clock.
+        /// Milliseconds on the caller's monotonic clock.
         now_ms: i64,
     },
-    /// The controller refused an ISR proposal for certain, and it will never be applied. A time-out
+    /// The controller refused an ISR proposal for certain, and it will never be applied. A timeout
     /// is no refusal, nor is "the partition epoch is old": that may be the second copy of a
-    /// proposal whose first copy was applied. Without this input the leader keeps counting with the
-    /// union, until the metadata shows a newer partition epoch (scenario 9).
+    /// proposal whose first copy was applied. Without this input the leader keeps waiting for the
+    /// maximal ISR, until the metadata shows a newer partition epoch.
     IsrRefused {
         /// The partition epoch that the proposal was made against.
         partition_epoch: PartitionEpoch,
     },
     /// Time passes: followers that fell behind leave the ISR, those that caught up join it.
     Tick {
-        /// Milliseconds on the shell's monotonic clock.
+        /// Milliseconds on the caller's monotonic clock.
         now_ms: i64,
     },
     /// A follower reports a flush outside of a fetch. It counts only once the leader has seen, by a
     /// fetch in this epoch, that the follower's log agrees with its own.
     Reported {
-        /// Who.
+        /// The follower that reports.
         follower: NodeId,
         /// The leader epoch that it believes in.
         leader_epoch: LeaderEpoch,
-        /// Its registration.
+        /// The follower's broker epoch.
         broker_epoch: BrokerEpoch,
         /// Its log end offset.
         end: Offset,
         /// Everything below is on its disk.
         flushed: Offset,
-        /// Milliseconds on the shell's monotonic clock.
+        /// Milliseconds on the caller's monotonic clock.
         now_ms: i64,
     },
-    /// The leader answered a fetch of this follower. Changes nothing unless it is of the current
-    /// leader epoch and the log still ends where the fetch asked from.
+    /// The leader responded to a fetch of this follower. The response is ignored unless it is of
+    /// the current leader epoch and the log still ends at the fetch offset.
     FetchResponded {
         /// The epoch that the fetch was made in.
         leader_epoch: LeaderEpoch,
         /// The log end offset that the fetch asked from.
         fetch_offset: Offset,
-        /// What the leader said.
+        /// The leader's response.
         reply: FetchReply,
     },
-    /// The shell has cut the local log, as an `Effect::Truncate` or `Effect::Restart` told it
-    /// to, and this is what is left.
+    /// The caller has carried out an `Effect::Truncate` or `Effect::Restart`, and this is what is
+    /// left of the log.
     Truncated(LogView),
     /// The topic's settings changed.
     Configured(Settings),
@@ -114,7 +116,7 @@ pub enum Input {
     StorageFailed,
 }
 
-/// A leader's answer to a follower's fetch.
+/// A leader's response to a follower's fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FetchReply {
     /// The follower's log is a prefix of the leader's, and these are the next records, or none.
@@ -124,7 +126,7 @@ pub enum FetchReply {
         /// The leader's log start offset.
         log_start: Offset,
     },
-    /// The logs part before the follower's end (KIP-595).
+    /// The logs diverge before the follower's end (KIP-595).
     Diverging {
         /// The leader's largest epoch that is not above the follower's last.
         epoch: LeaderEpoch,

@@ -1,4 +1,7 @@
-//! Who counts: the ISR, proposals to change it, and when a follower joins or leaves.
+//! Decides when the leader proposes to expand or shrink the ISR (Kafka's AlterPartition).
+//!
+//! Only the controller changes the ISR. At most one proposal is pending, and until its outcome is
+//! known commits wait for the members of both sets, because a leader may be elected from either.
 
 use super::catch_up::CatchUp;
 use super::{Counting, Effect, Leader, Role, State, retained, watermark};
@@ -11,7 +14,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Isr {
     pub(super) decided: BTreeSet<NodeId>,
-    /// Who may be elected although not in sync.
+    /// The eligible leader replicas, which may be elected although they are not in sync.
     pub(super) elr: BTreeSet<NodeId>,
     pub(super) proposed: Option<BTreeSet<NodeId>>,
     pub(super) partition_epoch: PartitionEpoch,
@@ -22,15 +25,15 @@ pub(super) struct Isr {
     pub(super) retained_since_ms: Option<i64>,
 }
 
-/// A wish for another ISR (AlterPartition).
+/// An ISR change request (AlterPartition).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct IsrProposal {
-    /// The leadership that asks.
+    /// The epoch of the leader that proposes the change.
     pub leader_epoch: LeaderEpoch,
-    /// The version that the wish is made against; the controller refuses an old one.
+    /// The version that the proposal is based on; the controller refuses an old one.
     pub partition_epoch: PartitionEpoch,
-    /// The wanted ISR, with each follower's registration, so that one that lost its log since is
-    /// refused (KIP-903). The leader itself goes without.
+    /// The proposed ISR, with each follower's broker epoch, so that one that has restarted and may
+    /// have lost its log is refused (KIP-903). The leader's own entry has `None`.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
     /// Members of the old ISR and of the ELR that have lost what was committed, or will lack the
     /// next commit, and so may not be elected.
@@ -53,8 +56,8 @@ impl Isr {
         }
     }
 
-    /// Takes the controller's word. A newer version closes whatever was proposed against an
-    /// older one, whether it was this proposal or another's change.
+    /// Applies the controller's decision. A newer partition epoch ends a pending proposal, because
+    /// that was either applied or is now based on a stale version.
     pub(super) fn decide(
         &mut self,
         decided: BTreeSet<NodeId>,
@@ -90,8 +93,9 @@ impl Isr {
     }
 }
 
-/// Proposes a follower that meets every condition of the design: it fetched in this epoch up to
-/// the high watermark and to the start of the leader's epoch, and its registration is current.
+/// Proposes to add a follower that has reached both the high watermark and the start of the
+/// leader's epoch. The latter matters because a new leader's high watermark may lag behind what its
+/// predecessor committed.
 pub(super) fn consider_joining(state: &mut State, follower: NodeId, effects: &mut Vec<Effect>) {
     let high_watermark = state.high_watermark;
     let counting = state.counting();
@@ -106,8 +110,8 @@ pub(super) fn consider_joining(state: &mut State, follower: NodeId, effects: &mu
     }
 }
 
-/// Proposes whoever could join or has lost records, after a decision has closed what was open:
-/// they may have nothing new to say.
+/// Reconsiders every follower after a metadata change. One that caught up or lost records while a
+/// proposal was pending may not fetch again.
 pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
     let log_end = state.log.end;
     let high_watermark = state.high_watermark;
@@ -123,9 +127,9 @@ pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
     propose_changes(leader, wanted, high_watermark, effects);
 }
 
-/// Proposes an ISR and an ELR without a member that has lost what was committed: its disk was
-/// damaged, and it fetches anew from below the high watermark. It may not be elected while it does.
-/// (The high watermark stands still while the ELR has members, so they have all below it, too.)
+/// Proposes an ISR and an ELR without a member that fetches from below the high watermark, as after
+/// corruption of its log. It has lost committed records, so it must not be elected. This holds for
+/// the ELR too, because the high watermark passes no record that its members lack.
 pub(super) fn consider_loss(state: &mut State, follower: NodeId, effects: &mut Vec<Effect>) {
     let high_watermark = state.high_watermark;
     let Role::Leader(leader) = &mut state.role else { return };
@@ -222,9 +226,9 @@ impl Leader {
             && !Mutant::LostMemberKept.is_active()
     }
 
-    /// The followers that could join, and that have no reason to fetch and thereby ask for it: they
-    /// have everything. (One that is as far as the high watermark may have stopped fetching, and
-    /// just have been dropped for it.)
+    /// The followers that could join but will not fetch again, because they have the whole log.
+    /// Reaching the high watermark is not enough here: such a follower may have stopped fetching,
+    /// and just have been removed for it.
     fn waiting(&self, log_end: Offset, high_watermark: Offset, counting: Counting) -> Vec<NodeId> {
         let outside = self.followers.iter().filter(|(node, _)| !self.isr.decided.contains(node));
         outside
@@ -249,7 +253,7 @@ impl Leader {
     }
 }
 
-/// Proposes what is wanted, if it is not what is decided.
+/// Proposes `wanted` if it differs from the ISR, or if an ELR member has lost records.
 fn propose_changes(
     leader: &mut super::Leader,
     wanted: BTreeSet<NodeId>,

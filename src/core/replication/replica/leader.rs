@@ -1,4 +1,7 @@
-//! Taking up leadership, and what followers report.
+//! The leader's state: how a replica becomes leader, and tracks its followers' progress.
+//!
+//! Progress counts only in the leader epoch and broker epoch in which it was reported, because a
+//! follower may have truncated or lost its log since an earlier one.
 
 use super::catch_up::CatchUp;
 use super::isr::Isr;
@@ -21,21 +24,21 @@ pub struct Leader {
 /// What a leader knows of one follower, all of it learnt in this leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Progress {
-    /// The follower's current registration; `None` while it is fenced or unknown.
+    /// The follower's current broker epoch; `None` while it is fenced or unknown.
     pub broker_epoch: Option<BrokerEpoch>,
-    /// The registration that all of this was learnt from.
+    /// The broker epoch in which this progress was reported. It is kept during fencing.
     registration: Option<BrokerEpoch>,
     /// The end of its log; `None` until it fetched in this epoch.
     pub end: Option<Offset>,
-    /// What it has on disk.
+    /// The offset below which the follower's log is on disk.
     pub flushed: Option<Offset>,
     /// When it last had everything that the leader had.
     pub caught_up_ms: i64,
     /// The leader's end at one of its fetches, and when that was: a follower that now has it was
     /// caught up then, even if the leader has gone on since.
     last_fetch: Option<(Offset, i64)>,
-    /// It fetched from below what it had: a report from before that may still come, and counts for
-    /// nothing until a fetch has shown more.
+    /// The follower fetched from below its earlier end. A report from before that may still arrive,
+    /// so reports are ignored until a fetch has shown progress.
     fell_back: bool,
     /// The first tick that saw unflushed records since `flushed` last changed.
     unflushed_since_ms: Option<i64>,
@@ -74,7 +77,7 @@ impl Leader {
         &self.isr.decided
     }
 
-    /// The ISR together with an open proposal: all that must have a record before it counts.
+    /// The ISR together with a pending proposal: the replicas that a commit must wait for.
     #[must_use]
     pub fn isr_maximal(&self) -> BTreeSet<NodeId> {
         self.isr.maximal().collect_tree()
@@ -85,9 +88,9 @@ impl Leader {
         self.isr.counts(node)
     }
 
-    /// Where a follower's log ends for this leader, if it is known and the follower may not be
-    /// elected, nor will be for what it said until now: it is in neither the ISR, nor an open
-    /// proposal, nor the ELR. What is above that on the follower's disk is needed by nobody.
+    /// The log end offset of a follower that cannot be elected, because it is in neither the ISR,
+    /// nor a pending proposal, nor the ELR. No commit depends on what it has above that offset.
+    /// `None` for any other follower, or if the offset is unknown.
     #[must_use]
     pub fn spares_above(&self, follower: NodeId) -> Option<Offset> {
         let counts = self.waits_for(follower) || self.isr.elr.contains(&follower);
@@ -150,8 +153,8 @@ impl Progress {
             && !Mutant::LagByLogEnd.is_active();
     }
 
-    /// Notes a report. Within a leader epoch positions only go back by a fetch: of a follower that
-    /// lost what it had.
+    /// Records a report. Within a leader epoch only a fetch may move the offsets back, which means
+    /// that the follower has lost records. A flush report may merely be late.
     fn note(&mut self, report: Report, log: LogView) {
         if report.end >= log.end {
             self.caught_up_ms = self.caught_up_ms.max(report.now_ms);
@@ -165,7 +168,8 @@ impl Progress {
             (self.unflushed_since_ms, self.flush_overdue) = (None, false);
         }
         if report.fetch {
-            // A pipelined follower reaches it only several fetches later.
+            // The earlier end is kept, because a pipelined follower reaches it several fetches
+            // later.
             let unreached = self.last_fetch.filter(|(end_then, _)| report.end < *end_then);
             self.last_fetch = unreached.or(Some((log.end, report.now_ms)));
             let is_truncated = self.end > Some(report.end);
@@ -200,10 +204,9 @@ pub(super) fn lead(
         }
         let kept = |node: &NodeId, broker_epoch: Option<BrokerEpoch>| {
             let progress = leader.followers.get(node).copied()?;
-            // A follower that registered anew may have lost what it had (scenario 12). Nothing else
-            // makes this leader forget: a follower that has everything does not say so again. One
-            // that was removed and added again, its log deleted, comes with another leader epoch
-            // (scenario 14).
+            // A follower with a new broker epoch may have lost its log. Other progress must be
+            // kept, because a follower that has everything does not report it again. A replica that
+            // was removed and added again, with its log deleted, comes with another leader epoch.
             let same = broker_epoch.is_none() || broker_epoch == progress.registration;
             let same = same || Mutant::ProgressKeptOverRegistration.is_active();
             same.then_some(Progress { broker_epoch, ..progress })
@@ -214,7 +217,7 @@ pub(super) fn lead(
                 (*node, kept(node, *broker_epoch).unwrap_or_else(unknown))
             })
             .collect_tree();
-        // A proposal is refused while a follower stops. That says nothing of its next start.
+        // The controller refuses to add a stopping follower, but may accept it after its restart.
         let was_registered = |(node, now): (&NodeId, &Progress)| {
             leader.followers.get(node).is_some_and(|was| was.broker_epoch == now.broker_epoch)
         };
@@ -222,7 +225,7 @@ pub(super) fn lead(
         leader.followers = followers;
         leader.isr.decide(isr.decided, isr.elr, isr.partition_epoch);
     } else {
-        // Everyone who waits on a leadership of an older epoch is told; a fresh one has nobody.
+        // Requests that wait in an older epoch of this node's leadership must not wait on.
         if state.leader().is_some() {
             effects.push(Effect::LeadershipLost);
         }
@@ -237,14 +240,14 @@ pub(super) fn lead(
         if !Mutant::EpochNotRecordedAtElection.is_active() {
             effects.push(Effect::RecordEpoch { epoch, start: epoch_start });
         }
-        // What an earlier run left unflushed counts for nothing until it is.
+        // Records that an earlier role left unflushed may hold back the high watermark.
         if state.log.flushed < state.log.end {
             effects.push(Effect::RequestFlush);
         }
     }
     watermark::advance(state, effects);
     if same_leadership {
-        // Whoever caught up while another proposal was open has nothing more to say.
+        // A follower that caught up while another proposal was pending will not report again.
         isr::consider_all(state, effects);
     }
 }
@@ -281,8 +284,8 @@ pub(super) fn count(
     if !current && !Mutant::BrokerEpochNotCheckedOnFetch.is_active() {
         return false;
     }
-    // A report may have been sent before the follower cut what this log does not have; a fetch
-    // in this epoch has shown that it is past that.
+    // A flush report may predate the follower's truncation of divergent records. Only a fetch in
+    // this epoch shows that the truncation is done.
     let early = !report.fetch && !progress.accepts_reports();
     if early && !Mutant::ReportBeforeFetchCounted.is_active() {
         return false;

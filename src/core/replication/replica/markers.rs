@@ -1,7 +1,8 @@
 //! How much of a replica's log counts towards a commit.
 //!
-//! With `write.caching` that is what it has appended, except for transaction markers. Without its
-//! abort marker, a transaction's records would become part of the producer's next commit.
+//! Normally that is what it has flushed. With `write.caching` it is what it has appended, except
+//! that transaction markers must be flushed: if an abort marker were lost, its transaction's
+//! records would become part of the producer's next commit.
 
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
@@ -19,7 +20,7 @@ impl Markers {
     pub(super) const NONE: Self = Self { from: Offset::ZERO, end: Offset::ZERO };
 }
 
-/// The rule for one partition at one time.
+/// Decides whether a replica's appended or flushed offset counts, given the current markers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Counting {
     pub(super) is_cached: bool,

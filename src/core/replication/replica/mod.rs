@@ -1,21 +1,55 @@
-//! The replication rules of one partition, pure: inputs in, effects out.
+//! The replication rules of one partition, as a pure state machine.
 //!
-//! Floor 2. Only [`step`] and the steps of the short path change a [`State`]. The same code runs in
-//! production, in scripts, in the simulator and in the model.
+//! This is Kafka's protocol, not Raft: the controller picks the leader, and a record is committed
+//! once all in-sync replicas (the ISR) have it. By default they must also have flushed it.
+//!
+//! The caller owns the log, the clock and the network. It passes each event to [`step`] as an
+//! [`Input`], and carries out the returned [`Effect`]s in order. So the same code runs in
+//! production, in the simulator and in the model. [`short`] merges the steps of the usual write.
+//!
+//! ```text
+//!                    State::new
+//!                        │
+//!                        ▼
+//!        ┌─── Lead ──── Idle ─── Follow ───┐
+//!        │               ▲                 │
+//!        ▼               │ Stand           ▼
+//!   ┌────────┐ ──────────┴────────── ┌──────────┐
+//!   │ Leader │ ────── Follow ──────► │ Follower │
+//!   └────────┘ ◄────── Lead ──────── └──────────┘
+//!
+//!   any role ── StorageFailed ──► Failed, which ignores all further input
+//!
+//!   Within one leader epoch, a follower is:
+//!
+//!   unmatched ───── FetchReply::Records ─────► matched
+//!             ◄── OutOfRange, or Truncated ───
+//!
+//!   One write:   input                   effect
+//!   leader       Appended                RequestFlush
+//!   follower     FetchResponded          AppendFetched
+//!   follower     Appended                RequestFlush
+//!   follower     Flushed                 ReportFlushed
+//!   leader       Flushed, and Reported   AdvanceHighWatermark, after the last of them
+//! ```
 //!
 //! Invariants:
-//! - The high watermark never goes back (`MonotonicHighWatermark`).
-//! - It only passes an offset that every member of the maximal ISR (ISR and open proposal
-//!   together) has reported in this leader epoch as flushed; with `write.caching`, as appended,
-//!   unless it is that of a transaction marker.
-//! - It stands still while the ISR is smaller than `min.insync.replicas` (KIP-966).
-//!   Otherwise it waits for the members of the ELR too.
-//! - An input of an older leader epoch changes nothing, nor does an answer to a fetch that was
-//!   made before the log was cut.
-//! - A follower cuts its log by epochs alone, as its leader says, never by its high watermark; and
-//!   it reports to a leader only after that leader has found their logs to agree.
+//! - The high watermark never goes back (`MonotonicHighWatermark`), unless a follower must truncate
+//!   below it after an unclean election.
+//! - It only passes an offset that every member of the maximal ISR (the ISR and a pending proposal
+//!   together) has reported as flushed in this leader epoch. With `write.caching` an append is
+//!   enough, except for transaction markers.
+//! - It stands still while the ISR is smaller than `min.insync.replicas` (KIP-966). Otherwise it
+//!   also waits for the eligible leader replicas (the ELR), because they may be elected.
+//! - An input of an older leader epoch changes nothing, nor does a response to a fetch from another
+//!   offset than the log's end.
+//! - A follower truncates as its leader's responses say, never to its own high watermark, which may
+//!   lag behind what is committed (KIP-101).
+//! - A follower sends flush reports only once it is matched: its leader has found that its log is a
+//!   prefix of the leader's.
 //!
-//! Must never: read a clock, draw a random number, touch a file, start a task, or walk a hash map.
+//! To stay deterministic, this module must never read a clock, draw a random number, touch a file,
+//! start a task, or iterate over a hash map.
 
 mod catch_up;
 mod effect;
@@ -73,10 +107,10 @@ pub struct LogView {
     pub flushed: Offset,
 }
 
-/// What this node is to the partition.
+/// This node's role in the partition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Nobody told yet, or the partition has no leader.
+    /// No metadata has arrived yet, the partition has no leader, or this node is no replica.
     Idle {
         /// The newest leader epoch heard of.
         epoch: LeaderEpoch,
@@ -92,7 +126,7 @@ pub enum Role {
     },
 }
 
-/// The replica's state. Made by [`State::new`], changed by [`step`].
+/// The state of one replica, which [`step`] advances.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct State {
     node: NodeId,
@@ -107,8 +141,8 @@ pub struct State {
 }
 
 impl State {
-    /// The replica of `node` over a log as it was found. `checkpointed` is the high watermark of
-    /// the last checkpoint, a lower bound of the true one.
+    /// Creates the idle replica of `node` over a recovered log. `checkpointed` is the high
+    /// watermark of the last checkpoint, a lower bound of the true one.
     #[must_use]
     pub fn new(node: NodeId, settings: Settings, log: LogView, checkpointed: Offset) -> Self {
         ensure(Invariant::OffsetOrder, log.start <= log.end && log.flushed <= log.end, || {
@@ -127,13 +161,13 @@ impl State {
         self.high_watermark
     }
 
-    /// What this node is to the partition.
+    /// This node's role in the partition.
     #[must_use]
     pub fn role(&self) -> &Role {
         &self.role
     }
 
-    /// The local log, as far as the inputs told.
+    /// The offsets of the local log, as the inputs have reported them.
     #[must_use]
     pub fn log(&self) -> LogView {
         self.log
@@ -154,7 +188,7 @@ impl State {
         }
     }
 
-    /// Whom this node copies from, if it follows.
+    /// The follower's state, if this node follows.
     #[must_use]
     pub fn follower(&self) -> Option<&Follower> {
         match &self.role {
@@ -180,7 +214,7 @@ impl State {
         self.leader().is_some_and(|leader| leader.isr().len() >= self.isr_needed(leader))
     }
 
-    /// Whether it leads, and a commit waits for the flush of a follower.
+    /// Whether this node leads, and its commits wait for the flush of a follower.
     pub(crate) fn awaits_followers(&self) -> bool {
         !self.settings.write_caching && self.leader().is_some_and(|leader| leader.isr().len() > 1)
     }
@@ -194,7 +228,8 @@ impl State {
         })
     }
 
-    /// Applies from the next input on.
+    /// Sets the records that may be committed only through the metadata (see [`unrecorded`]). The
+    /// barrier applies from the next input on.
     pub fn set_barrier(&mut self, unrecorded: std::ops::Range<Offset>) {
         self.barrier = Barrier::over(unrecorded);
     }
@@ -247,7 +282,8 @@ impl State {
     }
 }
 
-/// Takes one input. Total: every input is fine in every state, an old one changes nothing.
+/// Applies one input, and returns its effects. Every input is valid in every state, because
+/// messages may be late or repeated.
 pub fn step(state: &mut State, input: Input) -> Vec<Effect> {
     let mut effects = Vec::new();
     step_into(state, input, &mut effects);
@@ -261,7 +297,7 @@ pub(crate) fn step_into(state: &mut State, input: Input, effects: &mut Vec<Effec
     if !matches!(state.role, Role::Failed { .. }) {
         dispatch(state, input, effects);
     }
-    // After an unclean election a follower loses what it knew as committed: loudly, by a cut.
+    // Only truncation may lower it: after an unclean election, a follower loses committed records.
     ensure(
         Invariant::MonotonicHighWatermark,
         is_truncation || state.high_watermark >= before,

@@ -1,7 +1,9 @@
-//! Replicas that have stopped by plan, and stay eligible although the ISR has its minimum.
+//! Retained replicas: those that stay in the ELR after a controlled shutdown, although the ISR has
+//! its minimum size.
 //!
 //! While nothing is written they have every record, so they can lead after a stop of the whole
-//! cluster. A leader that needs to go on without them first has the controller release them.
+//! cluster. A leader that must commit without them first has the controller release them, which
+//! removes them from the ELR.
 //!
 //! Invariant: the high watermark passes no record that a member of the ELR lacks.
 
@@ -21,7 +23,8 @@ impl State {
     }
 }
 
-/// Proposes an empty ELR if retained replicas hold up a commit. A tick passes its time.
+/// Proposes an empty ELR if retained replicas hold up a commit. `tick_ms` is the time, if a tick
+/// causes the call.
 pub(super) fn review(state: &mut State, tick_ms: Option<i64>, effects: &mut Vec<Effect>) {
     let is_waiting = |leader: &&Leader| {
         !leader.isr.elr.is_empty()

@@ -1,11 +1,15 @@
-//! A leader's part in a planned change of leader.
+//! A leader's part in a planned change of leader, which must lose no `acks=1` write.
 //!
-//! Once the successor is close, the leader seals its log, and the change waits until the successor has
-//! everything below the seal. For a moment writes are refused, so that none is left behind and then
-//! repeated. If the change takes longer or never comes, writes resume, but each is acknowledged only
-//! once it is committed.
+//! Once the successor is close, the leader seals its log: it notes the log end offset, and the
+//! change waits until the successor has everything below it. For a moment writes are refused, so
+//! that none is left behind and then repeated. If the change takes longer or never comes, writes
+//! resume, but each is acknowledged only once it is committed.
 //!
-//! Invariant: while a seal lasts, every record that was acknowledged before its commit lies below it.
+//! ```text
+//!  Open ── seal ──► Paused ── PAUSE_MS ──► CommitFirst ── SEAL_MS after the seal ──► Open
+//! ```
+//!
+//! Invariant: while a seal lasts, every record acknowledged before its commit lies below it.
 
 use super::{Leader, State};
 use purlin_base::types::mutant::Mutant;
@@ -75,12 +79,12 @@ struct Position {
     at_ms: i64,
 }
 
-/// The seal for replicas that stop, and copy the last records first. No change of leader rests on it, so
-/// it ends once they are all back in sync.
+/// The seal for replicas that copy the last records before they stop. No change of leader depends
+/// on it, so it ends once they are all back in sync.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Collection {
     seal: Position,
-    /// The registration with which each of them stopped.
+    /// The broker epoch in which each of those replicas stopped.
     collectors: BTreeMap<NodeId, BrokerEpoch>,
 }
 
@@ -155,7 +159,8 @@ impl Handover {
         })
     }
 
-    /// As [`Self::drain_to`], for a `collector` that stops with this registration.
+    /// As [`Self::drain_to`], for a `collector`: a replica, with its broker epoch, that copies the
+    /// last records before it stops.
     pub fn collect(
         &mut self,
         state: &State,
@@ -170,8 +175,8 @@ impl Handover {
                 known.collectors.get(&node) >= Some(&registration)
                     && now_ms - known.seal.at_ms < RETRY_MS
             };
-            // No other leader would take the writes of a pause while this one can commit without the
-            // collector, so the seal begins after that.
+            // No other leader would take the writes of a pause while this one can commit without
+            // the collector, so the seal begins after that.
             let goes_on = state.has_enough_replicas() && !leader.waits_for(node);
             let at_ms = if goes_on { now_ms - PAUSE_MS } else { now_ms };
             let new = Position { epoch, end: state.log.end, at_ms };
@@ -186,8 +191,8 @@ impl Handover {
         })
     }
 
-    /// Seals until the process ends. Returns how many offsets each follower that may lead next lacks
-    /// below the seal, unless this replica leads no others.
+    /// Seals until the process ends. Returns how many offsets each follower that may lead next
+    /// lacks below the seal, or `None` if this replica leads no others.
     pub fn stop(&mut self, state: &State, now_ms: i64) -> Option<Vec<(NodeId, i64)>> {
         let lacking = state.leader().filter(|leader| leader.replica_count() > 1).map(|leader| {
             let end = self.seal(state, now_ms);
@@ -196,8 +201,8 @@ impl Handover {
             let mut lacking: Vec<_> =
                 in_sync.map(|node| (node, missing(state, leader, node, end))).collect();
             self.handed_over = lacking.iter().map(|(_, count)| end.plus(-count)).max();
-            // An eligible replica may lead next. One that has left this leader in the minority may still
-            // be collecting its last records, and its clean stop will vouch for them.
+            // An eligible replica may lead next. One that has left this leader in the minority may
+            // still be copying its last records, and its clean stop will vouch for them.
             let is_collected = self.is_in_minority && !Mutant::LastRecordsNotCollected.is_active();
             let must_rejoin = lacking.is_empty() && !self.is_in_minority;
             let has_tail = (is_collected || must_rejoin) && state.high_watermark < end;
@@ -220,7 +225,7 @@ impl Handover {
         self.acknowledged = self.acknowledged.max(Some((epoch, end)));
     }
 
-    /// The records that were acknowledged before a planned change, and are not known to be committed.
+    /// The records that were acknowledged before a planned change, and may not be committed yet.
     #[must_use]
     pub fn promised(&self, state: &State) -> Option<Acknowledged> {
         self.promised.filter(|(_, end)| *end > state.high_watermark)
@@ -241,7 +246,8 @@ impl Handover {
         self.is_in_minority = is_in_minority;
     }
 
-    /// Reads the clock only under a seal or closure, because every write asks.
+    /// Decides how a write is treated now. Every write calls this, so it reads the clock only under
+    /// a seal or closure.
     pub fn intake(&self, state: &State, now_ms: impl Fn() -> i64) -> Intake {
         if self.closure.is_some_and(|closure| now_ms() < closure.until_ms) {
             return Intake::Paused;

@@ -1,12 +1,14 @@
 //! The short path: a partition that is in sync takes one step at an append, and one at its commit.
 //!
-//! A leader's commit needs its own flush and an acknowledgement from each follower. A [`Tally`] holds
-//! all but the last of these, and [`settle`] takes them in one step. A follower takes records, the high
-//! watermark and its last flush in one step, [`extend`].
+//! A leader's commit needs its own flush and an acknowledgement from each follower. A [`Tally`]
+//! holds all but the last of these events, and [`settle`] applies them in one step. A follower
+//! applies records, the high watermark and its last flush in one step, [`extend`].
 //!
 //! Invariants:
-//! - A tally only delays news. It holds none that could move the high watermark or change the ISR.
-//! - It takes only a fetch that [`State::validate_fetch`] would serve. Any other goes the general way.
+//! - A tally only delays events. It holds none that could move the high watermark or change the
+//!   ISR.
+//! - A tally takes only a fetch that [`State::validate_fetch`] would serve. Any other goes through
+//!   [`super::step`].
 
 use super::leader::{self, Report};
 use super::markers::Counting;
@@ -20,7 +22,7 @@ use smallvec::SmallVec;
 pub enum News {
     /// The leader's own log is on disk below this offset.
     Flushed(Offset),
-    /// As [`super::Input::Fetched`], before it is judged.
+    /// As [`super::Input::Fetched`], but not validated yet.
     Fetched { claim: FetchClaim, flushed: Offset, now_ms: i64 },
 }
 
@@ -28,9 +30,9 @@ pub enum News {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tallied {
     Held,
-    /// Nothing, because the news may complete a commit. [`Tally::add`] it, and [`settle`].
+    /// The news was not taken, as it may complete a commit. [`Tally::add`] it, and [`settle`].
     Due,
-    /// Nothing, because the news needs the general path.
+    /// The news was not taken, because it needs the general path.
     Irregular,
 }
 
@@ -60,8 +62,8 @@ struct Member {
 }
 
 impl Tally {
-    /// `None` unless this replica leads, and every follower in its ISR has shown in this epoch that it
-    /// has what is committed. The log must have no later epoch than the leadership.
+    /// Starts a tally, if this replica leads and every follower in its ISR has shown in this epoch
+    /// that it has what is committed. The log must have no later epoch than the leadership.
     #[must_use]
     pub fn of(state: &State) -> Option<Self> {
         let leader = state.leader()?;
@@ -120,7 +122,8 @@ impl Tally {
         self.own.flushed
     }
 
-    /// The place of the member that regular news is about, or `None` for the leader, and its position.
+    /// The index of the member that `news` is about (`None` for the leader), and its new position.
+    /// Returns `None` if the news needs the general path.
     fn admit(&self, news: News) -> Option<(Option<usize>, Position)> {
         let (claim, flushed) = match news {
             News::Flushed(upto) => {
@@ -131,7 +134,7 @@ impl Tally {
         };
         let member_index = self.members.iter().position(|member| member.node == claim.follower)?;
         let known = self.members[member_index];
-        // Only this leader makes records of its epoch, so a log that ends with one is a prefix of its own.
+        // Only this leader writes in its epoch, so a log that ends in it is a prefix of this one.
         let is_prefix = claim.leader_epoch == self.epoch && claim.last_epoch == self.epoch;
         let is_regular = (is_prefix || Mutant::TallyTakesOldEpoch.is_active())
             && claim.broker_epoch == known.broker_epoch
@@ -151,8 +154,8 @@ impl Tally {
     }
 }
 
-/// Takes the fetches that `tally` holds, and the end of a flush, in one step. A follower has reported
-/// that flush already.
+/// Applies the fetches that `tally` holds, and a finished flush, in one step. This emits no flush
+/// report, because a follower has sent that already.
 pub fn settle(
     state: &mut State,
     tally: Option<&mut Tally>,

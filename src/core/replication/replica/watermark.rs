@@ -1,4 +1,7 @@
-//! The high watermark: how far the partition is committed.
+//! Moves the high watermark, the offset below which the partition is committed.
+//!
+//! A leader takes the minimum over the replicas that commits wait for. A follower takes its
+//! leader's value, capped by its own log end. Nothing here lowers the high watermark.
 
 use super::{Effect, Role, State};
 use purlin_base::types::bounds::Commit;
@@ -31,7 +34,8 @@ impl Barrier {
 }
 
 /// The records that the leader of `epoch` commits only through the metadata. A rolled-back replica
-/// could outrank them with an epoch that lies in between.
+/// could outrank them with an epoch that lies in between. Raft has a similar rule against
+/// committing entries of earlier terms by counting replicas.
 ///
 /// `end_of` gives the offset below which the log has no later epoch than its argument, and
 /// `epoch_before` the epoch of the record before an offset.
@@ -52,7 +56,7 @@ pub fn unrecorded(
 /// Moves the leader's high watermark to the least counted offset over the maximal ISR.
 ///
 /// A shrink that is only proposed still counts the member that is to leave: a leader that is cut
-/// off from the controller must not commit on the smaller set (scenario 8).
+/// off from the controller must not commit on the smaller set.
 pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     let Role::Leader(leader) = &state.role else { return };
     let enough = leader.isr.decided.len() >= state.isr_needed(leader);
@@ -98,7 +102,7 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     set(state, least, effects);
 }
 
-/// A follower goes as far as its leader said, and as its own log reaches.
+/// Moves a follower's high watermark to its leader's, but not beyond its own log end.
 pub(super) fn follow(state: &mut State, effects: &mut Vec<Effect>) {
     let Role::Follower(follower) = &state.role else { return };
     if let Some(leader_watermark) = follower.leader_watermark {
@@ -106,8 +110,9 @@ pub(super) fn follow(state: &mut State, effects: &mut Vec<Effect>) {
     }
 }
 
-/// The log start moved up. Records below it are gone, so they count as committed; what is on disk is as
-/// before, or the leader would not be told of the flush that is yet to come.
+/// Raises the log start offset. Records below it are gone, so they count as committed. The flushed
+/// offset stays unless the start passes the log end, or else the leader would get no report of a
+/// flush that is still running.
 pub(super) fn raise_start(state: &mut State, start: Offset, effects: &mut Vec<Effect>) {
     state.log.start = state.log.start.max(start);
     if state.log.end < state.log.start {

@@ -1,23 +1,22 @@
-//! One connection: requests in, answers out in the same order.
+//! Serves one client connection: reads its requests, and writes their responses in order.
 //!
 //! ```text
-//!  socket → FrameReader → dispatch ─┬─ answered ──────────┐
-//!                                   ├─ to be answered ────┤→ queue → writer → socket
-//!                                   └─ nothing (acks=0)   │  (in request order)
+//!  socket → FrameReader → dispatch ─┬─ response now ──────┐
+//!                                   ├─ response later ────┴→ queue → writer → socket
+//!                                   └─ nothing (acks=0)      (in request order)
 //! ```
 //!
 //! Requests are handled one after the other. A produce is handled once its batches are appended;
 //! only the wait for their commit is left to the writer, so that the next request can be appended
 //! meanwhile (pipelined idempotent producers depend on appends in request order).
 //!
-//! Invariant: answers leave in the order of their requests, and a request that is owed no answer
-//! (acks=0) leaves no hole. Requests being read, answers waited for and answers being written are
-//! all bounded: a slow reader stops being read from, and is closed when it stands still.
-//!
-//! The exception is a pipe, whose client is this cluster's own. It carries unrelated HTTP requests, so
-//! a produce that waits for its commit is overtaken.
-//!
-//! Must never: know what a request means.
+//! Invariants:
+//! - Responses leave in the order of their requests. The exception is a pipe, whose client is this
+//!   cluster's own: it carries unrelated HTTP requests, so a produce that waits for its commit may
+//!   be overtaken.
+//! - Requests being read and responses being awaited or written are all bounded. A client that
+//!   reads slowly is no longer read from, and one that stalls is disconnected.
+//! - This module never interprets a request. That is the job of its [`Service`].
 
 use super::Pools;
 use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader, Leases};
@@ -50,19 +49,19 @@ use purlin_base::env::shutdown::Shutdown;
 use purlin_security::tls::Stream;
 use purlin_storage::Part;
 
-/// Requests of one connection whose answers are still to be written.
+/// The most requests of one connection that may queue for the writer.
 const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 128;
-/// Bytes of answers that may wait on one connection before no further request of it is read.
+/// Bytes of responses that may wait on one connection before no further request of it is read.
 const CONNECTION_RESPONSE_BYTES_QUEUED_MAX: usize = 1024 * 1024;
 
-/// The bytes of one answer, its length in front.
+/// The bytes of one response, with its length prefix.
 #[derive(Debug, Default)]
 pub(super) struct ResponseFrame {
-    /// Written one after the other; record bytes are shared, not copied.
+    /// The encoded pieces, in order. Record bytes are shared, not copied.
     pub(super) chunks: Vec<Bytes>,
     /// The records that go between the chunks.
     pub(super) deferred: Vec<Deferred>,
-    /// What the answer was paid with, if it is large. Held until it is written.
+    /// The memory reserved for a large response, which is held until the response is written.
     pub(super) lease: Option<Lease>,
     /// Whether the connection closes after it.
     pub(super) is_last: bool,
@@ -77,13 +76,13 @@ impl ResponseFrame {
 
 /// What became of one request.
 pub(super) enum Outcome {
-    /// This is the answer.
+    /// The response is ready.
     ResponseFrame(ResponseFrame),
-    /// The answer comes later; the next request may be handled now.
+    /// The response comes later; the next request may be handled now.
     Later(BoxFuture<'static, ResponseFrame>),
-    /// No answer is owed.
+    /// The request has no response (`acks=0`).
     Nothing,
-    /// The connection has to be closed, after the answers that are owed for earlier requests.
+    /// The connection must close, after the responses to earlier requests.
     Close(String),
 }
 
@@ -94,7 +93,7 @@ pub(super) enum Next {
     Login {
         bytes_max: usize,
     },
-    /// Nothing: close after the answers that are owed.
+    /// Nothing more is read, and the connection closes after its pending responses.
     Close(String),
 }
 
@@ -108,7 +107,7 @@ pub(super) trait Service: Send + Sync {
         false
     }
 
-    /// Asked before each frame.
+    /// What the connection may read next. It is called before each frame.
     fn next(&self) -> Next {
         Next::Request
     }
@@ -121,7 +120,7 @@ pub(super) trait Service: Send + Sync {
         None
     }
 
-    /// Whether a silent client is at work on something that ends with its connection.
+    /// Whether an idle client holds something that closing would release, such as record locks.
     fn is_at_work(&self) -> bool {
         false
     }
@@ -136,22 +135,22 @@ pub(super) struct ConnectionOptions {
     pub(super) pools: Arc<Pools>,
     /// How large requests may be, and how slow.
     pub(super) frames: FrameOptions,
-    /// Time without progress after which a reader is given up.
+    /// A client that reads nothing for this long is disconnected.
     pub(super) write_stall_max: Duration,
 }
 
 /// What a connection holds beside its current request and response.
 struct Backlog {
     responses: Budget,
-    /// It has sent an oversized request, so it may hold the one place for those.
+    /// Whether the client has sent an oversized request, and so may hold the one permit for those.
     has_oversize: AtomicBool,
 }
 
 struct Queued {
     outcome: QueuedOutcome,
-    /// Pays for the request until its answer is written.
+    /// The request's memory, which stays reserved until its response is written.
     request: Leases,
-    /// Pays for the answer while it waits.
+    /// The response's share of [`Backlog::responses`].
     _response: Option<Lease>,
 }
 
@@ -253,7 +252,7 @@ pub(super) async fn run(
             Err(error) => format!("responses could not be written: {error}"),
         },
         why = reader => {
-            // The reader dropped its end of the queue: what is owed is still written.
+            // The reader has closed the queue, but pending responses are still written.
             let drain = Duration::from_millis(limits::DRAIN_MS_MAX);
             let _ = timeout(drain, writer).await;
             why
@@ -262,7 +261,8 @@ pub(super) async fn run(
     purlin_base::debug!(%peer, why, "connection ended");
 }
 
-/// Reads and handles requests until the connection has to end; says why, unless it is evicted.
+/// Reads and handles requests until the connection has to end. Returns the reason, or `None` if the
+/// connection is evicted to free memory.
 async fn read_requests(
     frames: &mut FrameReader<impl AsyncRead + Unpin>,
     service: &impl Service,
@@ -314,7 +314,8 @@ async fn read_requests(
         let may_abandon = !service.outlives_peer(&frame.bytes);
         let may_evict = may_abandon && frame.leases.1.bytes() > limits::FRAME_BYTES_FREE;
         if may_abandon && !may_evict {
-            // It may wait for minutes, and a connection has only one such request at a time.
+            // A small request, such as a long poll, may wait for minutes, so it gives its memory
+            // back. That is bounded, because a connection handles one request at a time.
             frame.leases.1.shrink_to(0);
         }
         let is_oversize = frame.leases.2.is_some();
@@ -338,7 +339,7 @@ async fn read_requests(
                 return Some(why);
             }
         };
-        // Until there is room for the answer, no further request is read.
+        // This wait is the backpressure: no request is read until the response fits the backlog.
         let response = match &outcome {
             QueuedOutcome::ResponseFrame(encoded) => {
                 Some(backlog.responses.take(encoded.bytes()).await)
@@ -355,7 +356,7 @@ async fn read_requests(
     }
 }
 
-/// Writes answers in order until the queue is closed and empty.
+/// Writes the queued responses until the queue is closed and empty.
 async fn write_responses(
     mut socket: impl AsyncWrite + Unpin + Send,
     mut queue: Queue,
@@ -421,7 +422,7 @@ impl Queued {
     }
 }
 
-/// Resolves when a reader with `left` bytes to go makes too little progress while others need its memory.
+/// Resolves when a client with `left` bytes to read is too slow while others need its memory.
 async fn eviction(
     pools: &Pools,
     left: &AtomicUsize,

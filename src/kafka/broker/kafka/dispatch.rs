@@ -1,9 +1,10 @@
-//! From a frame to its row in the API table, and back to bytes.
+//! Routes a request frame to its handler through the API table, and encodes the response.
 //!
-//! Invariants: a request whose API, version or body is not served is never answered by guessing:
-//! the connection is closed. The one exception is ApiVersions, whose answer to a version that is
-//! too new tells the client what to use instead (KIP-511). It is also the only API that is served
-//! before authentication.
+//! Invariants:
+//! - A request with an unsupported API or version, or a malformed body, closes the connection,
+//!   because no response could be trusted to parse. The exception is ApiVersions, whose response to
+//!   a version that is too new tells the client what to use instead (KIP-511).
+//! - Only ApiVersions is dispatched before authentication.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -41,10 +42,10 @@ use purlin_storage::{Cursors, Part};
 /// What all connections share.
 #[derive(Debug)]
 pub(super) struct Broker {
-    /// The rooms below.
+    /// The node's metadata, partitions, coordinators and settings.
     pub(super) context: Context,
     pub(super) hooks: super::Hooks,
-    /// Remembered fetches.
+    /// The incremental fetch sessions (KIP-227).
     pub(super) sessions: SessionCache,
 
     /// Ids for idempotent producers.
@@ -89,9 +90,9 @@ impl Broker {
 /// One request, apart from its body.
 #[derive(Debug, Clone)]
 pub(super) struct Call {
-    /// The version that the body is in, and the answer has to be in.
+    /// The API version of the request, which the response must use too.
     pub(super) version: i16,
-    /// Comes back with the answer.
+    /// The response echoes this, so that the client can match it to the request.
     pub(super) correlation_id: i32,
     /// What the client calls itself.
     pub(super) client_id: Option<Str>,
@@ -104,8 +105,8 @@ pub(super) struct Call {
     /// Ends the connection's share sessions when it closes.
     pub(super) shares: Arc<delivery::Connection>,
     pub(super) targets: Arc<handlers::produce::Targets>,
-    /// Where the connection's backlogs continue. It is set for a fetch whose records may be sent in
-    /// parts, which those that a tap inspects may not.
+    /// The positions at which this connection's reads of older records continue. Only a fetch has
+    /// them, and not under a tap, because records that a tap inspects cannot be sent in parts.
     pub(super) cursors: Option<Arc<Cursors>>,
     /// Tells a transactional producer's late requests from its new ones.
     pub(super) connection: Arc<late::Connection>,
@@ -120,7 +121,8 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// Who shared resources are accounted to: the user, or without a login `otherwise`.
+    /// The name to which shared resources are accounted: the principal, or `otherwise` for an
+    /// anonymous client.
     pub(super) fn owner<'a>(&'a self, otherwise: &'a str) -> &'a str {
         if self.session.principal.is_anonymous() {
             otherwise
@@ -138,12 +140,12 @@ impl Call {
         &self.connection
     }
 
-    /// The answer to this call as it goes onto the wire.
+    /// Encodes the response to this call, and records its metrics.
     pub(super) fn response<R: Request>(&self, response: &R::Response) -> ResponseFrame {
         self.response_with_lease::<R>(response, None)
     }
 
-    /// As [`Self::response`], with the lease that pays for the records in it.
+    /// As [`Self::response`], with the lease that reserves the memory of its records.
     pub(super) fn response_with_lease<R: Request>(
         &self,
         response: &R::Response,
@@ -152,8 +154,8 @@ impl Call {
         self.response_in_parts::<R>(response, lease, Vec::new())
     }
 
-    /// As [`Self::response_with_lease`]. `rests` has what follows each of the response's fields of records,
-    /// in their order, or is empty.
+    /// As [`Self::response_with_lease`]. `rests` has what follows each of the response's fields of
+    /// records, in their order, or is empty.
     pub(super) fn response_in_parts<R: Request>(
         &self,
         response: &R::Response,
@@ -193,7 +195,7 @@ pub(super) struct Requests {
     cursors: OnceLock<Arc<Cursors>>,
     connection: Arc<late::Connection>,
     is_flexible: AtomicBool,
-    /// Set by the first Produce.
+    /// Counts this connection as a producer's, from its first Produce on.
     as_producer: OnceLock<Arc<()>>,
     /// The session until [`Self::authenticate`] is called.
     unauthenticated: Arc<Session>,
@@ -278,7 +280,7 @@ impl Service for Requests {
 const CLOCK_POLL: Duration = Duration::from_millis(5);
 
 impl Requests {
-    /// An error is the reason to close the connection.
+    /// Runs the handler of one frame. An error is the reason to close the connection.
     async fn dispatch(&self, frame: Bytes) -> Result<Outcome, String> {
         let frame_bytes = frame.len();
         let (header, reader) = begin(frame).map_err(|error| format!("request header: {error}"))?;
@@ -373,8 +375,8 @@ impl Requests {
     }
 }
 
-/// Takes the header off a frame. Only the reader holds the frame afterwards: records can then be stamped
-/// where they are, once it is gone.
+/// Decodes a frame's header. Only the reader refers to the frame afterwards, so once it is dropped,
+/// the log can write offsets into the batches without copying them.
 fn begin(frame: Bytes) -> Result<(RequestHeader, Reader), DecodeError> {
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader)?;

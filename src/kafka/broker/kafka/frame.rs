@@ -1,10 +1,11 @@
-//! Reading request frames: a 32-bit length, then that many bytes.
+//! Reads request frames, each a 32-bit length and then that many bytes, within memory budgets.
 //!
-//! Invariant: a peer costs no more than [`limits::FRAME_BYTES_FREE`] outside the budgets. A larger
-//! frame is budgeted as it arrives (`intake`), and is alone in its memory, so that the records in
-//! it can be stamped and kept without a copy.
-//!
-//! Must never: look further into a frame than its API key. `skim` does that for it.
+//! Invariants:
+//! - A peer costs no more than [`limits::FRAME_BYTES_FREE`] outside the budgets. A larger frame is
+//!   budgeted as it arrives (`intake`).
+//! - A large frame has its own buffer, so that its batches can be given their offsets and be cached
+//!   without a copy.
+//! - This module parses no more of a frame than its API key, and leaves the rest to `skim`.
 
 use std::future::poll_fn;
 use std::io;
@@ -27,14 +28,15 @@ use purlin_base::env::alarm::Alarm;
 use purlin_base::protocol::ApiKey;
 use purlin_base::types::mutant::Mutant;
 
-/// Bytes a second that a frame must arrive with, once [`FRAME_STALL_MS_MAX`] have passed.
+/// Bytes a second that a frame must average, beyond a grace of [`FrameOptions::stall_max`].
 const FRAME_BYTES_PER_SECOND_MIN: usize = 32 * 1024;
 /// First capacity of a large request's buffer; typical produce requests never outgrow it.
 const FRAME_CAPACITY_BYTES_MIN: usize = 2 * 1024 * 1024;
 
-/// Bytes that a read makes room for at least, behind those that the buffer has.
+/// The fewest bytes that a read asks for, so that small frames share a system call.
 const READ_BYTES_MIN: usize = 4096;
-/// Of a frame that has to be paid for, a part this large comes first: claims alone cost nothing.
+/// A large frame reserves nothing until this fraction of it (at most a small frame's size) has
+/// arrived, so that a length prefix alone cannot take memory.
 const PROOF_DIVISOR: usize = 32;
 const LENGTH_BYTES: usize = 4;
 
@@ -47,7 +49,7 @@ pub(super) enum FrameError {
     /// The peer closed the connection in the middle of a frame.
     #[error("the client closed the connection in the middle of a request")]
     Truncated,
-    /// Nothing was asked for a long time.
+    /// The client sent no request for a long time.
     #[error("no request for {0:?}")]
     Idle(Duration),
     /// The frame came too slowly.
@@ -72,29 +74,29 @@ pub(super) enum FrameError {
     Io(#[from] io::Error),
 }
 
-/// Of the connection's budget, of the node's, and for an oversized request.
+/// A request's leases: of the connection's budget, of the node's, and the permit to be oversized.
 pub(super) type Leases = (Lease, Lease, Option<Lease>);
 
-/// One request, and what it was paid with.
+/// One request, with the memory that is reserved for it.
 #[derive(Debug)]
 pub(super) struct Frame {
     /// The bytes after the length.
     pub(super) bytes: Bytes,
-    /// Held until the request is answered.
+    /// These are held until the response is written.
     pub(super) leases: Leases,
-    /// Of [`Intake::admit_estimated`]. Held until the request is handled.
+    /// The lease from [`Intake::admit_estimated`], which is held until the request is handled.
     pub(super) admission: Option<Lease>,
 }
 
 /// What a reader must not exceed.
 #[derive(Debug, Clone)]
 pub(super) struct FrameBudgets {
-    /// Shared by all connections of the node.
+    /// The request budget that all connections of the node share.
     pub(super) node: Budget,
     /// The part of it that incomplete frames may take.
     pub(super) intake: Intake,
     pub(super) batch_sizes: BatchSizes,
-    /// Of this connection.
+    /// The request budget of this connection alone.
     pub(super) connection: Budget,
     /// Whether the connection writes its responses in the order of their requests.
     pub(super) is_ordered: bool,
@@ -104,7 +106,7 @@ impl FrameBudgets {
     /// Waits until a request of `bytes` may go on to queue for the memory of its response.
     async fn admit_estimated(&self, bytes: usize) -> Option<Lease> {
         if self.is_ordered {
-            // Otherwise that memory would be held for as long as an earlier response waits.
+            // This waits for all earlier responses, or the new one would hold memory behind them.
             drop(self.connection.take(self.connection.bytes()).await);
         }
         if bytes <= limits::FRAME_BYTES_FREE {
@@ -121,8 +123,8 @@ pub(super) struct FrameOptions {
     pub(super) bytes_max: usize,
     /// Time without a request after which the connection is given up.
     pub(super) idle_max: Duration,
-    /// Time that a frame may stand still while it arrives; afterwards
-    /// [`limits::FRAME_BYTES_PER_SECOND_MIN`] holds.
+    /// The longest time that a frame may stall while it arrives. A large frame must also keep up
+    /// [`FRAME_BYTES_PER_SECOND_MIN`].
     pub(super) stall_max: Duration,
 }
 
@@ -132,7 +134,7 @@ pub(super) struct FrameReader<R> {
     socket: R,
     buffer: BytesMut,
     idle: Alarm,
-    /// Size of the last large frame. One like it gets its memory at once, instead of growing by copies.
+    /// The size of the last large frame. A similar one is allocated at once, and not by copies.
     last_large: usize,
     budgets: FrameBudgets,
     options: FrameOptions,
@@ -194,7 +196,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let connection = self.budgets.connection.take(length * weight).await;
         let (bytes, node, oversize) = if is_free {
             let node = self.budgets.intake.admit_small(&self.budgets.node, length * weight).await;
-            // Alone in its memory, its records are stamped without a copy.
+            // A frame that is the buffer's only owner can be given its offsets without a copy.
             let bytes = match first_read == LENGTH_BYTES + length {
                 true => std::mem::take(&mut self.buffer),
                 false => self.buffer.split_to(length),
@@ -225,7 +227,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Ok(Frame { bytes: self.buffer.split_to(length).freeze(), leases, admission: None })
     }
 
-    /// A frame whose beginning is in the buffer, in memory of its own and of its size.
+    /// Reads the rest of a large frame into a buffer of its own, and reserves memory step by step.
     async fn large(
         &mut self,
         length: usize,
@@ -240,7 +242,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             + Duration::from_secs((length / FRAME_BYTES_PER_SECOND_MIN) as u64);
         let mut frame = BytesMut::new();
         let mut arrival = Arrival::default();
-        // The bytes that have yet to come, and how many of the next ones belong to a dropped batch.
+        // `unwanted` counts the next unread bytes that belong to an oversized, discarded batch.
         let mut unread = length;
         let mut unwanted = 0;
         while unread > 0 {
@@ -299,8 +301,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         std::future::pending().await
     }
 
-    /// The checked length of the frame at the start of the buffer, and what a byte of it is
-    /// counted as.
+    /// The checked length of the next frame, and its weight: the bytes of budget that each of its
+    /// bytes takes.
     fn check_length_for_api(&self, api: Option<ApiKey>) -> Result<(usize, usize), FrameError> {
         let (max, weight) = if api == Some(ApiKey::Produce) {
             (purlin_base::limits::REQUEST_BYTES_MAX, 1)
@@ -345,8 +347,8 @@ fn bad_length(length: i32, max: usize) -> FrameError {
     FrameError::Length { length, max }
 }
 
-/// Waits for bytes and reads up to `count` of them into `buffer`, which holds no memory while it is empty:
-/// there are many idle connections.
+/// Waits for bytes, and reads up to `count` of them into `buffer`. An empty buffer holds no memory
+/// during the wait, because there are many idle connections.
 async fn read(
     socket: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
@@ -354,7 +356,7 @@ async fn read(
 ) -> Result<(), FrameError> {
     let read = poll_fn(|context| {
         if buffer.is_empty() {
-            // Through the stack, so that waiting allocates nothing, and a request only its own size.
+            // Reading into the stack allocates nothing for a wait, and then only what has arrived.
             let mut space = [MaybeUninit::uninit(); limits::FRAME_BYTES_FREE];
             let mut space = ReadBuf::uninit(&mut space[..count.min(limits::FRAME_BYTES_FREE)]);
             let read = Pin::new(&mut *socket).poll_read(context, &mut space);
@@ -362,7 +364,7 @@ async fn read(
             return read.map_ok(|()| buffer.len());
         }
         buffer.reserve(count);
-        // Takes nothing out of the socket unless it is ready, so it may be asked once and thrown away.
+        // `read_buf` is cancel-safe, so its future may be polled once and dropped.
         pin!(socket.read_buf(&mut (&mut *buffer).limit(count))).poll(context)
     });
     if read.await? == 0 { Err(FrameError::Truncated) } else { Ok(()) }

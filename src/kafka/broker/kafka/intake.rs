@@ -1,4 +1,4 @@
-//! The memory of requests that are still arriving.
+//! Admission control for the memory of requests that are still arriving.
 //!
 //! A large request is budgeted step by step, so a stalled client holds only what it has sent.
 //!
@@ -15,16 +15,16 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub(super) struct Intake {
     share: Budget,
-    /// Its one holder may exceed the share.
+    /// A single permit, whose holder may exceed the share, so that one request can always finish.
     overdraft: Budget,
     /// The most that one request takes of the budget.
     largest: usize,
-    /// Its one holder may go on beyond that, outside the budget.
+    /// A single permit, whose holder may grow beyond `largest`, outside the budget.
     oversize: Budget,
-    /// For small requests, while large ones queue for the budget.
+    /// Extra memory that lets small requests through while large ones queue for the budget.
     reserve: Budget,
-    /// What the requests may hold that can queue for the memory of their responses. The rest of the
-    /// budget stays for writes.
+    /// Bounds the requests that may go on to queue for the memory of their responses, so that the
+    /// rest of the budget stays for writes.
     estimated: FairBudget,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Arrival {
     steps: Vec<Lease>,
     overdraft: Option<Lease>,
     admitted: usize,
-    /// To be held until the response is written.
+    /// The permit of an oversized request, which must be held until the response is written.
     pub(super) oversize: Option<Lease>,
 }
 
@@ -51,7 +51,7 @@ impl Intake {
         }
     }
 
-    /// Leaves enough of a request budget for one request that finishes regardless, and for complete ones.
+    /// Sizes the intake so that `budget` keeps enough for the overdraft and for complete requests.
     pub(super) fn within(budget: usize) -> Self {
         let largest = budget / 64 * 25;
         Self::new(budget - largest - budget / 32, largest)
@@ -62,7 +62,7 @@ impl Intake {
         self.estimated.take("", bytes).await
     }
 
-    /// Pays for a request that has arrived at once.
+    /// Reserves the memory of a small request, which has arrived whole.
     pub(super) async fn admit_small(&self, node: &Budget, bytes: usize) -> Lease {
         match node.try_take(bytes).or_else(|| self.reserve.try_take(bytes)) {
             Some(lease) => lease,
@@ -70,7 +70,8 @@ impl Intake {
         }
     }
 
-    /// Waits until a request may grow by `bytes`. Returns whether the budget has to pay for them.
+    /// Waits until a request may grow by `bytes`. Returns whether the caller must reserve them in
+    /// the node's budget.
     pub(super) async fn admit(&self, arrival: &mut Arrival, bytes: usize) -> bool {
         arrival.admitted += bytes;
         if arrival.admitted > self.largest {

@@ -1,4 +1,4 @@
-//! The bytes of a connection's next responses, on their way into its socket.
+//! Writes a connection's responses to its socket, from memory and from streams of records.
 //!
 //! Invariants:
 //! - A stream is read only when all before it is written, so one piece is in memory at a time.
@@ -46,7 +46,7 @@ impl Deferred {
 pub(super) struct Output {
     /// What can be written at once.
     ready: VecDeque<Bytes>,
-    /// What follows it. The first of these is a stream.
+    /// The parts that follow `ready`. The first of them is always a stream.
     later: VecDeque<Part>,
     has_shared: bool,
 }
@@ -92,7 +92,8 @@ impl Output {
         stall_max: Duration,
     ) -> io::Result<()> {
         if std::mem::take(&mut self.has_shared) {
-            // It is boxed because every connection's task would grow by it.
+            // The future is boxed, because every connection's task would otherwise grow by its
+            // size.
             match Box::pin(timeout(SHARING_MAX, self.write_parts(socket, left, stall_max))).await {
                 Ok(written) => return written,
                 Err(_) => self.unshare(),
@@ -101,7 +102,7 @@ impl Output {
         self.write_parts(socket, left, stall_max).await
     }
 
-    /// Cancelling it loses nothing.
+    /// Writes all parts. It is cancel-safe, so [`Self::write`] can resume it after a timeout.
     async fn write_parts(
         &mut self,
         socket: &mut (impl AsyncWrite + Unpin + Send),

@@ -1,8 +1,12 @@
-//! Fetch: records from partitions that this node holds, at once or as soon as there are enough
-//! (KIP-227, KIP-320, KIP-392, KIP-951).
+//! Handles a consumer's Fetch: returns records at once, or as soon as there are enough (KIP-227,
+//! KIP-320, KIP-392, KIP-951).
 //!
-//! A fetch that finds too little watches its partitions and is woken by them. While it waits it holds
-//! no records. Only partitions that changed are read again, also by the next request of a session.
+//! A fetch that finds too little watches its partitions and is woken by them. Only partitions that
+//! changed are read again, also by the next request of a session.
+//!
+//! Invariants:
+//! - A waiting fetch holds no records, so long polls take none of the response budget.
+//! - No fetch here counts towards a commit. Followers replicate over the node port.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +59,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Kafka's replica id for a tool that inspects one replica, however far behind that is.
 const DEBUGGING_CONSUMER: NodeId = NodeId(-2);
 
-/// Answers the request.
+/// Serves one fetch. The connection's next request waits until this one has its response.
 pub(in crate::kafka) async fn handle(
     broker: &Arc<Broker>,
     call: &Call,
@@ -94,7 +98,8 @@ pub(in crate::kafka) async fn handle(
     Outcome::ResponseFrame(call.response_in_parts::<FetchRequest>(&response, lease, rests))
 }
 
-/// After the read, so that no record was written under a higher count.
+/// Tells a copier each topic's partition count. This must follow the read, so that no returned
+/// record was written under a higher count.
 fn add_partition_counts(broker: &Broker, rows: &mut [(PartitionKey, Row)]) {
     let image = broker.context.metadata.image();
     for ((topic, _), row) in rows.iter_mut().filter(|(_, row)| row.record_bytes() > 0) {
@@ -125,12 +130,12 @@ fn note_names(broker: &Broker, request: &FetchRequest, plan: &Plan) {
     }
 }
 
-/// One partition of an answer.
+/// One partition of a response.
 struct Row {
     data: PartitionData,
     /// The records that follow those in `data`.
     rest: Vec<Part>,
-    /// The bytes of both.
+    /// The total size of the records in `data` and `rest`.
     record_bytes: usize,
     /// Where the client should go instead.
     endpoint: Option<NodeAddress>,
@@ -144,14 +149,14 @@ struct Row {
 
 impl Row {
     fn failed(key: &PartitionKey, error_code: ErrorCode) -> Self {
-        // Kafka's list is null only after an attempt to read.
+        // Kafka's list of aborted transactions is null only after an attempt to read.
         let is_unread = matches!(
             error_code,
             ErrorCode::TopicAuthorizationFailed
                 | ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::UnknownTopicId
         );
-        // Zero records, never null: librdkafka and Sarama fail on null.
+        // The records are empty, never null, because librdkafka and Sarama fail on null.
         let data = PartitionData {
             partition_index: key.1,
             error_code,
@@ -271,7 +276,7 @@ fn refuse_replica(broker: &Broker, plan: &mut Plan) -> Vec<(PartitionKey, Row)> 
     plan.watch.take_due(None);
     plan.wanted.extend(broker.sessions.select(plan, &Due::All));
     let refuse = |(key, _): &(PartitionKey, Wanted)| {
-        // As Kafka answers a replica that has no right to be one.
+        // Kafka gives the same error to a replica that is not authorised to be one.
         (key.clone(), Row::failed(key, ErrorCode::TopicAuthorizationFailed))
     };
     plan.wanted.iter().map(refuse).collect()
@@ -337,7 +342,7 @@ async fn fetch(
         pass.read(&reader, &limits).await;
     }
     let (rows, lease) = pass.finish();
-    // A row may be read several times, so an offer counts only once it is in the response.
+    // A row may be read several times, so a redirect counts only once it is in the response.
     for (key, _) in rows.iter().filter(|(_, row)| row.leads_away()) {
         call.referrals.offers.note(key, Instant::now());
     }

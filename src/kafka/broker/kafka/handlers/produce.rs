@@ -1,5 +1,7 @@
-//! Produce: append what was sent, in the order in which it was sent; answer once it is as durable
-//! as the client asked for.
+//! Handles Produce: appends the batches, and responds once they are as durable as `acks` demands.
+//!
+//! A batch is authorised (`targets`), checked against its transaction (`verify`) and its schema
+//! (`schemas`), and then appended to its partition.
 //!
 //! Invariant: [`handle`] appends before it returns, so that the appends of a connection happen in
 //! the order of its requests. Only the wait for the commit is left for later.
@@ -58,7 +60,7 @@ const USUAL_COMPRESSION_RATIO: usize = 8;
 const TOPIC_IDS_SINCE: i16 = 13;
 /// First version that may carry zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
-/// First version whose answer says who leads instead (KIP-951).
+/// First version whose response names the current leader (KIP-951).
 const LEADER_HINTS_SINCE: i16 = 10;
 
 /// What became of one partition's batch.
@@ -77,7 +79,8 @@ struct TopicRows {
     has_keys: bool,
 }
 
-/// Appends, and says how the answer comes. `request` was decoded from `body`.
+/// Appends the request's batches, and returns the response or a future of it. `request` was decoded
+/// from `body`.
 pub(in crate::kafka) async fn handle(
     broker: &Arc<Broker>,
     call: &Call,
@@ -108,7 +111,7 @@ pub(in crate::kafka) async fn handle(
         (Ok(_), Some(_)) => Box::pin(Verified::of(broker, call, &image, &request)).await,
         _ => Verified::default(),
     };
-    // It would keep the frame shared, and every batch would be copied.
+    // The id refers to the frame's buffer, and while that is shared every batch must be copied.
     drop(request.transactional_id);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut group = Group::default();
@@ -124,7 +127,7 @@ pub(in crate::kafka) async fn handle(
         });
         let is_small = call.frame_bytes <= purlin_rpc::limits::SMALL_GROUP_BYTES_MAX;
         poll_fn(|context| {
-            // One flush request for all partitions.
+            // The appends to all partitions share one flush request.
             let append = || batch_flushes(call.frame_bytes, || appends.as_mut().poll(context));
             broker.appends.run(|| repoll::in_line(is_small, append))
         })
@@ -132,7 +135,7 @@ pub(in crate::kafka) async fn handle(
     }
 
     if acks == Some(Acks::None) {
-        // Nobody reads an answer. A closed connection is the only way to tell of an error.
+        // The client reads no response, so only closing the connection can signal an error.
         return match first_failure(&topics) {
             Some(failure) => Outcome::Close(format!("produce with acks=0 failed: {failure}")),
             None => Outcome::Nothing,
@@ -153,7 +156,7 @@ pub(in crate::kafka) async fn handle(
         for redirect in redirects {
             Box::pin(redirect.wait(&broker.context.metadata, deadline)).await;
         }
-        // Whoever lost a partition meanwhile is told by the newest image who has it.
+        // Leadership may have moved during the wait, so leader hints need the newest metadata.
         let image = broker.context.metadata.image();
         let response = respond(&broker, &call, &image, topics);
         call.response::<ProduceRequest>(&response)
@@ -276,7 +279,8 @@ async fn append(
     if image.state().metadata_version().supports(Feature::DelaysByDefault) {
         batch = batch.with_checked_delays();
     }
-    // The log decompresses it, on this worker if it is small. A request may have many such batches.
+    // The log decompresses such a batch, on this worker if it is small. A request may have many, so
+    // each yields to other tasks and waits for its turn at the decoder.
     let _turn = match batch.is_slow() {
         true => {
             yield_for(batch.bytes().len() * USUAL_COMPRESSION_RATIO).await;
@@ -291,7 +295,7 @@ async fn append(
             false => ErrorCode::NotLeaderOrFollower.into(),
         });
     }
-    // What is cached of it holds all of its memory: that must not be a large request's for a small batch.
+    // A cached batch keeps its whole buffer alive, so a small one is copied out of a large request.
     let is_most = 2 * batch.bytes().len() >= call.frame_bytes;
     let part_bytes = batch.is_part().then(|| batch.bytes().len());
     let batch = if is_most || parts.is_own(&batch) { batch } else { batch.detached() };
@@ -310,8 +314,10 @@ async fn append(
     Ok(written)
 }
 
-/// Once a leader has told a sender with the new partition count that a key is unknown, it must not take
-/// that key from a sender with the old one. So this reads the metadata under the partition's lock.
+/// Checks that the sender of an idempotency key knows the topic's current partition count.
+///
+/// Once a leader has told a sender with the new count that a key is unknown, it must not take that
+/// key from a sender with the old one. So this reads the metadata under the partition's lock.
 fn check_count(
     broker: &Broker,
     name: &TopicPartition,
@@ -378,8 +384,8 @@ fn finish_rows(
     }
 }
 
-/// The errors that come with the log start offset, as in Kafka. A producer compares it with its last
-/// acknowledged offset, to tell retention from a loss.
+/// The errors that come with the log start offset, as in Kafka. A producer compares it with its
+/// last acknowledged offset, to tell retention from a loss.
 const REJECTED_BY_LOG: [ErrorCode; 5] = [
     ErrorCode::OutOfOrderSequenceNumber,
     ErrorCode::UnknownProducerId,

@@ -32,8 +32,8 @@ pub(super) fn is_fit(view: View<'_>, partition: &Partition, node: NodeId) -> boo
         && !state.is_avoided(node)
 }
 
-/// Whether this node, which does not lead, serves a consumer. One that cannot return smoothly to the
-/// leader, as without a rack, may stay for as long as it misses nothing.
+/// Whether this node, which does not lead, serves a consumer. A consumer that cannot be redirected
+/// to the leader, as one without a rack, may stay for as long as it misses nothing.
 pub(super) fn serves(
     view: View<'_>,
     partition: &Partition,
@@ -97,7 +97,7 @@ mod tests {
         (cluster, state)
     }
 
-    /// Whether the leader offers node 2, and whether that serves a consumer with a rack, and without.
+    /// Whether the leader offers node 2, and whether that serves consumers with and without a rack.
     fn decisions(cluster: &Cluster, state: &Partition, has_lost_leader: bool) -> [bool; 3] {
         let image = cluster.image();
         let follower = cluster.view(&image, 2);

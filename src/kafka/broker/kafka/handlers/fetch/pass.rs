@@ -1,4 +1,7 @@
-//! The rows of one fetch while it waits: those of idle partitions are kept, the others read again.
+//! Keeps the per-partition results of one fetch across its waits.
+//!
+//! Only the rows of idle partitions survive a wait, so a waiting fetch holds no records. The others
+//! are read again when it wakes.
 
 use ahash::HashMap;
 
@@ -10,11 +13,11 @@ use crate::kafka::fetch_watch::Due;
 
 pub(super) struct Pass<'a> {
     plan: &'a mut Plan,
-    /// One for each of `plan.wanted`; `None` until it is read.
+    /// One row for each of `plan.wanted`; `None` until it is read.
     rows: Vec<Option<Row>>,
-    /// Positions in `rows`. Filled only once the fetch has waited.
+    /// Positions in `rows`. The map is filled only after a wait, since a first read needs none.
     row_indexes: HashMap<PartitionKey, usize>,
-    /// Pays for the records.
+    /// The memory that is reserved for the rows' records.
     lease: Option<Lease>,
 }
 
@@ -52,12 +55,12 @@ impl<'a> Pass<'a> {
         reader.refer_idle(&self.plan.wanted, &mut self.rows);
     }
 
-    /// Whether this must be answered now: enough records, or something that cannot wait.
+    /// Whether the response must go now, because it has enough records or an urgent row.
     pub(super) fn is_enough(&self, bytes_min: usize) -> bool {
         let rows = || self.rows.iter().flatten();
         let bytes: usize = rows().map(Row::record_bytes).sum();
-        // Whole batches seldom fill a limit exactly, and a read ends with its segment. So the backlog
-        // counts too: waiting would not add it to the response.
+        // Whole batches seldom fill a limit exactly, and a read ends with its segment. So the
+        // backlog counts too: waiting would not add it to the response.
         let available = |row: &Row| row.backlog.unwrap_or(0).max(row.record_bytes());
         let available = rows().map(available).fold(0, usize::saturating_add);
         let count = self.plan.partition_count;

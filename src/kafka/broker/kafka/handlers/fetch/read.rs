@@ -1,4 +1,7 @@
-//! Reads the partitions of a fetch, within its limits.
+//! Reads the partitions of a fetch, within its byte limits and the node's response budget.
+//!
+//! Memory is reserved before records are read, except for a small response. A partition that this
+//! replica cannot serve gets an error, or a redirect to one that can.
 
 use purlin_base::ordered::CollectTree as _;
 use purlin_storage::compact::occupied::Audience;
@@ -40,26 +43,26 @@ const FETCH_LOADING_BYTES_MIN: usize = 8 << 20;
 const ZSTD_SINCE: i16 = 10;
 /// First version whose clients read from followers, and may be sent to one (KIP-392).
 const NEARBY_SINCE: i16 = 11;
-/// First version whose answer says who leads instead (KIP-951).
+/// First version whose response names the current leader (KIP-951).
 const LEADER_HINTS_SINCE: i16 = 16;
 
-/// A response is nearly full once it holds this many times what it has room for.
+/// A response is nearly full once it holds this many times its remaining capacity.
 const NEARLY_FULL_RATIO: usize = 16;
 
-/// What an answer may hold.
+/// What a response may hold.
 pub(super) struct Limits {
     /// Bytes of records.
     pub(super) bytes_max: usize,
     /// Whether not even one batch may be returned.
     pub(super) is_over_quota: bool,
-    /// When to answer without records because memory is short.
+    /// The time at which to stop waiting for memory, and respond without records.
     pub(super) memory_deadline: Instant,
 }
 
 /// What the remaining partitions may add to a response.
 struct FetchBudget {
     left: usize,
-    /// Bytes on their way from the bucket. No download starts for much more than one response holds.
+    /// Bytes on their way from the bucket. Downloads are limited to about one response's worth.
     loading: usize,
     at_least_one: bool,
     taken: usize,
@@ -78,8 +81,9 @@ impl FetchBudget {
         self.taken += bytes;
     }
 
-    /// Whether a partition with this byte limit is worth a read from its files. Whole batches seldom fill
-    /// a response exactly, and every further partition would be searched for one that fits the rest.
+    /// Whether a partition with this byte limit is worth a read from its files. Whole batches
+    /// seldom fill a response exactly, and every further partition would be searched for one that
+    /// fits.
     fn allows_disk(&self, limit: usize) -> bool {
         !self.may_end_early || self.left >= limit.min(self.taken / NEARLY_FULL_RATIO)
     }
@@ -95,7 +99,7 @@ pub(super) struct Reader<'a> {
     pub(super) version: i16,
     pub(super) isolation: Isolation,
     pub(super) audience: Audience,
-    /// Where the client is; empty if it does not say, as before [`NEARBY_SINCE`].
+    /// The client's rack; empty if it names none, as before [`NEARBY_SINCE`].
     pub(super) rack: &'a str,
     /// Whether the client wants this very replica, also if it is behind.
     pub(super) is_debugging: bool,
@@ -104,7 +108,8 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// `None` in read-only mode, where responses also depend on time and on other nodes.
+    /// What an idle row depends on besides its partition. It is `None` in read-only mode, where
+    /// responses also depend on time and on other nodes.
     pub(super) fn basis(&self) -> Option<Basis> {
         Mode::of(self.broker, self.call).is_none().then(|| Basis {
             applied_count: self.broker.context.metadata.image().applied_count(),
@@ -147,7 +152,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Fills the missing rows, and returns the lease that pays for their records.
+    /// Fills the missing rows, and returns the lease that reserves the memory of their records.
     pub(super) async fn read(
         &self,
         limits: &Limits,
@@ -160,7 +165,7 @@ impl Reader<'_> {
             .filter(|(_, row)| row.is_none())
             .map(|((_, wanted), _)| usize::try_from(wanted.bytes_max).unwrap_or(0))
             .reduce(usize::saturating_add)?;
-        // A batch that is larger than all limits is returned alone, so one batch is paid for.
+        // A batch that is larger than all limits is returned alone, so at least one is reserved.
         let mut least = purlin_base::limits::BATCH_BYTES_MAX_DEFAULT as usize;
         let budget = &self.broker.hooks.pools.responses;
         let mut lease = budget.try_take_some(requested.min(limits.bytes_max).max(least), least);
@@ -201,7 +206,7 @@ impl Reader<'_> {
         lease
     }
 
-    /// Returns the bytes of the records that it read.
+    /// Reads the missing rows within `fetch_budget`, and returns the bytes of their records.
     async fn fill(
         &self,
         wanted: &[(PartitionKey, Wanted)],
@@ -286,8 +291,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The error for a denied name that no topic can have, or for a topic that was deleted after the
-    /// session added it.
+    /// The error for a denied name that no topic can have, or for a topic that was deleted after
+    /// the session added it.
     fn unresolved(&self, image: &Image, key: &PartitionKey) -> Option<ErrorCode> {
         if let TopicRef::Name(name) = &key.0 {
             let is_denied = !self.call.access.may(Operation::Read, Resource::topic(name));
@@ -335,8 +340,8 @@ impl Reader<'_> {
         let code = |error: Error| errors::fetch_code(&error, self.version);
         let diverging = self.diverging_epoch(partition, wanted).map_err(code)?;
         let diverges = diverging.is_some();
-        // A node that may have been replaced may be behind whoever leads now. What it lacks is not gone, and
-        // a client that believed so would begin anew.
+        // A node that may have been fenced may be behind the current leader. It must not report
+        // divergence or an offset out of range, on which the client would reset its position.
         let may_be_behind = || self.broker.context.metadata.may_be_fenced();
         if diverges && may_be_behind() {
             return Err(ErrorCode::NotLeaderOrFollower);
@@ -353,13 +358,13 @@ impl Reader<'_> {
         };
         let mut response = match read {
             Ok(response) => response,
-            // What diverged may also lie beyond the end of the log: the divergence says it all.
+            // A divergent offset may lie beyond the log end, and the client needs the divergence.
             Err(Error::OffsetOutOfRange { .. }) if diverges => {
                 let mut row = only_offsets(key, partition.offsets().map_err(code)?);
                 row.data.diverging_epoch = diverging.unwrap_or_default();
                 return Ok((row, None));
             }
-            // A follower hears of a commit a moment after the leader's consumers, who wait for that.
+            // A follower learns of a commit just after the leader's consumers, so they wait for it.
             Err(Error::OffsetNotAvailable) if !self.rack.is_empty() => {
                 let offsets = partition.offsets().map_err(code)?;
                 if request.offset > offsets.log_end {
@@ -367,7 +372,7 @@ impl Reader<'_> {
                 }
                 return Ok((only_offsets(key, offsets), None));
             }
-            // A consumer that comes from the source may be ahead of the copy.
+            // A consumer that moves over from a mirror's source may be ahead of this copy.
             Err(Error::OffsetOutOfRange { requested, end, .. })
                 if requested > end
                     && self
@@ -412,7 +417,7 @@ impl Reader<'_> {
         if self.version < ZSTD_SINCE && has_zstd(&first) {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
-        // The list reaches to the last stable offset, which may be far beyond these records.
+        // The aborted transactions reach to the last stable offset, maybe far beyond these records.
         let aborted = response.aborted.map(|aborted| {
             let row = |(producer_id, first_offset)| AbortedTransaction {
                 producer_id,
@@ -459,7 +464,7 @@ impl Reader<'_> {
         if self.is_debugging || state.leader.is_none_or(|leader| leader == context.node_id) {
             return false;
         }
-        // An older leader would offer this follower again at once, and the client would get nothing.
+        // An older leader would offer this follower again at once, so the client would starve.
         let can_return = !self.rack.is_empty()
             && image.state().metadata_version().supports(Feature::FitFollowers);
         let view = View::of(context, self.call, image);
@@ -473,9 +478,9 @@ impl Reader<'_> {
         nearby::way_back(view, state, wanted.current_leader_epoch)
     }
 
-    /// Where the client's log parts from ours, if the epoch of its last record says so (KIP-595's
-    /// rule, for consumers too): our log has no such epoch, or it ends before the client's
-    /// position.
+    /// Where the client's log diverges from ours, if the epoch of its last record says so
+    /// (KIP-595's rule, for consumers too): our log has no such epoch, or it ends before the
+    /// client's position.
     fn diverging_epoch(
         &self,
         partition: &Partition,
@@ -485,7 +490,7 @@ impl Reader<'_> {
             return Ok(None);
         }
         if !partition.is_leader() && wanted.fetch_offset > partition.offsets()?.high_watermark {
-            // A follower that lags behind the client is not one whose log has parted from it.
+            // A follower that merely lags behind the client must not report divergence.
             return Ok(None);
         }
         let (epoch, end_offset) = partition
@@ -511,7 +516,7 @@ impl Reader<'_> {
         Ok(diverges.then(|| EpochEndOffset { epoch, end_offset, ..Default::default() }))
     }
 
-    /// The error, or the way back to the leader if only this follower cannot serve the records.
+    /// The row for an error, or a redirect to the leader if only this follower has the problem.
     fn failed(
         &self,
         image: &Image,
@@ -571,7 +576,7 @@ fn racks(view: View<'_>, state: &state::Partition) -> BTreeMap<NodeId, String> {
     known.collect_tree()
 }
 
-/// The partition that is meant, and its topic if that exists.
+/// The partition that a key names, and its topic if that exists.
 fn resolve<'a>(
     image: &'a Image,
     (topic, index): &PartitionKey,

@@ -1,6 +1,7 @@
-//! Divides a large request's buffer among its batches, so that each is stamped and written from there.
+//! Divides a large request's buffer among its batches, so that they are appended without a copy.
 //!
-//! Invariant: a stored part keeps the whole buffer in memory, so the tail cache is charged for the rest.
+//! Invariant: a stored part keeps the whole buffer in memory, so the tail cache is charged for the
+//! rest of the buffer too.
 
 use bytes::{Buf as _, Bytes};
 use purlin_base::protocol::messages::produce::TopicProduceData;
@@ -11,24 +12,26 @@ use std::sync::Arc;
 
 /// A smaller batch is copied out of its request, which costs less than sharing it.
 const PRODUCE_PART_BYTES_MIN: usize = 8 * 1024;
-/// So is a batch whose request is this many times larger, because it would hold all of that in the write stage.
+/// A batch is also copied if its request is this many times larger, because it would keep the whole
+/// request in memory while it is in the write stage.
 const PRODUCE_PARTS_MAX: usize = 50;
 /// The most memory that a batch which is not copied can hold, unless it is most of its request.
 const PRODUCE_DIVIDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 #[derive(Default)]
 pub(super) struct Parts {
-    /// One for each partition of the request, or none if it is not divided.
+    /// One batch for each partition of the request, or none if the request is not divided.
     batches: VecDeque<Incoming>,
     /// Smaller batches have been copied. Zero if the request is not divided.
     part_bytes_min: usize,
     unstored_bytes: usize,
-    /// Some partition that has stored a part.
+    /// Any partition that has stored a part, through which the tail cache is charged on drop.
     holder: Option<Arc<Partition>>,
 }
 
 impl Parts {
-    /// Leaves only batches holding `body`, from which `topics` were decoded.
+    /// Divides `body`, from which `topics` were decoded, if large batches make up most of it. The
+    /// topic names are copied out in any case, so that they do not keep the buffer shared.
     pub(super) fn of(body: Bytes, topics: &mut [TopicProduceData]) -> Self {
         topics.iter_mut().for_each(|topic| topic.name = topic.name.detach());
         let sizes = topics
@@ -60,7 +63,7 @@ impl Parts {
             }
             batches.push_back(Incoming::from(batch).detached());
         }
-        // A copy only if a tagged field still holds it.
+        // This copies only if a tagged field still refers to the buffer.
         let mut rest = bytes::BytesMut::from(body);
         let mut passed = 0;
         for (at, byte_range) in byte_ranges {

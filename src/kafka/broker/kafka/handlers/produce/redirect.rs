@@ -1,6 +1,7 @@
-//! Holds back the refusal of a write during a planned change of leader, until the successor leads.
+//! Delays the refusal of a write during a planned change of leader, until the successor leads.
 //!
 //! The response then names that leader (KIP-951), so the client retries once and without a backoff.
+//! The delay ends with the leader's pause of writes or the request's timeout, at the latest.
 
 use super::{Row, TopicRows};
 use crate::kafka::dispatch::Broker;

@@ -1,4 +1,6 @@
-//! Rejects batches whose records lack a registered schema, on the topics that ask for it.
+//! Rejects batches whose records lack a registered schema, on the topics that require one.
+//!
+//! Validation fails closed: without a registry, the write gets a retriable error.
 
 use crate::kafka::dispatch::Broker;
 use crate::kafka::errors::ProduceFailure;

@@ -1,4 +1,5 @@
-//! What a connection has resolved of the topics that it writes to.
+//! Caches each connection's topic lookups and authorisation, so that a produce need not repeat
+//! them.
 //!
 //! Invariant: a target is used only with the metadata and the settings that it was resolved from.
 //! A refusal is never kept, so that each one is audited.
@@ -29,10 +30,10 @@ pub(super) struct Target {
     pub(super) name: TopicName,
     pub(super) validation: Option<Validation>,
     pub(super) storing: Storing,
-    /// Zero, and without partitions, if there is no such topic.
+    /// The topic's id, or zero if there is no such topic.
     id: TopicId,
     partition_count: usize,
-    /// A mirror or a restore keeps it read-only.
+    /// The error for every write, if a mirror or a restore keeps the topic read-only.
     refusal: Option<ProduceFailure>,
 }
 
@@ -48,7 +49,7 @@ struct Known {
 }
 
 impl Targets {
-    /// The topic that is meant.
+    /// Looks up and authorises the topic that a request names, from the cache if possible.
     pub(super) fn resolve(
         &self,
         broker: &Broker,
@@ -69,7 +70,7 @@ impl Targets {
             return Ok(Arc::clone(target));
         }
         let target = Arc::new(Target::of(broker, image, authorize(call, image, topic)?));
-        // Writing to an internal topic depends on each request's client id.
+        // Internal topics are not cached, because access depends on each request's client id.
         if !target.id.is_zero()
             && !common::is_internal(target.name.as_str())
             && known.targets.len() < PRODUCE_TARGETS_MAX
@@ -110,7 +111,7 @@ impl Target {
     }
 }
 
-/// The name of the topic that is meant, if it can be written to.
+/// The name of the requested topic, if the client may write to it.
 fn authorize(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<TopicName, ErrorCode> {
     let name = if call.version >= TOPIC_IDS_SINCE {
         let known = image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?;

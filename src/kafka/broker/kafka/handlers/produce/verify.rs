@@ -1,5 +1,8 @@
 //! Checks a request's transactional batches with their coordinator before they are appended
 //! (KIP-890).
+//!
+//! A batch must not open a transaction that the coordinator does not know of: no marker would end
+//! it, and it would hold back the last stable offset.
 
 use super::targets::Target;
 use crate::kafka::dispatch::{Broker, Call};
@@ -21,7 +24,7 @@ use std::sync::Arc;
 const ABORTABLE_SINCE: i16 = 11;
 const ADDS_PARTITIONS_SINCE: i16 = 12;
 
-/// The verdict on each partition with a transactional batch.
+/// The result of verification for each partition with a transactional batch.
 #[derive(Debug, Default)]
 pub(super) struct Verified {
     results: BTreeMap<TopicPartition, Result<TxnGuard, ProduceFailure>>,
@@ -57,7 +60,7 @@ impl Verified {
             };
             let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
             let writer = writer.get_or_insert_with(|| Writer {
-                // Detached, or it would keep the frame shared.
+                // The id is copied, because a reference would keep the frame's buffer shared.
                 transactional_id: transactional_id.detach(),
                 producer,
                 adds_partitions: call.version >= ADDS_PARTITIONS_SINCE,
