@@ -34,7 +34,7 @@ impl Redirect {
     }
 
     fn of(broker: &Broker, name: TopicPartition) -> Option<Self> {
-        let (sealed, left) = broker.context.partitions.get(&name)?.handover_pause()?;
+        let (sealed, left) = broker.context.partitions.get(&name)?.handover().handover_pause()?;
         Some(Self { name, sealed, until: Instant::now() + left })
     }
 
