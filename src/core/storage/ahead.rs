@@ -1,7 +1,8 @@
-//! Pieces of a log that are read before anybody asks for them.
+//! Read-ahead: pieces of a log that are read before a consumer fetches them, to hide the disk's
+//! latency.
 //!
 //! Invariants:
-//! - All pieces of a data directory together are bounded, and paid for before they are read.
+//! - A data directory's pieces share one budget, and each reserves its memory before it is read.
 //! - A piece is given out only to a read that would have found the same.
 
 use super::core::Log;
@@ -13,14 +14,14 @@ use purlin_base::types::Offset;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Where the batches of a piece are, and the room for them.
+/// The location of a piece's batches, and the memory that is reserved for them.
 #[derive(Debug)]
 pub struct AheadPlan {
     plan: ReadPlan,
     permit: OwnedSemaphorePermit,
 }
 
-/// Batches that somebody will ask for, probably.
+/// Batches that a consumer will probably fetch next.
 #[derive(Debug)]
 pub struct Piece {
     bytes: Bytes,
@@ -28,7 +29,7 @@ pub struct Piece {
     next: Offset,
     /// As in the plan.
     moves: MoveWatch,
-    /// Given back when dropped.
+    /// The reserved memory, which is released when the piece is dropped.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -40,7 +41,7 @@ impl ReadPlan {
         let mut plan = self.read_on(log, next).filter(|plan| !plan.is_cached())?;
         let bytes = u32::try_from(plan.bytes_max).ok()?;
         let permit = Arc::clone(&log.dir.shared.ahead_bytes).try_acquire_many_owned(bytes).ok()?;
-        // No more than there is room for.
+        // Even the first batch must not exceed the reserved memory.
         plan.at_least_one = false;
         Some(AheadPlan { plan, permit })
     }

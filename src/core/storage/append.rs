@@ -1,6 +1,7 @@
-//! Appending: check, stamp, roll if need be, queue or write, then the books.
+//! Appends batches: validates and stamps them, rolls the segment if needed, queues or writes the
+//! bytes, and then updates the indexes, epochs and producer state.
 //!
-//! Nothing is written before every check has passed, and a write that stops half-way is cut off
+//! Nothing is written before every check has passed, and a write that stops half-way is truncated
 //! again, so a batch is on the log as a whole or not at all. Async workers append, so every system
 //! call on the way is made with [`spawn::in_place`].
 
@@ -56,7 +57,7 @@ impl Log {
     /// Nothing is synced. The caller flushes, and waits if it promised to.
     ///
     /// # Errors
-    /// By what the caller answers; nothing was appended.
+    /// Each variant tells the caller which error to send to the producer.
     ///
     /// # Panics
     /// When the epoch is older than the log's newest: the caller was to check its leadership.
@@ -132,7 +133,7 @@ impl Log {
             header.max_timestamp = now;
             marker = marker.map(|(control, _)| (control, now));
         } else if header.max_timestamp != max_timestamp {
-            // From here on everybody believes the header, and need not unpack the records.
+            // Later readers trust the header, so that they need not decompress the records.
             BatchHeader::stamp_max_timestamp(&mut bytes, max_timestamp);
             header.max_timestamp = max_timestamp;
         }
@@ -218,7 +219,7 @@ impl Log {
         Ok(())
     }
 
-    /// Stores a run of batches in one segment, and keeps the books.
+    /// Stores a run of batches in one segment, and updates the indexes, epochs and producer state.
     fn write(
         &mut self,
         bytes: &Bytes,
@@ -299,7 +300,8 @@ impl Log {
         self.dir
             .require_order(self.segments.check_order_at(segment_index, base))
             .map_err(io::Error::other)?;
-        // Opened first: once the next segment exists, sealing must not fail for lack of a descriptor.
+        // The old file is opened first: once the next segment exists, sealing must not fail for
+        // lack of a descriptor.
         if let Some(old) = self.segments.back() {
             old.files.log_for_writing()?;
             old.files.write_staged()?;
@@ -313,7 +315,7 @@ impl Log {
         self.dir
             .require_order(self.segments.insert(segment_index, next))
             .map_err(io::Error::other)?;
-        // A hint, guarded by a checksum: without it the next open reads more.
+        // A snapshot is only a hint, so a failure just makes the next open read more batches.
         if let Err(error) = self.derived().write_snapshot() {
             purlin_base::warn!(%error, dir = %self.dir.display(), "no producer snapshot was written");
         }
@@ -438,7 +440,7 @@ fn plan_replicated(batches: &Bytes, mut next: Offset) -> Result<SmallVec<Planned
         }
         next = header.next_offset();
         let marker = marker_of(&header, bytes).unwrap_or_else(|error| {
-            // Its leader took it, so the replica has to.
+            // The leader has accepted this batch, so the follower must accept it too.
             purlin_base::warn!(%error, "a control batch without a readable marker");
             None
         });
@@ -450,7 +452,7 @@ fn plan_replicated(batches: &Bytes, mut next: Offset) -> Result<SmallVec<Planned
 }
 
 impl LogDir {
-    /// Whether the disk has room for a small batch.
+    /// Checks that the disk has space for a small batch.
     ///
     /// # Errors
     /// [`AppendError::DiskFull`].

@@ -1,4 +1,4 @@
-//! What a log's own checkpoint files hold: the leader epochs, and the recovery checkpoint.
+//! Tracks what a log's own checkpoint files hold: the leader epochs, and the recovery checkpoint.
 //!
 //! Invariants:
 //! - At most one job writes them at a time.

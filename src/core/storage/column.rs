@@ -1,4 +1,7 @@
 //! One index of one segment: its file, and the entries that wait to be written to it.
+//!
+//! Entries are buffered, so that an append rarely costs a write to an index. An index is only a
+//! hint, so an I/O error in a look-up counts as a missing entry.
 
 use super::files::FileKind;
 use super::index::{Entry, last_where};
@@ -39,7 +42,7 @@ impl<E: Entry> Column<E> {
         self.written + self.waiting.len() as u64
     }
 
-    /// The last of the file's first `count` entries. Trouble means "none".
+    /// The last of the file's first `count` entries, or `None` after an I/O error.
     pub(super) fn last_of(&self, files: &SegmentFiles, count: u64) -> Option<E> {
         let position = count.checked_sub(1)? * E::SIZE as u64;
         let mut bytes = vec![0; E::SIZE];
@@ -71,8 +74,8 @@ impl<E: Entry> Column<E> {
         }
     }
 
-    /// Writes the entries that wait. An index is a hint, so trouble is noted and no more: the
-    /// entries are dropped, and the index is rebuilt when there is time.
+    /// Writes the buffered entries. An index is a hint, so an I/O error only drops the entries, and
+    /// the index is rebuilt later.
     pub(super) fn write_waiting(&mut self, files: &SegmentFiles) -> Option<Arc<dyn DiskFile>> {
         let mut bytes = Vec::with_capacity(self.waiting.len() * E::SIZE);
         for entry in self.waiting.drain(..) {
@@ -105,7 +108,7 @@ impl<E: Entry> Column<E> {
         self.waiting.iter().copied().rfind(|entry| fits(*entry))
     }
 
-    /// The last entry that fits, where those that fit are a prefix. Trouble means "none".
+    /// The last entry that fits, where those that fit are a prefix. An I/O error gives `None`.
     pub(super) fn find(&self, files: &SegmentFiles, fits: impl Fn(E) -> bool) -> Option<E> {
         self.last_waiting(&fits).or_else(|| find_written(files, self.kind, fits))
     }
@@ -143,8 +146,8 @@ impl<E: Entry> Column<E> {
     }
 }
 
-/// The last entry in an index's file that fits, where those that fit are a prefix. Trouble means
-/// "none": an index is a hint.
+/// The last entry in an index's file that fits, where those that fit are a prefix. An I/O error
+/// gives `None`, because an index is only a hint.
 pub(super) fn find_written<E: Entry>(
     files: &SegmentFiles,
     kind: FileKind,

@@ -129,7 +129,7 @@ pub struct TimestampedOffset {
 /// What `DescribeProducers` tells of one active producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// Who.
+    /// The producer's id.
     pub producer_id: purlin_base::types::ProducerId,
     /// Its newest epoch.
     pub producer_epoch: purlin_base::types::ProducerEpoch,
@@ -148,7 +148,7 @@ pub struct ActiveProducer {
 pub struct AbortedTransaction {
     /// Offset of the transaction's first record.
     pub first_offset: Offset,
-    /// Whose it was.
+    /// The producer that wrote the transaction.
     pub producer_id: purlin_base::types::ProducerId,
     /// Offset of the abort marker.
     pub last_offset: Offset,

@@ -1,4 +1,6 @@
-//! The log itself: its parts, and what can be asked without touching a file.
+//! The [`Log`] type: the parts of one replica's log, and the queries that touch no file.
+//!
+//! The log has no lock of its own, because its owner locks it along with the partition's state.
 
 use super::ages::Ages;
 use super::checkpoints::Checkpoints;
@@ -34,7 +36,7 @@ pub struct Log {
     pub(super) epochs: Epochs,
     pub(super) producers: Producers,
     pub(super) tail: Arc<Tail>,
-    /// Who reads from the files.
+    /// Tracks the readers of the segment files, so that their pages stay cached.
     pub(super) readers: Arc<Readers>,
     pub(super) unsynced: Unsynced,
 
@@ -78,7 +80,8 @@ impl Log {
     /// Replaces the settings. They hold for what is appended from now on.
     pub fn set_config(&mut self, config: LogConfig) {
         if config.write_caching {
-            // What is queued is acknowledged without a flush now. An error fails the log.
+            // A queued batch would now be acknowledged without a flush, so the queue is written
+            // first. An error fails the log.
             let written = self.segments.write_staged().map_err(Error::io(&self.dir));
             let _ = self.dir.or_fail(written);
         }
@@ -103,13 +106,13 @@ impl Log {
         self.segments.end()
     }
 
-    /// Everything below is durable: bytes, names, epochs.
+    /// The offset below which everything is durable: bytes, file names and leader epochs.
     #[must_use]
     pub fn flushed_offset(&self) -> Offset {
         self.segments.flushed()
     }
 
-    /// Up to where a reader of committed transactions may go, at a high watermark.
+    /// The offset below which a `read_committed` consumer may read, given the high watermark.
     #[must_use]
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         self.producers.last_stable_offset(high_watermark).max(self.segments.start())

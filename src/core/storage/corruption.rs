@@ -94,7 +94,7 @@ impl Log {
         CorruptRanges { segments: &self.segments, ledger: &self.corruption }
     }
 
-    /// The first offset of the first batch that is known to be damaged.
+    /// The first offset of the first batch that is known to be corrupt.
     #[must_use]
     #[inline]
     pub fn corrupt_from(&self) -> Option<Offset> {
@@ -102,7 +102,7 @@ impl Log {
         first_hole.into_iter().chain(self.corruption.reported()).min()
     }
 
-    /// Remembers, durably, that the batch at `offset` is damaged.
+    /// Records durably that the batch at `offset` is corrupt.
     ///
     /// # Errors
     /// Those of the disk; it is remembered in memory all the same.
@@ -144,7 +144,7 @@ impl Log {
         Ok(())
     }
 
-    /// Whether it has neither damage nor a missing tail.
+    /// Whether the log has neither corruption nor a missing tail.
     #[inline]
     pub fn is_whole(&self) -> bool {
         self.corrupt_from().is_none() && self.corrupt_ranges().missing_tail().is_none()
@@ -169,7 +169,7 @@ impl Log {
         }
     }
 
-    /// Marks the whole log as damaged, so that no scrub or restart takes it for intact again.
+    /// Marks the whole log as corrupt, so that no scrub or restart takes it for intact again.
     pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
         let marked = self.mark_corrupt(self.segments.start());
         let path = self.dir.join(COPY_AFRESH);
@@ -242,7 +242,7 @@ mod tests {
         log.truncate_to(Offset(1)).expect("cut");
         assert_eq!(log.corrupt_from(), None);
         assert!(!disk.exists(path).expect("looked"));
-        // Nonsense says that there was some damage, not where.
+        // A malformed file shows that there was corruption, but not where.
         let file = disk.open(path, OpenMode::CreateOrTruncate).expect("made");
         file.write_all_at(b"what", 0).expect("written");
         file.sync_data().expect("synced");

@@ -24,7 +24,7 @@ pub struct LogDir {
     pub(super) shared: Arc<Shared>,
     /// The log's key in `durable-offsets`.
     pub(super) key: Option<Key>,
-    /// Whether another replica can supply a batch that is in doubt.
+    /// Whether another replica can supply a batch that this one cannot verify.
     pub has_peers: bool,
     pub(super) failure: Failure,
 }
@@ -72,7 +72,7 @@ impl LogDir {
         self.shared.read_derived(&*self.disk, path)
     }
 
-    /// The file may be gone already.
+    /// Removes one file of a segment, which may be gone already.
     pub(super) fn remove(&self, base: Offset, kind: FileKind) -> Result<(), Error> {
         remove(&*self.disk, &path_of(self, base, kind))
     }

@@ -44,7 +44,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The place of a segment that was read without the lock, if it is still as it was.
+    /// The index of a segment that was read without the lock, if the segment is unchanged.
     pub(super) fn index_if_unchanged(
         &self,
         files: &Arc<SegmentFiles>,
@@ -68,7 +68,7 @@ impl Editor<'_> {
         self.dir.require_order(self.segments.insert(segment_index, segment))
     }
 
-    /// Forgets damage outside the log, and a missing tail that is durable again.
+    /// Forgets corruption outside the log, and a missing tail that is durable again.
     pub(super) fn settle_corruption(&mut self) -> Result<(), Error> {
         self.corruption.settle(self.segments.start()..self.segments.end(), self.segments.flushed());
         self.corruption.save(self.dir)
@@ -78,7 +78,7 @@ impl Editor<'_> {
 /// Old segments whose files may still be there.
 #[derive(Debug)]
 pub(crate) struct Replaced {
-    /// The segment in whose place they were.
+    /// The base offset of the segment that replaced them.
     pub(super) by: Offset,
     pub(super) covered: Vec<Offset>,
 }

@@ -1,7 +1,7 @@
 //! Derives leader epochs from batches, whose epoch field no checksum covers.
 //!
 //! A wrong start of an epoch makes two different logs look equal. So a replica with peers never
-//! guesses: a batch whose epoch is in doubt counts as corrupt, and is fetched again.
+//! guesses: a batch whose epoch is unverified counts as corrupt, and is fetched again.
 
 use super::durable::Durable;
 use super::epoch_starts::Starts;
@@ -214,7 +214,7 @@ impl EpochReader {
         }
     }
 
-    /// Follows the last batch. The doubts are in log order.
+    /// Returns the unverified batches in log order. It is called after the last batch.
     pub(super) fn take_unverified(&mut self) -> Vec<UnverifiedBatch> {
         self.settle(None);
         std::mem::take(&mut self.unverified)
@@ -233,7 +233,7 @@ mod tests {
     use crate::placeholder::filler;
     use purlin_base::protocol::records::BatchHeader;
 
-    /// The epochs and the doubted offsets of a log that has nothing but its batches.
+    /// The epochs and the unverified offsets of a log that has nothing but its batches.
     fn read(fields: &[i32], has_peers: bool) -> (Vec<(i32, i64)>, Vec<i64>) {
         let start = Offset::ZERO;
         let end = Offset(99);

@@ -212,7 +212,7 @@ impl Epochs {
         let later = self.entries.partition_point(|entry| entry.1 <= start);
         if later > 1 {
             self.entries.drain(..later - 1);
-            // More than enough in the file does no harm: it is cut when it is read.
+            // Surplus entries in the file do no harm, because they are dropped when it is read.
             self.changed();
         }
         if let Some(first) = self.entries.first_mut()
@@ -231,8 +231,8 @@ impl Epochs {
         }
     }
 
-    /// Has the records of epochs that are newer than `newest`, which there cannot be, count as of the
-    /// epoch before: for a leader without followers that could know better.
+    /// Assigns the records of impossible epochs, those newer than `newest`, to the epoch before. It
+    /// is meant for a leader without followers that could know better.
     pub fn forget_after(&mut self, newest: LeaderEpoch) {
         if let Some(from) = self.first_after(newest) {
             self.entries.retain(|entry| entry.0 <= newest);

@@ -1,11 +1,11 @@
-//! What can go wrong in a log, by what the caller does next.
+//! The errors of a log. Each variant tells the caller what to do next.
 
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Everything but a refused append.
+/// Any failure of a log other than a refused append.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The offset is below the log start offset or above the log end offset.
@@ -21,7 +21,7 @@ pub enum Error {
     /// The bytes were deleted or truncated while they were read: look again.
     #[error("the log was truncated or deleted during the read")]
     Moved,
-    /// Whoever asked for the work does not want it any more.
+    /// The caller has cancelled the work.
     #[error("the work was called off")]
     CalledOff,
     /// Stored bytes are not what was written. They must not be served: repair from another
@@ -113,9 +113,9 @@ impl Error {
 /// One record that made its batch be refused (KIP-467).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordError {
-    /// Its place in the batch, from 0.
+    /// The record's index in the batch, from 0.
     pub index: i32,
-    /// Why.
+    /// Why the record was refused.
     pub message: String,
 }
 

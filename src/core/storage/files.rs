@@ -1,4 +1,6 @@
-//! Names of files, the cache of open ones, and whole small files.
+//! Names a segment's files, caches open files, and reads or replaces small files as a whole.
+//!
+//! The cache is bounded, because a node can have more segments than file descriptors.
 
 use super::error::Error;
 use crate::limits;

@@ -25,7 +25,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What has to be synced; made under the log's lock, run without it, given back to the log.
+/// What one flush has to sync. It is made under the log's lock, run without it, and then returned
+/// to the log.
 #[derive(Debug)]
 #[must_use = "a log whose flush job is lost is never flushed again"]
 pub struct FlushJob {
@@ -36,8 +37,8 @@ pub struct FlushJob {
     pub(super) bytes: u64,
     /// `None` unless the log may use the write-ahead log.
     pub(super) member: Option<Arc<Member>>,
-    /// For a small flush. Syncing the segment is then only the fallback. Boxed, because a job is
-    /// passed on many times.
+    /// The write-ahead log entry of a small flush, for which syncing the segment is only the
+    /// fallback. It is boxed, because a job is moved many times.
     pub(super) small: Option<Box<SmallFlush>>,
     pub(super) is_recorded: bool,
     /// `epoch-starts`, if the batches begin an epoch. It is synced before them.
@@ -76,7 +77,7 @@ impl FlushJob {
         self.is_recorded
     }
 
-    /// All that its log needs to hear of it, if nothing else is left to do.
+    /// The result that the log needs, if `durable-offsets` has this flush already.
     pub fn logged(&self) -> Option<LoggedFlush> {
         self.is_recorded.then_some(LoggedFlush { upto: self.upto, bytes: self.bytes })
     }
@@ -84,12 +85,12 @@ impl FlushJob {
     /// Writes the entry of a small flush, or syncs every file, and the directory if names changed.
     ///
     /// # Errors
-    /// Those of the disk. Do not run the job again: give the error to the log.
+    /// An I/O error. The caller must pass it to the log, and must not run the job again.
     pub fn run(&self) -> io::Result<()> {
         self.run_with(None)
     }
 
-    /// As [`Self::run`]. With a `seat`, the sync begins along with those of its row.
+    /// As [`Self::run`]. With a `seat`, the sync starts together with the others at that barrier.
     pub(super) fn run_with(&self, seat: Option<Seat>) -> io::Result<()> {
         self.epochs.iter().try_for_each(|file| file.sync()).map_err(io::Error::other)?;
         if let Some(SmallFlush { entry, .. }) = self.small.as_deref()

@@ -62,7 +62,7 @@ type Target = Arc<dyn FlushTarget>;
 enum Phase {
     Queued,
     Running,
-    /// Asked for again while running, with so many bytes.
+    /// Another flush, of this many bytes, was requested while one is running.
     RunningAgain(u64),
 }
 
@@ -158,7 +158,7 @@ impl fmt::Debug for Flusher {
     }
 }
 
-/// Which target it is, as long as it lives; it lives while it is in the queue.
+/// Identifies a target by its address, which is stable because the queue keeps it alive.
 fn identity(target: &Target) -> usize {
     Arc::as_ptr(target).cast::<()>() as usize
 }
@@ -240,7 +240,7 @@ impl Flusher {
         }
     }
 
-    /// Takes whether a leader's flush ended after those of its followers.
+    /// Records whether a leader's flush ended after those of its followers.
     pub fn note_leader_flush(&self, was_last: bool) {
         self.0.0.delay.note_leader(was_last);
     }
@@ -491,7 +491,7 @@ impl Work {
             return None;
         }
         queue.syncing += 1;
-        // In turns, so that neither list starves.
+        // The two lists take turns, so that neither starves.
         queue.prefers_requests = !queue.prefers_requests && !queue.waiting.is_empty();
         if !queue.prefers_requests
             && let Some((_, step)) = queue.handed_over.pop_front()
@@ -524,7 +524,8 @@ impl Work {
         let mut queue = self.queue.lock();
         queue.syncing -= 1;
         done.iter().for_each(|target| self.done(&mut queue, target));
-        // Before the targets: one may hold the last handle, whose drop takes the lock.
+        // The lock is released before the targets are dropped: one may hold the last handle, whose
+        // drop takes the lock.
         self.unlock(queue);
     }
 

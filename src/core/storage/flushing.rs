@@ -123,7 +123,7 @@ impl Log {
         error.kind() == io::ErrorKind::NotFound && self.is_logged()
     }
 
-    /// Takes note of a flush that ended. Gives the flushed offset.
+    /// Records the outcome of a flush, and returns the flushed offset.
     ///
     /// # Errors
     /// [`Error::Failed`] when the sync failed: the log then takes no more writes, for good.
@@ -158,7 +158,7 @@ impl Log {
         Ok(self.segments.flushed())
     }
 
-    /// Makes everything durable in the log's own files, here and now.
+    /// Makes everything durable in the log's own files, and blocks until it is.
     pub(super) fn flush_now(&mut self) -> Result<(), Error> {
         self.dir.check_failure()?;
         if self.can_flush()

@@ -1,4 +1,4 @@
-//! The size of a group commit.
+//! A list for the logs of one group commit, which needs no allocation while the group is small.
 
-/// Something small for each log of a group commit.
+/// One value for each log of a group commit.
 pub(super) type Group<T> = smallvec::SmallVec<T, 8>;

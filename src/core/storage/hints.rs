@@ -38,20 +38,20 @@ pub struct OpenHints {
 pub struct RecoveryReport {
     /// Bytes of batches that were read and checked.
     pub scanned_bytes: u64,
-    /// Bytes that were cut off, because they were no whole, undamaged batch.
+    /// Bytes that were truncated, because they were not a whole, intact batch.
     pub truncated_bytes: u64,
-    /// Segments that were removed, because they lay behind a cut.
+    /// Segments that were removed, because they lay after the truncation point.
     pub removed_segments: usize,
     /// Index, epoch and producer files that were rebuilt from batches.
     pub rebuilt_files: usize,
-    /// Batches below the flushed checkpoint that are damaged, with undamaged ones behind them.
+    /// Corrupt batches below the flushed checkpoint that have intact ones after them.
     /// They are kept, and reading them gives an error.
     pub corrupt_batches: usize,
     /// Whether the log now ends below the flushed checkpoint: something that was durable is gone.
     /// Also set when that checkpoint is missing and whole segments had to go. A replica of which
     /// this is true must not be elected before it has copied what it lost.
     pub lost_flushed: bool,
-    /// The first damaged batch that was kept, or that an earlier run has found. A replica with one
+    /// The first corrupt batch that was kept, or that an earlier run has found. A replica with one
     /// must not be elected while another has the records.
     pub corrupt_from: Option<Offset>,
 }

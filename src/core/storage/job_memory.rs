@@ -1,7 +1,7 @@
 //! The memory of large batches that background jobs load: the cleaner, audits, uploads and repairs.
 //!
-//! Invariant: a large batch is paid for from before it is read until it is dropped. So a node's
-//! memory does not grow with the number of jobs that meet one.
+//! Invariant: a large batch has a reservation from before it is read until it is dropped. So a
+//! node's memory does not grow with the number of jobs that meet one.
 
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::spawn;
@@ -10,10 +10,10 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-/// Batches up to this size are read without paying.
+/// Batches up to this size are read without a reservation.
 pub(super) const FREE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Shorter than the deadlines of the calls that audits and repairs make.
+/// The longest wait for memory. It is shorter than the deadlines of audits' and repairs' calls.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Whether a job may wait for other jobs to drop their batches.
@@ -28,7 +28,7 @@ pub enum Queueing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryTaken;
 
-/// Shared by the logs of a node. A batch that exceeds it is loaded alone.
+/// The budget that a node's logs share. A batch that exceeds it is loaded alone.
 #[derive(Debug, Clone)]
 pub struct JobMemory(Budget);
 
@@ -37,7 +37,7 @@ impl JobMemory {
         Self(Budget::new(budget.share(Pool::RESPONSES)))
     }
 
-    /// Pays for a batch, unless it is small. Blocks the thread.
+    /// Reserves memory for a batch, unless it is small. This blocks the thread.
     pub(super) fn reserve(
         &self,
         bytes: usize,

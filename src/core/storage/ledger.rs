@@ -1,6 +1,6 @@
-//! `damaged-from`: a log's record of its damage.
+//! `damaged-from`: a log's record of its corrupt ranges.
 //!
-//! The first row is the lowest damaged offset, and all that the first release reads. Further rows
+//! The first row is the lowest corrupt offset, and all that the first release reads. Further rows
 //! name the ranges whose bounds are known, and say how far the leader epochs are proven.
 //!
 //! Invariant: after a successful [`Ledger::save`], the file says what the ledger does, unless the
@@ -45,7 +45,8 @@ struct Content {
 }
 
 impl Ledger {
-    /// A malformed file still says that there was damage, so it reports some at the start.
+    /// Reads the file. A malformed one still proves corruption, which is reported at the log's
+    /// start.
     pub(super) fn read(shared: &Shared, disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
         let parse = |bytes: Vec<u8>| {
             let parsed = std::str::from_utf8(&bytes).ok().and_then(Content::parse);
@@ -183,7 +184,7 @@ impl Ledger {
         self.known.missing.take().is_some()
     }
 
-    /// Forgets damage outside the log's `offsets`, and a missing tail that is durable again.
+    /// Forgets corruption outside the log's `offsets`, and a missing tail that is durable again.
     pub(super) fn settle(&mut self, offsets: Range<Offset>, flushed: Offset) {
         self.known.reported.take_if(|from| !offsets.contains(from));
         self.known.holes.retain(|from, upto| *from < offsets.end && *upto > offsets.start);

@@ -1,21 +1,64 @@
-//! One partition's bytes: segments, indexes, recovery, retention.
+//! Stores the log of a partition's replica on the local disk.
 //!
-//! Floor 1. Synchronous: callers hold their own lock around a [`Log`], and do without it what is
-//! slow: [`ReadPlan::execute`] and [`FlushJob::run`].
+//! The crate is synchronous. A caller holds its own lock around a [`Log`], and releases it for
+//! the slow steps, such as [`ReadPlan::execute`] and [`FlushJob::run`].
 //!
-//! Invariants:
+//! # A batch's way to the disk
+//!
+//! ```text
+//! Log::append_as_leader               Log::append_as_follower
+//!   validates, detects a retry,         verifies checksums and offsets
+//!   stamps offset and epoch                       │
+//!             └─────────────────┬─────────────────┘
+//!                               ▼
+//!         write stage (memory), or else the segment file     the log end offset moves
+//!                               │
+//!                       Log::start_flush                     under the lock
+//!                               │
+//!                         FlushJob::run                      without the lock
+//!             ┌───── small ─────┴───── large ─────┐
+//!             ▼                                   ▼
+//!   write-ahead log: one sync for       segment: written and synced
+//!   many logs, the segment later                  │
+//!             └─────────────────┬─────────────────┘
+//!                               ▼
+//!                       Log::finish_flush                    the flushed offset moves
+//! ```
+//!
+//! # Map
+//!
+//! Start with `local`. A folder uses only those above it, beside `config`, `error`, `limits` and
+//! [`checkpoint`], which has Kafka's small text files.
+//!
+//! | Folder | Job |
+//! |---|---|
+//! | `batch` | Validates, decodes and scans record batches |
+//! | `file` | File names, index layouts and the cache of open files |
+//! | `state` | What a log keeps in memory: leader epochs, producers and the tail cache |
+//! | `durability` | The evidence of what was flushed |
+//! | `directory` | What the logs of a data directory share, such as the write-ahead log |
+//! | `segments` | A log's segments and their indexes |
+//! | [`flush`] | Group commit, and the threads that sync |
+//! | `local` | [`Log`] itself: append, read, truncation and retention |
+//! | [`compact`] | Compaction |
+//! | `recovery` | Opens a log after a stop or a crash |
+//! | `integrity` | Finds and repairs corruption |
+//! | [`dump`] | Decodes any stored file for an operator |
+//!
+//! # Invariants
+//!
 //! - What `flushed_offset` covers survives a power cut: bytes, file names, epochs. Bytes from the
 //!   recovery point on may be durable only in the node's write-ahead log.
-//! - Segment files hold whole record batches as they were sent, until compaction packs them anew.
-//!   Stamped are base offset, leader epoch, the largest timestamp if the header had another than
-//!   the records, and, where the topic asks for it, the append time.
+//! - Segment files hold whole record batches as they were sent, until compaction rewrites them.
+//!   The leader stamps only the base offset, the leader epoch, the largest timestamp if the
+//!   header's was wrong, and the append time if the topic asks for it.
 //! - Indexes and snapshots are hints: whatever they hold, a read gives the right batches or an
 //!   error. Batches are the truth, guarded by their checksums.
 //! - Corruption costs only the batches that it touches, and their offsets are not assigned again.
 //! - A failed sync, or a violated assertion, is final for the log.
 //!
-//! Must never: serve bytes whose checksum is wrong, wait for another node, or touch a file other
-//! than through `env::disk`.
+//! The crate must never serve bytes whose checksum is wrong, wait for another node, or touch a
+//! file other than through `env::disk`.
 
 mod ages;
 mod ahead;

@@ -1,4 +1,7 @@
-//! Checkpoint and close.
+//! Writes a log's checkpoints and closes it, so that the next open has less to scan.
+//!
+//! Invariant: the recovery point covers only batches that are durable, along with all that is
+//! derived from them.
 
 use super::core::Log;
 use super::error::Error;
@@ -9,7 +12,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Leader epochs and a recovery checkpoint on their way to the disk: made under the log's lock, run without it, given back.
+/// A write of the leader epochs and the recovery checkpoint. It is made under the log's lock, run
+/// without it, and then returned to the log.
 #[derive(Debug)]
 #[must_use = "a log whose checkpoint job is lost never writes its epochs again"]
 pub struct CheckpointJob {
@@ -37,8 +41,8 @@ impl CheckpointJob {
 }
 
 impl Log {
-    /// From where on batches have to be read after a crash: what lies before is durable, and all
-    /// that is derived from it, too. This is what a checkpoint file may remember.
+    /// The offset from which recovery must read batches after a crash. All before it is durable,
+    /// derived state included, so a checkpoint file may record it.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         let unsaved = self.epochs.unsaved_from();
@@ -48,7 +52,7 @@ impl Log {
         points.fold(self.segments.flushed(), Offset::min)
     }
 
-    /// Whether all of it is intact and durable in its own files.
+    /// Whether the whole log is intact, and durable in its own files.
     pub fn is_settled(&self) -> bool {
         self.is_flushed()
             && !self.is_flushing()
@@ -57,9 +61,9 @@ impl Log {
             && !self.needs_repair()
     }
 
-    /// Writes what would otherwise wait for the next roll: index entries that were held back.
-    /// Repairs indexes that reads found damaged. What is left is the file of the leader epochs and
-    /// the recovery checkpoint, if they are old and nobody is writing them.
+    /// Writes the buffered index entries, and rebuilds the indexes that reads found corrupt.
+    /// Returns a job for the leader epochs and the recovery checkpoint, if they are stale and no
+    /// job is writing them.
     ///
     /// # Errors
     /// Those of the disk.
@@ -112,7 +116,7 @@ impl Log {
         Ok(())
     }
 
-    /// A whole checkpoint, here and now.
+    /// Runs a whole checkpoint, and blocks until it is done.
     ///
     /// # Errors
     /// Those of the disk.
@@ -140,7 +144,8 @@ impl Log {
     pub fn close(mut self) -> Result<Offset, Error> {
         self.dir.check_failure()?;
         if self.is_flushing() {
-            // Its sync may be told an error that another one of the same file is not told again.
+            // The kernel reports a write error to only one sync of a file, so this one could miss
+            // it.
             let why = "a flush or a checkpoint of it is still in progress";
             return Err(Error::Failed(why.to_owned()));
         }

@@ -10,7 +10,7 @@ pub const TAIL_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// start after a crash reads what lies behind them.
 pub const RECOVERY_POINT_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// Room on the disk that produces leave alone, so that the metadata can go on.
+/// Disk space that produce requests may not use, so that the metadata log can still be written.
 pub const DISK_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Bytes read at a time when a segment is scanned.
@@ -22,7 +22,7 @@ pub const PRODUCER_BATCHES_KEPT: usize = 5;
 /// Bytes of a checkpoint, properties or producer snapshot file.
 pub const SMALL_FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Blocks that it sets aside at a time.
+/// The most disk space that is reserved ahead of a segment's end at a time.
 pub const SEGMENT_AHEAD_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Bytes that a batch may unpack to for compaction to look into it; a larger one stays as it is.

@@ -1,4 +1,6 @@
-//! Looking up offsets by time.
+//! Looks up offsets by timestamp, as `ListOffsets` does.
+//!
+//! The time index only chooses where a search begins. The result comes from verified batches.
 
 use super::config::TimestampedOffset;
 use super::core::Log;

@@ -34,7 +34,7 @@ pub struct Inspection {
     /// Where the log ends after recovery.
     pub end: Offset,
     pub intact_bytes: u64,
-    /// An incomplete last write is no damage.
+    /// The corrupt ranges. An incomplete last write does not count as one.
     pub corruption: Vec<CorruptRange>,
     /// Whether the directory is gone.
     pub is_missing: bool,
@@ -161,7 +161,7 @@ impl OfflineLogs {
                 None => checkpoint::read_topic_id(&self.disk, &dir).ok().flatten(),
             },
             flushed_checkpoint: self.flushed.get(name).copied(),
-            // Unchecked, it must not delete anything.
+            // This checkpoint has no checksum, so it must not cause a deletion.
             log_start_checkpoint: None,
             clean_shutdown: self.clean_shutdown,
             shared: Some(Arc::clone(&self.shared)),
@@ -201,7 +201,7 @@ impl OfflineLogs {
         Ok(())
     }
 
-    /// Gives up the damaged ranges of a log.
+    /// Gives up the corrupt ranges of a log, so that readers skip them.
     pub fn repair(&self, name: &TopicPartition, clock: Arc<dyn Clock>) -> Result<(), Error> {
         self.replay_wal(Arc::clone(&clock))?;
         for path in self.inspect(name)?.unreadable {
@@ -311,7 +311,7 @@ impl Log {
         Ok(())
     }
 
-    /// Verifies every segment, and gives up all damaged ranges: readers skip them from now on.
+    /// Verifies every segment, and gives up all corrupt ranges: readers skip them from now on.
     pub(super) fn accept_losses(&mut self) -> Result<(), Error> {
         self.scrub_all()?;
         for hole in self.corrupt_ranges().holes().collect::<Vec<_>>() {

@@ -1,6 +1,6 @@
 //! Opening a log: its identity, its list of segments and its start. [`super::recover`] finds its end.
 //!
-//! A damaged index, snapshot or checkpoint never keeps a log from opening.
+//! A corrupt index, snapshot or checkpoint never keeps a log from opening.
 
 use super::compact::end_replacements;
 use super::config::LogConfig;
@@ -37,7 +37,8 @@ const LEFTOVERS: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
 
 impl Listing {
     /// The base offset of the first segment, if it is gone and retention cannot have removed it.
-    /// With `has_peers` a doubt counts as a loss: a leader imposes its log start on intact replicas.
+    /// With `has_peers`, an uncertain case counts as a loss, because a leader imposes its log start
+    /// on intact replicas.
     pub(super) fn missing_first(
         &self,
         hints: &OpenHints,
@@ -183,7 +184,8 @@ impl Recovery {
         for mark in marks {
             log.dir.disk.remove_file(&mark).map_err(Error::io(&mark))?;
         }
-        // Or the recovery point would go back, and what lies above it could be lost unnoticed.
+        // Otherwise the recovery point would go back, and what lies above it could be lost
+        // unnoticed.
         unless_full(log.checkpoint())?;
         log.editor().settle_corruption()?;
         log.record_flushed();

@@ -1,4 +1,4 @@
-//! What recent batches take of the system's page cache.
+//! Bounds how much of the system's page cache recent batches take.
 //!
 //! The window is off unless `purlin.page.cache.bytes` is set.
 //!
@@ -39,7 +39,7 @@ pub(super) fn whole_steps(from: u64, upto: u64) -> Range<u64> {
     from - from % STEP_BYTES..upto - upto % STEP_BYTES
 }
 
-/// Who had to do with a piece.
+/// Whether a piece was written or read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Written,

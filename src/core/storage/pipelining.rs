@@ -66,7 +66,7 @@ mod tests {
     const NOW: Duration = Duration::ZERO;
 
     /// The mean number of requests in a sync, and the number of syncs that waited in vain, if the
-    /// producer sends its next request during each sync that leaves it room for one.
+    /// producer sends its next request during each sync that leaves it time for one.
     fn syncs(in_flight: u32, logs: usize, bytes: u64) -> (f64, u32) {
         let mut pipelining = Pipelining::default();
         let mut queued = 0;

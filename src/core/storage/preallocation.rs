@@ -1,4 +1,4 @@
-//! Room for batches to come: zeros behind the last batch of the segment that is written to.
+//! Preallocation: zeros after the last batch of the active segment, for later appends to overwrite.
 //!
 //! Syncing a file that has grown means writing its new length too, which takes the file system a
 //! step of its journal, on top of the bytes. Where batches are synced one by one, zeros are
@@ -7,9 +7,9 @@
 //! large steps.
 //!
 //! Invariants:
-//! - Only the segment that is written to has room, and whatever a crash left. A log that was
+//! - Only the active segment has such zeros, apart from what a crash left. A log that was
 //!   closed has none.
-//! - Nobody reads beyond [`Segment::size`], so what lies in the room is never taken for a batch.
+//! - Nobody reads beyond [`Segment::size`], so the zeros are never taken for a batch.
 
 use super::error::{Error, is_descriptor_shortage, is_full};
 use super::scan::{Scanner, Step, is_zero_filled};
@@ -23,7 +23,7 @@ use std::io;
 /// Bytes of a segment from which on the file system sets blocks aside for it.
 const SEGMENT_AHEAD_BYTES_MIN: u64 = 1024 * 1024;
 
-/// Appends like the last one for which room is worth its while.
+/// Preallocation is worthwhile only if it covers this many appends of the last one's size.
 const APPENDS_MIN: u64 = 4;
 
 /// Bytes that are set aside at most behind a segment of this size.
@@ -32,13 +32,13 @@ pub(super) fn blocks_ahead(size: u64) -> u64 {
 }
 
 impl Segment {
-    /// Writes bytes behind the last batch, which [`Self::note`] then has to be told of. Room
-    /// is of no use where a write-ahead log takes the small syncs.
+    /// Writes bytes after the last batch. The caller then reports them to [`Self::note`].
+    /// Preallocation is useless where a write-ahead log takes the small syncs.
     pub(super) fn write(&mut self, bytes: &[u8], should_preallocate: bool) -> io::Result<()> {
         let file = self.files.log_for_writing()?;
         self.set_blocks_aside(&*file, bytes.len() as u64);
         let written = file.write_all_at(bytes, self.size);
-        // A file that could not be opened again has nothing to cut off.
+        // A file that could not be reopened has no partial write to truncate.
         let is_unopened = |error: &io::Error| {
             is_descriptor_shortage(error) || error.kind() == io::ErrorKind::NotFound
         };
@@ -90,14 +90,14 @@ impl Segment {
         }
         self.length += zero_bytes;
         match file.write_all_at(&vec![0; zero_bytes as usize], end) {
-            // It goes without, or with a part of it.
+            // Preallocation is optional, so a full disk is no error.
             Err(error) if is_full(&error) => Ok(()),
             result => result,
         }
     }
 
-    /// Gives the room back that a crash left in a segment which reaches to `next`. Whatever else lies
-    /// behind its batches is left to the reads, and so are batches that are missing.
+    /// Removes the zeros that a crash left in a sealed segment that ends at `next`. Reads detect
+    /// any other trailing bytes, and missing batches.
     pub(super) fn trim_sealed(&mut self, next: Offset) -> Result<(), Error> {
         // The last process may have done so, and not have come to syncing it.
         self.dirty = true;
@@ -119,7 +119,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Gives the room back. The file has to be synced if [`Self::dirty`] says so then.
+    /// Releases the preallocated space. The file needs a sync if [`Self::dirty`] is set afterwards.
     pub(super) fn trim(&mut self) -> io::Result<()> {
         if self.length.max(self.blocks_end) > self.size {
             self.files.log_for_writing()?.set_len(self.size)?;

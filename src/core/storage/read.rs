@@ -162,8 +162,8 @@ impl Log {
     /// offset.
     ///
     /// # Errors
-    /// Those of the disk, and [`Error::Corrupt`] for a damaged transaction index, until a repair
-    /// or the next open has rebuilt it.
+    /// I/O errors, and [`Error::Corrupt`] for a corrupt transaction index, until a repair or the
+    /// next open has rebuilt it.
     pub fn aborted_transactions(
         &self,
         from: Offset,
@@ -367,7 +367,7 @@ impl ReadPlan {
         if have.len() < want {
             have.resize(want, 0);
         }
-        // Else what it had before is overwritten, or cut off.
+        // The read overwrites the buffer's earlier contents, and any rest is truncated.
         let read = read_fitting(file, &mut have[..want], at, need)?;
         let Some(whole) = self.whole_batches(&mut have[..read], at, first, view) else {
             return Ok(None);
@@ -412,7 +412,8 @@ impl ReadPlan {
                     header
                 }
                 _ if taken == 0 => return None,
-                // Cut short by the bound, or damaged: the next read begins here and will tell.
+                // The batch is incomplete or corrupt. The next read begins here, and finds out
+                // which.
                 _ => break,
             };
             next = header.next_offset();

@@ -1,4 +1,7 @@
 //! Read-only files whose bytes differ from those that are stored.
+//!
+//! They let a walk read around bad blocks, and offline tools see a segment as it would be after
+//! replay, without a change to any file.
 
 use purlin_base::env::disk::DiskFile;
 use std::fmt;

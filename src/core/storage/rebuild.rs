@@ -1,4 +1,5 @@
-//! Producers and aborted transactions, from the newest producer snapshot and the batches behind it.
+//! Rebuilds producer state and the transaction indexes, by replaying the batches after the newest
+//! producer snapshot.
 
 use super::append::aborted;
 use super::checkpoints::Resume;
@@ -70,8 +71,8 @@ impl Derived<'_> {
         self.replay(None)
     }
 
-    /// Makes the producers what the batches say, and fills the transaction indexes from the
-    /// segment at a place on. No snapshot may be newer than `from`, where that segment begins.
+    /// Rebuilds producer state from the batches, and the transaction indexes from the given segment
+    /// on. No snapshot may be newer than `from`, where that segment begins.
     pub(super) fn rebuild_producers_and_aborted(
         &mut self,
         from: Offset,

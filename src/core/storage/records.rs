@@ -1,4 +1,4 @@
-//! What the log has to know of the records inside a batch.
+//! Decodes the records inside a batch, for look-ups by timestamp and for transaction markers.
 
 use crate::limits;
 use bytes::Bytes;

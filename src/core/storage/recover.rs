@@ -1,4 +1,4 @@
-//! Recovery: surveys the segments from the recovery point on, then carries out the survey's plan.
+//! Recovery: scans the segments from the recovery point on, then carries out the scan's plan.
 //!
 //! No batch is touched before all of them have been read. A loss is recorded, and its bytes are
 //! quarantined, before anything is removed. Indexes, epochs, producers and aborted transactions are
@@ -46,7 +46,8 @@ impl Recovery {
         };
         let base = self.log.segments[first].base();
         if let Some(before) = first.checked_sub(1) {
-            // All of it was durable, but that its room was given back when the next one began.
+            // The previous segment was durable, except for the release of its preallocated space at
+            // the roll.
             if let Err(error) = self.log.segments[before].trim_sealed(base) {
                 purlin_base::warn!(%error, "the end of a segment cannot be read");
             }
@@ -112,7 +113,7 @@ impl Recovery {
     }
 
     /// Reads the segments from `first` on, and rebuilds their indexes, which are only hints. Also
-    /// returns the places of segments that earlier ones overlap.
+    /// returns the positions in the segment list of those that earlier ones overlap.
     fn scan(
         &mut self,
         first: usize,

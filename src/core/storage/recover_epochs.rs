@@ -53,8 +53,9 @@ impl Recovery {
             };
         }
         let upto = verified_upto.unwrap_or(upto);
-        // Missing, damaged, of a log without batches, or written when the log started later than
-        // it does after the crash: look at the batches in front of what it says.
+        // The file may be missing, corrupt, from a log without batches, or from when the log
+        // started later than it does after the crash. So the batches before its first entry are
+        // read.
         let known_from = parsed.first_start().map_or(upto, |first| first.min(upto));
         let mut reader = self.epoch_reader(Epochs::default(), Offset::ZERO)?;
         let has_first = known_from <= self.log.segments.start();
@@ -90,7 +91,8 @@ impl Recovery {
                         if !self.log.corruption.knows(from) {
                             self.log.corruption.report(from);
                         } else if next.is_some() && self.log.corruption.hole_at(from).is_none() {
-                            // The report ends with the first hole, but the doubt must outlast this one too.
+                            // The report ends with the first hole, but the epochs must stay
+                            // unverified until this one is repaired too.
                             self.log.corruption.add_hole(hole.offsets.start, hole.offsets.end);
                         }
                     }

@@ -8,8 +8,8 @@ use super::txn_index::{CHECKSUMS_FILE, OWED, checksum_of, parse_checksums, store
 use std::collections::BTreeMap;
 
 impl Recovery {
-    /// Checks the transaction indexes at a start. Returns the place of the first that is malformed,
-    /// altered, missing or not vouched for.
+    /// Checks the transaction indexes at startup. Returns the index of the first segment whose
+    /// transaction index is malformed, altered, missing or without a checksum.
     pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
         let bytes = self.log.dir.read_derived(&self.log.dir.join(CHECKSUMS_FILE))?;
         self.log.txn_basis.note_checksums(bytes.as_deref());

@@ -65,7 +65,7 @@ enum Shape {
 pub(super) enum Action {
     /// Bytes after the last batch of a complete segment: remove them.
     Trim,
-    /// Durable records are corrupt: keep their place until they are repaired.
+    /// Durable records are corrupt: a placeholder keeps their offsets until they are repaired.
     Isolate,
     /// They may never have been durable, and there is no peer to ask: let readers skip them.
     Skip(CorruptionKind),
@@ -73,7 +73,7 @@ pub(super) enum Action {
     Truncate,
 }
 
-/// The outcome of a survey.
+/// What recovery has to do, as decided by a scan.
 #[derive(Debug)]
 pub(super) struct Plan {
     /// In log order. Nothing follows [`Action::Truncate`].

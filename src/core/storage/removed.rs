@@ -1,11 +1,11 @@
-//! Frees the room of removed segments, piece by piece.
+//! Frees the disk space of removed segments, piece by piece.
 //!
 //! A file system frees a removed file as a whole when it is closed for the last time, and lets no
 //! sync end meanwhile: 1 GB holds up every acknowledgement of the node by a tenth of a second
-//! (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and it is cut
-//! shorter and shorter in the background.
+//! (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and truncates it
+//! step by step in the background.
 //!
-//! Invariant: nobody reads a file any more that is cut here.
+//! Invariant: a file that is truncated here has no readers left.
 
 use purlin_base::env::chores::Chores;
 use purlin_base::env::disk::{Disk, DiskFile, OpenMode};
@@ -14,11 +14,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes by which a removed file is cut at a time: syncs wait for as long as that takes.
+/// Bytes by which a removed file is truncated in one step. Syncs wait for as long as that takes.
 pub(crate) const REMOVED_PIECE_BYTES: u64 = 16 * 1024 * 1024;
-/// Milliseconds between two such cuts, in which syncs go on.
+/// Milliseconds between two such steps, in which syncs can proceed.
 const REMOVED_PIECE_PAUSE_MS: u64 = 1;
-/// Removed files that wait to be cut; they are open, and their room is not free yet.
+/// The most removed files that wait to be truncated. They are open, so their space is not free yet.
 const REMOVED_FILES_WAITING_MAX: usize = 64;
 
 /// The removed files of a data directory that are still open.
@@ -40,8 +40,8 @@ impl RemovedFiles {
     }
 }
 
-/// Cuts a file piece by piece until little is left. If that fails, closing it frees the rest. One that
-/// has another name, such as in a backup made of links, stays as it is.
+/// Truncates a file in steps until little is left. If that fails, closing it frees the rest. A file
+/// with another hard link, such as in a backup, stays as it is.
 fn shorten(file: &dyn DiskFile) {
     if !file.has_name().is_ok_and(|has_name| !has_name) {
         return;

@@ -42,7 +42,7 @@ impl Log {
     }
 
     /// Removes the segments below the log start, and forgets producers that were not heard for long.
-    /// Also repairs indexes that reads found damaged.
+    /// Also rebuilds the indexes that reads found corrupt.
     ///
     /// # Errors
     /// Those of the disk; a failed removal fails the log.
@@ -60,7 +60,7 @@ impl Log {
         }
         self.segments.repair_indexes(&self.config)?;
         if start == self.segments.end() && self.segments.active().size > 0 {
-            // All of it goes: what is appended next needs a segment.
+            // Every segment is removed, so the next append needs a new one.
             let rolled = self.roll(self.segments.end()).map_err(Error::io(&self.dir));
             self.dir.or_retry(rolled)?;
         }
@@ -203,7 +203,8 @@ impl Editor<'_> {
             self.settle_replaced()?;
         }
         if count > 0 && self.unsynced.has_names() {
-            // Or a power cut could take what is left with it: names that were never synced.
+            // Without this sync, a power cut could also lose the remaining segments, whose names
+            // may never have been synced.
             let synced = self.dir.sync();
             self.dir.or_retry(synced)?;
         }
@@ -229,7 +230,7 @@ impl Segments {
         (0..last).take_while(|segment_index| self.end_of(*segment_index) <= start).count()
     }
 
-    /// Builds anew the indexes that were found damaged.
+    /// Rebuilds the indexes that were found corrupt.
     pub(super) fn repair_indexes(&mut self, config: &LogConfig) -> Result<(), Error> {
         let interval = u64::from(config.index_interval_bytes);
         for segment in self.iter_mut() {

@@ -1,4 +1,6 @@
-//! Walking over the batches of a segment file, front to back.
+//! Steps through the batch headers of a segment file, front to back.
+//!
+//! The scanner verifies no checksum. Callers that must survive corruption use `Walker` instead.
 
 use crate::limits::{self, SCAN_BUFFER_BYTES};
 use purlin_base::env::disk::DiskFile;
@@ -10,14 +12,14 @@ use std::io;
 pub(super) enum Step {
     /// The end that the scanner was given.
     End,
-    /// A header with room for its batch. The checksum is not checked.
+    /// A header whose batch fits before the end. The checksum is not verified.
     Batch {
         /// Its header.
         header: BatchHeader,
     },
     /// No batch. The scanner stays where it is.
     Bad {
-        /// Where.
+        /// The position of the invalid bytes.
         position: u64,
     },
 }

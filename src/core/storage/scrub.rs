@@ -1,4 +1,7 @@
 //! Verifying a segment of an open log, and isolating the holes that are found.
+//!
+//! A scrub finds corruption in records that nobody reads, while a peer may still have a good copy.
+//! It reads without the log's lock, so its result counts only if the segment is unchanged.
 
 use super::core::Log;
 use super::editor::Editor;

@@ -1,4 +1,7 @@
 //! One segment: a run of batches in one file, and the indexes over it.
+//!
+//! Only the last segment of a log is appended to. The offset and time indexes are hints, so an
+//! entry is checked against its batch before it is used.
 
 use super::checkpoints::Resume;
 use super::column::{Column, find_written};
@@ -29,7 +32,7 @@ pub struct Segment {
     pub(super) files: Arc<SegmentFiles>,
     /// Bytes of whole batches.
     pub(super) size: u64,
-    /// Bytes of the log file: those, and the room behind them.
+    /// The length of the log file: the batches, and the preallocated zeros after them.
     pub(super) length: u64,
     /// Up to where blocks may have been set aside for the log file.
     pub(super) blocks_end: u64,
@@ -118,7 +121,7 @@ impl Segment {
     pub(super) fn create(dir: &LogDir, base: Offset) -> io::Result<Self> {
         let now = dir.clock.now();
         let files = SegmentFiles::new(dir, base);
-        // Leftovers of a log that reached further before a crash must not shine through.
+        // Index files from before a crash may have these names, and their entries must not be used.
         for kind in [FileKind::Index, FileKind::TimeIndex] {
             dir.disk.open(&files.path(kind), OpenMode::CreateOrTruncate)?;
         }
@@ -213,8 +216,8 @@ impl Segment {
         }
     }
 
-    /// Leaves the segment as it will stay: without room, and with all that the indexes held back.
-    /// Gives the index files, to be synced.
+    /// Seals the segment: releases its preallocated space, and writes the buffered index entries.
+    /// Returns the index files, which the caller must sync.
     pub(super) fn finish(&mut self) -> io::Result<Vec<Arc<dyn DiskFile>>> {
         self.trim()?;
         if let Some(max) = self.max.get().copied().filter(|_| self.size > 0) {
@@ -383,12 +386,12 @@ impl Segment {
         Ok(Some(*self.first_timestamp.get_or_init(|| header.max_timestamp)))
     }
 
-    /// Cuts the log file at a position, durably, and the offset and time indexes with it.
+    /// Truncates the log file durably at `position`, and the offset and time indexes with it.
     pub(super) fn truncate(&mut self, position: u64, end: Offset) -> Result<(), Error> {
         let file = self.files.log_for_writing().map_err(self.io())?;
         file.set_len(position).map_err(self.io())?;
-        // Not left to the next flush: what is appended next would lie where old bytes lay, and a
-        // power cut could then leave a mixture that never was.
+        // This sync cannot wait for the next flush: later appends overwrite the old bytes, and a
+        // power cut could then leave a mixture of both.
         file.sync_data().map_err(self.io())?;
         self.size = position;
         self.length = position;

@@ -59,7 +59,7 @@ pub(super) struct SegmentFiles {
 }
 
 impl Drop for SegmentFiles {
-    /// A file that stays open keeps its room on the disk after it was removed.
+    /// A removed file keeps its disk space for as long as it is open.
     fn drop(&mut self) {
         let removed = self.pinned().filter(|_| self.is_removed());
         self.close();
@@ -301,15 +301,15 @@ impl SegmentFiles {
 
     /// Removes the files, the log file first and by a step of its own, so that a crash leaves
     /// either a whole segment or one that is known to be gone. Reads under way go on with what they
-    /// have; with the last of them the room on the disk is free.
+    /// have, and the disk space is free when the last of them ends.
     pub(super) fn remove(&self) -> io::Result<()> {
         self.shared.open_files.forget(self.id);
-        // If it cannot be kept open, its room is freed at once.
+        // If the file cannot be kept open, its space is freed at once.
         let _ = self.log_for_writing();
         self.is_leaving.store(true, Ordering::Release);
         unless_missing(self.disk.remove_file(&self.path(FileKind::Log)))?;
         self.disk.sync_dir(&self.dir)?;
-        // Not before: what a power cut can bring back must be whole.
+        // The flag is set only now, because a file that a power cut can bring back must be whole.
         self.is_removed.store(true, Ordering::Relaxed);
         for kind in FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Log) {
             unless_missing(self.disk.remove_file(&self.path(kind)))?;

@@ -73,12 +73,12 @@ impl Segments {
         self.list.back_mut().expect("invariant: a log has a segment to write to")
     }
 
-    /// The place of the segment that would hold `offset`.
+    /// The index of the segment that would hold `offset`.
     pub(super) fn index_of(&self, offset: Offset) -> usize {
         self.partition_point(|segment| segment.base() <= offset).saturating_sub(1)
     }
 
-    /// Where the segment at a place ends: where the next begins, or the log end.
+    /// Where the segment at this index ends: where the next begins, or the log end.
     pub(super) fn end_of(&self, segment_index: usize) -> Offset {
         self.get(segment_index + 1).map_or(self.end, Segment::base)
     }

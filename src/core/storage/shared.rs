@@ -1,4 +1,6 @@
 //! What all logs of one data directory share.
+//!
+//! The caches and budgets live here, so that their bounds hold however many logs a node has.
 
 use super::discards::Discards;
 use super::durable::Durable;
@@ -45,7 +47,7 @@ pub struct SharedBounds {
     /// Bytes of the last accesses to log files that are left in the system's page cache.
     /// `u64::MAX` leaves that to the system.
     pub page_window_bytes: u64,
-    /// Room on the disk that produces leave alone.
+    /// Disk space that produce requests may not use.
     pub reserve_bytes: u64,
 }
 
@@ -83,7 +85,7 @@ pub(super) struct Counts {
     pub(super) repaired_ranges: AtomicU64,
 }
 
-/// What all logs of one data directory share: open files, what memory keeps of them, the room left.
+/// What all logs of one data directory share: open files, caches, and the free disk space.
 #[derive(Debug)]
 pub struct Shared {
     pub(super) open_files: OpenFiles,
@@ -93,7 +95,7 @@ pub struct Shared {
     pub(super) removed: RemovedFiles,
     /// For what is read from the disk.
     pub(super) buffers: Arc<Buffers>,
-    /// Room for bytes that are read before anybody asks.
+    /// The memory budget of read-ahead.
     pub(super) ahead_bytes: Arc<Semaphore>,
     ahead_bytes_max: usize,
     pub(super) job_memory: JobMemory,

@@ -1,8 +1,8 @@
-//! The disk-full guard: refuses an append before it begins, while there is still room for what
+//! The disk-full guard: refuses an append before it begins, while there is still space for what
 //! must go on (metadata, indexes, checkpoints).
 //!
-//! The room is looked at again after so many bytes, and on every refusal, so appends go on by
-//! themselves once room returns.
+//! Free space is checked again after a number of bytes, and on every refusal, so appends go on by
+//! themselves once space is freed.
 
 use super::config::Origin;
 use crate::limits;
@@ -12,13 +12,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-/// Bytes that may be appended before the room on the disk is looked at again.
+/// Bytes that may be appended before the free space is checked again.
 const DISK_RECHECK_BYTES: u64 = 16 * 1024 * 1024;
 /// Usable disk space from which small appends to closed files need no reservation. It covers the
 /// write stage, and a block for each log.
 const UNRESERVED_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 
-/// The part of the room that may be set aside at a time: others may do so before the disk is asked again.
+/// Only this part of the free space is reserved at a time, because others may reserve too before
+/// the next check.
 const SET_ASIDE_DIVISOR: u64 = 16;
 
 /// Unused blocks are granted up to this part of the usable space, and given back at twice as much.
@@ -36,7 +37,7 @@ pub(super) struct Space {
     usable_bytes: AtomicU64,
     /// No fewer than the bytes that are set aside and unused.
     unused_bytes: AtomicU64,
-    /// Whether the last look found too little room, so that the change is logged, once.
+    /// Whether the last check found too little space, so that a change is logged only once.
     full: AtomicBool,
     /// Whether an append was rejected since the disk monitor last asked.
     rejected: AtomicBool,
@@ -140,8 +141,8 @@ impl Space {
         self.usable_bytes.load(Ordering::Relaxed) >= UNRESERVED_SPACE_BYTES_MIN
     }
 
-    /// Whether there is so much room that `bytes` of it can be set aside. The disk is then asked before the
-    /// next append, since it counts them as taken.
+    /// Whether there is so much free space that `bytes` can be reserved. The space is then checked
+    /// before the next append, because the disk counts them as used.
     pub(super) fn can_set_aside(&self, bytes: u64) -> bool {
         // With a margin, so that the unused blocks of many logs cannot make the disk count as full.
         let spare =
@@ -156,7 +157,7 @@ impl Space {
         has_capacity
     }
 
-    /// Tells the operator when the disk becomes full, and when there is room again.
+    /// Tells the operator when the disk becomes full, and when it has space again.
     fn report(&self, enough: bool, available_bytes: u64) {
         let was_full = self.full.swap(!enough, Ordering::Relaxed);
         let dir = self.dir.display();

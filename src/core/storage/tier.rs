@@ -13,7 +13,7 @@ pub struct Position {
 }
 
 impl Segments {
-    /// May read the disk.
+    /// Finds where `offset` lies in the files, which may read the disk.
     pub fn position_of(&self, offset: Offset) -> Result<Position, Error> {
         let segment = &self[self.index_of(offset)];
         let found = if offset < self.end() { segment.locate(offset)? } else { None };

@@ -1,8 +1,8 @@
-//! Cutting from the end: a follower that diverged, a Raft log with a conflict, a full resync.
+//! Truncates a log's end, for a follower that diverged, a Raft conflict or a full resync.
 //!
-//! Durable on return, and in an order that a crash at any point leaves a log that once was: whole
+//! A truncation is durable on return, and a crash at any point leaves a prefix of the log: whole
 //! segments go newest first, each removal durable before the next; then the file that remains is
-//! cut and synced. Nothing is ever appended over bytes whose cut is not durable.
+//! truncated and synced. Nothing is ever appended over bytes whose truncation is not durable.
 
 use super::core::Log;
 use super::error::Error;
@@ -19,9 +19,10 @@ use purlin_base::types::mutant::Mutant;
 use std::io;
 
 impl Log {
-    /// Cuts the log so that it ends at `offset`, or at the start of the batch that `offset` lies
-    /// in. Epochs, producers and aborted transactions go back with it. An offset at or beyond the
-    /// end only trims the epochs; one below the log start resets the log to it. Durable on return.
+    /// Truncates the log so that it ends at `offset`, or at the start of the batch that holds
+    /// `offset`. Epochs, producers and aborted transactions go back with it. An offset at or beyond
+    /// the end only trims the epochs; one below the log start resets the log to it. The change is
+    /// durable on return.
     ///
     /// If the recovery point checkpoint on disk says more than [`Self::flushed_offset`] does now,
     /// write it again before the next append.
@@ -43,7 +44,7 @@ impl Log {
         let truncated = self.truncate_from(offset);
         self.dir.or_fail(truncated)?;
         if self.segments.end() < self.segments.start() {
-            // The cut batch reached across the log start.
+            // The truncated batch began below the log start.
             return self.reset_to(self.segments.start());
         }
         let settled = self.editor().settle_corruption();
@@ -109,7 +110,7 @@ impl Log {
     fn drop_all(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.dir.change_durable(|_| None)?;
         self.dir.shared.epoch_starts.withdraw(self.dir.key, Offset::ZERO)?;
-        // First of all, or a crash in between could leave producers whose batches are gone.
+        // The snapshots go first, or a crash could leave producers whose batches are gone.
         self.dir.remove_snapshots(|_| true)?;
         self.dir.sync()?;
         let first = self.segments.front().map(Segment::base);
@@ -118,7 +119,8 @@ impl Log {
         }
         let rows = producers::decode(snapshot).unwrap_or_default();
         let path = path_of(&self.dir, offset, FileKind::Snapshot);
-        // Before the old segments go: nobody sends it again to a log that starts here.
+        // The snapshot is saved before the old segments go, because no leader sends it again to a
+        // log that starts here.
         let save_snapshot = |log: &Self| match rows.is_empty() {
             true => Ok(()),
             false => replace_small(&*log.dir.disk, &path, snapshot).map_err(Error::io(&path)),

@@ -71,7 +71,7 @@ pub(super) fn decode_all(bytes: &[u8], base: Offset) -> Option<Vec<AbortedTransa
     Some(entries)
 }
 
-/// All entries of a segment; `None` when they are damaged.
+/// All entries of a segment; `None` when they are corrupt.
 fn read(files: &SegmentFiles) -> io::Result<Option<Vec<AbortedTransaction>>> {
     let file = files.index(FileKind::TxnIndex)?;
     Ok(decode_all(&read_start(&*file, file.len()?)?, files.base))

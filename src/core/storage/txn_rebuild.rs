@@ -16,7 +16,7 @@ use purlin_base::types::{Offset, TimestampMs};
 use std::io;
 use std::sync::Arc;
 
-/// Made under the log's lock, run without it, and given back.
+/// The rebuild of one index. It is made under the log's lock, run without it, and then returned.
 #[derive(Debug)]
 pub struct TxnIndexJob {
     /// The segments between the snapshot and the target.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(super) struct Unsynced {
-    /// Appended since the last flush began.
+    /// The bytes that were appended since the last flush began.
     bytes: u64,
     files: Vec<Arc<dyn DiskFile>>,
     /// Whether `epoch-starts` has an entry of this log.
@@ -51,7 +51,7 @@ impl Unsynced {
         self.rewrite = true;
     }
 
-    /// They were deleted.
+    /// Drops the files that await a sync, because they were deleted.
     pub(super) fn forget_files(&mut self) {
         self.files.clear();
     }

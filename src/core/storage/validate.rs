@@ -149,13 +149,14 @@ impl Incoming {
         Self { checked: Some(check(&self, config, origin, now)), ..self }
     }
 
-    /// For a producer's batch, which is refused if a share group could not obey one of its delays.
+    /// Marks a producer's batch to be refused if a share group could not obey one of its delays.
     /// Dead letters are exempt, because they copy the headers of stored records.
     pub fn with_checked_delays(self) -> Self {
         Self { checks_delays: true, ..self }
     }
 
-    /// For a batch whose response waits for no flush. It must survive a crash of the process.
+    /// Marks a batch to skip the write stage. Its response waits for no flush, and it must still
+    /// survive a crash of the process.
     pub fn written_at_once(self) -> Self {
         Self { may_queue: Mutant::StagedAcknowledged.is_active(), ..self }
     }
@@ -212,7 +213,7 @@ fn check_client_header(header: &BatchHeader) -> Result<(), AppendError> {
     if header.record_count == 0 {
         return Err(invalid("the batch has no records"));
     }
-    // Widened: the largest delta has a count that no i32 holds.
+    // The sum is taken in `i64`, because the largest delta plus one overflows an `i32`.
     if i64::from(header.last_offset_delta) + 1 != i64::from(header.record_count) {
         return Err(invalid(format!(
             "the last offset delta is {}, but there are {} records",

@@ -77,7 +77,7 @@ impl Aborted {
     }
 }
 
-/// Judges the batches of a log, from its first one on, in order.
+/// Decides what compaction keeps of each batch. It must see them in order, from the log's first.
 #[derive(Debug)]
 pub(super) struct Filter {
     keys: KeyMap,
@@ -140,7 +140,7 @@ impl Filter {
         }
     }
 
-    /// Judges the next batch, whose checksum was checked. One that has to grow by more than
+    /// Filters the next batch, whose checksum was verified. A batch that would grow by more than
     /// `growth_max` bytes stays as it is.
     pub(super) fn filter_batch(
         &mut self,
@@ -197,7 +197,7 @@ impl Filter {
             match self.select(header, batch) {
                 Ok(filtered) => filtered,
                 Err(error) => {
-                    // It was taken like this, so it is not ours to throw away.
+                    // The log accepted this batch as it is, so compaction must not discard it.
                     purlin_base::warn!(
                         offset = %header.base_offset, %error,
                         "records that cannot be decompressed are left as they are by compaction"
@@ -237,7 +237,7 @@ impl Filter {
             let follows_gap = kept.len() < read_bytes;
             read_bytes += record.bytes.len();
             let offset = header.base_offset.plus(i64::from(record.offset_delta));
-            // As Kafka does: without a key a record has no place in a compacted log.
+            // A record without a key is dropped from a compacted log, as in Kafka.
             let Some(key) = record.key else { continue };
             let is_newest = self.keys.newest(key).is_none_or(|newest| {
                 (offset >= newest) != Mutant::NewestRecordCompacted.is_active()
@@ -401,7 +401,7 @@ fn empty(header: &BatchHeader, keeping: Keeping) -> FilteredBatch {
     }
 }
 
-/// The batch's place without anything else: offsets and epoch.
+/// An empty batch that keeps only the offsets and the leader epoch of `header`.
 pub(super) fn placeholder(header: &BatchHeader) -> FilteredBatch {
     empty(header, Keeping::Placeholder)
 }

@@ -38,7 +38,7 @@ impl Hasher for Taken {
     }
 }
 
-/// Bytes of one place in the table (digest, offset, mark), and of half a one more, because the old
+/// Bytes of one slot in the table (digest, offset, mark), plus half as much again, because the old
 /// table is still there while a larger one is filled.
 const SLOT_BYTES: usize = 38;
 

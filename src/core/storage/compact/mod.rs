@@ -12,7 +12,7 @@
 //! - Offsets, leader epochs, and what the log knows of active producers stay as they were. A segment
 //!   ends where it ended, if need be with a batch without records: a gap between segments always
 //!   means that something was lost.
-//! - Damage is never copied: the round ends with an error, and the segment stays as it is.
+//! - Corruption never spreads: the round ends with an error, and the segment stays as it is.
 //! - At any moment, a crash leaves each record in an old segment or in a new one.
 //!
 //! Must never: hold the lock while it reads or writes records, or decide when to run.

@@ -1,4 +1,4 @@
-//! What there is to compact: asked under the log's lock.
+//! Plans a round of compaction under the log's lock, so that the round itself can run without it.
 
 use super::filter::Aborted;
 use super::{CompactionLimits, Dirtiness};
@@ -65,7 +65,7 @@ impl Plan {
         Some(self)
     }
 
-    /// Whether the log was cut or given up since the round was planned.
+    /// Whether the log's segments were changed, or the log was closed, since the round was planned.
     pub(super) fn is_stale(&self) -> bool {
         self.moves.has_moved()
     }
@@ -89,8 +89,8 @@ impl Log {
         self.compacted.restore(offset, self.segments.end());
     }
 
-    /// How much there is to do; `None` where the topic is not compacted, and for a log that failed
-    /// or has damage that must be repaired first.
+    /// How much there is to compact. `None` if the topic is not compacted, or if the log has failed
+    /// or has corruption that must be repaired first.
     ///
     /// # Errors
     /// Those of the disk, and [`Error::Corrupt`].
@@ -109,7 +109,7 @@ impl Log {
                 continue;
             }
             found.dirty_bytes += segment.size;
-            // Costs a read, which nobody pays for where no lag is too long.
+            // This check costs a read, so it is skipped if the topic sets no maximum lag.
             if self.config.compaction_lag_ms_max < i64::MAX {
                 found.is_overdue |= begun(segment, now)?.0 < overdue;
             }
@@ -139,7 +139,8 @@ impl Log {
 
     /// How many segments, from the first on, may be compacted.
     fn compactable(&self, stable: Offset) -> Result<usize, Error> {
-        // A slow clock would stamp early delete horizons, and a fast one cut the minimum lag.
+        // A slow clock would stamp early delete horizons, and a fast one would shorten the minimum
+        // lag.
         let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now()) else { return Ok(0) };
         let limit = stable.min(self.segments.flushed());
         let lag_ms = self.config.compaction_lag_ms_min;

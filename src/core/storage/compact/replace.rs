@@ -7,7 +7,7 @@
 //!    `….deleted`. Without it: the directory is synced again. Under it: the mark is removed.
 //!
 //! A start that finds a mark removes what the segment of that name reaches over, and builds its
-//! indexes anew. Whoever cuts the log in between has to end the replacement first.
+//! indexes anew. A truncation in between has to end the replacement first.
 
 use super::output::{Finished, cleaned_path};
 use crate::dir::LogDir;
@@ -128,8 +128,8 @@ impl Editor<'_> {
         }
     }
 
-    /// Ends a replacement here and now, waiting for the disk. To be done before anything is cut,
-    /// removed or closed: files of old segments would otherwise come back, or take a new one's name.
+    /// Ends a replacement synchronously. It must precede a truncation, a removal or a close: files
+    /// of old segments would otherwise come back, or take a new one's name.
     pub(crate) fn settle_replaced(&mut self) -> Result<(), Error> {
         let Some(replaced) = &self.replaced else { return Ok(()) };
         let settle = || {
@@ -202,8 +202,8 @@ fn end_of(
     Ok((if bases.contains(&end) { end } else { confirmed }, has_markers))
 }
 
-/// Damages a transaction index on purpose, if there is one or may have to be one: it is then
-/// built anew from the markers.
+/// Corrupts a transaction index on purpose, if the segment has one or may need one, so that
+/// recovery rebuilds it from the markers.
 fn spoil_txn_index(
     disk: &dyn Disk,
     dir: &Path,

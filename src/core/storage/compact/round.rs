@@ -52,8 +52,8 @@ impl Meter<'_> {
 /// to do. What was done before an error stays done, and the next round begins where this one did.
 ///
 /// # Errors
-/// [`Error::Moved`] when the log was cut, closed or given up meanwhile, [`Error::CalledOff`] when
-/// `pace` said no, [`Error::Corrupt`] for a damaged batch, and those of the disk.
+/// [`Error::Moved`] if the log was truncated, closed or abandoned meanwhile, [`Error::CalledOff`]
+/// if `pace` returned false, [`Error::Corrupt`] for a corrupt batch, and I/O errors.
 pub fn compact(
     target: &impl CompactTarget,
     limits: &CompactionLimits,

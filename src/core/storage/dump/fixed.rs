@@ -42,7 +42,7 @@ impl<E: Copy, D: FnMut(&[u8], Option<E>) -> (E, Entry, Option<&'static str>)> Ro
             return Ok((read > 0).then(|| problem(self.position, what)));
         }
         if bytes.iter().all(|byte| *byte == 0) {
-            // A running Kafka keeps room for entries to come.
+            // A running Kafka broker preallocates its indexes with zeros.
             self.ended = true;
             let length = self.file.len().map_err(Error::io(&self.path))?;
             let left = length.saturating_sub(self.position);

@@ -1,9 +1,9 @@
 //! What is in a file of a data directory, for people: every kind of file, entry by entry.
 //!
 //! A dump is for when something is wrong, so it goes on where a reader would refuse: what is
-//! damaged becomes an [`Entry::Problem`], with the place where it was met.
+//! corrupt becomes an [`Entry::Problem`], with its position in the file.
 //!
-//! Invariant: only reads. Holds one batch or a few entries at a time, however large the file.
+//! Invariant: a dump only reads. It holds one batch or a few entries, however large the file.
 
 mod fixed;
 mod segment;

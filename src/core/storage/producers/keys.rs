@@ -1,7 +1,7 @@
 //! The idempotency keys of HTTP writes: producers that send one batch, with a digest of the request
 //! as their epoch and sequence.
 //!
-//! They are many and short-lived, so they have a table, a lifetime and an allowance of their own.
+//! They are many and short-lived, so they have a table, a lifetime and a budget of their own.
 //!
 //! Invariant: keys leave in the order of the log, and a leader refuses a key rather than forget one
 //! early. So a follower's newest `KEYS_PER_LOG_MAX` include all that its leader knows.
@@ -89,7 +89,7 @@ impl Keys {
     /// When the lifetime of the `index`th entry began, once those before it are gone.
     ///
     /// A restart or a new replica hears old keys again, which must not crowd out new ones. So a table
-    /// that is half full judges those by the time in their batches as well.
+    /// that is half full also dates those by the time in their batches.
     fn birth(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
         let left = self.count() - index;
         let is_crowded = left > count_max.min(KEYS_PER_LOG_MAX) / 2;

@@ -52,7 +52,7 @@ pub(super) struct Seen {
 pub(super) struct Producer {
     pub(super) epoch: ProducerEpoch,
     pub(super) coordinator_epoch: i32,
-    /// Of its last batch or marker.
+    /// The timestamp of the producer's last batch or marker.
     pub(super) timestamp: TimestampMs,
     pub(super) transaction_start: Option<Offset>,
     /// The last batches of this epoch, oldest first.
@@ -138,7 +138,7 @@ impl Producer {
 pub(super) struct Completed {
     pub(super) producer_id: ProducerId,
     pub(super) first_offset: Offset,
-    /// Of the marker.
+    /// The offset of the marker.
     pub(super) last_offset: Offset,
     pub(super) aborted: bool,
     /// The last stable offset once the marker is committed.
@@ -341,7 +341,7 @@ impl Producers {
         if self.by_id.len() < PRODUCERS_PER_LOG_MAX || self.by_id.contains_key(&id) {
             return;
         }
-        // A sixteenth at once, so that the search is rare.
+        // A sixteenth of the producers is evicted at once, so that this search is rare.
         let mut quiet: Vec<(TimestampMs, ProducerId)> = self
             .by_id
             .iter()
@@ -354,8 +354,8 @@ impl Producers {
         }
     }
 
-    /// Puts an older batch in front of a producer's window, which a snapshot cuts to one. Batches
-    /// must come newest first. False when that producer's window takes no more.
+    /// Puts an older batch in front of a producer's window, of which a snapshot keeps only one.
+    /// Batches must come newest first. Returns false when the window takes no more.
     pub(super) fn recall(&mut self, header: &BatchHeader, timestamp: TimestampMs) -> bool {
         let Some(producer) = self.by_id.get_mut(&header.producer_id) else {
             return false;

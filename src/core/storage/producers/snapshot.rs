@@ -101,7 +101,7 @@ fn encode_rows(producers: impl Iterator<Item = Row>) -> Vec<u8> {
     bytes
 }
 
-/// Reads the file's bytes. `None` when they are damaged or of another version.
+/// Decodes the file's bytes. `None` when they are corrupt or of another version.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<Row>> {
     let mut rest = bytes;
     if rest.try_get_i16().ok()? != VERSION {

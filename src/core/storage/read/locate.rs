@@ -1,7 +1,7 @@
 //! Finds the bytes of a segment that a read covers, without reading them or waiting for the device.
 //!
 //! A response begins with its length, so a stream must know where its last batch ends. The offset
-//! index leads close to that place, and the headers from there on give it exactly.
+//! index leads close to that position, and the headers from there on give it exactly.
 //!
 //! Invariant: the result is a hint. The stream verifies every batch in it.
 
@@ -33,7 +33,7 @@ const NEAR_ENTRIES: u64 = 256;
 #[derive(Debug, Default)]
 pub struct Cursors(Mutex<VecDeque<Cursor>>);
 
-/// The place at which a sequential reader will continue.
+/// The position at which a sequential reader will continue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cursor {
     key: CursorKey,

@@ -10,7 +10,7 @@ struct Barrier {
     complete: Condvar,
 }
 
-/// One thread's place at a barrier. Nobody waits for a seat that was dropped.
+/// One thread's membership of a barrier. Nobody waits for a seat that was dropped.
 pub(crate) struct Seat(Arc<Barrier>);
 
 impl Seat {

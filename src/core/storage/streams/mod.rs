@@ -2,7 +2,7 @@
 //! the device lacks the bandwidth to write their bytes twice (decision 046).
 //!
 //! [`policy`] decides when a node treats flushes so. [`gathering`] forms their commit groups,
-//! and a [`barrier`] lets the syncs of one group share a commit of the file system's journal. Its
+//! and a barrier lets the syncs of one group share a commit of the file system's journal. Its
 //! [`waiters`] are woken together.
 //!
 //! Both routes are durable, so a wrong guess only costs time.

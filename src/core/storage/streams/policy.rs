@@ -35,7 +35,7 @@ const LOGGED_PERIOD: RangeInclusive<Duration> = Duration::from_secs(2)..=Duratio
 /// Groups after which a trial has caught up on the second write.
 const SETTLING_GROUPS: u32 = 16;
 
-/// Streams are judged after this long. A longer silence is the clients', and is not judged.
+/// Streams are evaluated after this long. A longer silence is the clients', and does not count.
 const STREAM_PERIOD: Duration = Duration::from_secs(1);
 
 /// A trial ends after this long, even if its load has left.

@@ -1,4 +1,4 @@
-//! Compaction, rule by rule; `tests/property/log_compaction` has everything at once.
+//! Compaction, rule by rule; `tests/simulation/property/log_compaction` has everything at once.
 
 use super::*;
 use crate::compact::{CompactTarget, Compacted, CompactionLimits, Expiry, compact};

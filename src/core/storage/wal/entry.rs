@@ -77,7 +77,7 @@ pub(crate) struct Entry {
     pub(super) generation: u64,
     pub(super) location: EntryLocation,
     pub(super) batches: Batches,
-    /// Of its segment, including these.
+    /// The unsynced bytes of the entry's segment, including these batches.
     pub(super) unsynced_bytes: u64,
 }
 

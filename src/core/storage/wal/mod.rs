@@ -142,7 +142,7 @@ pub(super) struct Wal {
 }
 
 impl Wal {
-    /// Touches no file.
+    /// Creates the write-ahead log's state, without touching a file.
     pub(super) fn new(
         shared: &Arc<Shared>,
         (disk, clock): (Arc<dyn Disk>, Arc<dyn Clock>),
