@@ -1,4 +1,4 @@
-//! Entry points for fuzzing private parsers (`tests/fuzz`). Not part of the API.
+//! Entry points for fuzzing private parsers (`tests/simulation/fuzz`). Not part of the API.
 
 use purlin_client_core::Security;
 use purlin_security::tls::{self, MappingRules};

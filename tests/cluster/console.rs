@@ -1,4 +1,4 @@
-//! The console's API: paging, the guards on record contents, and ACLs. tests/console has the pages.
+//! The console's API: paging, the guards on record contents, and ACLs. tests/interop/console has the pages.
 
 pub mod posts;
 

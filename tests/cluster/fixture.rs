@@ -1,4 +1,4 @@
-//! Data written by a release opens whole. `tests/upgrade/make-fixture.sh` shows what it holds.
+//! Data written by a release opens whole. `tests/system/upgrade/make-fixture.sh` shows what it holds.
 
 mod aged;
 mod delays;

@@ -1,4 +1,4 @@
-//! Third-party clients, which `tests/clients/install` fetches into a cache outside the checkout.
+//! Third-party clients, which `tests/interop/clients/install` fetches into a cache outside the checkout.
 //! System packages are installed by `tests/tier`; a test that lacks one fails and names it.
 
 use super::paths;
@@ -28,7 +28,7 @@ fn install(words: &[&str]) -> Result<String, String> {
     if let Some(path) = KNOWN.lock().expect("not poisoned").get(&tool) {
         return Ok(path.clone());
     }
-    let mut script = Command::new(paths::tests().join("clients/install"));
+    let mut script = Command::new(paths::tests().join("interop/clients/install"));
     let output = run_well(script.args(words), Duration::from_secs(900))?;
     let path = output.text().trim_end().to_owned();
     KNOWN.lock().expect("not poisoned").insert(tool, path.clone());
@@ -97,7 +97,7 @@ pub fn kafkajs() -> Result<PathBuf, String> {
     install(&["node"]).map(PathBuf::from)
 }
 
-/// A Java program of ours in `tests/clients`: the class path that has it and the jars.
+/// A Java program of ours in `tests/interop/clients`: the class path that has it and the jars.
 ///
 /// # Errors
 /// When the jars or a compiler can't be had.
@@ -105,7 +105,7 @@ pub fn java_program(file: &str) -> Result<String, String> {
     install(&["java", file])
 }
 
-/// The franz-go member of `tests/clients/groups`: the program.
+/// The franz-go member of `tests/interop/clients/groups`: the program.
 ///
 /// # Errors
 /// When Go or the modules can't be had.
@@ -113,7 +113,7 @@ pub fn franz_go() -> Result<PathBuf, String> {
     franz_go_program("member", "groups/franz")
 }
 
-/// Builds a Go file or directory in `tests/clients` with the franz-go that `groups/franz` pins.
+/// Builds a Go file or directory in `tests/interop/clients` with the franz-go that `groups/franz` pins.
 ///
 /// # Errors
 /// When Go or the modules are unavailable.

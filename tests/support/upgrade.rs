@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Unpacks `tests/upgrade/NAME.tar.gz`.
+/// Unpacks `tests/system/upgrade/NAME.tar.gz`.
 pub fn unpack(name: &str, folder: &Path) {
-    let archive = format!("{}/../upgrade/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{}/../system/upgrade/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     run_well(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(folder), LIMIT).expect("tar");
 }
 

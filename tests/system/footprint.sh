@@ -2,13 +2,13 @@
 # Prints a node's time until it is ready on a fresh directory, and its anonymous memory when idle.
 # Exits with 1 if either is over its bound. Mapped code has no bound, because the kernel can evict it.
 #
-#     tests/footprint.sh [BINARY]        without one, a release binary is built
-#     tests/footprint.sh BINARY debug    leaves out the time, whose bound is for optimised code
+#     tests/system/footprint.sh [BINARY]        without one, a release binary is built
+#     tests/system/footprint.sh BINARY debug    leaves out the time, whose bound is for optimised code
 #
 # Time is the best of five starts: the bound is on the program, not on what else the machine does.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-source tests/common/lib.sh
+cd "$(dirname "$0")/../.."
+source tests/support/scripts/lib.sh
 
 idle_bytes_max=$((16 * 1000 * 1000))
 ready_us_max=300000

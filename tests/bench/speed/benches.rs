@@ -1,7 +1,7 @@
 //! What single steps cost, so that a change can be judged in a minute: `cargo bench` compares with the run
 //! before it. `cargo bench -- append` measures only what has "append" in its name.
 //!
-//! Whole brokers are measured by `tests/peers/run`.
+//! Whole brokers are measured by `tests/bench/peers/run`.
 
 mod log;
 mod metadata;

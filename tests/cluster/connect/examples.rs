@@ -1,4 +1,4 @@
-//! Runs the examples of docs/using/PIPELINES.md as they are written. tests/clients/postgres runs the one with a database.
+//! Runs the examples of docs/using/PIPELINES.md as they are written. tests/interop/clients/postgres runs the one with a database.
 
 use super::harness::{Scenario, Site};
 use crate::common::binary;

@@ -389,7 +389,7 @@ fn dead_letters_and_groups_need_each_right_at_the_browsers_address() {
     }
 }
 
-// CI has this in `actionsWithoutSecurity` of tests/console.
+// CI has this in `actionsWithoutSecurity` of tests/interop/console.
 #[test]
 #[ignore = "tests/tier long"]
 fn soak_the_setting_turns_actions_on_without_a_login() {

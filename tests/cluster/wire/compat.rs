@@ -1,4 +1,4 @@
-//! Behaviour confirmed against Kafka 4.4. `tests/clients/conformance/differential` compares the two live.
+//! Behaviour confirmed against Kafka 4.4. `tests/interop/clients/conformance/differential` compares the two live.
 
 use crate::harness::{
     Client, TestNode, Topic, batch, batch_with, eventually, fresh_name, idempotent, now,

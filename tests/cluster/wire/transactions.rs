@@ -1,5 +1,5 @@
 //! Transactions over the wire. Tests named `scenario_NN_*` cover the numbered scenarios of
-//! tests/wire/README.md, together with those in `coordinator::txn` and `partition`.
+//! tests/cluster/wire/README.md, together with those in `coordinator::txn` and `partition`.
 
 mod failures;
 mod late;

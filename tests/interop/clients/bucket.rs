@@ -292,7 +292,7 @@ fn tiered_cluster(server: &Server, dir: &std::path::Path) -> Cluster {
 fn soak_a_streams_count_is_exact_after_all_nodes_are_destroyed_and_restored() {
     let (server, dir) = (Server::start(), scratch("streams-restore-"));
     let start_counting = |cluster: &Cluster, state: &str| {
-        let mut java = java_in("clients/transactions/streams", "192m");
+        let mut java = java_in("interop/clients/transactions/streams", "192m");
         java.args([
             "WordCount",
             &cluster.bootstrap(),

@@ -1,7 +1,7 @@
 //! A compacted topic under a stream of updates, with kill -9 at random moments of cleaning: in the end
 //! it holds one record of each key, the last one, where it was acknowledged.
 //!
-//! `tests/clients/compaction.sh` runs it at full size. `PURLIN_UPDATES`, `PURLIN_KEYS` and `PURLIN_KILLS`
+//! `tests/interop/clients/compaction.sh` runs it at full size. `PURLIN_UPDATES`, `PURLIN_KEYS` and `PURLIN_KILLS`
 //! change how much, `PURLIN_TEST_SEED` the keys and the moments.
 
 use crate::common::cluster::block_on;

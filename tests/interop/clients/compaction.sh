@@ -3,12 +3,12 @@
 # while the cleaner is at work. Fails unless the last value of every key is there, where it was
 # acknowledged, and nothing else. Prints what it measured.
 #
-#     tests/clients/compaction.sh [BINARY]        without one, a release binary is built
+#     tests/interop/clients/compaction.sh [BINARY]        without one, a release binary is built
 #
 # PURLIN_UPDATES, PURLIN_KEYS, PURLIN_KILLS and PURLIN_TEST_SEED change it.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
 
 PURLIN_TEST_BINARY=${1:-${PURLIN_TEST_BINARY:-}}
 optimised_binary

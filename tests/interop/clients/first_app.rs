@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
-const PAGE: &str = include_str!("../../docs/using/FIRST_APPLICATION.md");
+const PAGE: &str = include_str!("../../../docs/using/FIRST_APPLICATION.md");
 
 /// The page's blocks in one language: the producer's, then the consumer's.
 fn blocks(language: &str) -> [&'static str; 2] {
@@ -90,7 +90,8 @@ fn the_go_programs_run_as_written() {
         let copy = format!("docs/examples/go/{role}/main.go");
         let saved = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(&copy)).unwrap();
         assert_eq!(saved, fs::read_to_string(file).unwrap(), "{copy} differs from the page");
-        let program = tools::franz_go_program(&format!("first-{role}"), &format!("../../{copy}"));
+        let program =
+            tools::franz_go_program(&format!("first-{role}"), &format!("../../../{copy}"));
         Command::new(program.unwrap())
     });
 }

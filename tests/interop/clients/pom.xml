@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- Apache Kafka's own command-line tools, to be run against our port and over our files.
-     tests/peers fetches the same jars, in the version that it measures. -->
+     tests/bench/peers fetches the same jars, in the version that it measures. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>purlin</groupId>

@@ -6,7 +6,7 @@ use crate::common::shell::run_well;
 use crate::common::{Node, tools};
 use std::process::Command;
 
-const PAGE: &str = include_str!("../../docs/using/SCHEMAS.md");
+const PAGE: &str = include_str!("../../../docs/using/SCHEMAS.md");
 
 #[test]
 fn the_serializer_example_writes_a_record_that_consume_decodes() {

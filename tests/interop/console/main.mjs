@@ -1,4 +1,4 @@
-// Runs one suite of the console's tests. Started by tests/console/run.
+// Runs one suite of the console's tests. Started by tests/interop/console/run.
 
 import { actionsAreOff, actionsWithLogins, actionsWithoutSecurity } from './actions.mjs'
 import { browser, cluster, logIn, step } from './browser.mjs'

@@ -59,7 +59,7 @@ class Proxy:
     """Runs within a `with` block, in front of `nodes`, or else of all nodes. `defaults` needs a cluster without TLS."""
 
     def __init__(self, program: str, cluster: Cluster, defaults: bool = False, nodes: Sequence[Node] = ()) -> None:
-        assert shutil.which(program), f"{program} is missing; run the tests with tests/http/run"
+        assert shutil.which(program), f"{program} is missing; run the tests with tests/interop/http/run"
         self.program, self.cluster, self.nodes = program, cluster, nodes or cluster.nodes
         self.is_secure = cluster.scheme == "https"
         assert not (defaults and self.is_secure), "a proxy has no defaults for TLS"

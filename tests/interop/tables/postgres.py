@@ -52,7 +52,7 @@ class Postgres:
 @pytest.fixture(scope="session")
 def postgres() -> Iterator[Postgres]:
     server = Postgres()
-    template = subprocess.check_output([ROOT / "tests/clients/install", "postgres", server.programs / "initdb"], text=True)
+    template = subprocess.check_output([ROOT / "tests/interop/clients/install", "postgres", server.programs / "initdb"], text=True)
     user = {"user": NOBODY, "group": NOBODY} if os.geteuid() == 0 else {}
     # In the system's temporary directory, which that user can reach.
     with tempfile.TemporaryDirectory(prefix="purlin-postgres-") as folder:

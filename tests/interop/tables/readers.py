@@ -128,7 +128,7 @@ class Readers:
     def ask_java(self, table: Path | str, **request: Any) -> Rows:
         """java/Scan.java has the requests."""
         if not self.jvm:
-            jars = subprocess.check_output([ROOT / "tests/clients/install", "maven", "tables/java"], text=True).strip()
+            jars = subprocess.check_output([ROOT / "tests/interop/clients/install", "maven", "interop/tables/java"], text=True).strip()
             self.jvm = Process(
                 ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xlog:disable", "-cp", jars, "Scan"],
                 self.folder / "java.log", stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8",

@@ -26,7 +26,7 @@ os.environ.update(KEYS, AWS_EC2_METADATA_DISABLED="true", NO_PROXY="127.0.0.1", 
 
 
 def installed(*what: str) -> str:
-    return subprocess.check_output([ROOT / "tests/clients/install", *what], text=True).strip()
+    return subprocess.check_output([ROOT / "tests/interop/clients/install", *what], text=True).strip()
 
 
 def _is_listening(port: int) -> bool:
@@ -90,7 +90,7 @@ def reference(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RestCatalog]
     """pyiceberg's client of Iceberg's reference catalog, whose tables are local files. Its `uri` is the catalog's."""
     folder, port = tmp_path_factory.mktemp("reference"), free_port()
     java = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Djava.io.tmpdir={folder}"]
-    with Process([*java, "-cp", installed("maven", "tables/catalog"), "Serve", port, folder], folder / "log") as server:
+    with Process([*java, "-cp", installed("maven", "interop/tables/catalog"), "Serve", port, folder], folder / "log") as server:
         server.wait_for("ready\n")
         yield RestCatalog("reference", uri=f"http://127.0.0.1:{port}")
 

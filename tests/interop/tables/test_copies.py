@@ -290,7 +290,7 @@ def live(tmp_path, readers, postgres):
                 try:
                     life.run(steps)
                 except Exception as error:
-                    error.add_note("\n".join([*life.history, f"to repeat it: PURLIN_TEST_SEED={seed} tests/tables/run -m full -k copies_equal"]))
+                    error.add_note("\n".join([*life.history, f"to repeat it: PURLIN_TEST_SEED={seed} tests/interop/tables/run -m full -k copies_equal"]))
                     raise
             shutil.rmtree(folder)
             counts["seeds"] += 1

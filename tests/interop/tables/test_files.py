@@ -43,7 +43,7 @@ class OlderReaders:
 
 @pytest.fixture(scope="module")
 def older(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OlderReaders]:
-    assert "OLDER_READERS" in os.environ, "start the tests with tests/tables/run, which installs the older readers"
+    assert "OLDER_READERS" in os.environ, "start the tests with tests/interop/tables/run, which installs the older readers"
     script, logs = Path(__file__).parent / "older/read.py", tmp_path_factory.mktemp("older")
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
     with ExitStack() as stack:

@@ -67,7 +67,7 @@ def test_manifests_are_merged_and_a_tag_stays(lake: Lake, limit: int) -> None:
 @pytest.mark.full
 @places("directory")
 def test_ten_thousand_commits(lake: Lake) -> None:
-    """`tests/peers/run tables --only commits` judges their time."""
+    """`tests/bench/peers/run tables --only commits` judges their time."""
     tagged = tag_first_row(lake)
     commit_often(lake, 10_000, days=1)
     print(f"{len(lake.stored())} files, {len(lake.sink.files())} live; {len(lake.table().snapshots())} snapshots")

@@ -419,7 +419,7 @@ def test_every_sink_can_start_late(sink, postgres, tmp_path, start):
     sink.create_topic(2)
     sink.send_ids([0], partition=0)
     sink.send([{"id": 1}], partition=1, timestamp=1_500_000_000_000)
-    with Process([sys.executable, ROOT / "tests/upgrade/receiver.py", port], tmp_path / "received") as receiver:
+    with Process([sys.executable, ROOT / "tests/system/upgrade/receiver.py", port], tmp_path / "received") as receiver:
         target = f"{sink.name}_out"
         sinks.append(other("topic", f'topic = "{target}"', lambda: [it["value"] for it in sink.cluster.consume(target)]))
         sinks.append(other("http", f'url = "http://127.0.0.1:{port}/"\nsecret = {{ env = "HOOK_SECRET" }}', lambda: receiver.output.splitlines()))

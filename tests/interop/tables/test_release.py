@@ -1,4 +1,4 @@
-"""The idempotency keys, the webhook and the upsert table of a release go on. tests/upgrade/make-fixture.sh wrote them."""
+"""The idempotency keys, the webhook and the upsert table of a release go on. tests/system/upgrade/make-fixture.sh wrote them."""
 
 import base64
 import json
@@ -28,7 +28,7 @@ def assert_webhook_resumes(cluster: Cluster) -> None:
     port, pipeline = free_port(), cluster.folder / "hook.toml"
     pipeline.write_text(re.sub(r":\d+", f":{port}", pipeline.read_text()))
     secret = {"HOOK_SECRET": f"whsec_{base64.b64encode(bytes(range(32))).decode()}"}
-    with Process([sys.executable, ROOT / "tests/upgrade/receiver.py", port], cluster.folder / "received") as receiver:
+    with Process([sys.executable, ROOT / "tests/system/upgrade/receiver.py", port], cluster.folder / "received") as receiver:
         eventually(lambda: cluster.run("connect", "check", pipeline, env=secret))
         cluster.run("connect", "run", pipeline, "--exit-at-end", env=secret)
         delivered = (cluster.folder / "expected/delivered").read_text() + receiver.output

@@ -54,7 +54,7 @@ def test_spark_reads_all_columns(sink: Sink, tmp_path: Path) -> None:
     opens = [f"--add-opens=java.base/{it}=ALL-UNNAMED" for it in ("java.nio", "java.lang.invoke", "sun.nio.ch")]
     java = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Djava.io.tmpdir={tmp_path}", *opens]
     printed = subprocess.check_output(
-        [*java, "-cp", installed("maven", "tables/spark"), "Query", before, sink.path],
+        [*java, "-cp", installed("maven", "interop/tables/spark"), "Query", before, sink.path],
         env=os.environ | {"SPARK_LOCAL_IP": "127.0.0.1"}, cwd=tmp_path, text=True, timeout=600,
     )
     assert "reserved for Iceberg metadata columns: [_partition]" in printed

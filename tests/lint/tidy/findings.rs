@@ -42,7 +42,7 @@ fn a_test_names_each_finding() {
         }
     }
     let mut scripts = Vec::new();
-    crate::files_below(&root().join("tests/http"), &mut scripts);
+    crate::files_below(&root().join("tests/interop/http"), &mut scripts);
     for text in scripts.iter().filter_map(|path| std::fs::read_to_string(path).ok()) {
         missing.retain(|code| !text.contains(&format!("\"{code}\" in ")));
     }

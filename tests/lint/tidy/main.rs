@@ -184,8 +184,7 @@ const TOP: &[&str] =
 const LONG_TIER: &str = r#"#[ignore = "tests/tier long"]"#;
 
 /// The folders whose tests may move there.
-const LONG_SUITES: &[&str] =
-    &["src/", "tests/cluster/", "tests/property/", "tests/simulation/", "tests/wire/"];
+const LONG_SUITES: &[&str] = &["src/", "tests/cluster/", "tests/simulation/"];
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -270,7 +269,7 @@ fn imports_go_down_only() {
     }
     report(
         &complaints,
-        "Imports go down only; the allowed arrows are in the table of tests/tidy/main.rs.",
+        "Imports go down only; the allowed arrows are in the table of tests/lint/tidy/main.rs.",
     );
 }
 

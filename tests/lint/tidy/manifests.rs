@@ -12,8 +12,14 @@ fn names(table: &toml::Value) -> BTreeSet<String> {
     table.as_table().expect("a table").keys().cloned().collect()
 }
 
+fn folder_of(member: &str) -> String {
+    let groups = ["", "core/", "kafka/", "extensions/", "tools/"];
+    let mut folders = groups.iter().map(|group| format!("src/{group}{member}"));
+    folders.find(|folder| root().join(folder).join("Cargo.toml").exists()).expect(member)
+}
+
 fn dependencies(member: &str) -> BTreeSet<String> {
-    let direct = names(&manifest(&format!("src/{member}"))["dependencies"]);
+    let direct = names(&manifest(&folder_of(member))["dependencies"]);
     let members = direct.iter().filter_map(|name| name.strip_prefix("purlin-"));
     members.flat_map(dependencies).chain(direct.iter().cloned()).collect()
 }
@@ -39,7 +45,7 @@ fn the_client_compiles_no_broker() {
 
 #[test]
 fn tools_and_torture_see_a_broker_from_outside() {
-    for tool in ["backup", "bench", "connect", "records"] {
+    for tool in ["backup", "bench", "pipelines", "records"] {
         assert_independent(tool, &["purlin-replication", "purlin-metadata"]);
     }
     assert_independent("console", &["purlin-replication"]);
@@ -50,8 +56,8 @@ fn tools_and_torture_see_a_broker_from_outside() {
 fn the_tests_of_one_member_get_the_features_of_all() {
     let mut all = dependencies("cli");
     all.retain(|name| !name.starts_with("purlin") && name != "rdkafka");
-    let named = names(&manifest("tests/features")["dependencies"]);
-    assert!(all.is_subset(&named), "tests/features lacks {:?}", &all - &named);
+    let named = names(&manifest("tests/support/features")["dependencies"]);
+    assert!(all.is_subset(&named), "tests/support/features lacks {:?}", &all - &named);
 }
 
 #[test]

@@ -53,10 +53,12 @@ fn rules() -> Vec<Rule> {
 
 #[test]
 fn every_rule_has_its_function_and_a_check() {
-    let catchers = read("tests/mutants/catchers.txt");
+    let catchers = read("tests/simulation/mutants/catchers.txt");
     let caught = BTreeSet::from_iter(catchers.lines().filter_map(|row| row.split(' ').next()));
     let mut files = Vec::new();
-    for folder in ["src/core/metadata", "src/core/replication", "tests/cluster", "tests/property"] {
+    for folder in
+        ["src/core/metadata", "src/core/replication", "tests/cluster", "tests/simulation/property"]
+    {
         files_below(&root().join(folder), &mut files);
     }
     let tests =

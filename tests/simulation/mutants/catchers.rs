@@ -19,7 +19,7 @@ pub enum Catcher {
 }
 
 pub fn table() -> Vec<(Mutant, Catcher)> {
-    let lines = include_str!("../../mutants/catchers.txt").lines();
+    let lines = include_str!("catchers.txt").lines();
     let rows = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| {
         let mut words: Vec<&str> = line.split_whitespace().collect();
         let seed = words.last().and_then(|word| word.parse().ok());
@@ -55,7 +55,10 @@ fn every_planted_bug_has_a_catcher() {
     let uncaught =
         Mutant::ALL.iter().copied().filter(|bug| table.iter().all(|(listed, _)| listed != bug));
     let uncaught: Vec<_> = uncaught.map(Mutant::name).collect();
-    assert!(uncaught.is_empty(), "add a row to tests/mutants/catchers.txt for {uncaught:?}");
+    assert!(
+        uncaught.is_empty(),
+        "add a row to tests/simulation/mutants/catchers.txt for {uncaught:?}"
+    );
     ["src", "tests"].iter().for_each(|dir| sources(&root.join(dir), &mut texts));
     for (bug, catcher) in table {
         let (test, must_name) = match catcher {

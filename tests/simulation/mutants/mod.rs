@@ -1,6 +1,6 @@
 //! Switches on each planted bug that `catchers.txt` leaves to a script, the model checker or the
 //! simulation, and searches until one finds it. A bug that survives fails the test: either the
-//! tools are blind there, or the guard is not needed. `tests/mutants/run` covers the other rows too.
+//! tools are blind there, or the guard is not needed. `tests/simulation/mutants/run` covers the other rows too.
 //!
 //! `PURLIN_MUTANT=NAME` tries one bug; `PURLIN_MUTANT_ROUNDS` sets how long to search.
 

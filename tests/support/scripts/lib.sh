@@ -260,7 +260,7 @@ pytest_suite() {
     python_packages "$1/requirements.txt"
     [[ ${2:-} != install ]] || return 0
     PURLIN_TEST_BINARY=$(realpath -e "${PURLIN_TEST_BINARY:-$target/debug/purlin}") || fail "run \`cargo build\` first"
-    export PURLIN_TEST_BINARY PYTHONPATH=$PWD/tests/common PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
+    export PURLIN_TEST_BINARY PYTHONPATH=$PWD/tests/support/scripts PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
     (($# > 1)) || set -- "$1" -n 4
-    PATH=$prefix/bin:$PATH exec python -m pytest -c tests/common/pytest.ini --rootdir . "$@"
+    PATH=$prefix/bin:$PATH exec python -m pytest -c tests/support/scripts/pytest.ini --rootdir . "$@"
 }

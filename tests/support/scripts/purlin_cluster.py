@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 BINARY = os.environ.get("PURLIN_TEST_BINARY", str(ROOT / "target/debug/purlin"))
 ADMIN_PASSWORD = "the-password-of-the-tests"
 
@@ -196,8 +196,8 @@ class Cluster:
 
     @classmethod
     def of_release(cls, folder: Path, release: str, node: str, *files: str, settings: Mapping[str, object] | None = None) -> "Cluster":
-        """A node that a release has left in tests/upgrade, and that is a cluster of its own. `files` are unpacked too."""
-        subprocess.run(["tar", "-xzf", ROOT / f"tests/upgrade/{release}.tar.gz", "-C", folder, node, *files], check=True)
+        """A node that a release has left in tests/system/upgrade, and that is a cluster of its own. `files` are unpacked too."""
+        subprocess.run(["tar", "-xzf", ROOT / f"tests/system/upgrade/{release}.tar.gz", "-C", folder, node, *files], check=True)
         cluster = cls(folder, settings=settings)
         cluster.node(1).data = folder / node
         return cluster

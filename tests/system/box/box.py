@@ -13,7 +13,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 from pages import section
 from purlin_cluster import eventually
 
-assert os.getppid() == 1 and "BOX" in os.environ, "run these tests with tests/box/run"
+assert os.getppid() == 1 and "BOX" in os.environ, "run these tests with tests/system/box/run"
 BOX = Path(os.environ["BOX"])
 CURRENT, PREVIOUS = (Path(os.environ["STAGED"]) / name for name in ("current", "previous"))
 OPEN_FILES = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

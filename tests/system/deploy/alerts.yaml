@@ -1,6 +1,6 @@
 # Outages that a live cluster cannot show in a short test. Run with `promtool test rules`.
 rule_files:
-  - ../../deploy/monitoring/alerts.yaml
+  - ../../../deploy/monitoring/alerts.yaml
 
 tests:
   - name: service discovery drops every node of one cluster, and another cluster keeps one

@@ -2,11 +2,11 @@
 # Installs the committed tree as users do, from a git URL and from the archives of `cargo package --workspace`,
 # and runs the README's tour with each. Both builds reuse the dependencies in the target directory.
 #
-#   tests/install/check.sh [--debug]      --debug takes the dev profile, and does not check the commit in --version
+#   tests/system/install/check.sh [--debug]      --debug takes the dev profile, and does not check the commit in --version
 set -euo pipefail
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
-[[ $* == '' || $* == --debug ]] || usage tests/install/check.sh
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
+[[ $* == '' || $* == --debug ]] || usage tests/system/install/check.sh
 root=$PWD commit=$(git rev-parse HEAD) flags=("$@")
 unset PURLIN_COMMIT
 
@@ -16,7 +16,7 @@ install_and_run() {
     local version
     version=$("$1/bin/purlin" --version)
     ((${#flags[@]})) || [[ $version == *"(${commit::7}"* ]] || fail "\`$version\` lacks the commit ${commit::7}"
-    "$root/tests/install/tour.sh" "$1/bin/purlin"
+    "$root/tests/system/install/tour.sh" "$1/bin/purlin"
 }
 
 grep -qE '^cargo install --locked --git .* purlin$' README.md || fail "README.md lacks the install command"

@@ -2,11 +2,11 @@
 # Installs and runs the output of deploy/package. It uses namespaces of its own, so the host's files, packages and
 # ports stay untouched.
 #
-#   tests/install/packages.sh DIRECTORY [PART...]      the parts are tarball, old_glibc, deb and image
+#   tests/system/install/packages.sh DIRECTORY [PART...]      the parts are tarball, old_glibc, deb and image
 set -euo pipefail
 dist=$(realpath -e "${1:?usage: packages.sh DIRECTORY [PART...]}")
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
 root=$PWD machine=$(uname -m)
 
 # Sets `unpacked` to the tarball's directory.
@@ -35,7 +35,7 @@ check_tarball() {
     ls "$unpacked"/share/{zsh/site-functions/_purlin,fish/vendor_completions.d/purlin.fish,doc/purlin/{LICENSE,purlin.service}}
     grep -q '^==== aws-lc-sys ' "$unpacked/share/doc/purlin/THIRD-PARTY-LICENSES" || fail "third-party licences are missing"
     bash -ec 'source "$0"; complete -p purlin' "$unpacked/share/bash-completion/completions/purlin"
-    "$root/tests/install/tour.sh" "$unpacked/bin/purlin" "$log"
+    "$root/tests/system/install/tour.sh" "$unpacked/bin/purlin" "$log"
 }
 
 # The unchanged binary, with the loader and the libraries of the oldest glibc that the .deb accepts.
@@ -47,7 +47,7 @@ check_old_glibc() {
     ! grep ' => ' loaded | grep -qvF "$OLD_SYSTEM" || fail "a library of the host was loaded"
     printf '#!/bin/bash\nexec %s "$@"\n' "$(printf '%q ' "${loader[@]}" "$unpacked/bin/purlin")" >purlin
     chmod +x purlin
-    "$root/tests/install/tour.sh" purlin "$log"
+    "$root/tests/system/install/tour.sh" purlin "$log"
 }
 
 # Installs into overlays of the system's directories, and runs the unit's command as systemd would.
@@ -137,12 +137,12 @@ fi
 parts=("${@:2}")
 ((${#parts[@]})) || parts=(tarball old_glibc deb image)
 for part in "${parts[@]}"; do
-    declare -F "check_$part" >/dev/null || usage tests/install/packages.sh
+    declare -F "check_$part" >/dev/null || usage tests/system/install/packages.sh
     prefix=
     if [[ $part == old_glibc ]]; then
         oldest=$(dpkg-deb --field "$dist"/purlin_*.deb Depends | sed 's/libc6 (>= \([0-9.]*\)).*/\1/')
         conda_packages "sysroot_linux-${machine#x86_}=$oldest" libgcc
     fi
-    as_root env "OLD_SYSTEM=$prefix" unshare --mount --net --pid --fork --kill-child --mount-proc "$root/tests/install/packages.sh" "$dist" --inside "$part"
+    as_root env "OLD_SYSTEM=$prefix" unshare --mount --net --pid --fork --kill-child --mount-proc "$root/tests/system/install/packages.sh" "$dist" --inside "$part"
     echo "$part: passed"
 done

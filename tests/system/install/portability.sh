@@ -7,8 +7,8 @@
 #
 # For `fallbacks`, PURLIN_TEST_BINARY may name a development build.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
 
 mac=aarch64-apple-darwin
 arm=aarch64-unknown-linux-gnu
@@ -24,7 +24,7 @@ tour_through() {
     mkdir -p "$target/portability"
     printf '#!/usr/bin/env bash\nexec %s"$@"\n' "$(printf '%q ' "$@")" >"$target/portability/purlin"
     chmod +x "$target/portability/purlin"
-    tests/install/tour.sh "$target/portability/purlin"
+    tests/system/install/tour.sh "$target/portability/purlin"
 }
 
 part_mac() {
@@ -61,6 +61,6 @@ part_arm() {
 
 (($#)) || set -- mac fallbacks arm
 for part in "$@"; do
-    declare -F "part_$part" >/dev/null || usage tests/install/portability.sh
+    declare -F "part_$part" >/dev/null || usage tests/system/install/portability.sh
     "part_$part"
 done

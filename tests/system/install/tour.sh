@@ -2,12 +2,12 @@
 # Runs the getting-started tutorial and the README's commands outside the checkout, on their ports,
 # with a real log file. Fails if a page has a `$ ` command that this script did not run.
 #
-#   tests/install/tour.sh BINARY [LOG FILE]      the default is /var/log/dpkg.log
+#   tests/system/install/tour.sh BINARY [LOG FILE]      the default is /var/log/dpkg.log
 set -euo pipefail
 binary=$(realpath -e "${1:?usage: tour.sh BINARY [LOG FILE]}")
 log=$(realpath -e "${2:-/var/log/dpkg.log}")
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
 root=$PWD
 drop_test_variables
 enter_scratch

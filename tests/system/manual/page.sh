@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs the commands of a manual page, section by section. Needs tests/common/lib.sh.
+# Runs the commands of a manual page, section by section. Needs tests/support/scripts/lib.sh.
 #
 # An `sh` block must succeed. In a `console` block, each `$ ` command must print the lines below it, on stdout
 # and stderr together. A line of `…` stands for any number of lines.

@@ -2,21 +2,21 @@
 # Runs the commands of the operators' runbooks as the pages give them, and compares their output. This script
 # adds only the events that the pages describe in prose. Needs root or sudo, for namespaces of its own.
 #
-#   tests/manual/runbooks.sh BINARY
+#   tests/system/manual/runbooks.sh BINARY
 set -euo pipefail
 binary=$(realpath -e "${1:?usage: runbooks.sh BINARY}")
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
 
 # As the first process of a PID namespace, the script takes every node with it when it ends.
 if [[ ${2:-} != --inside ]]; then
     packages ip=iproute2 unshare=util-linux mount=mount curl=curl openssl=openssl
-    as_root unshare --mount --net --pid --fork --kill-child --mount-proc tests/manual/runbooks.sh "$binary" --inside
+    as_root unshare --mount --net --pid --fork --kill-child --mount-proc tests/system/manual/runbooks.sh "$binary" --inside
     exit
 fi
-(($$ == 1)) || usage tests/manual/runbooks.sh
-source tests/manual/page.sh
-source tests/manual/machines.sh
+(($$ == 1)) || usage tests/system/manual/runbooks.sh
+source tests/system/manual/page.sh
+source tests/system/manual/machines.sh
 
 # The pages' paths lie under /mnt. The mount may hide the checkout and the binary, so these are reached through
 # the working directory and a descriptor.

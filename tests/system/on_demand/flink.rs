@@ -19,13 +19,13 @@ fn latest_checkpoint(checkpoints: &Path) -> Option<(u64, PathBuf)> {
 /// transactions of a killed job.
 fn count_through_kills(naming: &str) {
     // Fetches Flink before the brokers start.
-    java_in("on_demand/flink", "512m");
+    java_in("system/on_demand/flink", "512m");
     let mut pipeline = Pipeline::start(2, word_counts);
     let bootstrap = pipeline.site.bootstrap();
     let [scratch, checkpoints, stall, stalled] =
         ["", "checkpoints", "stall", "stalled"].map(|name| pipeline.path(name));
     let start = |pipeline: &mut Pipeline| {
-        let mut job = java_in("on_demand/flink", "512m");
+        let mut job = java_in("system/on_demand/flink", "512m");
         job.arg(format!("-Djava.io.tmpdir={}", scratch.display()));
         job.args(["WordCount", &bootstrap, INPUT, OUTPUT, naming]).arg(&scratch);
         job.args(latest_checkpoint(&checkpoints).map(|(_, path)| path));

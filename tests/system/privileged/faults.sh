@@ -3,10 +3,10 @@
 # rounds), a leader that is stopped for 10 s (20 rounds), and networks that fall apart (each way 3
 # times). Needs root. Takes about 20 minutes.
 #
-#   tests/privileged/faults.sh [power_loss|pause|namespaces]...
+#   tests/system/privileged/faults.sh [power_loss|pause|namespaces]...
 set -euo pipefail
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
 optimised_binary
 export PURLIN_POWER_ROUNDS=${PURLIN_POWER_ROUNDS:-20}
 export PURLIN_PAUSE_ROUNDS=${PURLIN_PAUSE_ROUNDS:-20} PURLIN_PAUSE_MS=${PURLIN_PAUSE_MS:-10000}

@@ -2,12 +2,12 @@
 # Puts known bugs back, one after the other, and has `purlin torture` look for them. Prints a table, and
 # fails if one is not found.
 #
-#     sudo tests/torture/mutants.sh [BINARY]     of a build that has the bugs: debug, or `--features mutants`
+#     sudo tests/system/torture/mutants.sh [BINARY]     of a build that has the bugs: debug, or `--features mutants`
 #
 # PURLIN_TIME is how many seconds each run has under faults; one that finds nothing is tried again with
 # another seed, PURLIN_TRIES times. PURLIN_ONLY is a pattern of names, PURLIN_AT_ONCE several side by side.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/../../.."
 
 binary=$(realpath "${1:-${CARGO_TARGET_DIR:-target}/debug/purlin}")
 time=${PURLIN_TIME:-30} tries=${PURLIN_TRIES:-4} at_once=${PURLIN_AT_ONCE:-1}

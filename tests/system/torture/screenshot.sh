@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Runs torture for a minute, and saves the top of its report as docs/using/torture.png. Uses sudo.
 #
-#   tests/torture/screenshot.sh
+#   tests/system/torture/screenshot.sh
 #
 # PURLIN_TEST_BINARY names the binary; by default it is a release build.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
-(($# == 0)) || usage tests/torture/screenshot.sh
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
+(($# == 0)) || usage tests/system/torture/screenshot.sh
 
 packages chromium-headless-shell=chromium-headless-shell ip=iproute2 nft=nftables
 optimised_binary

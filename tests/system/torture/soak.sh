@@ -2,13 +2,13 @@
 # Hours of `purlin torture` over the plans below, which must find nothing.
 # Prints what was done as a table, keeps the results of runs that found something, and fails then.
 #
-#     sudo tests/torture/soak.sh [BINARY]
+#     sudo tests/system/torture/soak.sh [BINARY]
 #
 # PURLIN_HOURS is how long all runs take together, PURLIN_AT_ONCE how many go on side by side, PURLIN_TIME
 # how many seconds each has under faults, PURLIN_RATE its records a second, PURLIN_TEST_SEED the first seed.
 # PURLIN_ONLY is a pattern of plan names.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/../../.."
 
 binary=$(realpath "${1:-${CARGO_TARGET_DIR:-target}/release/purlin}")
 hours=${PURLIN_HOURS:-1} at_once=${PURLIN_AT_ONCE:-1} time=${PURLIN_TIME:-300} rate=${PURLIN_RATE:-500}

@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# Writes tests/upgrade/RELEASE.tar.gz with the newest release's binary: the data directories of three nodes, a backup,
+# Writes tests/system/upgrade/RELEASE.tar.gz with the newest release's binary: the data directories of three nodes, a backup,
 # a tier, pipelines, and under expected/ what that binary read. Nodes 4 and 5 are a secure cluster, node 7 mirrors
 # node 6, and node 9 has what HTTP and tables store.
 # A checked-in fixture is never regenerated; a new release adds its own, with ports of its own.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
 toolchains javac mvn
 packages curl=curl kcat=kcat
 released_binary "${releases[-1]}"
-binary=$released archive=$PWD/tests/upgrade/${releases[-1]}.tar.gz worker=$PWD/tests/upgrade/worker.py
-streams=$PWD/tests/clients/streams receiver=$PWD/tests/upgrade/receiver.py
-python=$(tests/clients/install python)
+binary=$released archive=$PWD/tests/system/upgrade/${releases[-1]}.tar.gz worker=$PWD/tests/system/upgrade/worker.py
+streams=$PWD/tests/interop/clients/streams receiver=$PWD/tests/system/upgrade/receiver.py
+python=$(tests/interop/clients/install python)
 drop_test_variables
 enter_scratch
 cp "$streams/pom.xml" .

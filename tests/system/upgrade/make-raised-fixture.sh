@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Writes tests/upgrade/raised-to-VERSION.tar.gz: the cluster of release 4cae6ba, after release 25835bc8 has finalised
+# Writes tests/system/upgrade/raised-to-VERSION.tar.gz: the cluster of release 4cae6ba, after release 25835bc8 has finalised
 # each metadata version up to VERSION. At each one it created a topic, changed a config and wrote records, so the
 # metadata log has entries under the rules of every version. The nodes were then killed.
 #
-#   tests/upgrade/make-raised-fixture.sh VERSION
+#   tests/system/upgrade/make-raised-fixture.sh VERSION
 set -euo pipefail
-cd "$(dirname "$0")/../.."
-source tests/common/lib.sh
-[[ ${1:-} =~ ^[0-9]+$ ]] || usage tests/upgrade/make-raised-fixture.sh
-last=$1 fixtures=$PWD/tests/upgrade
+cd "$(dirname "$0")/../../.."
+source tests/support/scripts/lib.sh
+[[ ${1:-} =~ ^[0-9]+$ ]] || usage tests/system/upgrade/make-raised-fixture.sh
+last=$1 fixtures=$PWD/tests/system/upgrade
 released_binary 25835bc8
 drop_test_variables
 enter_scratch

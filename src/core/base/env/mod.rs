@@ -4,7 +4,7 @@
 //! the simulation can replace them.
 //!
 //! Invariant: no other module calls `SystemTime::now`, `std::fs`, `tokio::fs`, `tokio::spawn` or a
-//! random number generator. `tests/tidy` lists the exceptions, such as `cli` for the files of
+//! random number generator. `tests/lint/tidy` lists the exceptions, such as `cli` for the files of
 //! users. Only this module uses Linux's own interfaces, and each use has a fallback ([`platform`]).
 //!
 //! Nothing here may know what a record, a topic or a node is.

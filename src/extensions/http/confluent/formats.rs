@@ -1,6 +1,6 @@
 //! Confluent's embedded formats: how a key or value stands in a JSON body.
 //!
-//! This is the one codec of v2 and v3. tests/http/test_confluent_bytes.py has its table of bytes.
+//! This is the one codec of v2 and v3. tests/interop/http/test_confluent_bytes.py has its table of bytes.
 
 use super::error::{INVALID_SCHEMA, WRONG_FORMAT, coded, of_schema};
 use crate::{Error, Host};

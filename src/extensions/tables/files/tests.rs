@@ -1,4 +1,4 @@
-//! Metrics, merges, keys and deletes. tests/tables has other engines read the files.
+//! Metrics, merges, keys and deletes. tests/interop/tables has other engines read the files.
 
 use super::*;
 use crate::rows::tests::{Sample, declared, fetch, stored};

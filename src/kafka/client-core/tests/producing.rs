@@ -213,7 +213,7 @@ async fn what_a_former_leader_refuses_goes_to_the_one_that_it_names() {
     assert_eq!(*questions.lock().expect("fine"), 0, "nobody was asked who leads");
 }
 
-/// Found by `tests/peers/run`: a leader under SIGSTOP held our own client up for 54 s, while its successor
+/// Found by `tests/bench/peers/run`: a leader under SIGSTOP held our own client up for 54 s, while its successor
 /// was ready within one.
 #[tokio::test]
 async fn what_a_leader_that_stands_still_was_sent_goes_to_its_successor() {

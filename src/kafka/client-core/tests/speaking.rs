@@ -43,7 +43,7 @@ async fn trap_1_versions_an_older_broker_answers_in_the_oldest_form() {
     assert_eq!(requested.lock().expect("fine")[..2], [newest, 2]);
 }
 
-/// Found by `tests/peers/run`: a node that was stopped held clients up for a minute, twice as long as its
+/// Found by `tests/bench/peers/run`: a node that was stopped held clients up for a minute, twice as long as its
 /// partitions did.
 #[tokio::test]
 async fn whoever_stands_still_is_not_waited_for_as_long_as_others() {

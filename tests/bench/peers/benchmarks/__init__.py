@@ -16,4 +16,4 @@ import pathlib
 import sys
 
 # The launcher of Purlin's nodes is shared with the pytest suites.
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "common"))
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[3] / "support/scripts"))

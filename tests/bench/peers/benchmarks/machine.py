@@ -15,9 +15,9 @@ from typing import Any, TypeVar
 
 from purlin_cluster import Process
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[4]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-TOOLS = ROOT / "tests/peers/tools"
+TOOLS = ROOT / "tests/bench/peers/tools"
 #: A program or an event that takes this long is given up.
 HUNG_S = 1_200
 
@@ -73,7 +73,7 @@ def need(program: str, package: str) -> None:
 
 def toolchains(*programs: str) -> None:
     """Exits unless these are recent enough."""
-    check = ["bash", "-c", 'source tests/common/lib.sh && toolchains "$@"', "-", *programs]
+    check = ["bash", "-c", 'source tests/support/scripts/lib.sh && toolchains "$@"', "-", *programs]
     if subprocess.run(check, cwd=ROOT).returncode:
         sys.exit(1)
 
@@ -99,7 +99,7 @@ def purlin(binary: str | None) -> str:
 
 
 def cached(name: str, sources: Iterable[Path], build: Callable[[Path], object]) -> Path:
-    """Returns a folder that `build` fills once for these sources. It is laid out as by `cached` in tests/common/lib.sh."""
+    """Returns a folder that `build` fills once for these sources. It is laid out as by `cached` in tests/support/scripts/lib.sh."""
     digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()
     folder = Path(os.environ.get("TEST_CACHE_DIR", TARGET / "peers"), "tools", f"peers-{name}-{digest[:12]}")
     folder.mkdir(parents=True, exist_ok=True)

@@ -15,7 +15,7 @@ from .session import FAILURES, Session
 
 
 def parser() -> argparse.ArgumentParser:
-    top = argparse.ArgumentParser(prog="tests/peers/run", description=__doc__)
+    top = argparse.ArgumentParser(prog="tests/bench/peers/run", description=__doc__)
     subcommands = top.add_subparsers(dest="command", required=True, metavar="COMMAND")
     for name, (command, text) in commands.load().items():
         own = subcommands.add_parser(name, help=text.splitlines()[0], description=text, formatter_class=argparse.RawDescriptionHelpFormatter)

@@ -1,4 +1,4 @@
-// The Java client of `tests/peers/run loads`: an unthrottled producer of keyed 1 KiB records, or a consumer of a
+// The Java client of `tests/bench/peers/run loads`: an unthrottled producer of keyed 1 KiB records, or a consumer of a
 // backlog, with default settings. One JVM serves all trials, so that none is spent on compiling. Each line of input
 // has the flags of a trial, separated by tabs. The flags and the output are those of keyed/main.go, except that
 // -read only reads. -codec compresses JSON values, -ca turns TLS on, and -fetch-bytes bounds each fetch.

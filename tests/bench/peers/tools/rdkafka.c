@@ -1,4 +1,4 @@
-// The librdkafka client of `tests/peers/run loads`: an unthrottled producer of keyed 1 KiB records, with its
+// The librdkafka client of `tests/bench/peers/run loads`: an unthrottled producer of keyed 1 KiB records, with its
 // default settings. It takes the flags of keyed/main.go that apply to one producer, and prints the same.
 
 #include <librdkafka/rdkafka.h>

@@ -190,7 +190,7 @@ fn security_settings() {
         b"listeners=A://:1,SASL_SSL://[::1]:2\nadvertised.listeners=A://h:1\n\
           listener.security.protocol.map=A:SSL\nlistener.name.a.ssl.client.auth=required",
         b"ssl.keystore.location=a\\\n b\\u00e4",
-        include_bytes!("../../cluster/listeners/version1.pem"),
+        include_bytes!("../../listeners/version1.pem"),
     ];
     run(harness::security_settings, 4_000, |random| mutated(random, &samples));
 }

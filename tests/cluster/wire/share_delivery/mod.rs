@@ -1,5 +1,5 @@
 //! The leader's side of share groups: ShareFetch, ShareAcknowledge and dead letters. Tests named
-//! `scenario_NN_*` cover the numbered scenarios of tests/wire/README.md, together with
+//! `scenario_NN_*` cover the numbered scenarios of tests/cluster/wire/README.md, together with
 //! those in `delivery::state`.
 
 mod dead_letters;

@@ -295,7 +295,7 @@ impl Client {
 }
 
 fn script(name: &str) -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/conformance").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/clients/conformance").join(name)
 }
 
 fn node() -> Result<Command, String> {

@@ -11,7 +11,7 @@ fn compare(script: &str, flags: &[String]) {
     let python = tools::program("python3", "python3").unwrap_or_else(|error| panic!("{error}"));
     let mut command = Command::new(python);
     command.arg(format!(
-        "{}/tests/clients/conformance/differential/{script}",
+        "{}/tests/interop/clients/conformance/differential/{script}",
         env!("CARGO_MANIFEST_DIR")
     ));
     command.arg(binary()).args(flags);

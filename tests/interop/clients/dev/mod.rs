@@ -5,7 +5,7 @@ use crate::common::shell::run_well;
 use crate::common::tools;
 use std::time::Duration;
 
-const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients");
+const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/clients");
 
 fn shell() -> Shell {
     let python = tools::kafka_python().unwrap();

@@ -122,7 +122,7 @@ impl Program {
     /// Names what can't be had.
     pub fn command(self) -> Result<Command, String> {
         let script = |name: &str| {
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/groups").join(name)
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/clients/groups").join(name)
         };
         match self {
             Self::Librdkafka => {

@@ -88,7 +88,7 @@ fn s15_kafka_2_8_is_copied_and_old_formats_are_named() {
     let authorizer =
         "authorizer.class.name=kafka.security.authorizer.AclAuthorizer\nsuper.users=User:ANONYMOUS";
     let (old, target) =
-        (zookeeper::OldKafka::start("clients/mirror/old_kafka", authorizer), target());
+        (zookeeper::OldKafka::start("interop/clients/mirror/old_kafka", authorizer), target());
     let kafka = old.bootstrap();
     let pair = Pair::new(&kafka, target.bootstrap(), "t");
     pair.run(r#"

@@ -11,7 +11,7 @@ use crate::groups::journal::Event;
 use crate::groups::members::{Group, GroupSetup, KINDS};
 use std::time::Duration;
 
-const PAGE: &str = include_str!("../../../docs/using/MIGRATING.md");
+const PAGE: &str = include_str!("../../../../docs/using/MIGRATING.md");
 /// The clients of the planned move and of the failover. Both have both group protocols.
 const MOVED: [&str; 4] =
     ["librdkafka-range", "librdkafka-consumer", "java-consumer", "franz-go-classic"];
@@ -102,7 +102,7 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
     let mut block = || format!("KAFKA=$A\n{}", blocks.next().unwrap());
     let streams = |bootstrap: &str| {
         let (mut java, folder) =
-            (java_in("clients/transactions/streams", "192m"), pair.shell.folder.path());
+            (java_in("interop/clients/transactions/streams", "192m"), pair.shell.folder.path());
         java.args([
             "WordCount",
             bootstrap,

@@ -7,7 +7,7 @@ use crate::common::mirror::Pair;
 #[test]
 fn s23_s24_kafka_3_5_is_copied_through_a_raised_protocol_and_a_quota() {
     let mut kafka =
-        OldKafka::start("clients/mirror/kafka_3_5", "inter.broker.protocol.version=2.7");
+        OldKafka::start("interop/clients/mirror/kafka_3_5", "inter.broker.protocol.version=2.7");
     let target = target();
     let pair = Pair::new(&kafka.bootstrap(), target.bootstrap(), "t");
     pair.run(

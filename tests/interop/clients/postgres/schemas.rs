@@ -211,7 +211,7 @@ fn triggers_fire_for_plain_rows_but_not_for_change_events() {
 fn the_documented_filter_keeps_deletes_and_truncations() {
     let mirror = Mirror::new(SHOP, SHOP_ROWS, &["customers", "orders", "items"]);
     let filter = r#"jq = 'if .op == "d" or .op == "t" then . else .after end'"#;
-    assert!(include_str!("../../../docs/using/POSTGRES.md").contains(filter));
+    assert!(include_str!("../../../../docs/using/POSTGRES.md").contains(filter));
     let sink = mirror.sink("postgres", &format!("[transform]\n{filter}"));
     for script in ["", "DELETE FROM items WHERE id = 100", "TRUNCATE items"] {
         mirror.follow(&sink, script);

@@ -195,7 +195,11 @@ fn avro_verdicts_and_texts_equal_those_of_avro_for_java() {
         }
     }
     let mut java = tools::java();
-    java.args(["-cp", &tools::maven_project("clients/schema_oracles/java").unwrap(), "AvroOracle"]);
+    java.args([
+        "-cp",
+        &tools::maven_project("interop/clients/schema_oracles/java").unwrap(),
+        "AvroOracle",
+    ]);
     let output = query(java, &pairs);
     let mut responses = output.lines().map(|line| line.split_once('\t').unwrap());
 

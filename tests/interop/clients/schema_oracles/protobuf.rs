@@ -112,7 +112,10 @@ fn generate(chance: &mut Chance) -> String {
 
 pub(super) fn protoc(cases: &[Value]) -> Vec<Value> {
     let mut python = Command::new(tools::kafka_python().unwrap());
-    python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/schema_oracles/protoc.py"));
+    python.arg(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/interop/clients/schema_oracles/protoc.py"
+    ));
     serde_json::from_str(&query(python, &json!(cases).to_string())).unwrap()
 }
 

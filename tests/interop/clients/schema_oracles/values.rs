@@ -82,7 +82,7 @@ fn avro_values_are_those_of_avro_for_java() {
         let mut java = tools::java();
         java.args([
             "-cp",
-            &tools::maven_project("clients/schema_oracles/java").unwrap(),
+            &tools::maven_project("interop/clients/schema_oracles/java").unwrap(),
             "AvroValues",
         ]);
         super::query(java, &lines.collect::<String>()).lines().map(str::to_owned).collect()

@@ -83,7 +83,8 @@ fn scenario_01_serializers_round_trip_with_prefix_and_header_through_kills() {
 
     let (bootstrap, urls) =
         (cluster.bootstrap(), addresses.map(|it| format!("http://{it}")).join(","));
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/serializers/client.py");
+    let script =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/clients/serializers/client.py");
     let mut clients = [
         Client::start("confluent-kafka", Command::new(python).arg(script), [&bootstrap, &urls]),
         Client::start("franz-go", &mut Command::new(go), [&bootstrap, &urls]),

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-const PAGE: &str = include_str!("../../../docs/using/QUEUES.md");
+const PAGE: &str = include_str!("../../../../docs/using/QUEUES.md");
 
 /// Stands between the outputs of two commands.
 const SEPARATOR: &str = "-- next command\n";

@@ -27,7 +27,7 @@ pub fn command(client: &str) -> Command {
         }
         _ => tools::kafka_python().map(|python| {
             let mut command = Command::new(python);
-            let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
+            let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/clients");
             command.arg(folder.join("share_clients/worker.py"));
             command
         }),

@@ -25,7 +25,7 @@ fn node() -> Cluster {
 }
 
 fn run(cluster: &Cluster, pair: &Pair, scenarios: &[&str]) {
-    let java = java_in("clients/streams", "512m");
+    let java = java_in("interop/clients/streams", "512m");
     let mut command = pair.shell.command(r#"exec java -ea "$@""#);
     command.arg("java").args(java.get_args()).arg("Scenarios").args(scenarios);
     let quick = tools::java().get_args().collect::<Vec<_>>().join(OsStr::new(" "));

@@ -47,7 +47,7 @@ fn put_connector(rest: &str, name: &str, config: &Value) -> std::io::Result<Stri
 /// worker. The sink is at-least-once, so it labels lines with their offsets: it must write every
 /// committed record and no other.
 pub fn copy_through_kills() {
-    let mut worker = java_in("clients/transactions/connect", "256m");
+    let mut worker = java_in("interop/clients/transactions/connect", "256m");
     let ports = Ports::reserve();
     let [rest, ..] = ports.addresses("127.0.0.1");
     let mut pipeline = Pipeline::start(1, lines);

@@ -5,7 +5,7 @@ use super::harness::{INPUT, OUTPUT, Pipeline, java_in, word_counts};
 /// Every count is emitted once and in order, through a kill of a node and of the application,
 /// which then rebuilds its store from the changelog.
 pub fn count_through_kills(protocol: &str) {
-    let mut application = java_in("clients/transactions/streams", "192m");
+    let mut application = java_in("interop/clients/transactions/streams", "192m");
     let mut pipeline = Pipeline::start(2, word_counts);
     application.args(["WordCount", &pipeline.site.bootstrap(), INPUT, OUTPUT]);
     application.arg(format!("state.dir={}", pipeline.path("state").display()));

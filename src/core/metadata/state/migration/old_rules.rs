@@ -1,7 +1,7 @@
 //! The rules by which entries applied before metadata version 11.
 //!
 //! The state store is only a cache, so a node may replay its log from the first entry at any time.
-//! These rules therefore stay for good, and `tests/upgrade/replay` pins both sides of each.
+//! These rules therefore stay for good, and `tests/system/upgrade/replay` pins both sides of each.
 
 use super::super::configs::ConfigResource;
 use super::super::{Refusal, RefusalKind, State};

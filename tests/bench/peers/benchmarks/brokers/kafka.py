@@ -23,7 +23,7 @@ JVM = (
 
 
 def jars() -> str:
-    return machine.jars(f"kafka-{VERSION}", machine.ROOT / "tests/clients/pom.xml", f"-Dkafka.version={VERSION}")
+    return machine.jars(f"kafka-{VERSION}", machine.ROOT / "tests/interop/clients/pom.xml", f"-Dkafka.version={VERSION}")
 
 
 def clients_jar() -> str:

@@ -54,7 +54,7 @@ class Source:
         return self.attach(pipelines.run(self._cluster, self.name, toml, binary=binary))
 
     def with_connect(self) -> "Source":
-        jars = machine.jars("connect", machine.ROOT / "tests/clients/transactions/connect/pom.xml")
+        jars = machine.jars("connect", machine.ROOT / "tests/interop/clients/transactions/connect/pom.xml")
         settings = {"connector.class": "FileStreamSource", "file": str(self.path), "topic": self.name, "batch.size": 10_000,
                     "transaction.boundary.interval.ms": 100}
         return self.attach(pipelines.Worker(self._cluster, jars, "storage.StringConverter").connector(self.name, settings))

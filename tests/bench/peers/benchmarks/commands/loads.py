@@ -1,7 +1,7 @@
 """Writes and reads of keyed 1 KiB records, beside Apache Kafka; about 90 minutes for all rows.
 
-    tests/peers/run loads --only java,tls --like-with-like
-    tests/peers/run loads --binary NEW/purlin --baseline OLD/purlin --no-peer --only single,rf3-single
+    tests/bench/peers/run loads --only java,tls --like-with-like
+    tests/bench/peers/run loads --binary NEW/purlin --baseline OLD/purlin --no-peer --only single,rf3-single
 
 Costs are summed over all nodes. A request is one Produce request, or one Fetch request where a row only reads. With a
 codec, MB are uncompressed. System calls come from one more trial, and need perf and root. The rows cloud, journal,

@@ -1,6 +1,6 @@
 """What many partitions and nodes cost: creation, memory, idle CPU, failover and rejoining; about fifteen minutes.
 
-    tests/peers/run scale --points 3:3000,3:30000 --open-files 1024
+    tests/bench/peers/run scale --points 3:3000,3:30000 --open-files 1024
 
 Each point is a new cluster, with RF 3 topics of 100 partitions and one record in each partition. A failover lasts from
 `kill -9` until 200 random partitions of the victim have acknowledged a write with acks=all. Rejoining lasts from the

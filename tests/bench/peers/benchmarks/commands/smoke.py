@@ -23,7 +23,7 @@ def check(session: Session, arguments: list[str]) -> str:
     log = session.scratch / session.name(arguments[0])
     figures = log.with_suffix(".json")
     began = time.monotonic()
-    command = [sys.executable, machine.ROOT / "tests/peers/run", *arguments, "--smoke", "--binary", session.binary, "--json", figures]
+    command = [sys.executable, machine.ROOT / "tests/bench/peers/run", *arguments, "--smoke", "--binary", session.binary, "--json", figures]
     with Process(["timeout", "--foreground", RUN_S_MAX, "setpriv", "--pdeathsig", "TERM", *command], log) as process:
         _, waited, usage = os.wait4(process.pid, 0)
         status = process.returncode = os.waitstatus_to_exitcode(waited)
@@ -51,7 +51,7 @@ def run(session: Session) -> None:
     with concurrent.futures.ThreadPoolExecutor(session.given.jobs) as pool:
         for arguments, fault in zip(runs, pool.map(lambda arguments: check(session, arguments), runs)):
             if fault:
-                session.report.fail(f"`tests/peers/run {' '.join(arguments)} --smoke` {fault}")
+                session.report.fail(f"`tests/bench/peers/run {' '.join(arguments)} --smoke` {fault}")
     print("\nLeft out: Apache Kafka and the other peers on a JVM")
     for name in chosen:
         smoked = {part for arguments in runs if arguments[0] == name for part in commands.chosen_parts(main.parser().parse_args(arguments))}

@@ -1,6 +1,6 @@
 """The loads that most users have, beside Apache Kafka and like with like, in one run of at most 20 minutes.
 
-    sudo tests/peers/run summary --binary NEW/purlin --baseline OLD/purlin
+    sudo tests/bench/peers/run summary --binary NEW/purlin --baseline OLD/purlin
 
 These are rows of `loads`, with short trials. The time that the trials leave is shared among the warm-ups of the JVMs. If
 the machine is too slow for that, rows get fewer turns, and the output says so. Building Purlin comes before the limit.

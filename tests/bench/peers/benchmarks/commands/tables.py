@@ -215,7 +215,7 @@ class Trickle:
 
 
 def start_catalog(session: Session) -> str:
-    jars = machine.output([machine.ROOT / "tests/clients/install", "maven", "tables/catalog"]).strip()
+    jars = machine.output([machine.ROOT / "tests/interop/clients/install", "maven", "interop/tables/catalog"]).strip()
     port = free_port()
     java = ["java", f"-Djava.io.tmpdir={session.scratch}", "-cp", jars, "Serve", port, session.scratch]
     session.stack.enter_context(Process(java, session.scratch / "catalog.log")).wait_for("ready\n")

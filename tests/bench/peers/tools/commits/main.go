@@ -1,4 +1,4 @@
-// The client of `tests/peers/run transactions`: producers that commit small transactions back to back.
+// The client of `tests/bench/peers/run transactions`: producers that commit small transactions back to back.
 // It prints "start" and "end" around its measurement, and then one JSON object.
 package main
 

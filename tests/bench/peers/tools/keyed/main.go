@@ -1,4 +1,4 @@
-// The franz-go client of `tests/peers/run loads`: producers of keyed 1 KiB records with acks=all, and their
+// The franz-go client of `tests/bench/peers/run loads`: producers of keyed 1 KiB records with acks=all, and their
 // consumers. It prints "start" when the measurement begins, "end" when it ends, and then one JSON object.
 package main
 

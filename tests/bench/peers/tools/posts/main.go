@@ -1,4 +1,4 @@
-// The client of `tests/peers/run http`: connections that each repeat one write, over HTTP or Kafka's protocol.
+// The client of `tests/bench/peers/run http`: connections that each repeat one write, over HTTP or Kafka's protocol.
 // It prints "start" and "end" around its measurement, and then one JSON object. Any failed write ends it.
 package main
 

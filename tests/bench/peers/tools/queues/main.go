@@ -1,4 +1,4 @@
-// The client of `tests/peers/run queues`: franz-go fills a topic, drains it with a share group, or times deliveries.
+// The client of `tests/bench/peers/run queues`: franz-go fills a topic, drains it with a share group, or times deliveries.
 //
 // With a group, it prints "start" and "end" around its measurement, and then one JSON object.
 package main

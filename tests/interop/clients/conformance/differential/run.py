@@ -9,7 +9,7 @@ import pathlib
 import sys
 import time
 
-sys.path.append(os.fspath(pathlib.Path(__file__).resolve().parents[3] / "peers"))
+sys.path.append(os.fspath(pathlib.Path(__file__).resolve().parents[4] / "bench/peers"))
 
 import access  # noqa: E402
 import known  # noqa: E402

@@ -124,7 +124,7 @@ class Toolbox:
 
 class ToolPair:
     def __init__(self, kafka: Cluster, purlin: Cluster) -> None:
-        class_path = machine.output([machine.ROOT / "tests/clients/install", "java", "conformance/Toolbox.java"]).strip()
+        class_path = machine.output([machine.ROOT / "tests/interop/clients/install", "java", "conformance/Toolbox.java"]).strip()
         self.clusters = (kafka, purlin)
         self.boxes = [Toolbox(cluster, class_path) for cluster in self.clusters]
         self.commands = 0

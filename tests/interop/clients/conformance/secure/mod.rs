@@ -15,7 +15,8 @@ use std::process::Command;
 const ACLS: &str = "org.apache.kafka.tools.AclCommand";
 const CONFIGS: &str = "org.apache.kafka.tools.ConfigCommand";
 const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
-const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/conformance/secure");
+const SOURCES: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/clients/conformance/secure");
 const PASSWORD: &str = "correct-horse";
 
 struct Site {

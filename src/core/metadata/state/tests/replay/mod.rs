@@ -1,6 +1,6 @@
 //! A log of a released metadata version replays to the same states and responses, for ever.
 //!
-//! The logs are frozen as bytes in `tests/upgrade/replay`, each with its digest. If a test here
+//! The logs are frozen as bytes in `tests/system/upgrade/replay`, each with its digest. If a test here
 //! fails, gate the new rule on a metadata version: those files never change.
 //!
 //! `recorder`, `rules` and `walk` run only to write a file that is missing, so no change to them, to
@@ -123,7 +123,7 @@ fn records_of(state: &State) -> Records {
 }
 
 fn upgrade_folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/upgrade")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/system/upgrade")
 }
 
 /// Reads a frozen file. Regenerating writes one that is missing, and never replaces one.
@@ -135,7 +135,7 @@ fn frozen(name: &str, content: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
         fs::write(&path, content()).unwrap();
     }
     fs::read(&path).unwrap_or_else(|error| {
-        panic!("tests/upgrade/replay/{name}: {error}; write a new one with\n  {REGENERATE}")
+        panic!("tests/system/upgrade/replay/{name}: {error}; write a new one with\n  {REGENERATE}")
     })
 }
 
